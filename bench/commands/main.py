@@ -21,7 +21,7 @@ GROUPS = {
     "Cluster": {
         "up": ("up", "Start a cluster."),
         "status": ("status", "Show nodes and faulty links, or open the live page."),
-        "logs": ("status", "Print the nodes' logs."),
+        "logs": ("logs", "Print the nodes' logs."),
         "stacks": ("stacks", "Show where the nodes are stuck."),
         "clusters": ("clusters", "List the running clusters."),
         "down": ("clusters", "Stop a cluster."),

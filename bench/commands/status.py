@@ -1,25 +1,21 @@
-"""The `status` and `logs` commands."""
+"""The `status` command."""
 
 import json
 import time
 import webbrowser
 from collections.abc import Iterator
-from pathlib import Path
 from typing import Any
 
 import click
 
-from bench import PROGRAM
 from bench.commands.options import cluster_command
 from bench.commands.output import cluster_table, console, watch
 from bench.control import registry
 from bench.control.client import find, send_command
-from bench.runs.store import LOG
 from faults.errors import UserError
-from faults.links import CLIENT
 
 POLL_S = 0.2
-"""The pause between two updates of `status --watch` or `logs --follow`."""
+"""The pause between two updates of `status --watch`."""
 
 
 @cluster_command("status --watch")
@@ -55,31 +51,3 @@ def _statuses(name: str, entry: registry.RegistryEntry) -> Iterator[dict[str, An
             if registry.look_up(name) == entry:  # Otherwise the cluster ended during the request.
                 raise
         time.sleep(POLL_S)
-
-
-@cluster_command("logs -f leader")
-@click.option("-f", "--follow", is_flag=True, help="Keep printing new lines.")
-@click.argument("node", required=False)
-def logs_command(follow: bool, node: str | None, name: str) -> None:
-    """Print the logs of all nodes and applications in one stream, or those of NODE, which may be an application."""
-    if node == CLIENT:
-        raise UserError(f"{CLIENT} has no log; start your program with: spawn NAME -- COMMAND")
-    try:
-        find(name)
-    except UserError as error:
-        hint = f"for a finished run, read {LOG} in its folder; find that with: {PROGRAM} show last"
-        raise UserError(f"{error}; {hint}") from error
-    prefix = ""
-    if node:
-        resolved = send_command(name, "resolve", node=node)["node"]
-        prefix = f"{resolved} "
-    file = Path(send_command(name, "status")["log"])
-    with file.open() as log:
-        while True:
-            if line := log.readline():
-                if line.startswith(prefix):
-                    click.echo(line, nl=False)
-            elif follow and registry.look_up(name):
-                time.sleep(POLL_S)
-            else:
-                return

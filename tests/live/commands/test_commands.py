@@ -274,7 +274,7 @@ def test_faults_are_injected_and_healed_from_another_terminal(up: Terminal) -> N
     wait_until(lambda: up.run("status", "--leader").stdout.strip() not in ("", old), "another leader")
     assert "affected by the faults: " in up.run("heal").stdout
     assert up.status()["links"] == {}
-    assert len({line.split()[0] for line in up.succeed("logs", "follower").splitlines()}) == 1
+    assert len({line.split()[0] for line in up.succeed("logs", "follower").splitlines()} - {"-"}) == 1
     killed = up.succeed("kill", "follower").split()[0]
     assert {row["node"]: row["state"] for row in up.status()["nodes"]}[killed] == "down"
     again = up.run("kill", killed)

@@ -95,6 +95,8 @@ def test_the_tutorial_keeps_its_outage_and_shows_the_stuck_line(terminal: Termin
     rest, _ = test.communicate()
     assert "1 failed" in rest
     assert "that a healthy node does not have" in rest
+    logs = terminal.run("logs", "--run", "last", "--calls", "n1").stdout
+    assert re.search(r"recovered 0 keys\n(.*CALL .*\n)+.*FAULT +n3 lost the links", logs), logs
 
 
 @pytest.mark.long

@@ -65,7 +65,7 @@ def test_logs_without_a_cluster_points_to_the_log_of_a_finished_run() -> None:
     result = bench("logs", "worker")
     assert result.exit_code == 2
     assert "no cluster named default is running" in result.output
-    assert "for a finished run, read cluster.log" in result.output
+    assert "logs --run last" in result.output
 
 
 def test_down_refuses_all_with_name() -> None:
