@@ -2,7 +2,7 @@
 
 A pytest test needs no import, because the fixture `cluster` is a `Cluster`. Start reading there.
 
-* Your own programs: `Cluster.spawn` returns an `Application`.
+* Your own programs: `Cluster.spawn` returns a `Process`, as `Cluster.process` does for a node.
 * Declaring: `scenario`, `fault_round` with its `RoundContext`, `Load` and `Sides`, and `Settings` with its
   `NodeSettings`.
 * Faults, for `Cluster.inject` and `Cluster.begin`: `Crash`, `Pause`, `SlowDisk`, `Cut` and the others, and `Trigger`.
@@ -18,7 +18,7 @@ docs/guides/scenarios.md is the guide.
 
 from bench.checkers.models import ILLEGAL
 from bench.cluster import Cluster
-from bench.cluster.application import Application
+from bench.cluster.process import Process
 from bench.cluster.scenario import scenario
 from bench.core.case import NodeSettings, Settings
 from bench.core.errors import DidNotStartError, WaitTimeoutError
@@ -64,7 +64,6 @@ __all__ = [
     "CLIENT",
     "ILLEGAL",
     "Access",
-    "Application",
     "Bandwidth",
     "ClockDrift",
     "ClockJump",
@@ -98,6 +97,7 @@ __all__ = [
     "Pause",
     "Perform",
     "PowerLoss",
+    "Process",
     "Put",
     "Rate",
     "Reset",

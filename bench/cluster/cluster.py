@@ -15,9 +15,9 @@ import msgspec
 
 from bench.backend.injector import Injector
 from bench.backend.protocol import Backend, ClientGroup, Monitor, Watch
-from bench.cluster.application import Application, check_name
 from bench.cluster.client import Client, Recorded, recording
 from bench.cluster.network import Network
+from bench.cluster.process import Process, check_name
 from bench.cluster.restarts import await_restarted
 from bench.core.capabilities import CAPABILITIES
 from bench.core.errors import NoSuchNodeError, WaitTimeoutError
@@ -127,6 +127,7 @@ class Cluster:
         self.background_clients: list[ClientGroup] = []
         """The results of `start_clients`."""
         self._exits = contextlib.ExitStack()
+        self._processes: dict[str, Process] = {}
         self._client_by_thread: dict[int, int] = {}
         self._generator_numbers = itertools.count()
 
@@ -633,7 +634,7 @@ class Cluster:
         *,
         env: Mapping[str, str | Address | PurePath | int | None] | None = None,
         folder: str | PurePath = ".",
-    ) -> Application:
+    ) -> Process:
         """Start a program of yours as the party `name`, with links of its own, and return it without waiting.
 
             alice = cluster.spawn("alice", ["node", "worker.js", "{client:n1}"])
@@ -657,7 +658,19 @@ class Cluster:
         variables = {variable: str(value) for variable, value in env.items() if value is not None}
         unset = env.keys() - variables.keys()
         self.injector.spawn(name, Launch(tuple(map(str, command)), variables, str(folder), unset))
-        return Application(name, self.backend, self)
+        self._processes[name] = Process(name, self.backend, self)
+        return self._processes[name]
+
+    def process(self, name: str) -> Process:
+        """Return a node or an application, to read its lines, wait for one, or get its pid. Needs real processes.
+
+            cluster.process(old_leader).wait_for_line("stepped down", new=True)
+
+        Each call returns the same object, which remembers the last line that it has returned.
+        """
+        self.backend.require("applications")
+        name = name if name in self._processes else self.resolve(name)
+        return self._processes.setdefault(name, Process(name, self.backend, self))
 
     def record(
         self, function: str, *arguments: Any, node: str, access: Access = Access.WRITE

@@ -13,7 +13,7 @@ import signal
 from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
 
-from bench.cluster.application import last_words
+from bench.cluster.process import last_words
 from bench.core.errors import NodeCrashedError
 from bench.core.timeline import ApplicationStarted, ApplicationStopped, Timeline
 from bench.live.program import LiveProgram

@@ -45,7 +45,7 @@ class ErrorScanner:
             self._timeline.record(Logged(now_s, node, found.excerpt, panic, found.expected))
 
 
-def merged_log_handler(file: Path, zero_s: float) -> logging.Handler:
+def merged_log_handler(file: Path, zero_s: float) -> logging.FileHandler:
     """Return the handler for the merged log. Its records need a `node` attribute."""
     stream = logging.FileHandler(file, delay=True)
     stream.setFormatter(RunFormatter(zero_s, prefix="%(node)-4s "))

@@ -7,6 +7,7 @@ from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import replace
+from pathlib import Path
 from typing import Literal, TypeVar
 
 import psutil
@@ -24,6 +25,7 @@ from bench.live.links import LiveLinks
 from bench.live.log import last_lines
 from bench.live.membership import Membership
 from bench.live.node import LiveNode
+from bench.live.node_output import NodeOutput
 from bench.live.program import LiveProgram
 from bench.live.triggers import Triggers
 from bench.live.versions import fetch_version
@@ -32,7 +34,7 @@ from bench.systems.spec import SystemSpec
 from faults.disk import sparse_files
 from faults.kinds import Crash, Pause, Shutdown
 from faults.kinds.base import Trigger
-from faults.kinds.mechanisms import Launch, Processes
+from faults.kinds.mechanisms import Launch, Processes, RunningProgram
 from faults.nodes import DOWN, NodeState
 from faults.processes.managed import STOP_DEADLINE_S, pause_all, pause_all_but_helpers
 
@@ -76,6 +78,7 @@ class LiveProcesses(Processes):
         self._membership = membership
         self._backend = backend
         self._log = log
+        self._outputs: dict[str, NodeOutput] = {}
         self.triggers = Triggers(nodes, self.faults, timeline)
         self._on_crash: OnCrash = "raise"
         self._unraised: list[Exited] = []
@@ -194,6 +197,13 @@ class LiveProcesses(Processes):
     @property
     def applications(self) -> Mapping[str, LiveApplication]:
         return self._applications.copy()
+
+    def program(self, name: str) -> RunningProgram:
+        if name in self._applications:
+            return self._applications[name]
+        assert isinstance(self._log, logging.FileHandler)
+        output = NodeOutput(self[name], Path(self._log.baseFilename), self._timeline)
+        return self._outputs.setdefault(name, output)
 
     def add_application(self, name: str, launch: Launch) -> None:
         application = self._new_application(name, launch)

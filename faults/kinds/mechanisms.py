@@ -35,8 +35,11 @@ class Launch(NamedTuple):
     """The variables of the bench's own environment that it does not get."""
 
 
-class RunningApplication(Protocol):
-    """An application through all its restarts."""
+class RunningProgram(Protocol):
+    """An application or a node through all its restarts."""
+
+    @property
+    def pid(self) -> int | None: ...
 
     @property
     def exit_code(self) -> int | None:
@@ -65,9 +68,13 @@ class Processes(abc.ABC):
         """The nodes that bootstrap the cluster if they have no data. A node that was wiped is no longer one."""
 
     @property
-    def applications(self) -> Mapping[str, RunningApplication]:
+    def applications(self) -> Mapping[str, RunningProgram]:
         """The user's programs by name. They can be killed, shut down, paused and started like nodes."""
         return {}
+
+    def program(self, name: str) -> RunningProgram:
+        """Return an application or a node that is a real process."""
+        raise NotImplementedError
 
     def add_application(self, name: str, launch: Launch) -> None:
         """Add an application with its links, for `start`. It replaces an earlier one of that name. Raises UserError."""

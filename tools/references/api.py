@@ -50,7 +50,7 @@ def _subclasses(base: type) -> list[str]:
 
 
 SECTIONS = {
-    "Controlling a cluster": ["Cluster", "Network", "Client", "Application", "NodeStatus", "Rate"],
+    "Controlling a cluster": ["Cluster", "Network", "Client", "Process", "NodeStatus", "Rate"],
     "Declaring scenarios and rounds": [
         "scenario",
         "Settings",
@@ -66,7 +66,7 @@ SECTIONS = {
     "Your own checks": ["Evidence", "Finding", "Verdict", "linearizable_as", "ILLEGAL"],
     "Errors": _subclasses(Exception),
 }
-GIVEN = {"Cluster", "Network", "Client", "Application", "RoundContext", "Load", "Fault", *SECTIONS["Errors"]}
+GIVEN = {"Cluster", "Network", "Client", "Process", "RoundContext", "Load", "Fault", *SECTIONS["Errors"]}
 GIVEN |= {"NodeStatus", "Sides", "FileCall", "Operation", "Evidence"}
 """Classes whose instances come from the bench, so their constructors are left out."""
 FOR_THE_BENCH = {"Cluster.close", "Link.renamed", "Rate.wait_s"}

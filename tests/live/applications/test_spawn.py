@@ -9,7 +9,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from bench.api import CLIENT, Application, Cluster, Link, Settings, SlowDisk, Verdict, WaitTimeoutError, cuts
+from bench.api import CLIENT, Cluster, Link, Process, Settings, SlowDisk, Verdict, WaitTimeoutError, cuts
 from bench.cluster.scenario import Scenario
 from bench.core.timeline import Started, select
 from bench.live.backend import LiveCluster
@@ -39,13 +39,13 @@ while True:
 """Requests the status at each address in turn, and prints the result with the address's number."""
 
 
-def poller(cluster: Cluster, name: str, *addresses: object) -> Application:
+def poller(cluster: Cluster, name: str, *addresses: object) -> Process:
     application = cluster.spawn(name, [sys.executable, "-c", POLLER, *map(str, addresses)])
     application.wait_for_line("reached 1")
     return application
 
 
-def python(cluster: Cluster, source: str, name: str = "alice") -> Application:
+def python(cluster: Cluster, source: str, name: str = "alice") -> Process:
     return cluster.spawn(name, [sys.executable, "-c", source])
 
 

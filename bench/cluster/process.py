@@ -1,4 +1,4 @@
-"""`Application`: a program of the user's that runs beside the cluster, as a party of its network."""
+"""`Process`: a node or an application, as a test sees it."""
 
 import re
 from collections.abc import Callable, Sequence
@@ -29,14 +29,14 @@ class Waits(Protocol):
 
 
 @converts_method_arguments
-class Application(str):
-    """A program from `Cluster.spawn`. It is also its own name, so it can stand wherever a node's name can.
+class Process(str):
+    """An application from `Cluster.spawn`, or a node from `Cluster.process`. It is also its own name.
 
         alice = cluster.spawn("alice", ["node", "worker.js", "{client:n1}"])
         alice.wait_for_line("got the lock")
         cluster.pause(alice)
 
-    If it exits by itself with a status other than 0, the test fails, unless the test has called `wait_for_exit`.
+    If an application exits with a status other than 0, the test fails, unless the test has called `wait_for_exit`.
     A `timeout_s` is exact, because it is often the subject of the test. Without it, a wait is as `Cluster.wait_until`.
     """
 
@@ -53,9 +53,14 @@ class Application(str):
         return application
 
     @property
+    def pid(self) -> int | None:
+        """The ID of its first process, or None while it is down."""
+        return self._backend.processes.program(self).pid
+
+    @property
     def lines(self) -> list[str]:
-        """The lines that it has printed so far on its standard output and error, through all its restarts."""
-        return list(self._backend.processes.applications[self].lines())
+        """The lines that it has printed or logged so far, through all its restarts."""
+        return list(self._backend.processes.program(self).lines())
 
     def wait_for_line(self, pattern: str = "", *, new: bool = False, timeout_s: Seconds | None = None) -> str:
         """Wait up to `timeout_s` for a line in which the regular expression `pattern` matches, and return the line.
@@ -63,7 +68,7 @@ class Application(str):
         The search begins after the line that the last call returned. With `new`, only lines that the program prints
         from now on count. Raises `WaitTimeoutError`, at once if the program has exited without such a line.
         """
-        program = self._backend.processes.applications[self]
+        program = self._backend.processes.program(self)
         try:
             regex = re.compile(pattern)
         except re.error as error:
@@ -98,7 +103,7 @@ class Application(str):
 
         The status is negative for a signal, such as -9 after `Cluster.kill`.
         """
-        program = self._backend.processes.applications[self]
+        program = self._backend.processes.program(self)
         self._wait(lambda: program.exit_code is not None, f"{self} exits", timeout_s)
         program.accept_exit()
         assert program.exit_code is not None
@@ -109,10 +114,10 @@ class Application(str):
             if timeout_s is None:
                 self._waits.wait_until(condition, what)
             elif not self._waits.wait(timeout_s, until=condition):
-                state = f"\n  {self}: {self._backend.processes.applications[self].describe()}"
+                state = f"\n  {self}: {self._backend.processes.program(self).describe()}"
                 raise WaitTimeoutError(f"timed out after {timeout_s:g} s waiting until: {what}", state)
         except WaitTimeoutError as error:
-            error.application = str(self)
+            error.application = str(self) if self not in self._backend.nodes else None
             raise
 
 
