@@ -151,6 +151,7 @@ def test_an_isolated_redis_master_with_min_replicas_still_leads_but_refuses_writ
     assert "NOREPLICAS" in refusal
 
 
+@pytest.mark.timeout(300)  # Both replays repeat each pause of a slow browser.
 def test_a_seeded_bug_shows_on_the_live_page_and_its_clicks_are_kept(
     terminal: Terminal, browser: Chrome, monkeypatch: pytest.MonkeyPatch
 ) -> None:
