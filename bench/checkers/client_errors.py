@@ -1,4 +1,4 @@
-"""Errors of a client file or a description, which are no refusals by a node.
+"""The errors of a client file or a description, as opposed to a node's refusals.
 
 A KeyError in `get` may be a bug in that function, or its way of failing on a node's error message. The bench cannot
 tell which, so the run goes on. But an outage or a failed test that such an error may explain is only UNKNOWN.

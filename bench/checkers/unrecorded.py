@@ -148,7 +148,7 @@ def _time_of(request: UnrecordedRequest) -> float:
 def unless_explained(
     violation: Finding, writes: UnrecordedWrites, check_again: Callable[[WasWritten], Finding | None]
 ) -> Finding:
-    """Return the finding of a check that has reported this violation, allowing for the unrecorded writes.
+    """Return a violation that no unrecorded write explains, or else a weaker finding.
 
     `check_again` repeats the check without what some writes can explain. It returns None if it cannot tell.
     """

@@ -444,7 +444,7 @@ class UnrecordedRequest(NodeRecord, frozen=True):
     is_understood: bool = False
     """Whether it changes nothing but `keys` and `ranges`."""
     is_in_block: bool = False
-    """Whether it came inside a block of `Cluster.record`, which then does not tell the built-in checks what it does."""
+    """Whether it arrived during a block of `Cluster.record` that does not describe it for the built-in checks."""
 
 
 class UnrecordedResponse(Record, frozen=True):
@@ -455,7 +455,7 @@ class UnrecordedResponse(Record, frozen=True):
 
 
 class AddressDiscovered(NodeRecord, frozen=True):
-    """A response that tells another client of a port without a relay. That client may write anything there."""
+    """A response to another client that names a port without a relay. That client may write anything there."""
 
 
 class KeysShared(Record, frozen=True):

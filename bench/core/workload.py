@@ -95,7 +95,7 @@ class Workload:
     read_copy: Callable[[Sequence[str]], Request] | None = None
     """Returns a read of one or several names from the node's own copy, which may be stale."""
     despite_other_clients: Callable[[Check, Evidence, WasWritten], Finding | None] = lambda *_: None
-    """Runs one of the checks without what other clients' writes can explain, or returns None if it cannot tell."""
+    """Repeats a check without the reads that other clients' writes can explain, or returns None if it cannot."""
     request_types: tuple[type[Request], ...] = ()
     """The classes of its requests, which a stored history is read back into. `Invoke` needs no entry."""
 

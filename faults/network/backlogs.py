@@ -36,7 +36,7 @@ class _Backlog:
     read: dict[int, int] = field(default_factory=dict)
     """The bytes that each receiver has read so far, by the inode of the proxy's socket to it."""
     congested: set[int] = field(default_factory=set)
-    """Those of the sockets in which bytes pile up."""
+    """The sockets in which bytes pile up."""
 
 
 class Backlogs:

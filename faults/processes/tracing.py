@@ -16,12 +16,19 @@ from faults.processes import lifeline, proc
 
 PR_SET_PTRACER = 0x59616D61
 ANY = -1
-SINGLESTEP, GETREGS, SETREGS, DETACH, SEIZE, INTERRUPT = 9, 12, 13, 17, 0x4206, 0x4207
+SINGLESTEP = 9
+GETREGS = 12
+SETREGS = 13
+DETACH = 17
+SEIZE = 0x4206
+INTERRUPT = 0x4207
 """Requests of ptrace(2)."""
 WALL = 0x40000000
 """The flag by which `waitpid` reports any tracee."""
 Registers = ctypes.c_long * 27
-RAX, ORIG_RAX, RIP = 10, 15, 16
+RAX = 10
+ORIG_RAX = 15
+RIP = 16
 ARGUMENTS = (14, 13, 12, 7, 9)
 """Positions in `user_regs_struct` of x86-64."""
 PRCTL = 157

@@ -21,7 +21,14 @@ MODULE_WORDS = 48
 SAMPLE = 500
 """The number of functions by which a candidate for `gofunc` is tested."""
 ABSENT = 0xFFFFFFFF
-FUNCTION_NAMES, UNITS, FILES, PC_VALUES, FUNCTIONS, ENTRIES, TEXT, BSS = 1, 4, 7, 10, 13, 16, 22, 28
+FUNCTION_NAMES = 1
+UNITS = 4
+FILES = 7
+PC_VALUES = 10
+FUNCTIONS = 13
+ENTRIES = 16
+TEXT = 22
+BSS = 28
 """Positions in `runtime.moduledata`, in words. The first six are slices, whose length is in the next word."""
 FUNCTION = struct.Struct("<4xi8xIIIII")
 """The beginning of `runtime._func`, which has the fields of `_Function`."""
@@ -33,7 +40,7 @@ UNKNOWN_VERSION = "the bench reads only the goroutines of Go 1.18 to 1.27 on x86
 
 
 class Layout(NamedTuple):
-    """What differs between versions of Go."""
+    """The sizes and fields that depend on the version of Go."""
 
     function_bytes: int
     inlined_call: struct.Struct

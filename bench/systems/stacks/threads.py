@@ -13,7 +13,7 @@ TIMEOUT_S = 10.0
 """The time for the dump of one process."""
 MAX_DEPTH = 64
 OWN_FRAMES = 4
-"""The number of the program's own frames by which stacks are told apart."""
+"""The number of the program's own frames that identify a stack."""
 VOLATILE = re.compile(r"0x[0-9a-f]+\??")
 """Addresses, which differ between equal stacks."""
 

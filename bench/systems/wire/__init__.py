@@ -1,4 +1,4 @@
-"""Decoders of client protocols, which tell from a connection's bytes what its requests write.
+"""Decoders of client protocols, which find the keys that a connection's requests write.
 
 * `connection`: picks the decoder from the first bytes. It is the only module that other packages need.
 * `decoder`: what all decoders share.

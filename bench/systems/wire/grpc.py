@@ -12,9 +12,13 @@ from bench.systems.wire.decoder import Complete, Incoming, Parser, Report, Write
 
 PREFACE = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 BEGINNING = re.compile(rb"PRI \* HTTP/2")
-DATA, HEADERS, CONTINUATION = 0, 1, 9
+DATA = 0
+HEADERS = 1
+CONTINUATION = 9
 """Types of frames."""
-END_HEADERS, PADDED, PRIORITY = 0x4, 0x8, 0x20
+END_HEADERS = 0x4
+PADDED = 0x8
+PRIORITY = 0x20
 """Flags of frames."""
 PRIORITY_BYTES = 5
 FRAME_HEADER = struct.Struct("!3sBBI")

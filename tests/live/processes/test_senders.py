@@ -1,4 +1,4 @@
-"""A signal from outside is told from one that a program sends itself."""
+"""The bench distinguishes a signal from outside from one that a program sends itself."""
 
 import os
 import signal

@@ -1,4 +1,4 @@
-"""What a test does to a node with its own tools is not held against the system."""
+"""A test's own signals and requests to a node cause no finding against the system."""
 
 import contextlib
 import os

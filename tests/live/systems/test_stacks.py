@@ -49,7 +49,7 @@ def start(tmp_path: Path) -> Iterator[Start]:
 
 
 def assert_stuck_at(process: ManagedProcess, expected: Sequence[tuple[int, str]]) -> None:
-    """Assert that so many threads have each of these texts in their innermost own frame."""
+    """Assert, for each count and text, that this many threads have the text in their innermost own frame."""
     stacks: list[Stack] = []
 
     def has_all() -> bool:

@@ -1,4 +1,4 @@
-"""The bytes of a connection tell which keys it writes. Whatever they do not tell may write anything."""
+"""The decoders find the keys that a connection writes. An undecoded request may write any key."""
 
 import base64
 import hashlib
