@@ -79,10 +79,14 @@ def serving(
 
 def _dashboard(cluster: LiveCluster, commands: Commands) -> Blueprint:
     """Return the dashboard's routes, with a cache for each value that all open pages share."""
+
+    def active_faults() -> int:
+        return len(cluster.injector.active())
+
     quick_status = partial(commands.status, scan_bypasses=False)
-    status = shared(quick_status, STATUS_TTL_S, version=lambda: len(cluster.injector.active()))
+    status = shared(quick_status, STATUS_TTL_S, active_faults)
     traces = {node: cluster.backend.processes[node].plan.trace for node in cluster.nodes}
     picture = shared(RecentActivity(cluster, traces).picture, PICTURE_TTL_S)
     checks = RunningChecks(cluster.backend.recording.folder, cluster.plan.system)
-    violation = shared(checks.violation, CHECK_TTL_S, cpu_budget=CHECK_CPU_BUDGET, clock=time.monotonic)
+    violation = shared(checks.violation, CHECK_TTL_S, active_faults, CHECK_CPU_BUDGET, clock=time.monotonic)
     return cluster_blueprint(status, picture, commands.feed.after, violation)

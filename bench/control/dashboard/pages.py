@@ -8,6 +8,7 @@
 All but the page require the control API's token.
 """
 
+import math
 import threading
 import time
 from collections.abc import Callable, Sequence
@@ -51,21 +52,26 @@ def shared(
 ) -> Callable[[], T]:
     """Cache `compute` for all open pages: until `version` changes, or for `ttl_s`, or longer if it is expensive.
 
-    `clock` measures that cost. The default misses the work of other processes.
+    `clock` measures that cost. The default misses the work of other processes. The effects of a new version can come
+    late, so an expensive value is never cached for longer than the time since that change.
     """
     lock = threading.Lock()
     cached: dict[int, T] = {}  # The latest value only, by its version.
     due_s = 0.0
+    changed_s = -math.inf
 
     def get() -> T:
-        nonlocal cached, due_s
+        nonlocal cached, due_s, changed_s
         with lock:
             current = version() if version else 0
-            if current not in cached or time.monotonic() >= due_s:
+            now_s = time.monotonic()
+            if cached and current not in cached:
+                changed_s = now_s
+            if current not in cached or now_s >= due_s:
                 began_s = clock()
                 cached = {current: compute()}
                 cpu_s = clock() - began_s
-                due_s = time.monotonic() + max(ttl_s, cpu_s / cpu_budget)
+                due_s = time.monotonic() + max(ttl_s, min(cpu_s / cpu_budget, now_s - changed_s))
             return cached[current]
 
     return get

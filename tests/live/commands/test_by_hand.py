@@ -156,7 +156,7 @@ def test_a_seeded_bug_shows_on_the_live_page_and_its_clicks_are_kept(
     terminal: Terminal, browser: Chrome, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("BENCH_STATE_DIR", terminal.environment["BENCH_STATE_DIR"])
-    bench(terminal, "up 3 --flaw ack_on_append --detach")
+    bench(terminal, "up 3 --flaw endless_lease --detach")  # Unlike a lost write, two leaders need no lucky request.
     page = Page(browser, find("default").page())
     old = leader_of_majority(terminal)
     page.find("#request [value=put]").click()

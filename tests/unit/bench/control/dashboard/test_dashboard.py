@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import itertools
 import threading
 from pathlib import Path
 
@@ -65,6 +66,16 @@ def test_expensive_value_is_cached_beyond_its_ttl() -> None:
 
     cache = shared(compute, 0.0)
     assert [cache() for _ in range(3)] == [1, 1, 1]
+
+
+def test_expensive_value_is_computed_again_soon_after_a_change(calls: Calls) -> None:
+    """A violation shows seconds after its fault. A check that a busy machine has slowed must not hide it for long."""
+    version = 0
+    days_s = itertools.count(step=DAY_S)
+    cache = shared(calls, 0.0, lambda: version, clock=lambda: next(days_s))
+    assert [cache(), cache()] == [{"version": 1}] * 2
+    version = 1
+    assert [cache(), cache()] == [{"version": 2}, {"version": 3}]
 
 
 # Routes
