@@ -4,6 +4,7 @@ import socket
 import subprocess
 import sys
 from collections.abc import Callable
+from contextlib import ExitStack
 from pathlib import Path
 
 import pytest
@@ -119,13 +120,14 @@ def test_another_process_that_avoids_a_faulty_link_is_named(port: str, descripti
     def body(cluster: LiveCluster) -> None:
         own = cluster.backend.processes["n1"].plan.ports[port]
         cluster.wait_until(lambda: responds(own), "the port responds")
-        with cluster.network.cutting(cuts.between(CLIENT, "n1")):
+        command = [sys.executable, "-c", TALKER, str(own.port)]
+        # The process outlives the cut, whose end looks for it. A busy machine may skip every earlier look.
+        with ExitStack() as after_cut, cluster.network.cutting(cuts.between(CLIENT, "n1")):
             assert not responds(cluster.client_address("n1"))
-            with subprocess.Popen([sys.executable, "-c", TALKER, str(own.port)], stdout=subprocess.PIPE) as talker:
-                assert talker.stdout
-                for _ in range(30):
-                    talker.stdout.readline()
-                talker.kill()
+            talker = after_cut.enter_context(subprocess.Popen(command, stdout=subprocess.PIPE))
+            after_cut.callback(talker.kill)
+            assert talker.stdout
+            talker.stdout.readline()
 
     run = play(body, tmp_path, description=description)
     (finding,) = (finding for finding in run.findings if finding.check == "faults_hit")
