@@ -28,6 +28,7 @@ from bench.runs.runner import Run, open_run, run_case
 from bench.runs.specs import LEFT_OUT, spec_of
 from bench.scenarios.known_bugs import BUGS
 from bench.systems import forkserver
+from bench.systems.described.threads import mute_drivers
 from bench.systems.spec import DEFAULT_SYSTEM, NAMES, SystemSpec
 from faults.arguments import convert
 from faults.errors import UserError, require_known
@@ -270,6 +271,8 @@ def _fetch(config: pytest.Config, system: SystemSpec, world: str) -> None:
     if world == "live":
         require_linux()
         forkserver.preload()
+        if system.is_third_party:
+            mute_drivers()
         reason = why_unavailable() if system.needs_interceptor else None
         if reason:
             raise UnsupportedError(f"third-party systems need the syscall interceptor: {reason}")

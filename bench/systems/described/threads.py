@@ -3,11 +3,14 @@
 Starting a thread costs about as much as a request, so an idle one waits a moment for the next call.
 """
 
+import logging
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future
+from functools import cache, wraps
 from queue import Empty, SimpleQueue
 from typing import Any
+from weakref import WeakSet
 
 IDLE_S = 0.5
 """The time after which an idle thread ends. Under load, the next call comes far sooner."""
@@ -15,6 +18,8 @@ IDLE_S = 0.5
 _Call = tuple[Callable[[], object], Future[Any]]
 _idle: list[SimpleQueue[_Call]] = []
 """The inbox of each idle thread. A caller that removes one must send it a call."""
+_driver_threads = WeakSet[threading.Thread]()
+"""The threads of this module. After `mute_drivers`, also those that one of them starts."""
 
 
 def in_thread(function: Callable[[], object]) -> Future[Any]:
@@ -30,6 +35,7 @@ def in_thread(function: Callable[[], object]) -> Future[Any]:
 
 
 def _serve(inbox: SimpleQueue[_Call]) -> None:
+    _driver_threads.add(threading.current_thread())
     _run(*inbox.get())
     while True:
         _idle.append(inbox)
@@ -50,3 +56,31 @@ def _run(function: Callable[[], object], future: Future[Any]) -> None:
     except BaseException as error:  # noqa: BLE001
         future.set_exception(error)
         del future  # The traceback has this frame. A cycle would keep the connection, and its threads, alive.
+
+
+def mute_drivers() -> None:
+    """Keep the logs of the client file's libraries out of the root logger's present handlers.
+
+    A user's test may use the same library, whose logs must stay. So the thread decides, and not the logger's name.
+    """
+    _follow_new_threads()
+    for handler in logging.getLogger().handlers:
+        handler.addFilter(_is_not_from_driver)
+
+
+def _is_not_from_driver(_: logging.LogRecord) -> bool:
+    return threading.current_thread() not in _driver_threads
+
+
+@cache
+def _follow_new_threads() -> None:
+    """Wrap `Thread.start`, as tracing libraries do. Python does not record which thread has started another."""
+    start = threading.Thread.start
+
+    @wraps(start)
+    def start_with_origin(self: threading.Thread) -> None:
+        if threading.current_thread() in _driver_threads:
+            _driver_threads.add(self)
+        start(self)
+
+    threading.Thread.start = start_with_origin  # type: ignore[method-assign]
