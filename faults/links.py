@@ -196,3 +196,16 @@ def peer_links(nodes: Iterable[str]) -> tuple[Link, ...]:
 def client_links(nodes: Iterable[str]) -> tuple[Link, ...]:
     """Return the link from `CLIENT` to each of `nodes`."""
     return tuple(Link(CLIENT, node) for node in nodes)
+
+
+class Activity(NamedTuple):
+    """The use of a link between two readings of its counters."""
+
+    link: Link
+    sent_bytes: int
+    """The bytes from the link's source to its target, whichever of them has opened the connection."""
+    opened: int
+    """The connections of the link's source that the second reading is the first to see."""
+    closed: int
+    unseen: int
+    """Its other attempts to connect. They failed, or their connections closed too soon for a count of their bytes."""

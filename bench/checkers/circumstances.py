@@ -16,6 +16,7 @@ from bench.analysis.periods import (
     with_lasting_strands,
 )
 from bench.checkers.fault_coverage import bypass_reason
+from bench.checkers.suspects import LOSSES, serving_node_notes, without_bystanders
 from bench.core.evidence import Evidence
 from bench.core.expected import Expected
 from bench.core.timeline import (
@@ -34,7 +35,7 @@ from bench.core.timeline import (
     Triggered,
     UnsyncedDataLost,
 )
-from bench.core.verdict import Anomaly, Finding, Verdict, distinct_violations
+from bench.core.verdict import Anomaly, Finding, Verdict, by_precedence, distinct_violations
 from faults.kinds import Cut, DamagedFile, DiskLoss, FailedFsync, Fault, FullDisk, PowerLoss, Stop, Target
 from faults.links import Link, Mode
 from faults.phrases import describe_links, listed
@@ -47,10 +48,20 @@ MAX_NOTES_OF_A_KIND = 3
 """The limit for notes on the bench's failures, and for those on the faults at an earlier request."""
 MAX_FAULT_NOTES = 5
 """The limit for notes on recent faults. A random schedule can have dozens."""
+MAX_CLUES = 2
+"""The limit for notes on other proofs."""
 TOGETHER_S = 0.2
 """Equal faults that end within this time share a note."""
 HOLD_NOTE = "this arose under a hold, which is a stalled proxy and not a partition: it accepts connections and bytes"
-LOSSES = (Anomaly.LOST_WRITE, Anomaly.LOST_OR_STALE, Anomaly.LOST_MESSAGE)
+MECHANISMS = (
+    Anomaly.TWO_LEADERS,
+    Anomaly.DECREASING_TERM,
+    Anomaly.CHANGED_INDEX,
+    Anomaly.REORDERED_WRITES,
+    Anomaly.DUPLICATE_WRITE,
+    Anomaly.DIVERGED_REPLICAS,
+)
+"""The anomalies that show how a system went wrong. The others show only the effect on its clients."""
 DISK_FAULTS = (PowerLoss, FailedFsync, FullDisk)
 INTERRUPTED = re.compile(r"\bEINTR\b|[Ii]nterrupted system call")
 
@@ -151,17 +162,31 @@ def _cause_of_stall(stall: Finding, findings: Sequence[Finding], evidence: Evide
     return None
 
 
+def with_clues(findings: Sequence[Finding]) -> list[Finding]:
+    """Add to the first proof, the only one that reports show, a note for each other proof that shows a mechanism."""
+    proofs = [finding for finding in by_precedence(findings) if finding.verdict is Verdict.INVALID]
+    if not proofs:
+        return list(findings)
+    first, *others = proofs
+    mechanisms = set(MECHANISMS) - {first.anomaly}
+    clues = {proof.anomaly: proof for proof in reversed(others) if proof.anomaly in mechanisms}
+    notes = [f"a second finding: {clue.reason}" for clue in by_precedence(clues.values())[:MAX_CLUES]]
+    return [replace(first, notes=(*notes, *first.notes)) if finding is first else finding for finding in findings]
+
+
 def with_notes(finding: Finding, evidence: Evidence) -> Finding:
     """Add to a violation what else had happened to its nodes, and to the bench."""
     if not finding.verdict.is_violation:
         return finding
     since_s = causes_since_s(finding, evidence)
     at_s = evidence.end_s if finding.at_s is None else finding.at_s
+    suspects = without_bystanders(finding, evidence)
     notes = (
-        *_recent_fault_notes(finding, evidence, since_s, at_s)[:MAX_FAULT_NOTES],
-        *_earlier_fault_notes(finding, evidence, at_s),
+        *serving_node_notes(finding, evidence),
+        *_recent_fault_notes(finding, suspects, since_s, at_s)[:MAX_FAULT_NOTES],
+        *_earlier_fault_notes(finding, suspects, at_s),
         *_disk_notes(finding, evidence, since_s, at_s),
-        *_event_notes(finding, evidence, since_s, at_s),
+        *_event_notes(finding, suspects, since_s, at_s),
         *_bench_notes(finding, evidence, at_s),
         *finding.notes,
     )

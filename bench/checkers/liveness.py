@@ -12,7 +12,7 @@ import itertools
 import math
 import re
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import Literal, NamedTuple
 
@@ -276,22 +276,28 @@ def _matching_entry(outage: Outage, causes: Sequence[RecentFault], evidence: Evi
 def _explained(outage: Outage, causes: Sequence[RecentFault], evidence: Evidence) -> Finding:
     """Return the outage's finding with the nodes' responses, and with the entry that would declare it expected."""
     since_s, due_s = outage.interval
-    details = (*outage.finding.details, *_responses(evidence, since_s, due_s))
+    details = (*outage.finding.details, *_responses(evidence, outage.finding.nodes, since_s, due_s))
     finding = replace(outage.finding, details=details)
     limit_s: Literal["any"] | int = "any"
     if math.isfinite(outage.lasted_s):
         limit_s = LIMIT_STEP_S * math.ceil(LIMIT_MARGIN * outage.lasted_s / LIMIT_STEP_S)
-        was_healed = any(due_s <= cause.period.until_s <= since_s + outage.lasted_s for cause in causes)
-        if was_healed:  # More patience would only wait for the heal.
+        healed = [cause for cause in causes if due_s <= cause.period.until_s <= since_s + outage.lasted_s]
+        if healed:  # More patience would only wait for the heal.
+            causes = healed
             finding = replace(finding, notes=("it ended only after a fault was healed",))
         else:
             finding = replace(finding, advice=("it ended by itself; if the system is only slow, raise --patience",))
+    elif not causes:  # No design explains that, and the entry would hide every other outage.
+        return finding
     fault = causes[0].fault.kind if causes else ""
     return with_suggestion(finding, evidence, Expected(outage=limit_s, fault=fault))
 
 
-def _responses(evidence: Evidence, since_s: float, until_s: float) -> Iterator[str]:
-    """Yield each node's last role, and its most common responses to the requests of the interval."""
+def _responses(evidence: Evidence, first: Collection[str], since_s: float, until_s: float) -> Iterator[str]:
+    """Yield each node's last role, and its most common responses to the requests of the interval.
+
+    The nodes of `first` come first, because a terminal shows only a few lines.
+    """
     counts: dict[str, Counter[str]] = defaultdict(Counter)
     for op in evidence.history:
         if since_s <= op.invoked_s <= until_s:
@@ -299,7 +305,7 @@ def _responses(evidence: Evidence, since_s: float, until_s: float) -> Iterator[s
             outcome = "ok" if op.is_final else DURATION.sub("", error)
             counts[op.node][f"{op.request.function}: {outcome}"] += 1
     last_statuses = {status.node: status for status in evidence.records(Status) if status.at_s <= until_s}
-    for node in sorted(counts):
+    for node in sorted(counts, key=lambda node: (node not in first, node)):
         status = last_statuses.get(node)
         if status is None or status.role == "Unknown":
             yield f"requests to {node} meanwhile"

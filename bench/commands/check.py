@@ -120,7 +120,7 @@ def _check_run(run: StoredRun, scenarios: Path | None, system: SystemSpec | None
         result = recheck(run, own_checks)
     distinct = distinct_violations(result.findings.all)
     shown = [finding for finding in result.findings.all if not finding.is_secondary or finding in distinct]
-    lines = list(terminal.findings(shown))
+    lines = [*terminal.findings(shown), *terminal.advice(shown)]
     if result.stored:
         changed = [finding for finding in result.stored.all if finding not in result.findings.all]
         lines += [f"originally {finding.verdict} {finding.check}: {finding.reason}" for finding in changed]

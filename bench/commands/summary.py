@@ -193,7 +193,7 @@ def _describe_violation(search: Search, kind: str, rows: float) -> list[str]:
         return brief(view_of(run.stored), [finding], replay, rows)
     finding = replace(_with_occurrences(search, kind), details=())
     system = terminal.system_of(run.stored.manifest) if run else ""
-    return [*terminal.finding(finding, system=system), f"replay: {replay}"]
+    return [*terminal.finding(finding, system=system), *terminal.advice([finding]), f"replay: {replay}"]
 
 
 def _with_occurrences(search: Search, kind: str, *, names_round: bool = True) -> Finding:

@@ -5,7 +5,7 @@ import math
 from collections.abc import Callable, Iterator, Mapping
 from dataclasses import dataclass, field, replace
 from functools import cached_property
-from typing import Any, Self, TypeVar, cast
+from typing import Any, NamedTuple, Self, TypeVar, cast
 
 import msgspec
 
@@ -17,6 +17,14 @@ from bench.core.timeline import ApplicationStarted, R, Ready, Record, ScenarioEn
 T = TypeVar("T")
 TraceRecord = Mapping[str, Any]
 """One line of the trace that a node writes itself: `at_s`, `event` and the event's own fields."""
+
+
+class LogLine(NamedTuple):
+    """A line of a run's merged log. Reports show these, but no check reads them."""
+
+    node: str
+    at_s: float
+    message: str
 
 
 @dataclass(frozen=True)

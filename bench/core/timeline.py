@@ -16,7 +16,7 @@ from bench.core.steps import Command
 from faults.disk.data_loss import DataLoss, DiskModel
 from faults.kinds import AnyFault, Target, Trigger
 from faults.kinds.mechanisms import Hits
-from faults.links import Link
+from faults.links import Activity, Link
 from faults.phrases import counted, listed, some_of
 
 
@@ -343,6 +343,13 @@ class Status(NodeRecord, frozen=True):
     """In a sharded system, the key for which the node has this role."""
 
 
+class LinksUsed(Record, frozen=True):
+    """The bytes and connections on the links of nodes and applications since `since_s`. Idle links are left out."""
+
+    since_s: float
+    links: tuple[Activity, ...]
+
+
 class Stack(msgspec.Struct, frozen=True, array_like=True):
     """The place at which `count` threads of a node are."""
 
@@ -395,10 +402,6 @@ class StateDigest(NodeRecord, frozen=True):
 
     index: int
     digest: str
-
-    @property
-    def phrase(self) -> str:
-        return f"reported the digest {self.digest} at index {self.index}"
 
 
 class DigestFailed(NodeRecord, frozen=True):
@@ -665,6 +668,7 @@ AnyRecord = _concrete(Record)
 R = TypeVar("R", bound=Record)
 FREQUENT = (
     Status,
+    LinksUsed,
     StateDigest,
     Logged,
     UnrecordedRequest,

@@ -350,6 +350,7 @@ class LiveBackend(Backend):
     def _on_record(self, record: Record) -> None:
         if isinstance(record, FaultBegan | FaultEnded | Started):
             self._statuses.note_change()
+            self.links.note_change()
         if isinstance(record, FaultEnded):
             self._backoff_until_s = backoff_end_s(self.timeline)
         match record:

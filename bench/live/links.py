@@ -7,7 +7,16 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from concurrent.futures import Future, ThreadPoolExecutor
 from functools import partial
 
-from bench.core.timeline import BenchFailed, Bypassed, HalfClosed, NoPacketDrops, RoundsPlanned, Timeline, select
+from bench.core.timeline import (
+    BenchFailed,
+    Bypassed,
+    HalfClosed,
+    LinksUsed,
+    NoPacketDrops,
+    RoundsPlanned,
+    Timeline,
+    select,
+)
 from bench.live.application import LiveApplication
 from bench.live.bypasses import Bypass, Bypasses
 from bench.live.external_clients import ExternalClients
@@ -29,6 +38,11 @@ STAY_BEHIND = (
     "or make each node advertise its proxy, whose address is {public} in the system's description"
 )
 AS_A_ROLE = "no link leads to an application's own ports, so describe a program that accepts connections as a role"
+ACTIVITY_INTERVAL_S = 0.25
+"""The time between two records of the links' activity."""
+CALM_ACTIVITY_INTERVAL_S = 1.0
+"""The same once no fault has changed for `CALM_AFTER_S`. A cluster of `up` may run all day."""
+CALM_AFTER_S = 60.0
 
 
 class LiveLinks(Links):
@@ -58,6 +72,9 @@ class LiveLinks(Links):
         self._timeline = timeline
         self._forwarded_s = stalls.awake_s()
         """The last time at which no Toxiproxy was suspended."""
+        self._activity_noted_s = 0.0
+        self._changed_s = 0.0
+        """The time at which a fault last began or ended, or a node started."""
         self._rng = random.Random(f"{seed}/datagrams")
         self._dropped_datagrams = Counter[Link]()
         self._datagram_relay: DatagramRelay | None = None
@@ -134,6 +151,7 @@ class LiveLinks(Links):
         """Adjust the links to the nodes that run, and yield the failures of Toxiproxy. Call this periodically."""
         self.proxies.maintain()
         self._system.traffic.sample()
+        self._record_activity()
         for link in sorted(self.proxies.leaks()):
             yield f"bytes crossed a cut on a connection {link}; if a node sends with a TTL of 255, cut with mode hold"
         for link in sorted(self.proxies.overdue()):
@@ -146,6 +164,18 @@ class LiveLinks(Links):
             yield "links forwarded nothing: a signal suspended Toxiproxy; run this again"
         if next(iter(servers)).ran_out_of_files():  # All servers share one log.
             yield "Toxiproxy ran out of file descriptors, and links are dead; raise the limit with ulimit -n"
+
+    def note_change(self) -> None:
+        """Record the activity of the links often from now on, as after a fault."""
+        self._changed_s = self._timeline.clock()
+
+    def _record_activity(self) -> None:
+        now_s = self._timeline.clock()
+        is_calm = now_s > self._changed_s + CALM_AFTER_S
+        if now_s >= self._activity_noted_s + (CALM_ACTIVITY_INTERVAL_S if is_calm else ACTIVITY_INTERVAL_S):
+            since_s, self._activity_noted_s = self._activity_noted_s, now_s
+            if used := self.proxies.activity():
+                self._timeline.record(LinksUsed(round(now_s, 4), round(since_s, 4), tuple(used)))
 
     def client_routes(self, node: str, *, recorded: bool = False) -> dict[str, tuple[Address, Address]]:
         plan = self._nodes[node].plan

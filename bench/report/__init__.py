@@ -2,11 +2,11 @@
 
     StoredRun -> RunView -> Chart -> SVG -> report.html, `show --svg` and the dashboard
 
-`run_view` loads a run, and `explain` and `causes` select the events that led to a violation. `chart`, `node_lanes` and
-`client_lanes` turn evidence into `shapes`, measured in seconds. `drawing` lays them out as SVG, which `static/chart.js`
-only zooms, so the picture also works without scripts. `page` renders the HTML and `writer` stores it. `terminal` and
-`link_matrix` produce plain text, `stacks` selects the places where nodes were stuck, and `brief` fits a finding onto
-one screen.
+`run_view` loads a run, and `explain` and `causes` select the events that led to a violation. `chart` and the modules of
+its lanes turn evidence into `shapes`, measured in seconds. `drawing` lays them out as SVG, which `static/chart.js` only
+zooms, so the picture also works without scripts. `log_panel` puts the logs on the same axis. `page` renders the HTML
+and `writer` stores it. `terminal` and `link_matrix` produce plain text, `stacks` selects the places where nodes were
+stuck, and `brief` fits a finding onto one screen.
 
 * Large runs are summarised, and the picture notes what it omits.
 * All text is escaped, and the content security policy allows only the page's own script.

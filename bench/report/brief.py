@@ -13,6 +13,7 @@ from bench.core.verdict import Finding, Verdict, in_report_order
 from bench.report import terminal
 from bench.report.causes import Explanation
 from bench.report.explain import explain_stored_run
+from bench.report.link_lanes import link_clues
 from bench.report.log_excerpts import application_excerpts, node_excerpts
 from bench.report.run_view import RunView
 from bench.report.stacks import MAX_STACKS, stuck_nodes
@@ -57,8 +58,10 @@ def brief(view: RunView, findings: Sequence[Finding], replay: str, rows: float =
     system = terminal.system_of(view.run.manifest)
     head = terminal.findings(shown, None if view.case else view.evidence, system)
     head += _case(view, findings[0], is_whole=is_whole)
-    foot = _paths(view, replay)
-    stacks = _sections(stuck_nodes(findings, view.evidence, None if is_whole else MAX_STACKS))
+    foot = [*terminal.advice(findings), *_paths(view, replay)]
+    stacks = _sections(
+        link_clues(findings, view.evidence) | stuck_nodes(findings, view.evidence, None if is_whole else MAX_STACKS)
+    )
     spare = max(MIN_EVIDENCE_ROWS, rows - height([*head, *stacks, *foot]))
     return [*head, *_evidence(view, findings[0], explanation, spare), *stacks, *foot]
 

@@ -15,6 +15,7 @@ from dataclasses import dataclass, replace
 
 from bench.analysis.periods import DECIMALS, disturbances, fault_periods
 from bench.checkers.circumstances import causes_since_s
+from bench.checkers.suspects import without_bystanders
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.operations import Operation, Outcome
 from bench.core.timeline import Logged
@@ -111,7 +112,9 @@ def black_box_causes(finding: Finding, evidence: Evidence, at_s: float) -> Expla
     ]
     since_s = causes_since_s(finding, evidence)
     # The log is shown by itself.
-    timeline = tuple(record for record in evidence.timeline if not isinstance(record, Logged))
+    timeline = tuple(
+        record for record in without_bystanders(finding, evidence).timeline if not isinstance(record, Logged)
+    )
     observed = [event for event in of_black_box(replace(evidence, timeline=timeline)) if event.at_s <= at_s]
     observed.sort(key=lambda event: event.at_s)
     observed = _with_essentials(finding, evidence, observed, at_s)

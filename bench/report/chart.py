@@ -4,20 +4,20 @@ In a large run, only the operations closest to a violation are drawn individuall
 a violation, the operations closest to a fault or role change are drawn.
 """
 
-import bisect
-import heapq
 import itertools
 from collections.abc import Iterable, Iterator, Sequence
 
 import msgspec
 
 from bench.analysis.periods import round_of
-from bench.core.evidence import Evidence
+from bench.core.evidence import Evidence, LogLine
 from bench.core.timeline import RoundEnded
 from bench.core.verdict import Finding, distinct_violations, first_violation
 from bench.report import node_lanes
 from bench.report.client_lanes import ClientLanes
-from bench.report.shapes import Chart, Group, Lane, Message, Pin, Span
+from bench.report.link_lanes import link_lanes
+from bench.report.log_panel import log_lanes
+from bench.report.shapes import Chart, Group, Lane, Message, Pin, Span, closest
 
 MAX_OPERATIONS = 1500
 """The operations that are drawn individually. Each is an element of the SVG, so a limit keeps the page small."""
@@ -41,6 +41,7 @@ def chart_of(
     findings: Sequence[Finding] = (),
     *,
     messages: Sequence[Message] = (),
+    log: Sequence[LogLine] = (),
     final_burst_s: tuple[float, float] | None = None,
     from_s: float = 0.0,
     now_s: float | None = None,
@@ -65,15 +66,12 @@ def chart_of(
     sent = messages or tuple(node_lanes.votes(evidence.traces))
     drawn_messages = closest([message.sent_s for message in sent], instants, MAX_MESSAGES)
 
-    lanes = [*_round_lanes(evidence, first_violation(violations)), *upper, *clients.lanes(drawn_operations)]
+    lanes = [*_round_lanes(evidence, first_violation(violations)), *upper, *clients.lanes(frozenset(drawn_operations))]
+    lanes += link_lanes(evidence, from_s, to_s)
+    lanes += log_lanes(log, [*members, *evidence.applications], to_s)
     lanes.sort(key=lambda lane: list(Group).index(lane.group))
     cited_s = [op.invoked_s for op, _ in clients.cited]
-    omissions = []
-    if len(drawn_operations) < len(clients.background):
-        share = f"{len(drawn_operations):,} of {len(clients.background):,}"
-        omissions.append(f"{share} operations are drawn, those closest to key events; pale bars aggregate the rest")
-    if len(drawn_messages) < len(sent):
-        omissions.append(f"{len(drawn_messages):,} of {len(sent):,} messages are drawn, those closest to key events")
+    omissions = list(_omissions(len(clients.background), len(sent)))
     if sent and not messages:
         omissions.append("the only known messages are the votes that elected a leader")
     return Chart(
@@ -88,6 +86,14 @@ def chart_of(
     )
 
 
+def _omissions(operations: int, messages: int) -> Iterator[str]:
+    if operations > MAX_OPERATIONS:
+        share = f"{MAX_OPERATIONS:,} of {operations:,}"
+        yield f"{share} operations are drawn, those closest to key events; pale bars aggregate the rest"
+    if messages > MAX_MESSAGES:
+        yield f"{MAX_MESSAGES:,} of {messages:,} messages are drawn, those closest to key events"
+
+
 def _end_s(evidence: Evidence, pins: Iterable[Pin]) -> float:
     """Return the end of the axis for a run that has ended. An empty run gets one second."""
     return max([evidence.end_s, *(pin.at_s for pin in pins)]) or 1.0
@@ -98,17 +104,6 @@ def _key_instants(pins: Sequence[Pin], lanes: Iterable[Lane]) -> list[float]:
     if pins:
         return sorted(pin.at_s for pin in pins)
     return sorted({span.from_s for lane in lanes for span in lane.spans})
-
-
-def closest(times: Sequence[float], instants: Sequence[float], limit: int) -> frozenset[int]:
-    """Return the indexes of up to `limit` times that are closest to any of the sorted `instants`."""
-
-    def distance(index: int) -> float:
-        after = bisect.bisect(instants, times[index])
-        neighbours_s = instants[max(0, after - 1) : after + 1]
-        return min((abs(times[index] - near_s) for near_s in neighbours_s), default=0.0)
-
-    return frozenset(heapq.nsmallest(limit, range(len(times)), key=distance))
 
 
 def _violation_window(

@@ -12,7 +12,7 @@ from html import escape
 from statistics import median
 from typing import NamedTuple
 
-from bench.report.shapes import Chart, Column, CommitStep, Group, Lane, Message, Span
+from bench.report.shapes import Chart, Column, CommitStep, Group, Lane, Mark, Message, Span
 from bench.text.phrases import xml_safe
 
 WIDTH = 1000
@@ -65,6 +65,8 @@ LANE_STYLES = {
     Group.NODES: LaneStyle("nodes", 36),
     Group.APPLICATIONS: LaneStyle("applications", 36),
     Group.FAULTS: LaneStyle("faults", 16),
+    Group.LOGS: LaneStyle("log lines", 12),
+    Group.LINKS: LaneStyle("traffic", 12),
     Group.EVIDENCE: LaneStyle("operations that show the violation", 28, LINE_HEIGHT),
     Group.SCENARIO: LaneStyle("scenario operations", 28, LINE_HEIGHT),
     Group.CLIENTS: LaneStyle("client operations", 11),
@@ -84,6 +86,10 @@ LEGEND_TEXTS = {
     "failed": "failed",
     "unknown": "no response: outcome unknown",
     "idle": "skipped: nothing succeeded or changed",
+    "carried": "carried bytes",
+    "dialled": "short or failed connections",
+    "opened": "a connection opened",
+    "closed": "a connection closed",
     "vote": "a vote",
     "start": "a restart",
     "order": "operator action or snapshot",
@@ -92,7 +98,7 @@ LEGEND_TEXTS = {
     "lost": "a lost message",
 }
 """The legend text for each CSS class."""
-LEGEND_LINE_LENGTHS = {"vote": 0, "start": 0, "order": 0, "message": 10, "lost": 10}
+LEGEND_LINE_LENGTHS = {"vote": 0, "start": 0, "order": 0, "opened": 0, "closed": 0, "message": 10, "lost": 10}
 """The CSS classes that the legend shows as a line instead of a box. Length 0 draws a dot."""
 
 
@@ -276,10 +282,12 @@ class _Drawing:
                 yield self._rect(span, top + FAULT_TOP, FAULT_HEIGHT)
             else:
                 yield self._rect(span, top + ROLE_TOP, ROLE_BOTTOM - ROLE_TOP)
-        for mark in lane.marks:
-            self.kinds.add(mark.kind)
-            title = _title(f"{lane.name} {mark.text}, {mark.at_s:.4f}")
-            yield f'<path class="mark {mark.kind}" d="M{self.x(mark.at_s)} {top + ROLE_BOTTOM}h0">{title}</path>'
+        yield from (self._mark(lane, mark, top + ROLE_BOTTOM) for mark in lane.marks)
+
+    def _mark(self, lane: Lane, mark: Mark, y: int) -> str:
+        self.kinds.add(mark.kind)
+        title = _title(f"{lane.name} {mark.text}, {mark.at_s:.4f}")
+        return f'<path class="mark {mark.kind}" d="M{self.x(mark.at_s)} {y}h0">{title}</path>'
 
     def _commits(self, steps: Iterable[CommitStep], bottom: int) -> str:
         self.kinds.add("commits")
@@ -296,6 +304,8 @@ class _Drawing:
         if lane.group is Group.ROUNDS:  # A round's bar lies behind all lanes.
             height = self.bottom - top
         yield from (self._rect(span, top + above + 1, height - above - 2) for span in lane.spans)
+        for mark in lane.marks:  # A connection often opens as another closes, so each kind has its own half.
+            yield self._mark(lane, mark, top + height // 3 * (2 if mark.kind == "closed" else 1))
 
     def _column(self, column: Column, top: int, height: int) -> str:
         bar_height = max(column.high - column.low, 2 / height) * height

@@ -11,7 +11,7 @@ from msgspec import structs, to_builtins
 
 from bench import PROGRAM, __version__
 from bench.core.case import Case
-from bench.core.timeline import RoundEnded, StateDigest
+from bench.core.timeline import RoundEnded
 from bench.core.verdict import Finding, first_violation
 from bench.report import page, terminal
 from bench.report.redaction import redact, redact_source
@@ -177,8 +177,7 @@ def _summaries(own: Path | None) -> dict[str, str]:
 def _issue(view: RunView, finding: Finding, system: schema.Description | None, own: Path | None, **more: object) -> str:
     manifest = view.run.manifest
     used = fields_in(to_builtins(system))
-    records = (record for record in view.evidence.timeline if not isinstance(record, StateDigest))
-    events = [*of_timeline(records), *of_operators(view.evidence.history)]
+    events = [*of_timeline(view.evidence.timeline), *of_operators(view.evidence.history)]
     return page.template("issue.md").render(
         **more,
         title=manifest.system_title,

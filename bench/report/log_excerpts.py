@@ -4,11 +4,10 @@ import math
 import re
 from collections import deque
 from collections.abc import Iterable, Iterator
-from typing import NamedTuple
 
 from bench.checkers.crashes import LATE_LINES_S
 from bench.checkers.logs import LogPatterns, readable
-from bench.core.evidence import Evidence
+from bench.core.evidence import Evidence, LogLine
 from bench.core.timeline import Started
 from bench.core.verdict import Finding, Verdict
 from bench.runs.store import StoredRun
@@ -36,15 +35,6 @@ FRAME_OR_RULE = re.compile(r"\s*at \S+\(.*\)|\W*")
 NUMBER = re.compile(r"\b[\da-f]{8}[\da-f-]*\b|\d+")
 
 
-class Line(NamedTuple):
-    node: str
-    at_s: float
-    text: str
-
-    def __str__(self) -> str:
-        return f"{self.at_s:9.4f}  {self.text[:MAX_CHARS]}"
-
-
 def log_excerpts(
     run: StoredRun, evidence: Evidence, finding: Finding | None, *, with_applications: bool = True
 ) -> dict[str, list[str]]:
@@ -62,12 +52,12 @@ def _end_s(evidence: Evidence, finding: Finding | None) -> float:
 
 def application_excerpts(run: StoredRun, evidence: Evidence, finding: Finding | None) -> dict[str, list[str]]:
     """Return each application's last lines as it printed them. Unlike a node's, they may differ only in a number."""
-    log = list(_parse(run)) if evidence.applications else []
+    log = list(read_log(run)) if evidence.applications else []
     until_s = _end_s(evidence, finding)
     excerpts = {}
     for name in evidence.applications:
         if lines := [line for line in log if line.node == name and line.at_s <= until_s + LATE_OUTPUT_S]:
-            excerpts[f"the last lines of {name}"] = list(map(str, lines[-APPLICATION_LINES:]))
+            excerpts[f"the last lines of {name}"] = list(map(_shown, lines[-APPLICATION_LINES:]))
     return excerpts
 
 
@@ -75,7 +65,7 @@ def node_excerpts(
     run: StoredRun, evidence: Evidence, finding: Finding | None, lines_each: int | None = None
 ) -> dict[str, list[str]]:
     """Return the excerpts for the finding's nodes, or else for all. `lines_each` makes them shorter than usual."""
-    log = list(_parse(run))
+    log = list(read_log(run))
     until_s = _end_s(evidence, finding)
     named = [node for node in finding.nodes if node not in evidence.applications] if finding else []
     nodes = named[:MAX_NODES] or run.manifest.plan.nodes
@@ -90,7 +80,7 @@ def node_excerpts(
     return excerpts
 
 
-def _lines_of_process(log: Iterable[Line], node: str, crashed_s: float, evidence: Evidence) -> list[Line]:
+def _lines_of_process(log: Iterable[LogLine], node: str, crashed_s: float, evidence: Evidence) -> list[LogLine]:
     """Return the lines of the node's process that crashed at this time, including those that arrived late."""
     starts_s = [start.at_s for start in evidence.records(Started) if start.node == node]
     since_s = max((at_s for at_s in starts_s if at_s <= crashed_s), default=0.0)
@@ -99,17 +89,21 @@ def _lines_of_process(log: Iterable[Line], node: str, crashed_s: float, evidence
     return [line for line in log if line.node == node and since_s <= line.at_s < until_s]
 
 
-def _parse(run: StoredRun) -> Iterator[Line]:
-    """Yield the lines. One without a prefix, as in a traceback, continues the previous one."""
-    line = Line("", 0, "")
+def read_log(run: StoredRun) -> Iterator[LogLine]:
+    """Yield the lines of a stored run. One without a prefix, as in a traceback, continues the previous one."""
+    line = LogLine("", 0, "")
     for text in run.log_lines():
         found = SIMULATED_LINE.match(text) or LIVE_LINE.match(text)
-        line = Line(found["node"], float(found["at_s"]), found["text"]) if found else line._replace(text=text)
-        if line.text.strip():
+        line = LogLine(found["node"], float(found["at_s"]), found["text"]) if found else line._replace(message=text)
+        if line.message.strip():
             yield line
 
 
-def _around_panic(lines: list[Line], count: int) -> list[str]:
+def _shown(line: LogLine) -> str:
+    return f"{line.at_s:9.4f}  {line.message[:MAX_CHARS]}"
+
+
+def _around_panic(lines: list[LogLine], count: int) -> list[str]:
     """Return `count` lines: the first panic with its stack, or else the last ones."""
     panic = _position_of_panic(lines)
     if panic is None:
@@ -118,32 +112,32 @@ def _around_panic(lines: list[Line], count: int) -> list[str]:
     return _readable_lines(lines[max(0, panic - before) : panic + count])[:count]
 
 
-def _position_of_panic(lines: list[Line]) -> int | None:
+def _position_of_panic(lines: list[LogLine]) -> int | None:
     for position, line in enumerate(lines):
         if line.at_s > lines[-1].at_s - PANIC_WINDOW_S:
-            match = LogPatterns().search(line.text)
+            match = LogPatterns().search(line.message)
             if match and match.is_panic:
                 return position
     return None
 
 
-def _readable_lines(lines: Iterable[Line]) -> list[str]:
+def _readable_lines(lines: Iterable[LogLine]) -> list[str]:
     """Format the lines. A line of JSON with a stack trace becomes several."""
     formatted = []
     for line in lines:
-        for part in readable(line.text).expandtabs(4).splitlines():
-            formatted.append(str(line._replace(text=part)))
+        for part in readable(line.message).expandtabs(4).splitlines():
+            formatted.append(_shown(line._replace(message=part)))
     return formatted
 
 
-def _distinct(lines: Iterable[Line]) -> list[str]:
+def _distinct(lines: Iterable[LogLine]) -> list[str]:
     """Return the last line of each kind with the number of such lines. Their messages differ only in numbers."""
-    messages = (line for line in lines if not FRAME_OR_RULE.fullmatch(line.text))
-    last: dict[str, tuple[Line, int]] = {}
+    messages = (line for line in lines if not FRAME_OR_RULE.fullmatch(line.message))
+    last: dict[str, tuple[LogLine, int]] = {}
     for line in deque(messages, maxlen=MAX_COMPARED):
-        text = readable(line.text).partition("\n")[0]
-        message = text.partition(" [")[0] if line.text.startswith("{") else text  # Without the other fields of JSON.
+        text = readable(line.message).partition("\n")[0]
+        message = text.partition(" [")[0] if line.message.startswith("{") else text  # Without the other fields of JSON.
         kind = NUMBER.sub("", message)
         _, count = last.pop(kind, (line, 0))  # Inserting it anew keeps the kinds in the order of their last lines.
-        last[kind] = line._replace(text=text), count + 1
-    return [f"{line} ({count} like this)" if count > 1 else str(line) for line, count in last.values()]
+        last[kind] = line._replace(message=text), count + 1
+    return [f"{_shown(line)} ({count} like this)" if count > 1 else _shown(line) for line, count in last.values()]

@@ -31,8 +31,9 @@ from bench.core.verdict import (
 from bench.ending.obligations import Duty, Row, obligations
 from bench.report import terminal
 from bench.report.drawing import svg
+from bench.report.link_lanes import link_clues
+from bench.report.log_panel import log_panel
 from bench.report.run_view import RunView
-from bench.report.shapes import Group
 from bench.report.stacks import stuck_nodes
 from bench.runs import checking
 from bench.runs.store import RunState
@@ -57,6 +58,7 @@ class FindingView(NamedTuple):
     risk: str
     """The possible consequence, if known."""
     active_faults: list[str]
+    """Only for a failed test. For other findings, the notes name the faults that matter."""
     round: RoundEnded | None
     is_in_ending: bool
 
@@ -81,7 +83,6 @@ def page(view: RunView) -> str:
         obligations=_by_subject(rows),
         duties=[duty for duty in Duty if any(row.duty is duty for row in rows)],
         rounds=list(view.evidence.records(RoundEnded)),
-        fault_spans=[span for lane in view.chart.lanes if lane.group is Group.FAULTS for span in lane.spans],
         expected=terminal.expected(Counter(rule for finding in view.findings for rule in finding.expected)),
         flaw=about(manifest.plan.flaw) if manifest.plan.flaw and manifest.plan.flaw in BUGS else "",
         bug=BUGS.get(manifest.plan.flaw or ""),
@@ -91,7 +92,9 @@ def page(view: RunView) -> str:
         attached=attached,
         case_base64=base64.b64encode(view.case.to_json()).decode() if view.case else "",
         commands=dict(_next_commands(view, attached)),
-        stacks=stuck_nodes(failures, view.evidence, most=None),
+        advice=terminal.advice(failures),
+        clues=link_clues(failures, view.evidence) | stuck_nodes(failures, view.evidence, most=None),
+        panel=log_panel(view.log, view.evidence, view.chart, with_applications=view.with_applications),
         log=terminal.log(view.run, view.evidence, leading, with_applications=view.with_applications),
     )
 
@@ -130,7 +133,7 @@ def _finding_view(finding: Finding, view: RunView) -> FindingView:
         finding,
         description,
         risk,
-        active_faults=periods.active_faults(view.evidence, finding.at_s),
+        active_faults=periods.active_faults(view.evidence, finding.at_s) if finding.verdict is Verdict.FAILED else [],
         round=periods.round_of(finding, rounds),
         is_in_ending=periods.shows_in_ending(finding, rounds),
     )

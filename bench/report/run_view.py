@@ -6,13 +6,14 @@ from dataclasses import dataclass, replace
 import msgspec
 
 from bench.core.case import Case
-from bench.core.evidence import Evidence, TraceRecord
+from bench.core.evidence import Evidence, LogLine, TraceRecord
 from bench.core.schedule import Schedule
 from bench.core.steps import Steps
 from bench.core.verdict import Finding, first_violation
 from bench.report.causes import Explanation
 from bench.report.chart import chart_of
 from bench.report.explain import Replay, explain_stored_run, replay_with_causes
+from bench.report.log_excerpts import read_log
 from bench.report.shapes import Chart, Message
 from bench.runs.manifest import Manifest, code_digest
 from bench.runs.store import StoredRun
@@ -37,6 +38,7 @@ class RunView:
     explanation: Explanation | None
     """The explanation of the first violation."""
     chart: Chart
+    log: Sequence[LogLine]
     with_applications: bool = True
     """Whether the report quotes the output of applications. That of an export does not."""
 
@@ -61,14 +63,16 @@ def view_of(run: StoredRun) -> RunView:
         explanation = explain_stored_run(evidence, run.manifest, violation)
     traces = dict(evidence.traces)
     traces.update(_complete_traces(evidence.traces, replay.traces))
+    log = list(read_log(run))
     chart = chart_of(
         replace(evidence, traces=traces),
         run.manifest.plan.nodes,
         findings,
         messages=tuple(_messages(replay)),
+        log=log,
         final_burst_s=explanation.final_burst_s if explanation is not None else None,
     )
-    return RunView(run, evidence, findings, case, explanation, chart)
+    return RunView(run, evidence, findings, case, explanation, chart, log)
 
 
 def _replay(case: Case | None, manifest: Manifest, operations: int) -> Replay:

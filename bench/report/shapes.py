@@ -1,5 +1,8 @@
 """The shapes on the time axis, in seconds rather than pixels. All are serialisable as JSON."""
 
+import bisect
+import heapq
+from collections.abc import Sequence
 from enum import StrEnum
 
 import msgspec
@@ -62,6 +65,8 @@ class Group(StrEnum):
     APPLICATIONS = "applications"
     EVIDENCE = "evidence"
     FAULTS = "faults"
+    LOGS = "logs"
+    LINKS = "links"
     SCENARIO = "scenario"
     CLIENTS = "clients"
     RATE = "rate"
@@ -110,3 +115,14 @@ class Chart(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     pins: tuple[Pin, ...] = ()
     omissions: tuple[str, ...] = ()
     """Notes on the shapes that are omitted or aggregated."""
+
+
+def closest(times: Sequence[float], instants: Sequence[float], limit: int) -> list[int]:
+    """Return the indexes of up to `limit` times that are closest to any of the sorted `instants`, the closest first."""
+
+    def distance(index: int) -> float:
+        after = bisect.bisect(instants, times[index])
+        neighbours_s = instants[max(0, after - 1) : after + 1]
+        return min((abs(times[index] - near_s) for near_s in neighbours_s), default=0.0)
+
+    return heapq.nsmallest(limit, range(len(times)), key=distance)

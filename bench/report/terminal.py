@@ -27,6 +27,7 @@ from bench.core.verdict import (
 )
 from bench.ending.obligations import obligations
 from bench.report.causes import black_box_causes
+from bench.report.link_lanes import link_clues
 from bench.report.log_excerpts import log_excerpts
 from bench.report.stacks import MAX_STACKS, stuck_nodes
 from bench.rounds import ROUNDS
@@ -64,11 +65,13 @@ def explain(run: StoredRun, *, whole: bool = False) -> str:
     sections = {
         "obligations since the last fault": _obligations(evidence) if whole else [],
         "timeline, in seconds from the start": events if whole else _shortened(events, run),
+        **link_clues(shown, evidence),
         **stuck_nodes(shown, evidence, None if whole else MAX_STACKS),
-        **log_excerpts(run, evidence, first),
+        **(log_excerpts(run, evidence, first) if has_failed or stored is None else {}),
     }
     paths = {
         "evidence": location,
+        "all logs": [f"{PROGRAM} logs --run {run.id}"] if whole else [],
         "in a browser": [str(run.report)] if run.report.exists() else [],
         "to reproduce": [repeat] if repeat else [],
     }
@@ -76,6 +79,7 @@ def explain(run: StoredRun, *, whole: bool = False) -> str:
     rendered = [_section(heading, lines) for heading, lines in sections.items() if lines]
     # A whole timeline has thousands of lines, and would push the findings off the screen.
     rendered.insert(len(rendered) if whole else 0, result)
+    rendered += advice(shown)
     rendered += [_section(heading, lines) for heading, lines in paths.items() if lines]
     return "\n".join(rendered)
 
@@ -229,10 +233,15 @@ def finding(finding: Finding, evidence: Evidence | None = None, system: str = ""
     if finding.verdict is Verdict.INVALID and finding.detected_by is not None and not system:
         yield f"{indent}detected by {finding.detected_by.description}"
     yield from (f"{indent}{line}" for line in finding.details)
-    yield from (f"{indent}note: {line}" for line in (*finding.notes, *finding.advice))
+    yield from (f"{indent}note: {line}" for line in finding.notes)
     if system or evidence is None or finding.at_s is None or not finding.verdict.is_violation:
         return
     yield from (f"{indent}active fault: {line}" for line in active_faults(evidence, finding.at_s))
+
+
+def advice(items: Iterable[Finding]) -> list[str]:
+    """Return the findings' advice. It can make a real bug pass, so it comes after all evidence."""
+    return list(dict.fromkeys(f"advice: {line}" for item in items for line in item.advice))
 
 
 def repeat_command(run: StoredRun) -> str:

@@ -11,7 +11,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from bench.analysis.periods import fault_periods
-from bench.checkers.circumstances import with_consequences, with_notes
+from bench.checkers.circumstances import with_clues, with_consequences, with_notes
 from bench.checkers.client_errors import unless_client_error
 from bench.checkers.fault_coverage import faults_hit, some_fault_hit
 from bench.checkers.unrecorded import UnrecordedWrites, unless_explained, with_note_on_blocks
@@ -88,7 +88,8 @@ def check_all(checks: Iterable[AnyCheck], evidence: Evidence, run: RunCheck | No
         *_findings_of(not_tested, evidence, run),
     ]
     linked = with_consequences(findings, evidence)
-    return tuple(unless_client_error(with_notes(finding, evidence), evidence) for finding in linked)
+    noted = [unless_client_error(with_notes(finding, evidence), evidence) for finding in linked]
+    return tuple(with_clues(noted))
 
 
 def _findings_of(checks: Iterable[AnyCheck], evidence: Evidence, run: RunCheck) -> Iterator[Finding]:

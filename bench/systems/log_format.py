@@ -2,17 +2,11 @@
 
 import logging
 import re
-from typing import NamedTuple
 
+from bench.core.evidence import LogLine
 from faults.unpatched import time
 
 MERGED_LINE = re.compile(r"(\S+) +(-?\d+\.\d{4}) \w+ +\S+: ?(.*)")
-
-
-class LogLine(NamedTuple):
-    node: str
-    at_s: float
-    message: str
 
 
 def parse_line(text: str) -> LogLine | None:

@@ -325,26 +325,31 @@ def of_black_box(evidence: Evidence) -> Iterator[Event]:
     """Yield the events of nodes that write no trace: faults, restarts, reported leaders and diverged states."""
     yield from of_faults(evidence.timeline)
     yield from of_states({}, evidence.timeline)
+    yield from of_reported_leaders(evidence.timeline)
     started: set[str] = set()
-    shown_terms: set[int] = set()
-    roles: dict[tuple[str, str], str] = {}
     for record in evidence.timeline:
         if isinstance(record, timeline.Started):
             if record.node in started:
                 yield from of_timeline([record])
             started.add(record.node)
-        elif isinstance(record, timeline.Status) and record.term is None:
-            if record.role == "Leader" and roles.get((record.node, record.key)) != "Leader":
-                shard = f" for the key {record.key}" if record.key else ""
-                yield Event(record.at_s, (record.node,), f"reported the role Leader{shard}", EventKind.ELECTED)
-            roles[record.node, record.key] = record.role
-        elif isinstance(record, timeline.Status) and record.role == "Leader":
-            if record.term is not None and record.term not in shown_terms:
-                shown_terms.add(record.term)
-                text = f"reported the role Leader in term {record.term}"
-                yield Event(record.at_s, (record.node,), text, EventKind.ELECTED)
         elif isinstance(record, timeline.Remark):
             yield Event(record.at_s, ("bench",), f"noted: {record.words}")
+
+
+def of_reported_leaders(records: Iterable[Record]) -> Iterator[Event]:
+    """Yield the first status of each leadership."""
+    shown_terms: set[int] = set()
+    roles: dict[tuple[str, str], str] = {}
+    for status in select(records, timeline.Status):
+        if status.term is None:
+            if status.role == "Leader" and roles.get((status.node, status.key)) != "Leader":
+                shard = f" for the key {status.key}" if status.key else ""
+                yield Event(status.at_s, (status.node,), f"reported the role Leader{shard}", EventKind.ELECTED)
+            roles[status.node, status.key] = status.role
+        elif status.role == "Leader" and status.term not in shown_terms:
+            shown_terms.add(status.term)
+            text = f"reported the role Leader in term {status.term}"
+            yield Event(status.at_s, (status.node,), text, EventKind.ELECTED)
 
 
 def _update_links(

@@ -18,7 +18,7 @@ from dataclasses import replace
 from typing import TypeVar
 
 from faults.active import ActiveFaults
-from faults.links import CLIENT, UP, Link, LinkState, Mode, Route
+from faults.links import CLIENT, UP, Activity, Link, LinkState, Mode, Route
 from faults.network.backlogs import Backlogs
 from faults.network.borrowed import reset_on_exit
 from faults.network.firewall import SETTLE_POLL_S, Firewall, Rules
@@ -26,7 +26,7 @@ from faults.network.listening import is_listening
 from faults.network.sockets import accept_queue, open_connections
 from faults.network.toxics import REFUSING_STREAMS, Streams, Toxics, adds_cut, duplex_streams, is_held, is_refused
 from faults.network.toxiproxy import ToxiproxyError, ToxiproxyServer
-from faults.network.traffic import ByteCounter
+from faults.network.traffic import ActivityMeter, ByteCounter
 from faults.unpatched import time
 
 T = TypeVar("T")
@@ -68,6 +68,7 @@ class ToxiproxyNetwork:
         self._toxics = Toxics(self._servers)
         self._firewall = Firewall(self._servers)
         self._bytes = ByteCounter(self._servers)
+        self._meter = ActivityMeter()
         self._backlogs = Backlogs(self._servers)
         self._connections = Counter[Route]()
         """The attempts to connect, and the open connections that a fault has closed."""
@@ -194,6 +195,10 @@ class ToxiproxyNetwork:
                     counts[route.link] += self._connections[route]
         return counts
 
+    def activity(self) -> list[Activity]:
+        """Return the use of the links since the last call, except for those of `CLIENT`. Call this from one thread."""
+        return self._meter.read([route for route in self.routes if route.link.source != CLIENT])
+
     def count_bytes(self) -> None:
         """Count the bytes that toxics have met so far. Call this before connections close, as before a kill."""
         with self.faults.lock:
@@ -263,6 +268,7 @@ class ToxiproxyNetwork:
         if route is None or route.link.source == CLIENT:
             return True
         self._connections[route] += 1
+        self._meter.note_attempt(route.link)
         if self._firewall.rules.get(route):
             return True
         if not is_listening(route.upstream):

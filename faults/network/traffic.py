@@ -1,9 +1,10 @@
-"""The bytes that nodes have sent into proxies, according to the kernel's counters for Toxiproxy's sockets."""
+"""The bytes and connections on links, according to the kernel's counters for Toxiproxy's sockets."""
 
 from collections import Counter
 from collections.abc import Collection, Mapping
+from typing import NamedTuple
 
-from faults.links import Route
+from faults.links import Activity, Link, Route
 from faults.network.sockets import open_connections, socket_inodes
 from faults.network.toxiproxy import ToxiproxyServer
 from faults.unpatched import time
@@ -58,3 +59,44 @@ class ByteCounter:
         if routes and self._due_s <= now_s:
             self.count(routes)
             self._due_s = now_s + min(now_s - self._watched_since_s, MAX_PAUSE_S)
+
+
+class _Reading(NamedTuple):
+    """The counters of one connection."""
+
+    link: Link
+    from_source: int = 0
+    to_source: int = 0
+
+
+class ActivityMeter:
+    """The use of all links, from the connections that their proxies have accepted. Only one thread may `read`."""
+
+    def __init__(self) -> None:
+        self._attempts: list[Link] = []
+        self._last: dict[tuple[int, int], _Reading] = {}
+        """The open connections, by the proxy's port and the source's."""
+
+    def note_attempt(self, link: Link) -> None:
+        self._attempts.append(link)
+
+    def read(self, routes: Collection[Route]) -> list[Activity]:
+        """Return the activity since the last call, for each link that has any."""
+        attempts = Counter(self._attempts.pop() for _ in range(len(self._attempts)))  # Other threads may append.
+        links = {route.listen.port: route.link for route in routes}
+        readings = {
+            (end.local_port, end.remote_port()): _Reading(link, end.bytes_received(), end.bytes_delivered())
+            for end in open_connections()
+            if (link := links.get(end.local_port))
+        }
+        sent = Counter[Link]()
+        for ports, reading in readings.items():
+            last = self._last.get(ports, _Reading(reading.link))
+            sent[reading.link] += max(0, reading.from_source - last.from_source)
+            sent[reading.link.reverse] += max(0, reading.to_source - last.to_source)
+        opened = Counter(readings[ports].link for ports in readings.keys() - self._last.keys())
+        closed = Counter(self._last[ports].link for ports in self._last.keys() - readings.keys())
+        self._last = readings
+        unseen = attempts - opened
+        used = sorted(sent + opened + closed + unseen)
+        return [Activity(link, sent[link], opened[link], closed[link], unseen[link]) for link in used]

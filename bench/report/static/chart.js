@@ -10,6 +10,7 @@ const CHAR_WIDTH = 6.1;
 const TICKS = 10;
 
 const MIN_VIEW_S = 2e-5;
+const MAX_CLICK_PIXELS = 3; // A pointer that moves further drags the picture.
 const KEYS = "Drag to move; Ctrl and wheel, or + and −, to zoom; arrow keys to move; 0 to reset.";
 
 /** Cut `text` to `room` characters. With very little room, keep only a leading node name or number. */
@@ -24,10 +25,11 @@ function shorten(text, room) {
  * Add zoom and pan to the picture in `element`. If `svg` is given, insert it first.
  *
  * `update(svg)` replaces the picture and keeps the view; a view at the end of the run follows the end.
- * `show(from_s, to_s)` zooms to a period, and `look(at_s)` to an instant. Times are seconds since the run's start.
+ * `show(from_s, to_s)` zooms to a period, and `look(at_s)` to an instant. `mark(at_s)` draws a line at an instant.
+ * A click in the plot sends the event "moment", whose detail is its time. Times are seconds since the run's start.
  */
 export function draw(element, svg) {
-  let picture, plot, from, to, axis, broke, view, pointer;
+  let picture, plot, from, to, axis, broke, view, pointer, chosen;
 
   const load = (newer) => {
     if (newer !== undefined) {
@@ -43,7 +45,7 @@ export function draw(element, svg) {
     broke = picture.dataset.broke?.split(" ").map(Number).map(placeOf);
     picture.classList.add("zooms");
     picture.setAttribute("tabindex", "0");
-    plot.insertAdjacentHTML("beforeend", '<path class="cursor"/>');
+    plot.insertAdjacentHTML("beforeend", '<path class="chosen"/><path class="cursor"/>');
   };
 
   // Coordinates. The plot is drawn `DRAWN_WIDTH` units wide, and shown `plotWidth()` pixels wide.
@@ -126,8 +128,10 @@ export function draw(element, svg) {
 
   // The cursor and its readout.
   const point = (target) => {
-    const x = pointer === undefined ? -9 : pixel(pointer);
-    plot.querySelector(".cursor").setAttribute("d", `M${x} 0V${plot.getAttribute("height")}`);
+    for (const [line, at] of [[".cursor", pointer], [".chosen", chosen]]) {
+      const x = at === undefined ? -9 : pixel(at);
+      plot.querySelector(line).setAttribute("d", `M${x} 0V${plot.getAttribute("height")}`);
+    }
     const text = target?.closest(".time *")?.querySelector("title")?.textContent;
     const at = pointer === undefined ? "" : `${timeOf(pointer).toFixed(decimals((view[1] - view[0]) / plotWidth()))} s`;
     readout.textContent = at ? [at, text].filter(Boolean).join("  ") : KEYS;
@@ -158,6 +162,10 @@ export function draw(element, svg) {
     const half = Math.min(view[1] - view[0], (to - from) / 10, closer) / 2;
     pointer = at;
     show(at - half, at + half);
+  };
+  const mark = (time) => {
+    chosen = placeOf(time);
+    point();
   };
   const update = (newer) => {
     const showsEnd = view[1] >= to;
@@ -203,9 +211,15 @@ export function draw(element, svg) {
     keys[event.key]();
   });
   const at = (event) => instant(event.clientX - picture.getBoundingClientRect().left - left());
-  let dragStart;
+  let dragStart, pressedX;
   element.addEventListener("pointerdown", (event) => {
     if (event.button === 0 && event.target.closest(".plot")) dragStart = at(event);
+    pressedX = event.clientX;
+  });
+  element.addEventListener("click", (event) => {
+    const isInPlot = event.target.closest("svg.chart") && view[0] <= at(event) && at(event) <= view[1];
+    if (!isInPlot || Math.abs(event.clientX - pressedX) > MAX_CLICK_PIXELS) return;
+    element.dispatchEvent(new CustomEvent("moment", { detail: timeOf(at(event)) }));
   });
   element.addEventListener("pointermove", (event) => {
     if (!event.target.closest("svg.chart")) return;
@@ -228,5 +242,5 @@ export function draw(element, svg) {
   if (hasFailedRound) showFailedRound();
   else whole();
   new ResizeObserver(place).observe(element);
-  return { update, show: (begins, ends) => show(placeOf(begins), placeOf(ends)), look };
+  return { update, show: (begins, ends) => show(placeOf(begins), placeOf(ends)), look, mark };
 }

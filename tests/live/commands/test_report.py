@@ -10,7 +10,7 @@ import pytest
 
 pytest.importorskip("selenium", reason="selenium is not installed; run: pip install -r requirements-dev.txt")
 
-from selenium.webdriver import Chrome
+from selenium.webdriver import ActionChains, Chrome
 from selenium.webdriver.common.by import By
 from selenium.webdriver.remote.webelement import WebElement
 from selenium.webdriver.support.wait import WebDriverWait
@@ -91,7 +91,7 @@ def test_report_of_forty_rounds_opens_on_the_one_that_failed(browser: Chrome, tm
     assert in_view(browser, "rect.suspect")
     assert width_of(browser, "rect.suspect") > width_of(browser, "svg.chart") / 2
     for part in ("header", ".words"):
-        assert "n2 is on a wall clock that is off by +30 s" in find(browser, part).text
+        assert "on a wall clock that is off by +30 s" in find(browser, part).text
         assert "+29 s" not in find(browser, part).text
     assert errors(browser) == []
 
@@ -123,6 +123,54 @@ def test_clicking_a_finding_moves_cursor_to_its_time(report: Chrome) -> None:
     readout = find(report, ".chart-tools output").text
     assert float(readout.split()[0]) == pytest.approx(at_s, abs=0.001)
     eventually(report, lambda: in_view(report, ".chart .cursor"))
+
+
+def click_at(page: Chrome, selector: str) -> None:
+    ActionChains(page, duration=0).move_to_element(find(page, selector)).click().perform()
+
+
+def listed(page: Chrome) -> list[str]:
+    """Return the lines in the log panel, without their times."""
+    return [" ".join(line.split()[1:]) for line in find(page, "#lines").text.splitlines()]
+
+
+@pytest.fixture
+def long_log(browser: Chrome, tmp_path: Path) -> Chrome:
+    """Open the report of a run in which n1 logs 3,000 lines, and n2 and n3 one each while n3 is paused."""
+
+    def pause(cluster: Cluster) -> None:
+        cluster.backend.pass_time(1)
+        cluster.pause("n3")
+        cluster.backend.pass_time(2)
+        cluster.resume("n3")
+        cluster.backend.pass_time(3)
+
+    run = run_scenario(replace(SCENARIOS["three_nodes"], play=pause), runs=tmp_path, world="simulated")
+    lines = [(number / 1000, "n1", f"tick {number}") for number in range(3000)]
+    lines += [(1.5005, "n2", "lost <b>peer</b> 3"), (1.5006, "n3", "Lost peer 2")]
+    text = "".join(f"{node} {at_s:9.4f} INFO    log: {line}\n" for at_s, node, line in sorted(lines))
+    (run.folder / "cluster.log").write_text(text)
+    write(run.stored)
+    browser.get(run.stored.report.as_uri())
+    return browser
+
+
+def test_a_click_in_the_picture_shows_the_states_and_lines_of_that_moment(long_log: Chrome) -> None:
+    assert "n2 lost <b>peer</b> 3" not in listed(long_log)
+    click_at(long_log, "rect.pause.injected")
+    assert float(find(long_log, "#moment").text.split()[0]) == pytest.approx(1.5, abs=0.05)
+    assert "n2 lost <b>peer</b> 3" in listed(long_log)
+    states = find(long_log, "#states").text.splitlines()
+    assert ["paused" in state for state in states] == [False, False, True]
+    assert in_view(long_log, "#lines")
+    assert errors(long_log) == []
+
+
+def test_the_whole_log_can_be_searched_and_filtered_by_node(long_log: Chrome) -> None:
+    find(long_log, "#filter [type=search]").send_keys("lost")
+    assert listed(long_log) == ["n2 lost <b>peer</b> 3", "n3 Lost peer 2"]
+    find(long_log, "#filter [value=n2]").click()
+    assert listed(long_log) == ["n3 Lost peer 2"]
 
 
 def test_labels_are_not_clipped_at_any_width(report: Chrome) -> None:

@@ -14,7 +14,7 @@ from bench.control.commands import Commands
 from bench.core.case import Plan
 from bench.core.evidence import Evidence
 from bench.core.operations import Join, Outcome
-from bench.core.timeline import Bypassed, FaultEnded, select
+from bench.core.timeline import Bypassed, FaultEnded, LinksUsed, select
 from bench.core.verdict import Finding, Verdict
 from bench.live.backend import LiveCluster
 from bench.live.waiting import wait_until
@@ -47,6 +47,21 @@ def check_coverage(cluster: LiveCluster) -> Finding:
 
 def applied(cluster: LiveCluster, node: str) -> int:
     return cluster.wait_until(lambda: cluster.status(node), f"{node} answers").applied_index
+
+
+def test_the_timeline_has_the_bytes_and_connections_of_each_link(cluster: LiveCluster) -> None:
+    def total(field: str, since_s: float) -> int:
+        records = (used for used in select(cluster.timeline, LinksUsed) if used.at_s > since_s)
+        return sum(getattr(use, field) for used in records for use in used.links if use.link.target == follower)
+
+    follower = follower_of(cluster)
+    since_s = cluster.now_s
+    cluster.put("large", "x" * 50_000)
+    cluster.wait_until(lambda: total("sent_bytes", since_s) > 50_000, "the value has crossed a link")
+    assert total("opened", 0) > 0
+    since_s = cluster.now_s
+    cluster.kill(follower)
+    cluster.wait_until(lambda: total("closed", since_s), "a connection has closed")
 
 
 @pytest.mark.parametrize(("host", "mode"), [("LOCALHOST", Mode.BLACKHOLE), ("127.0.0.93", Mode.REFUSE)])

@@ -477,8 +477,15 @@ def test_an_outage_that_never_ended_is_not_said_to_have_ended() -> None:
 @pytest.mark.parametrize("fault", [Pause("alice"), Cut(sources=("alice",))])
 def test_an_outage_is_not_put_down_to_a_fault_of_an_application(fault: Pause | Cut) -> None:
     finding = check_history(requests(), ApplicationStarted(0, "alice", "worker"), *active(fault, 1))
-    assert suggested(finding) == (Expected(outage="any"),)
+    assert not finding.advice, "no design explains an endless outage without a fault"
     assert "alice" not in f"{finding.reason} {finding.notes}"
+
+
+def test_the_suggested_entry_names_the_fault_whose_heal_ended_the_outage() -> None:
+    history = requests(2, 22) + requests(22, 24, OK)
+    finding = check_history(history, *active(Pause("n3"), 1, 21), *active(FullDisk("n1"), 1, 1.5))
+    assert [entry.fault for entry in suggested(finding)] == ["pause"]
+    assert "--patience" not in " ".join(finding.advice)
 
 
 def test_outages_under_different_faults_stay_apart() -> None:
@@ -533,7 +540,8 @@ def hang_disk(cluster: SimulatedCluster, leader: str) -> None:
 
 def check_recovery(outcome: StallOutcome | None, expected: tuple[Expected, ...] = ()) -> Finding:
     ended = EndingFinished(51.0, 10.0, Stall(30.0, "n2 did not respond") if outcome else None, outcome)
-    return service_recovers(Evidence(tuple(requests()), {}, (ended,), expected=expected))
+    timeline = (*active(Pause("n2"), 8, 10), ended)
+    return service_recovers(Evidence(tuple(requests()), {}, timeline, expected=expected))
 
 
 @pytest.mark.parametrize(

@@ -1,0 +1,156 @@
+"""The suspects for a violation: what its nodes had just done, and the faults that can have touched it."""
+
+import itertools
+from collections.abc import Callable, Iterator
+from dataclasses import replace
+from typing import NamedTuple
+
+from msgspec import structs
+
+from bench.analysis.periods import LATE_PROOF_S, Period, fault_periods
+from bench.core.evidence import Evidence
+from bench.core.operations import Access, Operation
+from bench.core.timeline import FaultBegan, FaultEnded, Record, Started, Status, Triggered, UnsyncedDataLost
+from bench.core.verdict import Anomaly, Finding, Verdict
+from faults.kinds import ClockJump, Pause, Target
+from faults.phrases import in_term
+
+LOSSES = (Anomaly.LOST_WRITE, Anomaly.LOST_OR_STALE, Anomaly.LOST_MESSAGE)
+OLD_READS = (Anomaly.STALE_READ, Anomaly.NON_MONOTONIC_READ)
+"""The anomalies in which the cluster has the data, so that the cause is on the way of one read."""
+JUST_S = 3.0
+"""A node has just done something if that was within this time of an operation."""
+
+
+class Change(NamedTuple):
+    at_s: float
+    phrase: str
+
+
+def serving_node_notes(finding: Finding, evidence: Evidence) -> Iterator[str]:
+    """Describe the node that gave a proof's wrong response. For a loss, first describe the one that acknowledged."""
+    cited = _cited(finding, evidence) if finding.verdict is Verdict.INVALID else []
+    if len(cited) > 1 and finding.anomaly in LOSSES:
+        yield from _notes_on(cited[0], evidence, "the lost write")
+    if cited:
+        yield from _notes_on(cited[-1], evidence, "this write" if _is_write(cited[-1]) else "this read")
+
+
+def _cited(finding: Finding, evidence: Evidence) -> list[Operation]:
+    wanted = [(cited.client, cited.invoked_s) for cited in finding.operations]
+    found = {(op.client, op.invoked_s): op for op in evidence.history} if wanted else {}
+    return [found[key] for key in wanted if key in found]
+
+
+def _is_write(op: Operation) -> bool:
+    return op.request.access is Access.WRITE
+
+
+def _notes_on(op: Operation, evidence: Evidence, noun: str) -> Iterator[str]:
+    """Yield the changes of the operation's node around that time, and its role unless it has just won that."""
+    until_s = op.completed_s + LATE_PROOF_S
+    changes = [change for change in _changes(op.node, evidence) if op.invoked_s - JUST_S <= change.at_s <= until_s]
+    for change in sorted(changes)[-2:]:
+        yield f"{op.node} {change.phrase} {_relative_to(op, change.at_s)} {noun}"
+    own = _last_status(op.node, evidence, op.invoked_s)
+    leader = _last_leader(evidence, op.completed_s)
+    if own is None or leader is None or (changes and leader.node == op.node):
+        return
+    note = f"at {noun}, {op.node} had last reported the role {own.role}{in_term(own.term)}"
+    if leader.node != op.node:
+        note += f", {'but' if own.role == 'Leader' else 'and'} {leader.node} was the leader{in_term(leader.term)}"
+    yield note
+
+
+def _relative_to(op: Operation, at_s: float) -> str:
+    if at_s < op.invoked_s:
+        return f"{op.invoked_s - at_s:.2f} s before"
+    return "during" if at_s <= op.completed_s else "at about the time of"  # Statuses are polled, and so come late.
+
+
+def _changes(node: str, evidence: Evidence) -> Iterator[Change]:
+    """Yield the node's restarts, the ends of its pauses, and the times at which it gained or lost the leadership."""
+    starts = [start for start in evidence.records(Started) if start.node == node]
+    yield from (Change(start.at_s, "restarted") for start in starts[1:])
+    for period in fault_periods(evidence.timeline):
+        if isinstance(period.fault, Pause) and period.target == node:
+            yield Change(period.until_s, "resumed from a pause")
+    statuses = (status for status in evidence.records(Status) if status.node == node and not status.key)
+    for before, after in itertools.pairwise(statuses):
+        if after.role == "Leader" and (before.role, before.term) != (after.role, after.term):
+            yield Change(after.at_s, f"won term {after.term}" if after.term else "became the leader")
+        elif before.role == "Leader" and after.role != "Leader":
+            yield Change(after.at_s, "stopped leading")
+
+
+def _last_status(node: str, evidence: Evidence, at_s: float) -> Status | None:
+    statuses = [status for status in evidence.records(Status) if status.node == node and status.at_s <= at_s]
+    return statuses[-1] if statuses else None
+
+
+def _last_leader(evidence: Evidence, at_s: float) -> Status | None:
+    """Return the report of the leader with the highest term so far. A sharded system has none."""
+    reports = (status for status in evidence.records(Status) if status.at_s <= at_s and not status.key)
+    leaders = (status for status in reports if status.role == "Leader")
+    return max(leaders, key=lambda status: (status.term or 0, status.at_s), default=None)
+
+
+def without_bystanders(finding: Finding, evidence: Evidence) -> Evidence:
+    """Return the evidence without the faults that cannot have touched the violation. It is only for explanations."""
+    is_suspect = _suspicion(finding, evidence)
+    periods = fault_periods(evidence.timeline)
+    cleared = [period for period in periods if is_suspect and not is_suspect(period)]
+    if not cleared:
+        return evidence
+    return replace(evidence, timeline=tuple(_without(cleared, evidence)))
+
+
+def _suspicion(finding: Finding, evidence: Evidence) -> Callable[[Period], bool] | None:
+    """Return the test for a fault that can have touched the violation, or None if any fault can have."""
+    if finding.verdict is Verdict.OUTAGE and finding.since_s is not None:
+        return _suspicion_of_outage(finding.nodes, finding.since_s, evidence)
+    cited = _cited(finding, evidence) if finding.anomaly in OLD_READS else []
+    if not cited:
+        return None
+    *earlier, read = cited
+    leader = _last_leader(evidence, read.completed_s + LATE_PROOF_S)
+    own = _last_status(read.node, evidence, read.invoked_s)
+    if leader is None or own is None:  # Without a leader, any node can contribute to a read.
+        return None
+    on_the_way = {read.node} if own.role == "Leader" else {read.node, leader.node}
+
+    def is_suspect(period: Period) -> bool:
+        touches_earlier = any(
+            op.node in period.nodes and period.overlaps(op.invoked_s, op.completed_s) for op in earlier
+        )
+        ends_a_lease = isinstance(period.fault, ClockJump)
+        return touches_earlier or ends_a_lease or not on_the_way.isdisjoint(period.nodes)
+
+    return is_suspect
+
+
+def _suspicion_of_outage(nodes: tuple[str, ...], since_s: float, evidence: Evidence) -> Callable[[Period], bool] | None:
+    """Clear the faults after which each of the nodes has served, if there is a later one to suspect."""
+    served_s = {op.node: op.invoked_s for op in evidence.history if op.ok and op.invoked_s < since_s}
+    all_served_s = min((served_s.get(node, 0.0) for node in nodes), default=0.0)
+    if not any(period.overlaps(all_served_s, since_s) for period in fault_periods(evidence.timeline)):
+        return None
+    return lambda period: period.until_s >= all_served_s or bool(period.fault and period.fault.IS_INSTANT)
+
+
+def _without(cleared: list[Period], evidence: Evidence) -> Iterator[Record]:
+    """Yield the timeline without these periods of faults, and without their triggers and effects on disks."""
+    starts: set[tuple[float, Target]] = {(period.since_s, period.target) for period in cleared}
+    began_s: dict[int, float] = {}
+    for record in evidence.timeline:
+        if isinstance(record, FaultBegan | FaultEnded):
+            since_s = began_s.setdefault(record.number, record.at_s)
+            targets = tuple(target for target in record.targets if (since_s, target) not in starts)
+            if targets:
+                yield structs.replace(record, targets=targets)
+        elif isinstance(record, Triggered | UnsyncedDataLost):
+            own = (period for period in cleared if period.target == record.node)
+            if not any(period.overlaps(record.at_s, record.at_s + LATE_PROOF_S) for period in own):
+                yield record
+        else:
+            yield record

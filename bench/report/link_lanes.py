@@ -1,0 +1,114 @@
+"""The use of each link over time: its lane in the picture, and its clues to an outage. Pure."""
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
+
+from bench.analysis.periods import disturbances, fault_periods
+from bench.core.evidence import Evidence
+from bench.core.timeline import LinksUsed
+from bench.core.verdict import Finding, Verdict
+from bench.report.shapes import Group, Lane, Mark, Span
+from faults.kinds import PowerLoss
+from faults.links import Activity, Link
+from faults.phrases import counted, describe_links
+
+MAX_SPAN_S = 5.0
+"""A bar covers at most this long, so that its count of bytes says something about that time."""
+SPANS_PER_LANE = 100
+"""In a long run, a bar covers up to one of this many parts instead."""
+MAX_MARKS = 300
+"""A lane with more marks has none for single connections, and shows those as pale bars."""
+EARLIER_S = 5.0
+"""A link has fallen silent if it was in use within this time before an outage, or later."""
+MIN_SILENT_SHARE = 0.7
+"""The part of an outage's deadline for which it must then have been idle."""
+
+
+class Use(NamedTuple):
+    since_s: float
+    until_s: float
+    activity: Activity
+
+
+def _uses(evidence: Evidence, from_s: float, to_s: float) -> dict[Link, list[Use]]:
+    uses: dict[Link, list[Use]] = defaultdict(list)
+    for used in evidence.records(LinksUsed):
+        if from_s < used.at_s and used.since_s < to_s:
+            for activity in used.links:
+                uses[activity.link].append(Use(used.since_s, min(used.at_s, to_s), activity))
+    return dict(sorted(uses.items()))
+
+
+def link_lanes(evidence: Evidence, from_s: float, to_s: float) -> Iterator[Lane]:
+    """Yield a lane for each link that was used: bars while it carried bytes, and marks for its connections."""
+    longest_s = max(MAX_SPAN_S, (to_s - from_s) / SPANS_PER_LANE)
+    for link, uses in _uses(evidence, from_s, to_s).items():
+        marks = list(_marks(uses))
+        shows_marks = len(marks) <= MAX_MARKS
+        attempts = [(use, use.activity.unseen + (0 if shows_marks else use.activity.opened)) for use in uses]
+        carried = [(use, use.activity.sent_bytes) for use in uses]
+        spans = (
+            *_spans(link, attempts, "dialled", "short or failed connection", longest_s),
+            *_spans(link, carried, "carried", "byte", longest_s),
+        )
+        yield Lane(group=Group.LINKS, name=str(link), spans=spans, marks=tuple(marks) if shows_marks else ())
+
+
+def _marks(uses: Iterable[Use]) -> Iterator[Mark]:
+    for since_s, until_s, activity in uses:
+        middle_s = (since_s + until_s) / 2
+        for kind, count in (("closed", activity.closed), ("opened", activity.opened)):
+            if count:
+                yield Mark(middle_s, kind, f"{kind} {counted(count, 'connection')}")
+
+
+def _spans(link: Link, amounts: Iterable[tuple[Use, int]], kind: str, unit: str, longest_s: float) -> Iterator[Span]:
+    """Yield a bar for each series of consecutive uses that have an amount."""
+    series: list[tuple[float, float, int]] = []
+    for use, amount in amounts:
+        if not amount:
+            continue
+        since_s, until_s, total = series[-1] if series else (0.0, -1.0, 0)
+        if until_s == use.since_s and use.until_s - since_s <= longest_s:
+            series[-1] = (since_s, use.until_s, total + amount)
+        else:
+            series.append((use.since_s, use.until_s, amount))
+    for since_s, until_s, total in series:
+        yield Span(since_s, until_s, kind, f"{link}: {counted(total, unit)} from {since_s:.1f} to {until_s:.1f}")
+
+
+def link_clues(findings: Iterable[Finding], evidence: Evidence) -> dict[str, list[str]]:
+    """Return what was unusual about the links during the first outage, under a heading."""
+    outage = next((finding for finding in findings if finding.verdict is Verdict.OUTAGE), None)
+    if outage is None or outage.since_s is None or outage.at_s is None:
+        return {}
+    lines = [*_silences(evidence, outage.since_s, outage.at_s), *_dead_connections(evidence, outage.at_s)]
+    return {f"links at {outage.at_s:.4f}": lines} if lines else {}
+
+
+def _silences(evidence: Evidence, since_s: float, at_s: float) -> Iterator[str]:
+    """Describe the links that fell silent in an outage, although no fault affected them or their ends."""
+    silent_since_s = at_s - MIN_SILENT_SHARE * (at_s - since_s)
+    faulty = {period.target for period in disturbances(evidence) if period.overlaps(silent_since_s, at_s)}
+    by_last_use: dict[str, list[Link]] = defaultdict(list)
+    for link, uses in _uses(evidence, since_s - EARLIER_S, at_s).items():
+        sent_s = [use.until_s for use in uses if use.activity.sent_bytes or use.activity.unseen]
+        if sent_s and sent_s[-1] < silent_since_s and faulty.isdisjoint((link, link.reverse, *link)):
+            by_last_use[f"{sent_s[-1]:.1f}"].append(link)
+    for last, links in by_last_use.items():
+        yield f"{describe_links(links)} had no fault, but had carried nothing since {last}"
+
+
+def _dead_connections(evidence: Evidence, at_s: float) -> Iterator[str]:
+    """Describe the connections that have outlasted a power loss of their target, which closes none of them."""
+    losses = (period for period in fault_periods(evidence.timeline) if isinstance(period.fault, PowerLoss))
+    lost_s = {period.target: period.since_s for period in losses if period.until_s < at_s}
+    for link, uses in _uses(evidence, 0.0, at_s).items():
+        if link.target in lost_s:
+            opened = sum(use.activity.opened for use in uses if use.until_s <= lost_s[link.target])
+            remaining = opened - sum(use.activity.closed for use in uses)
+            if remaining > 0:
+                connections = counted(remaining, "dead connection")
+                loss = f"its power loss at {lost_s[link.target]:.4f}"
+                yield f"{link.source} still had {connections} to {link.target}, from before {loss}"

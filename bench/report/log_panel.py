@@ -1,0 +1,112 @@
+"""The log in the HTML report: a lane for each node's lines, and the rows that static/page.js lists. Pure."""
+
+from collections import Counter
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+from bench.checkers.logs import readable
+from bench.core.evidence import Evidence, LogLine
+from bench.core.timeline import Status
+from bench.report.shapes import Chart, Column, Group, Lane, closest
+from bench.text.events import of_faults
+from bench.text.phrases import without_middle, xml_safe
+from faults.phrases import counted, in_term
+
+MAX_LINES = 40_000
+"""The lines that a report holds. More would make it slow to open, and too large to attach."""
+MAX_CHARS = 6_000_000
+"""The same limit for their text."""
+MAX_LINE_CHARS = 2000
+BUCKETS = 500
+"""The parts into which a lane divides the run."""
+FULL_BUCKET = 20
+"""The lines at which a column has its whole height."""
+
+
+class Row(NamedTuple):
+    at_s: float
+    source: str
+    """A node or an application, or "" for a fault."""
+    kind: str
+    """A "log" or a "fault" is listed. A node's "state" and its "report" hold until the next one."""
+    text: str
+
+
+class LogPanel(NamedTuple):
+    rows: list[Row]
+    """In time order."""
+    sources: list[str]
+    omissions: list[str]
+
+
+def log_lanes(log: Sequence[LogLine], sources: Sequence[str], to_s: float) -> Iterator[Lane]:
+    """Yield a lane for each of the sources that has logged anything, with a column for its lines at each time."""
+    width_s = to_s / BUCKETS
+    counts = Counter((line.node, int(line.at_s / width_s)) for line in log if 0 <= line.at_s < to_s)
+    for source in sources:
+        columns = []
+        for bucket in sorted(bucket for node, bucket in counts if node == source):
+            count = counts[source, bucket]
+            height = min(1.0, 0.3 + count / FULL_BUCKET)
+            text = f"{source} logged {counted(count, 'line')}; click to read"
+            columns.append(Column(bucket * width_s, (bucket + 1) * width_s, 0, height, text))
+        if columns:
+            yield Lane(group=Group.LOGS, name=source, columns=tuple(columns))
+
+
+def log_panel(log: Sequence[LogLine], evidence: Evidence, chart: Chart, *, with_applications: bool) -> LogPanel:
+    """Return the lines with the faults and the nodes' states. Of a long log, keep those closest to the violations."""
+    omissions = []
+    if not with_applications and evidence.applications:
+        log = [line for line in log if line.node not in evidence.applications]
+        omissions.append("The output of applications is left out.")
+    kept = _closest_lines(log, sorted(pin.at_s for pin in chart.pins) or [chart.to_s])
+    if len(kept) < len(log):
+        share = f"{len(kept):,} of {len(log):,} lines"
+        omissions.append(f"This page has {share}, those closest to {'a violation' if chart.pins else 'the end'}.")
+    if long_lines := sum(len(line.message) > MAX_LINE_CHARS for line in kept):
+        omissions.append(f"{counted(long_lines, 'long line')} had to be shortened.")
+    rows = [Row(line.at_s, line.node, "log", part) for line in kept for part in _parts(line.message)]
+    rows += [Row(event.at_s, "", "fault", str(event)) for event in of_faults(evidence.timeline)]
+    rows += _reports(evidence)
+    programs = [lane for lane in chart.lanes if lane.group in (Group.NODES, Group.APPLICATIONS)]
+    for lane in programs:
+        rows += _states(lane)
+    rows.sort(key=lambda row: row.at_s)
+    sources = dict.fromkeys([*(lane.name for lane in programs), *(line.node for line in kept)])
+    return LogPanel(rows, list(sources), omissions)
+
+
+def _closest_lines(log: Sequence[LogLine], instants: Sequence[float]) -> list[LogLine]:
+    """Return as many of the lines closest to the sorted instants as fit, in their order."""
+    kept = []
+    chars = 0
+    for index in closest([line.at_s for line in log], instants, MAX_LINES):
+        chars += min(len(log[index].message), MAX_LINE_CHARS)
+        if chars > MAX_CHARS:
+            break
+        kept.append(index)
+    return [log[index] for index in sorted(kept)]
+
+
+def _parts(message: str) -> list[str]:
+    """Return the rows of a line. One of JSON with a stack trace has several."""
+    text = without_middle(readable(message), MAX_LINE_CHARS)
+    return [xml_safe(part) for part in text.expandtabs(4).splitlines()]
+
+
+def _reports(evidence: Evidence) -> Iterator[Row]:
+    for status in evidence.records(Status):
+        text = f"{status.role}{in_term(status.term)}"
+        if status.key:
+            text += f" for the key {status.key}"
+        if status.applied_index:
+            text += f", applied index {status.applied_index}"
+        yield Row(status.at_s, status.node, "report", " ".join(text.split()))
+
+
+def _states(lane: Lane) -> Iterator[Row]:
+    """Yield a row for each change of the bars in the lane of a node or an application."""
+    for at_s in sorted({at_s for span in lane.spans for at_s in (span.from_s, span.to_s)})[:-1]:
+        labels = (span.label for span in lane.spans if span.from_s <= at_s < span.to_s)
+        yield Row(at_s, lane.name, "state", " ".join("; ".join(labels).split()))

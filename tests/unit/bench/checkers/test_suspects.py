@@ -1,0 +1,109 @@
+"""A finding says what the node that served it had just done, and leaves out faults that cannot have touched it."""
+
+import pytest
+
+from bench.checkers.circumstances import with_clues, with_notes
+from bench.core.evidence import Evidence
+from bench.core.operations import Operation, Outcome, Response
+from bench.core.timeline import Record, Started, Status, Triggered
+from bench.core.verdict import Anomaly, Finding, Verdict
+from bench.report.causes import black_box_causes
+from bench.workloads.key_value.requests import Freshness, Get, Put
+from faults.kinds import ClockJump, Cut, FailedFsync, FullDisk, Pause, PowerLoss, Trigger
+from tests.unit.bench.records import active, in_order, links
+
+WRITE = Operation(0, "n1", Put("x", "2"), Response(Outcome.OK), 18.0, 18.1)
+READ = Operation(1, "n3", Get("x", Freshness.LINEARIZABLE), Response(Outcome.OK), 19.8, 20.0)
+BYSTANDERS = (
+    *active(FullDisk("n2"), 19),
+    Triggered(19, "n2", Trigger("rename"), "rename snapshot"),
+    *active(Cut(links=links("n1->n2")), 19),
+)
+
+
+def status(at_s: float, node: str, role: str, term: int) -> Status:
+    return Status(at_s, node, at_s, role, term)
+
+
+FIRST_TERM = (status(1, "n1", "Leader", 2), status(1, "n3", "Follower", 2))
+N3_LEADS = (*FIRST_TERM, status(19.9, "n3", "Leader", 3))
+
+
+def proof(anomaly: Anomaly, at_s: float = 20.0) -> Finding:
+    return Finding("check", Verdict.INVALID, "it failed", at_s).citing(WRITE, READ).named(anomaly)
+
+
+def notes(anomaly: Anomaly, *timeline: Record) -> tuple[str, ...]:
+    return with_notes(proof(anomaly), Evidence((WRITE, READ), {}, in_order(*timeline))).notes
+
+
+@pytest.mark.parametrize(
+    ("timeline", "note"),
+    [
+        (N3_LEADS, "n3 won term 3 during this read"),
+        ((*FIRST_TERM, status(19.3, "n3", "Leader", 3)), "n3 won term 3 0.50 s before this read"),
+        ((*FIRST_TERM, status(20.3, "n3", "Leader", 3)), "n3 won term 3 at about the time of this read"),
+        ((Started(0, "n3"), Started(19, "n3")), "n3 restarted 0.80 s before this read"),
+        (active(Pause("n3"), 10, 19.9), "n3 resumed from a pause during this read"),
+        (FIRST_TERM, "at this read, n3 had last reported the role Follower in term 2, and n1 was the leader in term 2"),
+        (
+            (status(1, "n3", "Leader", 2), status(17, "n1", "Leader", 3)),
+            "at this read, n3 had last reported the role Leader in term 2, but n1 was the leader in term 3",
+        ),
+    ],
+)
+def test_the_first_note_is_about_the_node_that_served_the_read(timeline: tuple[Record, ...], note: str) -> None:
+    assert notes(Anomaly.STALE_READ, *timeline)[0] == note
+
+
+def test_a_loss_also_describes_the_node_that_acknowledged_the_write() -> None:
+    timeline = (*FIRST_TERM, status(18.05, "n1", "Follower", 3))
+    assert notes(Anomaly.LOST_WRITE, *timeline)[0] == "n1 stopped leading during the lost write"
+
+
+def test_a_stale_read_on_a_new_leader_leaves_out_the_faults_of_other_nodes() -> None:
+    assert notes(Anomaly.STALE_READ, *N3_LEADS, *BYSTANDERS) == ("n3 won term 3 during this read",)
+    evidence = Evidence((WRITE, READ), {}, in_order(*N3_LEADS, *BYSTANDERS))
+    assert "n2" not in "".join(black_box_causes(proof(Anomaly.STALE_READ), evidence, 20).lines())
+
+
+@pytest.mark.parametrize(
+    ("anomaly", "timeline", "note"),
+    [
+        (Anomaly.STALE_READ, (*N3_LEADS, *active(FullDisk("n3"), 19)), "while n3 was"),
+        (Anomaly.STALE_READ, (*N3_LEADS, *active(ClockJump("n2", 60), 19)), "while n2 was"),
+        (Anomaly.STALE_READ, (*N3_LEADS, *active(Cut(links=links("n1->n2")), 17)), "while n1->n2 was cut"),
+        (Anomaly.STALE_READ, (*FIRST_TERM, *BYSTANDERS), "while n1->n2 was cut"),
+        (Anomaly.STALE_READ, BYSTANDERS, "while n2 was"),
+        (Anomaly.LOST_WRITE, (*N3_LEADS, *BYSTANDERS), "while n2 was"),
+    ],
+    ids=["its own", "any clock", "during the write", "of its leader", "without a leader", "a loss"],
+)
+def test_a_fault_that_can_have_touched_it_stays(anomaly: Anomaly, timeline: tuple[Record, ...], note: str) -> None:
+    assert note in "; ".join(notes(anomaly, *timeline))
+
+
+def test_an_outage_leaves_out_a_fault_after_which_its_node_served_if_another_came_later() -> None:
+    outage = Finding("check", Verdict.OUTAGE, "no writes", 31.0, since_s=21.0, nodes=("n3",))
+    cut = active(Cut(links=links("n1->n3")), 17, 18)
+
+    def notes_on_outage(*timeline: Record) -> str:
+        return "; ".join(with_notes(outage, Evidence((READ,), {}, in_order(*timeline))).notes)
+
+    assert "n1->n3 was cut" in notes_on_outage(*cut)
+    assert notes_on_outage(*cut, *active(PowerLoss(("n3",)), 20.2, 20.5)) == "0.5 s after the power loss of n3"
+
+
+def test_a_loss_names_every_earlier_fault_of_its_nodes_disks() -> None:
+    earlier = (*active(FailedFsync("n1"), 1, 2), *active(FullDisk("n1"), 3, 4), *active(FullDisk("n2"), 3, 4))
+    (note,) = notes(Anomaly.LOST_WRITE, *earlier)
+    assert note == f"earlier, n1 was {FailedFsync('n1').state} at 1.0, {FullDisk('n1').state} at 3.0"
+
+
+def test_a_later_proof_that_shows_a_mechanism_is_a_note_on_the_first() -> None:
+    proofs = [proof(Anomaly.REORDERED_WRITES, 22), proof(Anomaly.LOST_WRITE), proof(Anomaly.STALE_READ, 21)]
+    assert [finding.notes for finding in with_clues(proofs)] == [
+        (),
+        ("a second finding: writes out of order: it failed",),
+        (),
+    ]
