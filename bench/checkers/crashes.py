@@ -28,6 +28,10 @@ from bench.core.verdict import Finding, Verdict, passed
 from faults.kinds import DamagedFile, DiskLoss, FailedFsync, FullDisk, NoMemory
 from faults.phrases import counted
 
+PROGRAMMING_ERROR = re.compile(
+    r"\b(Type|Reference|Attribute|Name)Error\b|NullPointerException|nil pointer dereference|index out of range"
+)
+"""No design ends a process with one of these, so the bench does not suggest declaring it expected."""
 CHECK = "no_node_crashes"
 SIGNALS = {-4: "SIGILL", -6: "SIGABRT", -7: "SIGBUS", -8: "SIGFPE", -9: "SIGKILL", -11: "SIGSEGV"}
 SHELL_OFFSET = 128
@@ -316,6 +320,8 @@ def _crash(events: list[Logged | Exit], evidence: Evidence) -> Finding:
         entries.append(Expected(exit=_status(exited), log=summary.pattern, fault=fault))
     reason = f"{last.node} {summary.phrase}"
     finding = Finding(CHECK, Verdict.CRASH, reason, last.at_s, summary.details, rule=summary.kind, nodes=(last.node,))
+    if PROGRAMMING_ERROR.search(reason):
+        return finding
     return with_suggestion(finding, evidence, *dict.fromkeys(entries))
 
 

@@ -14,7 +14,7 @@ import re
 from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
-from typing import Literal, NamedTuple
+from typing import NamedTuple
 
 from bench.analysis.backoff import backoff_periods
 from bench.analysis.periods import Period, awake_between, cluster_fault_periods, down_periods
@@ -29,7 +29,7 @@ from bench.core.expected import Expected
 from bench.core.operations import Access, Operation
 from bench.core.timeline import BenchStalled, EndingFinished, FaultEnded, Stall, StallOutcome, Started, Status
 from bench.core.verdict import Finding, Verdict, amiss, cite, passed
-from faults.kinds import KINDS, SlowDisk
+from faults.kinds import KINDS, LinkFault, SlowDisk
 from faults.links import CLIENT
 from faults.phrases import counted, in_term, listed
 
@@ -278,19 +278,28 @@ def _explained(outage: Outage, causes: Sequence[RecentFault], evidence: Evidence
     since_s, due_s = outage.interval
     details = (*outage.finding.details, *_responses(evidence, outage.finding.nodes, since_s, due_s))
     finding = replace(outage.finding, details=details)
-    limit_s: Literal["any"] | int = "any"
-    if math.isfinite(outage.lasted_s):
-        limit_s = LIMIT_STEP_S * math.ceil(LIMIT_MARGIN * outage.lasted_s / LIMIT_STEP_S)
-        healed = [cause for cause in causes if due_s <= cause.period.until_s <= since_s + outage.lasted_s]
-        if healed:  # More patience would only wait for the heal.
-            causes = healed
-            finding = replace(finding, notes=("it ended only after a fault was healed",))
-        else:
-            finding = replace(finding, advice=("it ended by itself; if the system is only slow, raise --patience",))
-    elif not causes:  # No design explains that, and the entry would hide every other outage.
-        return finding
-    fault = causes[0].fault.kind if causes else ""
-    return with_suggestion(finding, evidence, Expected(outage=limit_s, fault=fault))
+    ended_s = since_s + outage.lasted_s
+    if math.isinf(ended_s) or _needed_restart(since_s, ended_s, evidence):
+        # No design explains why a cluster stays down once its links are healed. The entry would hide real bugs.
+        kinds = [
+            fault.kind for fault, period in causes if math.isinf(period.until_s) or not isinstance(fault, LinkFault)
+        ]
+        return with_suggestion(finding, evidence, Expected(outage="any", fault=kinds[0])) if kinds else finding
+    if healed := [cause for cause in causes if due_s <= cause.period.until_s <= ended_s]:
+        causes = healed  # More patience would only wait for the heal.
+        finding = replace(finding, notes=("it ended only after a fault was healed",))
+    else:
+        finding = replace(finding, advice=("it ended by itself; if the system is only slow, raise --patience",))
+    limit_s = LIMIT_STEP_S * math.ceil(LIMIT_MARGIN * outage.lasted_s / LIMIT_STEP_S)
+    return with_suggestion(finding, evidence, Expected(outage=limit_s, fault=causes[0].fault.kind if causes else ""))
+
+
+def _needed_restart(since_s: float, ended_s: float, evidence: Evidence) -> bool:
+    """Return whether an outage lasted into an ending that got the cluster to serve only by restarting it."""
+    endings = (
+        ended for ended in evidence.records(EndingFinished) if ended.outcome is StallOutcome.SERVED_AFTER_RESTART
+    )
+    return any(since_s <= ended.since_s <= ended_s for ended in endings)
 
 
 def _responses(evidence: Evidence, first: Collection[str], since_s: float, until_s: float) -> Iterator[str]:

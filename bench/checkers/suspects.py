@@ -12,7 +12,7 @@ from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation
 from bench.core.timeline import FaultBegan, FaultEnded, Record, Started, Status, Triggered, UnsyncedDataLost
 from bench.core.verdict import Anomaly, Finding, Verdict
-from faults.kinds import ClockJump, Pause, Target
+from faults.kinds import ClockJump, Cut, Pause, Target
 from faults.phrases import in_term
 
 LOSSES = (Anomaly.LOST_WRITE, Anomaly.LOST_OR_STALE, Anomaly.LOST_MESSAGE)
@@ -30,8 +30,8 @@ class Change(NamedTuple):
 def serving_node_notes(finding: Finding, evidence: Evidence) -> Iterator[str]:
     """Describe the node that gave a proof's wrong response. For a loss, first describe the one that acknowledged."""
     cited = _cited(finding, evidence) if finding.verdict is Verdict.INVALID else []
-    if len(cited) > 1 and finding.anomaly in LOSSES:
-        yield from _notes_on(cited[0], evidence, "the lost write")
+    if len(cited) > 1 and finding.anomaly in (*LOSSES, Anomaly.DIVERGED_REPLICAS):
+        yield from _notes_on(cited[0], evidence, "the missing write")
     if cited:
         yield from _notes_on(cited[-1], evidence, "this write" if _is_write(cited[-1]) else "this read")
 
@@ -48,9 +48,10 @@ def _is_write(op: Operation) -> bool:
 
 def _notes_on(op: Operation, evidence: Evidence, noun: str) -> Iterator[str]:
     """Yield the changes of the operation's node around that time, and its role unless it has just won that."""
-    until_s = op.completed_s + LATE_PROOF_S
-    changes = [change for change in _changes(op.node, evidence) if op.invoked_s - JUST_S <= change.at_s <= until_s]
-    for change in sorted(changes)[-2:]:
+    if _lacked_majority(op, evidence):
+        yield f"{op.node} was cut off from a majority throughout {noun}"
+    changes = _changes_at(op, evidence)
+    for change in changes[-2:]:
         yield f"{op.node} {change.phrase} {_relative_to(op, change.at_s)} {noun}"
     own = _last_status(op.node, evidence, op.invoked_s)
     leader = _last_leader(evidence, op.completed_s)
@@ -62,19 +63,39 @@ def _notes_on(op: Operation, evidence: Evidence, noun: str) -> Iterator[str]:
     yield note
 
 
+def _lacked_majority(op: Operation, evidence: Evidence) -> bool:
+    nodes = {start.node for start in evidence.records(Started)}.difference(evidence.spares)
+    periods = fault_periods(evidence.timeline)
+    lasting = (period for period in periods if period.since_s <= op.invoked_s and op.completed_s <= period.until_s)
+    cuts = (period for period in lasting if isinstance(period.fault, Cut) and not period.fault.port)
+    unreached = {node for period in cuts if op.node in period.nodes for node in period.nodes} - {op.node}
+    return bool(nodes) and 2 * len(nodes - unreached) <= len(nodes)
+
+
+def _changes_at(op: Operation, evidence: Evidence) -> list[Change]:
+    """Return what the operation's node did during it or just before, in order."""
+    since_s = op.invoked_s - JUST_S
+    recorded = [change for change in _recoveries(op.node, evidence) if since_s <= change.at_s <= op.completed_s]
+    until_s = op.completed_s + LATE_PROOF_S
+    polled = [change for change in _role_changes(op.node, evidence) if since_s <= change.at_s <= until_s]
+    return sorted([*recorded, *polled])
+
+
 def _relative_to(op: Operation, at_s: float) -> str:
     if at_s < op.invoked_s:
         return f"{op.invoked_s - at_s:.2f} s before"
     return "during" if at_s <= op.completed_s else "at about the time of"  # Statuses are polled, and so come late.
 
 
-def _changes(node: str, evidence: Evidence) -> Iterator[Change]:
-    """Yield the node's restarts, the ends of its pauses, and the times at which it gained or lost the leadership."""
+def _recoveries(node: str, evidence: Evidence) -> Iterator[Change]:
     starts = [start for start in evidence.records(Started) if start.node == node]
     yield from (Change(start.at_s, "restarted") for start in starts[1:])
     for period in fault_periods(evidence.timeline):
         if isinstance(period.fault, Pause) and period.target == node:
             yield Change(period.until_s, "resumed from a pause")
+
+
+def _role_changes(node: str, evidence: Evidence) -> Iterator[Change]:
     statuses = (status for status in evidence.records(Status) if status.node == node and not status.key)
     for before, after in itertools.pairwise(statuses):
         if after.role == "Leader" and (before.role, before.term) != (after.role, after.term):

@@ -578,8 +578,8 @@ class HalfClosed(Record, frozen=True):
 
     @property
     def effect(self) -> str:
-        limit = "the bench's proxy loses the responses after a half-close; close only after the response"
-        return f"{self.link.source} half-closed a connection to {self.link.target}, and {limit}"
+        event = f"{self.link.source} half-closed a connection to {self.link.target}, as Java does at every close"
+        return f"{event}; only if it still expected a response, the bench's proxy has lost that"
 
 
 class BenchFailed(Record, frozen=True):

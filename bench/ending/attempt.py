@@ -13,7 +13,7 @@ from bench.backend.protocol import RETRY_RATE, Backend
 from bench.checkers.liveness import liveness_deadline_s
 from bench.core.errors import WaitTimeoutError
 from bench.core.operations import Join, Request
-from bench.core.status import divergence, lagging
+from bench.core.status import UNKNOWN_ROLE, divergence, lagging
 from bench.core.timeline import BareMajority, EndingBegan, Stall
 from bench.core.workload import NextRead, OpGenerator, Rate, Workload, until_done
 from bench.ending.convergence import Convergence, has_converged, running_statuses
@@ -163,7 +163,9 @@ class Attempt:
 
     def _stall(self, reason: str, nodes: Iterable[str] = ()) -> StallError:
         self._backend.poll_statuses(at_once=True)
-        details = tuple(f"{node}: {status or 'no response'}" for node, status in self._backend.statuses().items())
+        statuses = self._backend.statuses().items()
+        telling = {node: status for node, status in statuses if status is None or status.role != UNKNOWN_ROLE}
+        details = tuple(f"{node}: {status or 'no response'}" for node, status in telling.items())
         return StallError(Stall(self._backend.now_s, reason, tuple(nodes), details))
 
     # Convergence

@@ -202,7 +202,7 @@ class Obligations:
         if not own:
             return State.NOT_TRIED, "was sent no new write"
         if self.awaits_write(node):
-            return State.REFUSED, f"acknowledged no new write, although followers do ({own[-1].reason})"
+            return State.REFUSED, f"acknowledged no new write, although other nodes do ({own[-1].reason})"
         written_s = min((op.completed_s for op in self._writes if op.ok), default=math.inf)
         if math.isinf(written_s):
             return State.NOT_TRIED, "had no new write to take part in"

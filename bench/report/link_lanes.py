@@ -1,7 +1,7 @@
 """The use of each link over time: its lane in the picture, and its clues to an outage. Pure."""
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from typing import NamedTuple
 
 from bench.analysis.periods import disturbances, fault_periods
@@ -83,18 +83,19 @@ def link_clues(findings: Iterable[Finding], evidence: Evidence) -> dict[str, lis
     outage = next((finding for finding in findings if finding.verdict is Verdict.OUTAGE), None)
     if outage is None or outage.since_s is None or outage.at_s is None:
         return {}
-    lines = [*_silences(evidence, outage.since_s, outage.at_s), *_dead_connections(evidence, outage.at_s)]
+    lines = [*_silences(evidence, outage.nodes, outage.since_s, outage.at_s), *_dead_connections(evidence, outage.at_s)]
     return {f"links at {outage.at_s:.4f}": lines} if lines else {}
 
 
-def _silences(evidence: Evidence, since_s: float, at_s: float) -> Iterator[str]:
-    """Describe the links that fell silent in an outage, although no fault affected them or their ends."""
+def _silences(evidence: Evidence, nodes: Collection[str], since_s: float, at_s: float) -> Iterator[str]:
+    """Describe the links of these nodes, or of any, that fell silent although no fault affected them or their ends."""
     silent_since_s = at_s - MIN_SILENT_SHARE * (at_s - since_s)
     faulty = {period.target for period in disturbances(evidence) if period.overlaps(silent_since_s, at_s)}
     by_last_use: dict[str, list[Link]] = defaultdict(list)
     for link, uses in _uses(evidence, since_s - EARLIER_S, at_s).items():
         sent_s = [use.until_s for use in uses if use.activity.sent_bytes or use.activity.unseen]
-        if sent_s and sent_s[-1] < silent_since_s and faulty.isdisjoint((link, link.reverse, *link)):
+        is_suspect = (not nodes or not set(nodes).isdisjoint(link)) and faulty.isdisjoint((link, link.reverse, *link))
+        if is_suspect and sent_s and sent_s[-1] < silent_since_s:
             by_last_use[f"{sent_s[-1]:.1f}"].append(link)
     for last, links in by_last_use.items():
         yield f"{describe_links(links)} had no fault, but had carried nothing since {last}"

@@ -6,7 +6,7 @@ from collections import deque
 from collections.abc import Iterable, Iterator
 
 from bench.checkers.crashes import LATE_LINES_S
-from bench.checkers.logs import LogPatterns, readable
+from bench.checkers.logs import CAUSE, LogPatterns, readable
 from bench.core.evidence import Evidence, LogLine
 from bench.core.timeline import Started
 from bench.core.verdict import Finding, Verdict
@@ -31,6 +31,7 @@ MAX_COMPARED = 5000
 """Only this many of a node's last lines are grouped by their message, because a log can be huge."""
 LIVE_LINE = re.compile(r"(?P<node>\S+) +(?P<at_s>\d+\.\d+) (?:INFO +log: ?)?(?P<text>.*)")
 SIMULATED_LINE = re.compile(r" *(?P<at_s>\d+\.\d+) +(?P<node>\S+) +(?P<text>.*)")
+FRAME = re.compile(r"\s+at ")
 FRAME_OR_RULE = re.compile(r"\s*at \S+\(.*\)|\W*")
 NUMBER = re.compile(r"\b[\da-f]{8}[\da-f-]*\b|\d+")
 
@@ -118,6 +119,10 @@ def _position_of_panic(lines: list[LogLine]) -> int | None:
             match = LogPatterns().search(line.message)
             if match and match.is_panic:
                 return position
+    # The JVM and Node.js print an exception and then its stack, whose end is only the runtime's.
+    for position in reversed(range(max(0, len(lines) - STACK_LINES), len(lines) - 1)):
+        if CAUSE.match(lines[position].message) and FRAME.match(lines[position + 1].message):
+            return position
     return None
 
 

@@ -1,7 +1,7 @@
 """The places at which nodes were stuck: their stacks that a healthy node does not have. Pure."""
 
 from collections import defaultdict
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 from bench.checkers.liveness import liveness_deadline_s
 from bench.core.evidence import Evidence
@@ -9,7 +9,7 @@ from bench.core.timeline import Occasion, Stack, StacksDumped
 from bench.core.verdict import Finding, Verdict
 from faults.phrases import listed
 
-MAX_STACKS = 4
+MAX_STACKS = 5
 """The stacks that fit on a screen beside a finding."""
 CROWD = 3
 """A stack that a healthy node has too is unusual if it has more than this many times as many threads."""
@@ -48,7 +48,8 @@ def _dumps_of(finding: Finding, evidence: Evidence) -> list[StacksDumped]:
 
 def stack_lines(dumps: Sequence[StacksDumped], earlier: Iterable[StacksDumped], most: int | None) -> list[str]:
     """Return the unusual stacks of `dumps`, each once with its nodes. `earlier` may have those of healthy nodes."""
-    healthy = [stack for dumped in earlier if dumped.occasion is Occasion.HEALTH for stack in dumped.stacks]
+    healthy_dumps = [dumped for dumped in earlier if dumped.occasion is Occasion.HEALTH and dumped.file]
+    healthy = [stack for dumped in healthy_dumps for stack in dumped.stacks]
     counts: dict[Place, dict[str, int]] = defaultdict(dict)
     for dumped in dumps:
         for stack in dumped.stacks:
@@ -58,7 +59,8 @@ def stack_lines(dumps: Sequence[StacksDumped], earlier: Iterable[StacksDumped], 
     lines = [line for place in places[:most] for line in _describe(place, counts[place])]
     if most is not None and len(places) > most:
         lines.append(f"... {len(places) - most} more in the report")
-    if not places and any(dumped.file for dumped in dumps):
+    lines += _missing_threads(dumps, healthy_dumps)
+    if not lines and any(dumped.file for dumped in dumps):
         lines.append("none: every thread is where a healthy node has one too, so look at the logs and the statuses")
     for problem in dict.fromkeys(dumped.problem for dumped in dumps if dumped.problem):
         nodes = [dumped.node for dumped in dumps if dumped.problem == problem]
@@ -71,14 +73,38 @@ def _usual_count(stack: Stack, healthy: Iterable[Stack]) -> int:
     return max((other.count for other in alike), default=0)
 
 
+def _missing_threads(dumps: Sequence[StacksDumped], healthy: Sequence[StacksDumped]) -> Iterator[str]:
+    """Describe the threads that every healthy node had, and that only some nodes still have. Such a thread has died."""
+    outermost = [{_function(stack.frames[-1]) for stack in dumped.stacks} for dumped in healthy]
+    readable = [dumped for dumped in dumps if dumped.file]
+    for function in sorted(set.intersection(*outermost)) if outermost else ():
+        lacking = [dumped.node for dumped in readable if function not in _functions(dumped.stacks)]
+        if 0 < len(lacking) < len(readable):
+            yield f"none on {listed(lacking)}, unlike on a healthy node: {function}"
+
+
+def _function(frame: str) -> str:
+    """Return a frame without its file and line."""
+    return frame.rpartition(" (")[0] or frame
+
+
+def _functions(stacks: Iterable[Stack]) -> set[str]:
+    return {_function(frame) for stack in stacks for frame in stack.frames}
+
+
 def _by_interest(counts: dict[Place, dict[str, int]]) -> list[Place]:
-    """Sort the places by their threads, but put first one for each innermost frame. A lock's holder is often alone."""
+    """Put the largest crowd first, and then one place for each other function, those that most nodes share first.
+
+    A crowd usually consists of victims. The cause is often a single thread, such as the holder of a lock.
+    """
     by_threads = sorted(counts, key=lambda place: -sum(counts[place].values()))
-    first_of_frame: dict[str, Place] = {}
-    for place in by_threads:
+    callers = {_function(frame) for frames, _ in counts for frame in frames[1:]}
+    others = sorted(by_threads[1:], key=lambda place: (_function(place[0][0]) in callers, -len(counts[place])))
+    first_of_function: dict[str, Place] = {}
+    for place in (*by_threads[:1], *others):
         frames, _ = place
-        first_of_frame.setdefault(frames[0], place)
-    return list(dict.fromkeys([*first_of_frame.values(), *by_threads]))
+        first_of_function.setdefault(_function(frames[0]), place)
+    return list(dict.fromkeys([*first_of_function.values(), *by_threads]))
 
 
 def _describe(place: Place, counts: dict[str, int]) -> list[str]:

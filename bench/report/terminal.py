@@ -65,8 +65,8 @@ def explain(run: StoredRun, *, whole: bool = False) -> str:
     sections = {
         "obligations since the last fault": _obligations(evidence) if whole else [],
         "timeline, in seconds from the start": events if whole else _shortened(events, run),
-        **link_clues(shown, evidence),
-        **stuck_nodes(shown, evidence, None if whole else MAX_STACKS),
+        **link_clues(notable(everything), evidence),
+        **stuck_nodes(notable(everything), evidence, None if whole else MAX_STACKS),
         **(log_excerpts(run, evidence, first) if has_failed or stored is None else {}),
     }
     paths = {

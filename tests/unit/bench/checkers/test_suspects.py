@@ -10,7 +10,7 @@ from bench.core.verdict import Anomaly, Finding, Verdict
 from bench.report.causes import black_box_causes
 from bench.workloads.key_value.requests import Freshness, Get, Put
 from faults.kinds import ClockJump, Cut, FailedFsync, FullDisk, Pause, PowerLoss, Trigger
-from tests.unit.bench.records import active, in_order, links
+from tests.unit.bench.records import NODES, active, in_order, links
 
 WRITE = Operation(0, "n1", Put("x", "2"), Response(Outcome.OK), 18.0, 18.1)
 READ = Operation(1, "n3", Get("x", Freshness.LINEARIZABLE), Response(Outcome.OK), 19.8, 20.0)
@@ -58,7 +58,14 @@ def test_the_first_note_is_about_the_node_that_served_the_read(timeline: tuple[R
 
 def test_a_loss_also_describes_the_node_that_acknowledged_the_write() -> None:
     timeline = (*FIRST_TERM, status(18.05, "n1", "Follower", 3))
-    assert notes(Anomaly.LOST_WRITE, *timeline)[0] == "n1 stopped leading during the lost write"
+    assert notes(Anomaly.LOST_WRITE, *timeline)[0] == "n1 stopped leading during the missing write"
+
+
+def test_an_acknowledgement_without_a_majority_is_the_first_note() -> None:
+    starts = [Started(0, node) for node in NODES]
+    note = "n1 was cut off from a majority throughout the missing write"
+    assert notes(Anomaly.LOST_WRITE, *starts, *active(Cut(sources=("n1",)), 17))[0] == note
+    assert note not in notes(Anomaly.LOST_WRITE, *starts, *active(Cut(links=links("n1->n2")), 17))
 
 
 def test_a_stale_read_on_a_new_leader_leaves_out_the_faults_of_other_nodes() -> None:

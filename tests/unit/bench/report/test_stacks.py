@@ -40,6 +40,17 @@ def test_the_holder_of_a_lock_is_not_crowded_out_by_those_that_wait() -> None:
     assert "1 on n1: dial (peer.go:3), in net.Dial" in lines(OUTAGE, stuck(30, "n1", *waiting, holder))
 
 
+def test_a_single_thread_that_all_nodes_share_comes_before_the_smaller_crowds() -> None:
+    crowds = [Stack((f"wait{number} (kv.go:5)",), "sync.Lock", 9) for number in range(9)]
+    cause = Stack(("stop (loop.go:3)",), "chanrecv", 1)
+    shown = lines(OUTAGE, stuck(30, "n1", *crowds, cause), stuck(30, "n2", cause))
+    assert shown[1] == "1 on n1, 1 on n2: stop (loop.go:3), in chanrecv"
+
+
+def test_a_thread_that_has_died_on_one_node_is_named() -> None:
+    assert lines(OUTAGE, stuck(30, "n1", IDLE), stuck(30, "n2")) == ["none on n2, unlike on a healthy node: serve"]
+
+
 def test_the_stacks_of_another_outage_are_not_shown() -> None:
     assert lines(OUTAGE, stuck(10, "n1", WAITING), stuck(90, "n1", WAITING)) == []
 
