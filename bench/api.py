@@ -4,7 +4,7 @@ A pytest test needs no import, because the fixture `cluster` is a `Cluster`. Sta
 
 * Your own programs: `Cluster.spawn` returns a `Process`, as `Cluster.process` does for a node.
 * Declaring: `scenario`, `fault_round` with its `RoundContext`, `Load` and `Sides`, and `Settings` with its
-  `NodeSettings`.
+  `NodeSettings`. The fixture `play_rounds` takes a `PlannedRound`.
 * Faults, for `Cluster.inject` and `Cluster.begin`: `Crash`, `Pause`, `SlowDisk`, `Cut` and the others, and `Trigger`.
 * Links: `Link`, `CLIENT`, `Mode`, and the sets of links from `peer_links` and `cuts`.
 * Requests, for `Cluster.send`: `Put`, `Get`, `Delete`, `Join`, `Leave`, `Transfer` and `Perform`. Their result is an
@@ -20,7 +20,7 @@ from bench.checkers.models import ILLEGAL
 from bench.cluster import Cluster
 from bench.cluster.process import Process
 from bench.cluster.scenario import scenario
-from bench.core.case import NodeSettings, Settings
+from bench.core.case import NodeSettings, PlannedRound, Settings
 from bench.core.errors import DidNotStartError, WaitTimeoutError
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Join, Leave, Operation, Outcome, Perform, Transfer
@@ -96,6 +96,7 @@ __all__ = [
     "PacketLoss",
     "Pause",
     "Perform",
+    "PlannedRound",
     "PowerLoss",
     "Process",
     "Put",

@@ -245,6 +245,8 @@ class Injector:
 
         self.keep_on_failure.run_deferred()
         backend.require(*fault.all_needs)
+        if fault.kind in backend.left_out:  # Shrinking plays a round without a fault that it needs.
+            return Injection(next(self._numbers), fault, (), Handle(lambda _: None, lambda _: None))
         if fault.on:
             return self._arm(fault, fault.on, resolve)
         number = next(self._numbers)

@@ -239,7 +239,8 @@ class Backend(abc.ABC):
         """Return why the cluster lacks a capability (`bench.core.capabilities`), or None if it has it."""
 
     def supports(self, need: str) -> bool:
-        return need not in self.left_out and self.why_unsupported(need) is None
+        is_allowed = need not in self.left_out or need in self.needs
+        return is_allowed and self.why_unsupported(need) is None
 
     def require(self, *needs: str) -> None:
         """Raise UnsupportedError if the cluster lacks one of the capabilities."""

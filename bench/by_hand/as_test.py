@@ -16,7 +16,7 @@ import msgspec
 from bench import api
 from bench.by_hand.calls import MethodCall, call_of
 from bench.core import steps
-from bench.core.case import changed_fields
+from bench.core.case import Rounds, changed_fields
 from bench.core.history import as_declared
 from bench.core.operations import Request
 from bench.core.steps import NODE_FIELD, Step
@@ -30,28 +30,41 @@ from faults.links import CLIENT, Link
 
 WIDTH = 120
 INDENT = "    "
+MAX_NAME_CHARS = 60
 
 
 def write_test(
-    all_steps: Sequence[Step],
+    statements: Sequence[str],
     *,
     name: str,
     about: Sequence[str],
     marker: Mapping[str, object],
-    nodes: int,
-    asserts: bool,
+    fixture: str = "cluster",
+    attempts: int = 1,
 ) -> str:
     """Return a file with the test `name`, whose docstring has the paragraphs `about`.
 
-    `marker` has the arguments for its cluster of `nodes`. With `asserts`, a fresh read must return the last write.
+    `marker` has the arguments for its cluster. Pytest runs the test `attempts` times, each on a new cluster.
     """
-    body = "\n".join([_docstring(about), *write_steps(all_steps, nodes, asserts=asserts)])
-    identifier = re.sub("[^a-z0-9]+", "_", name.lower()).strip("_")
-    decorator = _call("pytest.mark.cluster", **marker)
-    test = f"@{decorator}\ndef test_{identifier}(cluster):\n{textwrap.indent(body, INDENT)}\n"
+    body = "\n".join([_docstring(about), *statements])
+    identifier = re.sub("[^a-z0-9]+", "_", name.lower()).strip("_")[:MAX_NAME_CHARS]
+    head = [f"@{_long_call('pytest.mark.cluster', WIDTH - 1, **marker)}"]
+    if attempts > 1:
+        head.append(f'@pytest.mark.parametrize("attempt", range({attempts}))')
+        fixture += ", attempt"
+    test = "\n".join([*head, f"def test_{identifier}({fixture}):", textwrap.indent(body, INDENT), ""])
     imported = sorted(_names_in(test, ast.Load).intersection(api.__all__) - _names_in(test, ast.Store))
     imports = f"\nfrom bench.api import {', '.join(imported)}\n" if imported else ""
     return f"import pytest\n{imports}\n\n{test}"
+
+
+def write_rounds(body: Rounds, tries: int, file: str | None) -> list[str]:
+    """Return the statement that plays the rounds with the fixture `play_rounds`. `file` has the user's own."""
+    rounds = [
+        _call("PlannedRound", planned.name, seed=planned.seed, point=planned.point or None) for planned in body.rounds
+    ]
+    options = {"repeat": body.repeat, "tries": tries, "left_out": body.left_out or None, "file": file}
+    return [_long_call("play_rounds", WIDTH - len(INDENT), *rounds, **changed_fields(body.load), **options)]
 
 
 def write_steps(all_steps: Sequence[Step], nodes: int, *, asserts: bool = False) -> list[str]:
@@ -118,18 +131,19 @@ class _Writer:
             self._add(self._code_of(call), call.variable, comment)
 
     def lines(self) -> list[str]:
-        used = _names_in("\n".join(statement.code for statement in self._statements), ast.Load)
+        used: set[str] = set()
         lines = []
-        for statement in self._statements:
+        for statement in reversed(self._statements):
             line = statement.code
             if statement.variable in used:
                 line = f"{statement.variable} = {line}"
             elif line.startswith("cluster.others("):
                 continue
+            used |= _names_in(statement.code, ast.Load)
             if statement.comment:
                 line += f"  # {printable(statement.comment)}"
             lines.append(line)
-        return lines
+        return lines[::-1]
 
     def _add(self, code: str, variable: str = "", comment: str = "") -> _Statement:
         self._statements.append(_Statement(code, variable, comment))
@@ -199,7 +213,7 @@ class _Writer:
 
     def _add_request(self, step: steps.Send, code: str) -> None:
         request = as_declared(step.request, request_types())
-        comment = f"by hand: {step.seen}"
+        comment = f"by hand: {step.seen}" if step.seen else ""
         if isinstance(request, Put | Delete):
             write = _Write(request.items[0].value, step, self._add(code))
             self._writes[request.key].append(write)
@@ -247,6 +261,15 @@ def _call(function: str, /, *arguments: object, **keywords: object) -> _Code:
     """Return the code of a call, without the keywords that are None."""
     named = (f"{name}={_literal(value)}" for name, value in keywords.items() if value is not None)
     return _Code(f"{function}({', '.join([*map(_literal, arguments), *named])})")
+
+
+def _long_call(function: str, width: int, /, *arguments: object, **keywords: object) -> str:
+    """Return the code of `_call`, with a line for each argument if it is longer than `width`."""
+    code = _call(function, *arguments, **keywords)
+    if len(code) <= width:
+        return code
+    named = (f"{name}={_literal(value)}" for name, value in keywords.items() if value is not None)
+    return "".join([f"{function}(\n", *(f"{INDENT}{item},\n" for item in (*map(_literal, arguments), *named)), ")"])
 
 
 def _literal(value: object) -> str:

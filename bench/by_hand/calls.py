@@ -61,8 +61,9 @@ def call_of(step: Step, resolve: Resolve) -> MethodCall:
         case steps.Administer(node, request):
             arguments = map(resolve, filter(None, request.arguments))
             return _call("client", resolve(node)).then(request.function, *arguments)
-        case steps.Spawn(name, command, folder):
-            return _call("spawn", name, command, folder=None if folder == "." else folder)
+        case steps.Spawn(name, command, folder, waits):
+            spawn = _call("spawn", name, command, folder=None if folder == "." else folder)
+            return spawn.then("wait_for_exit") if waits else spawn
         case steps.StartClients(workload, clients, rate_per_s):
             start = _call("start_clients", workload, clients=clients, rate=Rate(rate_per_s=rate_per_s))
             return replace(start, variable="load")

@@ -25,17 +25,23 @@ TYPING_S = 0.5
 REPLICATION_S = 1.0
 """The wait after a write, if the nodes do not report how far they have applied the log."""
 MAX_WAIT_S = 30.0
-"""A longer pause is more likely a break than a part of the bug. The test says that it was shortened."""
+"""A longer pause in a healthy cluster is more likely a break than a part of the bug. The test says that it was
+shortened. A pause during a fault keeps its length, because many bugs are behind a long timeout."""
+LINGERING_S = 5.0
+"""A fault that lasts this much longer than the election that it has caused gets a wait of its own."""
 MIN_ELECTION_S = 5.0
 """The least wait for an election that need not come. The next one may be slower than the one that was seen."""
 HANDOVER_S = 5.0
 """A leader that gets SIGTERM may transfer its leadership this long before it exits."""
 
 
-def derive_steps(evidence: Evidence, plan: Plan, shown_s: float = math.inf) -> tuple[Step, ...]:
+def derive_steps(
+    evidence: Evidence, plan: Plan, shown_s: float = math.inf, *, typing_s: float = TYPING_S
+) -> tuple[Step, ...]:
     """Return the steps that repeat the run's commands, or none if it had none.
 
-    `shown_s` is the time of its violation. The pause after the last command is left out if it began later.
+    `shown_s` is the time of its violation. The pause after the last command is left out if it began later. So is
+    any pause that is shorter than `typing_s`.
     """
     signals = [_as_command(signalled, evidence) for signalled in evidence.records(Signalled)]
     records = sorted([*evidence.records(Commanded), *signals], key=lambda record: record.since_s)
@@ -46,7 +52,7 @@ def derive_steps(evidence: Evidence, plan: Plan, shown_s: float = math.inf) -> t
         records.append(Commanded(evidence.end_s, evidence.end_s, claimants=plan.nodes))
     if shown_s <= records[-2].at_s:
         records.pop()
-    derivation = _Derivation(evidence, plan, records[0].since_s)
+    derivation = _Derivation(evidence, plan, records[0].since_s, typing_s)
     for record, following in itertools.zip_longest(records, records[1:]):
         derivation.add(record, following.since_s if following else math.inf)
     return derivation.finish()
@@ -60,13 +66,17 @@ def _as_command(signalled: Signalled, evidence: Evidence) -> Commanded:
     if isinstance(command, steps.Inject) and isinstance(command.fault, Shutdown):
         earlier_s = [record.at_s for record in commanded if record.at_s < sent_s]
         sent_s = max([sent_s - HANDOVER_S, *earlier_s])
-    roster = Roster.of(evidence.until(sent_s))
-    faults = _Faults(disturbances(evidence), signalled.at_s, roster.members)
-    leader = None
+    observed = with_state(Commanded(signalled.at_s, signalled.at_s, (command,)), evidence, sent_s)
     has_one_leader = any(record.leader for record in commanded)
-    if has_one_leader and roster.leader and faults.may_lead(roster.leader.node):
-        leader = roster.leader.node
-    return Commanded(signalled.at_s, signalled.at_s, (command,), leader, claimants=tuple(roster))
+    return observed if has_one_leader else replace(observed, leader=None)
+
+
+def with_state(record: Commanded, evidence: Evidence, known_s: float) -> Commanded:
+    """Add the leader to a command that nobody has typed, from the statuses until `known_s`."""
+    roster = Roster.of(evidence.until(known_s))
+    faults = _Faults(disturbances(evidence), record.since_s, roster.members)
+    leader = roster.leader.node if roster.leader and faults.may_lead(roster.leader.node) else None
+    return replace(record, leader=leader, claimants=tuple(roster))
 
 
 def _never_fired(record: Commanded, evidence: Evidence) -> bool:
@@ -119,11 +129,13 @@ class _Faults:
 class _Derivation:
     """The steps so far, and the state of the cluster that they bring about."""
 
-    def __init__(self, evidence: Evidence, plan: Plan, since_s: float) -> None:
+    def __init__(self, evidence: Evidence, plan: Plan, since_s: float, typing_s: float) -> None:
         self._plan = plan
+        self._typing_s = typing_s
         self._periods = disturbances(evidence)
         self._stops = list(evidence.records(Stopped))
-        self._reports_progress = any(status.applied_index for status in evidence.records(Status))
+        self._statuses = list(evidence.records(Status))
+        self._reports_progress = any(status.applied_index for status in self._statuses)
         self._steps: list[Step] = []
         self._parts = Parts(plan.nodes, _fixed_nodes(evidence, plan), self._steps.append)
         self._previous = Commanded(since_s, since_s)
@@ -156,6 +168,8 @@ class _Derivation:
         # Background clients change the state all the time, and they need time in each new one.
         if len(self._steps) == count or self._has_clients:
             self._wait(record, faults, pause_s)
+        elif faults.targets and (lingered_s := min(pause_s, self._since_election_s(record))) > LINGERING_S:
+            self._wait(record, faults, lingered_s)
         for command in record.commands:
             self._note(command)
             if isinstance(command, steps.Send) and next_s < record.at_s:
@@ -194,6 +208,12 @@ class _Derivation:
         self._is_vacant = False
         self._singled_out.add(leader)
 
+    def _since_election_s(self, record: Commanded) -> float:
+        """Return the time for which the leader before a command had been reporting that role."""
+        own = [status for status in self._statuses if status.node == record.leader and status.at_s <= record.since_s]
+        leading = list(itertools.takewhile(lambda status: status.role == "Leader", reversed(own)))
+        return record.since_s - leading[-1].at_s if leading else math.inf
+
     def _await_followers(self, record: Commanded, faults: _Faults) -> None:
         # Behind a cut or under load, the nodes agree only by chance.
         if record.has_converged and not faults.cut and not self._has_clients:
@@ -216,9 +236,9 @@ class _Derivation:
                 return
             pause_s = min(pause_s, REPLICATION_S)
             self._is_replicating = False
-        elif pause_s < TYPING_S and not self._times_a_command(record):
+        elif pause_s < self._typing_s and not self._times_a_command(record):
             return
-        if pause_s > MAX_WAIT_S:
+        if pause_s > MAX_WAIT_S and not faults.targets:
             self._steps.append(steps.Wait(MAX_WAIT_S, round(pause_s)))
         elif round(pause_s, 1):
             self._steps.append(steps.Wait(round(pause_s, 1)))
@@ -237,10 +257,10 @@ class _Derivation:
     def _note(self, command: Command) -> None:
         if isinstance(command, steps.StartClients | steps.StopClients):
             self._has_workload = isinstance(command, steps.StartClients)
-        if isinstance(command, steps.Spawn):
+        if isinstance(command, steps.Spawn) and not command.waits:
             self._has_application = True
         has_written = isinstance(command, steps.Send) and command.was_served and _is_write(command)
-        if has_written or isinstance(command, steps.StopClients | steps.Administer):
+        if has_written or isinstance(command, steps.StopClients | steps.Administer | steps.Spawn):
             self._is_replicating = True
         if isinstance(command, steps.Heal | steps.Restart):
             self._is_recovering = True

@@ -16,7 +16,7 @@ from bench.analysis.periods import (
     with_lasting_strands,
 )
 from bench.checkers.fault_coverage import bypass_reason
-from bench.checkers.suspects import LOSSES, serving_node_notes, without_bystanders
+from bench.checkers.suspects import LOSSES, serving_node_notes, situation_of, without_bystanders
 from bench.core.evidence import Evidence
 from bench.core.expected import Expected
 from bench.core.timeline import (
@@ -175,7 +175,7 @@ def with_clues(findings: Sequence[Finding]) -> list[Finding]:
 
 
 def with_notes(finding: Finding, evidence: Evidence) -> Finding:
-    """Add to a violation what else had happened to its nodes, and to the bench."""
+    """Add to a violation its situation, and notes on what else had happened to its nodes and to the bench."""
     if not finding.verdict.is_violation:
         return finding
     since_s = causes_since_s(finding, evidence)
@@ -185,12 +185,13 @@ def with_notes(finding: Finding, evidence: Evidence) -> Finding:
         *serving_node_notes(finding, evidence),
         *_recent_fault_notes(finding, suspects, since_s, at_s)[:MAX_FAULT_NOTES],
         *_earlier_fault_notes(finding, suspects, at_s),
-        *_disk_notes(finding, evidence, since_s, at_s),
+        *_disk_notes(finding, suspects, since_s, at_s),
         *_event_notes(finding, suspects, since_s, at_s),
         *_bench_notes(finding, evidence, at_s),
         *finding.notes,
     )
-    return replace(finding, notes=tuple(dict.fromkeys(notes)))
+    situation = situation_of(finding, suspects, since_s, at_s)
+    return replace(finding, notes=tuple(dict.fromkeys(notes)), situation=situation)
 
 
 def causes_since_s(finding: Finding, evidence: Evidence) -> float:
@@ -261,10 +262,12 @@ def _targets_in_same_state(period: Period, faults: Sequence[RecentFault], at_s: 
 
 
 def _earlier_fault_notes(finding: Finding, evidence: Evidence, at_s: float) -> Iterator[str]:
-    """Describe the faults at a proof's earlier request, if that was long before, and every loss of synced data."""
+    """Describe the faults at a proof's earlier request, if that was lost or long before, and losses of synced data."""
     sent_s = last_right_s(finding, at_s)
-    if finding.verdict is Verdict.INVALID and sent_s < at_s - AFTERMATH_S:
-        for line in active_faults(evidence, sent_s)[:MAX_NOTES_OF_A_KIND]:
+    if finding.verdict is Verdict.INVALID and (sent_s < at_s - AFTERMATH_S or finding.anomaly in LOSSES):
+        still_active = active_faults(evidence, at_s)
+        ended = [line for line in active_faults(evidence, sent_s) if line not in still_active]
+        for line in ended[:MAX_NOTES_OF_A_KIND]:
             yield f"when the request was sent at {sent_s:.4f}: {line}"
     for period in fault_periods(evidence.timeline):
         if isinstance(period.fault, DiskLoss | DamagedFile) and period.since_s <= at_s:
@@ -272,13 +275,13 @@ def _earlier_fault_notes(finding: Finding, evidence: Evidence, at_s: float) -> I
 
 
 def _disk_notes(finding: Finding, evidence: Evidence, since_s: float, at_s: float) -> Iterator[str]:
-    """For a loss, describe the faults of its nodes' disks before `since_s`. Their damage can show much later."""
-    if finding.anomaly not in LOSSES:
+    """Describe a proof's torn writes, and for a loss the disks' faults before `since_s`. Damage can show much later."""
+    if finding.verdict is not Verdict.INVALID:
         return
     losses = [loss for loss in evidence.records(UnsyncedDataLost) if loss.node in finding.nodes and loss.at_s <= at_s]
     for loss in [loss for loss in losses if loss.loss.torn][-MAX_NOTES_OF_A_KIND:]:
         yield f"in the power loss at {loss.at_s:.4f} {loss.node} {loss.phrase}"
-    for node in finding.nodes:
+    for node in finding.nodes if finding.anomaly in LOSSES else ():
         periods = (period for period in fault_periods(evidence.timeline) if period.target == node)
         earlier = [period for period in periods if isinstance(period.fault, DISK_FAULTS) and period.until_s < since_s]
         if earlier:

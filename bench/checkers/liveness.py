@@ -29,6 +29,7 @@ from bench.core.expected import Expected
 from bench.core.operations import Access, Operation
 from bench.core.timeline import BenchStalled, EndingFinished, FaultEnded, Stall, StallOutcome, Started, Status
 from bench.core.verdict import Finding, Verdict, amiss, cite, passed
+from bench.core.violation import Situation
 from faults.kinds import KINDS, LinkFault, SlowDisk
 from faults.links import CLIENT
 from faults.phrases import counted, in_term, listed
@@ -210,7 +211,7 @@ def _outage_of_ending(ended: EndingFinished, stall: Stall, evidence: Evidence) -
     lasted_s = awake_between(evidence.timeline, ended.since_s, ended.at_s)
     reason = f"{phrase.format(lasted_s)}: {stall.reason}"
     finding = Finding(RECOVERY, Verdict.OUTAGE, reason, stall.at_s, stall.details, rule=kind)
-    finding = replace(finding, nodes=stall.nodes, since_s=ended.since_s)
+    finding = replace(finding, nodes=stall.nodes, since_s=ended.since_s, situation=Situation("no recovery"))
     if kind == "late":
         return Outage(finding, lasted_s)
     given_up_s = ended.at_s if ended.outcome is StallOutcome.RESTART_DID_NOT_HELP else 0.0
@@ -476,13 +477,15 @@ def _outage(
     active = _active_throughout(since_s, due_s, evidence)
     faults = sorted({period.fault.kind for period in active if period.fault})
     rule = f"{kind} during {listed(faults)}" if faults else kind
+    situation = Situation(kind)
     for period in active:
         if _is_hung_disk(period, evidence.settings) and period.target == _leader_at(period.since_s, evidence):
             rule = "the leader's disk hung"
+            situation = Situation(kind, f"while {rule}")
             reason += f", while the disk of the leader {period.target} hung"
             break
     notes = () if has_ended else ("it had not ended when the run did",)
-    finding = Finding(CHECK, Verdict.OUTAGE, reason, due_s, rule=rule, notes=notes)
+    finding = Finding(CHECK, Verdict.OUTAGE, reason, due_s, rule=rule, notes=notes, situation=situation)
     finding = replace(finding, nodes=nodes, since_s=since_s, operations=cite(failed))
     return Outage(finding, majority.lasted_s if has_ended else math.inf)
 

@@ -1,4 +1,7 @@
-"""The suspects for a violation: what its nodes had just done, and the faults that can have touched it."""
+"""The suspects for a violation: what its nodes had just done, and the faults that can have touched it.
+
+Both make up its `Situation`, which tells apart two bugs with one symptom.
+"""
 
 import itertools
 from collections.abc import Callable, Iterator
@@ -7,36 +10,54 @@ from typing import NamedTuple
 
 from msgspec import structs
 
-from bench.analysis.periods import LATE_PROOF_S, Period, fault_periods
+from bench.analysis.periods import LATE_PROOF_S, Period, cluster_fault_periods, fault_periods, with_lasting_strands
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation
 from bench.core.timeline import FaultBegan, FaultEnded, Record, Started, Status, Triggered, UnsyncedDataLost
 from bench.core.verdict import Anomaly, Finding, Verdict
-from faults.kinds import ClockJump, Cut, Pause, Target
+from bench.core.violation import Situation
+from faults.kinds import (
+    ClockJump,
+    Cut,
+    DamagedFile,
+    DiskLoss,
+    FailedFsync,
+    Fault,
+    FullDisk,
+    Pause,
+    PowerLoss,
+    SlowDisk,
+    Stop,
+    Strand,
+    Target,
+)
 from faults.phrases import in_term
 
 LOSSES = (Anomaly.LOST_WRITE, Anomaly.LOST_OR_STALE, Anomaly.LOST_MESSAGE)
 OLD_READS = (Anomaly.STALE_READ, Anomaly.NON_MONOTONIC_READ)
 """The anomalies in which the cluster has the data, so that the cause is on the way of one read."""
+GRAVEST_FIRST = (DiskLoss, DamagedFile, FailedFsync, FullDisk, PowerLoss, Stop, Strand, Pause, SlowDisk, Cut, Fault)
+"""The classes of faults, in the order in which they are suspected."""
 JUST_S = 3.0
 """A node has just done something if that was within this time of an operation."""
 
 
-class Change(NamedTuple):
+class NodeChange(NamedTuple):
     at_s: float
     phrase: str
 
 
 def serving_node_notes(finding: Finding, evidence: Evidence) -> Iterator[str]:
     """Describe the node that gave a proof's wrong response. For a loss, first describe the one that acknowledged."""
-    cited = _cited(finding, evidence) if finding.verdict is Verdict.INVALID else []
+    cited = cited_operations(finding, evidence) if finding.verdict is Verdict.INVALID else []
     if len(cited) > 1 and finding.anomaly in (*LOSSES, Anomaly.DIVERGED_REPLICAS):
         yield from _notes_on(cited[0], evidence, "the missing write")
     if cited:
         yield from _notes_on(cited[-1], evidence, "this write" if _is_write(cited[-1]) else "this read")
 
 
-def _cited(finding: Finding, evidence: Evidence) -> list[Operation]:
+def cited_operations(finding: Finding, evidence: Evidence) -> list[Operation]:
+    """Return the operations that a finding cites, with the wrong one last."""
     wanted = [(cited.client, cited.invoked_s) for cited in finding.operations]
     found = {(op.client, op.invoked_s): op for op in evidence.history} if wanted else {}
     return [found[key] for key in wanted if key in found]
@@ -72,7 +93,7 @@ def _lacked_majority(op: Operation, evidence: Evidence) -> bool:
     return bool(nodes) and 2 * len(nodes - unreached) <= len(nodes)
 
 
-def _changes_at(op: Operation, evidence: Evidence) -> list[Change]:
+def _changes_at(op: Operation, evidence: Evidence) -> list[NodeChange]:
     """Return what the operation's node did during it or just before, in order."""
     since_s = op.invoked_s - JUST_S
     recorded = [change for change in _recoveries(op.node, evidence) if since_s <= change.at_s <= op.completed_s]
@@ -87,21 +108,21 @@ def _relative_to(op: Operation, at_s: float) -> str:
     return "during" if at_s <= op.completed_s else "at about the time of"  # Statuses are polled, and so come late.
 
 
-def _recoveries(node: str, evidence: Evidence) -> Iterator[Change]:
+def _recoveries(node: str, evidence: Evidence) -> Iterator[NodeChange]:
     starts = [start for start in evidence.records(Started) if start.node == node]
-    yield from (Change(start.at_s, "restarted") for start in starts[1:])
+    yield from (NodeChange(start.at_s, "restarted") for start in starts[1:])
     for period in fault_periods(evidence.timeline):
         if isinstance(period.fault, Pause) and period.target == node:
-            yield Change(period.until_s, "resumed from a pause")
+            yield NodeChange(period.until_s, "resumed from a pause")
 
 
-def _role_changes(node: str, evidence: Evidence) -> Iterator[Change]:
+def _role_changes(node: str, evidence: Evidence) -> Iterator[NodeChange]:
     statuses = (status for status in evidence.records(Status) if status.node == node and not status.key)
     for before, after in itertools.pairwise(statuses):
         if after.role == "Leader" and (before.role, before.term) != (after.role, after.term):
-            yield Change(after.at_s, f"won term {after.term}" if after.term else "became the leader")
+            yield NodeChange(after.at_s, f"won term {after.term}" if after.term else "became the leader")
         elif before.role == "Leader" and after.role != "Leader":
-            yield Change(after.at_s, "stopped leading")
+            yield NodeChange(after.at_s, "stopped leading")
 
 
 def _last_status(node: str, evidence: Evidence, at_s: float) -> Status | None:
@@ -114,6 +135,43 @@ def _last_leader(evidence: Evidence, at_s: float) -> Status | None:
     reports = (status for status in evidence.records(Status) if status.at_s <= at_s and not status.key)
     leaders = (status for status in reports if status.role == "Leader")
     return max(leaders, key=lambda status: (status.term or 0, status.at_s), default=None)
+
+
+def situation_of(finding: Finding, evidence: Evidence, since_s: float, at_s: float) -> Situation:
+    """Return the situation of a violation whose cause lies between these times."""
+    if finding.verdict is Verdict.CRASH:  # Its message says more than any fault.
+        return Situation(f"crash ({finding.rule})" if finding.rule else finding.check)
+    if finding.verdict is Verdict.FAILED:
+        return Situation(str(finding.fingerprint))
+    known = finding.situation or Situation(str(finding.anomaly or finding.fingerprint))
+    cited = cited_operations(finding, evidence) if finding.anomaly in OLD_READS else []
+    place = _place_of(cited[-1], evidence) if cited else known.place
+    periods = with_lasting_strands(cluster_fault_periods(evidence))
+    around = [(period.fault, period) for period in periods if period.fault and period.overlaps(since_s, at_s)]
+
+    def unlikeliness(pair: tuple[Fault, Period]) -> tuple[bool, int]:
+        fault, period = pair
+        has_lasted = finding.verdict is Verdict.OUTAGE and period.until_s >= at_s
+        return not has_lasted, next(rank for rank, kind in enumerate(GRAVEST_FIRST) if isinstance(fault, kind))
+
+    kinds = dict.fromkeys(fault.kind for fault, _ in sorted(around, key=unlikeliness))
+    return Situation(known.symptom, place, tuple(kinds))
+
+
+def _place_of(read: Operation, evidence: Evidence) -> str:
+    """Return the state of the node that served a read, or "" if the system reports no leader."""
+    own = _last_status(read.node, evidence, read.invoked_s)
+    leader = _last_leader(evidence, read.completed_s + LATE_PROOF_S)
+    if own is None or leader is None:
+        return ""
+    recent = (status for status in evidence.records(Status) if read.invoked_s - JUST_S <= status.at_s <= read.invoked_s)
+    has_led = any(status.node == read.node and status.role == "Leader" for status in (own, *recent))
+    if leader.node != read.node and has_led:
+        return "on a deposed leader"
+    if leader.node != read.node:
+        return "on a follower"
+    has_just_won = any(change.at_s >= read.invoked_s - JUST_S for change in _role_changes(read.node, evidence))
+    return "on a new leader" if has_just_won else "on the leader"
 
 
 def without_bystanders(finding: Finding, evidence: Evidence) -> Evidence:
@@ -130,7 +188,7 @@ def _suspicion(finding: Finding, evidence: Evidence) -> Callable[[Period], bool]
     """Return the test for a fault that can have touched the violation, or None if any fault can have."""
     if finding.verdict is Verdict.OUTAGE and finding.since_s is not None:
         return _suspicion_of_outage(finding.nodes, finding.since_s, evidence)
-    cited = _cited(finding, evidence) if finding.anomaly in OLD_READS else []
+    cited = cited_operations(finding, evidence) if finding.anomaly in OLD_READS else []
     if not cited:
         return None
     *earlier, read = cited

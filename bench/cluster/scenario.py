@@ -16,7 +16,7 @@ from msgspec import Meta
 from bench import PROGRAM
 from bench.core.body import ClusterSize
 from bench.core.capabilities import CAPABILITIES
-from bench.core.case import PROFILES, Settings
+from bench.core.case import Settings
 from bench.core.verdict import Check
 from bench.workloads import FUNCTIONS
 from faults.arguments import convert, convert_fields, converts_arguments
@@ -45,7 +45,7 @@ class Requirements:
     needs: tuple[str, ...] = ()
     """Required capabilities (`bench.core.capabilities`). The run is SKIPPED if one is missing."""
     settings: Settings = field(default_factory=Settings)
-    """Node and client settings. Timeouts come from the profile."""
+    """Node and client settings. By default, timeouts come from the profile."""
     limit_s: Annotated[float, Meta(gt=0)] = LIMIT_S
     """Wall-clock time limit, for simulated runs too."""
     file: Path | None = None
@@ -53,9 +53,6 @@ class Requirements:
 
     def __post_init__(self) -> None:
         convert_fields(self)
-        if self.settings.node.timings != Settings().node.timings:
-            problem = "the profile would replace the heartbeat, election and lease timeouts of its settings"
-            raise UserError(f"{self.name}: {problem}; leave them out, and choose a profile: {', '.join(PROFILES)}")
         known = (*CAPABILITIES, *FUNCTIONS)
         if unknown := [need for need in self.needs if need not in known]:
             raise UserError(f"{self.name}: unknown capability {', '.join(unknown)}; choose from {', '.join(known)}")
@@ -109,7 +106,7 @@ def scenario(
         minimum: The smallest `--nodes` that it accepts; by default `nodes`.
         spare: The number of further nodes, which run outside the cluster until they join.
         needs: Capabilities, such as "power_loss". The run is SKIPPED if one is missing.
-        settings: Those of the nodes and clients. The timeouts of elections come from the profile.
+        settings: Those of the nodes and clients. By default, the timeouts of elections come from the profile.
         limit_s: The limit in real seconds, for simulated runs too.
         each: Values by the name of a parameter. Each combination is one scenario, and `nodes` and `needs` may be
             functions of these parameters.

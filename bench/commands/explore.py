@@ -27,16 +27,25 @@ from bench.commands.options import (
 )
 from bench.commands.output import console, print_lines
 from bench.commands.progress import showing
-from bench.commands.replay import follow, keep_case, keep_report, prepare_world, print_case_result, with_real_processes
+from bench.commands.replay import (
+    follow,
+    keep_case,
+    keep_report,
+    prepare_world,
+    print_case_result,
+    set_aside_option,
+    with_real_processes,
+)
 from bench.commands.shrink import shrink_and_save
 from bench.commands.summary import result_text, summary_as_json, times_real_time, write_summary_page
-from bench.core.verdict import Verdict, Visibility
+from bench.core.verdict import Visibility
 from bench.report import terminal
 from bench.runs.scenario_files import known_rounds
 from bench.runs.store import CASE, SMALLEST
 from bench.search.case_result import CaseResult
 from bench.search.cases import SIMULATED_NODES, SearchSpace
 from bench.search.explore import Search
+from bench.search.reductions import size
 from bench.search.seeds import count, ranges_of, select_seeds, shard_of
 from bench.search.selection import CHECKSUM_ROUNDS, faults_left_out, select_rounds
 from bench.search.worlds import World
@@ -65,6 +74,7 @@ from faults.processes.signals import preserving_interrupt
 )
 @click.option("--for", "limit_ms", type=GoDuration(), help="Begin no case or round after this time, such as 10m.")
 @click.option("--keep-going", is_flag=True, help="Continue past INVALID. --shard and --dask imply this.")
+@set_aside_option
 @click.option("--resume", is_flag=True, help="Continue where the same command stopped, instead of starting anew.")
 @click.option("--shard", metavar="K/N", help="Run the Kth of N parts of the seeds; see `runs merge`.")
 @click.option("--dask", metavar="local|ADDRESS", help="Run the seeds on a Dask cluster.")
@@ -83,6 +93,7 @@ def explore_command(
     rounds: str,
     limit_ms: int | None,
     keep_going: bool,
+    set_aside: tuple[str, ...],
     resume: bool,
     shard: str | None,
     dask: str | None,
@@ -96,9 +107,9 @@ def explore_command(
     """Inject faults until a case is INVALID, and say what was tested.
 
     Each seed gives one case: in the simulator a random schedule of faults, and on real processes many rounds on one
-    cluster under load. The search records each kind of CRASH and OUTAGE, and goes on. At its end it shrinks and
-    explains one case of each kind of INVALID, or else of the worst violation. The result fits on one screen, and
-    names the changes that would test most. A live search also writes a page with everything.
+    cluster under load. The search records each kind of CRASH and OUTAGE, and goes on. At its end it shrinks one case
+    of each kind of violation, and gives the next commands for it. The result fits on one screen, and names the changes
+    that would test most. A live search also writes a page with everything.
 
     With --keep, it then replays that case as `replay --keep` does.
 
@@ -119,13 +130,14 @@ def explore_command(
         shard=() if shard is None else ranges_of(own_seeds),
         keep_going=keep_going or shard is not None or dask is not None,
         resume=resume or shard is not None,  # A scheduler may start a shard again, which must not lose a violation.
+        set_aside=set_aside,
     )
     if resume or search.done_earlier:
         _print_progress(_describe_resumption(search))
     with writing_junit(junit, "explore", lambda: _junit_cases(search)):
         _run(search, dask, limit_ms, shrinks=not no_shrink, verbose=verbose, wants_json=wants_json)
-    if keep and search.result.failures:
-        case = search.smallest_case(_kinds_to_shrink(search)[0])
+    if keep and search.result.kinds:
+        case = search.smallest_case(search.result.kinds[0])
         *_, last = keep_case(console(), replace(search.world, search=None), case)
         if not last.verdict.is_violation:
             print_lines(console(), "the violation did not recur, so no cluster was kept")
@@ -183,7 +195,7 @@ def _run(
     try:
         _explore(out, search, dask, math.inf if limit_ms is None else limit_ms / 1000, verbose=verbose)
         ended_s = time.monotonic()
-        for kind in _kinds_to_shrink(search):
+        for kind in sorted(search.result.kinds, key=lambda kind: size(search.result.failures[kind].case)):
             _shrink(out, search, kind, shrinks=shrinks)
     finally:
         _print_result(out, search, (ended_s or time.monotonic()) - began_s, verbose=verbose, wants_json=wants_json)
@@ -205,7 +217,7 @@ def _file_and_names(rounds: str) -> tuple[str | None, list[str]]:
 
 def _explore(out: Console, search: Search, dask: str | None, limit_s: float, *, verbose: bool) -> None:
     """Run the search, show its progress, and announce each new kind of violation."""
-    announced = set(search.result.failures)
+    announced = set(search.result.kinds)
     with (
         search.workers(dask, _print_progress) as workers,
         showing(out, _describe_progress(search), limit_s) as progress,
@@ -215,7 +227,7 @@ def _explore(out: Console, search: Search, dask: str | None, limit_s: float, *, 
             for result in results:
                 keep_report(result)
                 _print_case(out, search, result, verbose=verbose)
-            for kind in sorted(search.result.failures.keys() - announced):
+            for kind in sorted(set(search.result.kinds) - announced):
                 announced.add(kind)
                 _announce(out, search, kind, time.monotonic() - progress.began_s)
             progress.done = _describe_progress(search)
@@ -225,7 +237,7 @@ def _explore(out: Console, search: Search, dask: str | None, limit_s: float, *, 
 
 
 def _describe_progress(search: Search) -> str:
-    findings = counted(len(search.result.failures), "finding")
+    findings = counted(len(search.result.kinds), "finding")
     if search.space.rounds:
         begun = search.activities.count_begun([spec.name for spec in search.space.rounds])
         return f"exploring: {counted(begun, 'round')}, {findings}"
@@ -245,20 +257,14 @@ def _announce(out: Console, search: Search, kind: str, after_s: float) -> None:
     """Name a new kind of violation. If the search may go on for long, also say where its evidence is."""
     failure = search.result.failures[kind]
     finding = failure.finding
-    line = f"{finding.verdict:8}found after {after_s:.0f} s by seed {failure.case.seed}: {terminal.kind_of(finding)}"
+    name = kind if failure.is_live else terminal.kind_of(finding)
+    line = f"{finding.verdict:8}found after {after_s:.0f} s by seed {failure.case.seed}: {name}"
     if search.has_stopped:
         print_lines(out, line)
     elif failure.run:
         print_lines(out, f"{line}; going on\nreport: {terminal.relative_path(failure.run.stored.report)}")
     else:
         print_lines(out, f"{line}; going on\nreplay: {replay_command(search.result, kind, search.world.round_file)}")
-
-
-def _kinds_to_shrink(search: Search) -> list[str]:
-    """Return each kind of INVALID, or else the worst kind of violation."""
-    result = search.result
-    invalid = [kind for kind in result.kinds if result.failures[kind].finding.verdict is Verdict.INVALID]
-    return invalid or result.kinds[:1]
 
 
 def _shrink(out: Console, search: Search, kind: str, *, shrinks: bool) -> None:
@@ -273,6 +279,8 @@ def _shrink(out: Console, search: Search, kind: str, *, shrinks: bool) -> None:
     if failure is None:
         print_lines(out, f"not shrinking {kind}: it did not recur in a replay")
         return
+    if shrinks:
+        print_lines(out, f"shrinking {kind}")
     with preserving_interrupt():  # Ctrl-C saves the smallest case so far, and then ends the command.
         smallest, replay = shrink_and_save(out, search.world, failure, None if shrinks else 0)
         search.keep_smallest(kind, replace(smallest, is_shrunk=shrinks), replay)
@@ -291,7 +299,8 @@ def _print_result(out: Console, search: Search, seconds: float, *, verbose: bool
 
 
 def _as_json(search: Search) -> dict[str, object]:
-    failed = sorted(search.totals.failed, key=lambda failure: failure.finding.verdict.rank)
+    counting = (failure for failure in search.totals.failed if failure.kind not in search.result.set_aside)
+    failed = sorted(counting, key=lambda failure: failure.finding.verdict.rank)
     runs = list({failure.run.folder: failure.run for failure in failed if failure.run}.values())
     document: dict[str, object] = {
         "schedules": count(search.done),
@@ -312,7 +321,8 @@ def _as_json(search: Search) -> dict[str, object]:
 def _junit_cases(search: Search) -> Iterator[JunitCase]:
     """Yield a case for each kind of violation, or else one for the whole search."""
     result = search.result
-    for kind, failure in sorted(result.failures.items()):
+    for kind in sorted(result.kinds):
+        failure = result.failures[kind]
         yield JunitCase("explore", kind, failure.finding.verdict, failure.run, failure.finding.reason)
-    if not result.failures:
+    if not result.kinds:
         yield JunitCase("explore", "search", result.verdict, message=result.why_too_little)

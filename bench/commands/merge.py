@@ -51,7 +51,7 @@ def merge_command(folders: tuple[Path, ...], wants_json: bool) -> None:
 def print_overview(out: Console, result: SearchResult, round_file: Path | None = None) -> None:
     """Print the search's verdict, the seeds that are missing, and each violation."""
     done = f"{count(result.done)} of {counted(count(result.seeds), 'seed')} done"
-    lines = [f"{result.verdict:7} search {result.id}: {done}, {counted(len(result.failures), 'violation')}"]
+    lines = [f"{result.verdict:7} search {result.id}: {done}, {counted(len(result.kinds), 'violation')}"]
     if result.not_run:
         lines.append(f"  not run: {format_ranges(result.not_run)}")
     if result.unknown:
@@ -63,6 +63,7 @@ def print_overview(out: Console, result: SearchResult, round_file: Path | None =
         seeds = counted(count(result.failing_seeds[kind]), "seed")
         lines.append(f"  {failure.finding.verdict} {kind}: {seeds}; the smallest case has {failure.case.body.size}")
         lines.append(f"    {replay_command(result, kind, round_file)}")
+    lines += [f"  {line}" for line in result.describe_set_aside()]
     print_lines(out, "\n".join(lines))
 
 
@@ -70,6 +71,7 @@ def overview_as_json(result: SearchResult) -> dict[str, object]:
     violations = [
         {
             **result.failures[kind].finding.fingerprint._asdict(),
+            "name": kind,
             "seeds": result.failing_seeds[kind],
             "file": str(result.case_file(runs_path(), kind)),
         }
@@ -82,6 +84,7 @@ def overview_as_json(result: SearchResult) -> dict[str, object]:
         "not_run": result.not_run,
         "unknown": result.unknown,
         "violations": violations,
+        "set_aside": {kind: count(result.failing_seeds.get(kind, ())) for kind in result.set_aside},
     }
 
 

@@ -4,6 +4,7 @@ import json
 import sys
 from collections import Counter
 from collections.abc import Iterable, Iterator
+from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -28,11 +29,12 @@ from bench.commands.prerequisites import fetch_programs
 from bench.commands.progress import showing
 from bench.core.case import Case, Rounds
 from bench.core.steps import Steps
-from bench.core.verdict import Verdict, Visibility, worst
+from bench.core.verdict import Finding, Verdict, Visibility, worst
 from bench.report import terminal
 from bench.report.brief import brief, notable
 from bench.report.run_view import view_of
 from bench.runs import case_file
+from bench.runs.recurrence import Recurrence
 from bench.runs.runner import Run, run_scenario
 from bench.runs.scenario_files import select_scenarios
 from bench.runs.store import require_local_disk
@@ -45,6 +47,9 @@ from faults.errors import UserError
 round_file_option = click.option(
     "--rounds", "round_file", metavar="FILE.py", help="Your own rounds, if the case has any."
 )
+set_aside_option = click.option(
+    "--set-aside", multiple=True, metavar="FINDING", help="Only count this known finding. A search prints its name."
+)
 
 
 @click.command("replay", epilog=f"Example: {PROGRAM} replay case.json --world live --tries 10")
@@ -52,24 +57,20 @@ round_file_option = click.option(
 @case_options
 @click.option("--tries", type=click.IntRange(1), help="Live only: run it N times and count failures.")
 @keep_option
+@click.option("--keep-all", is_flag=True, help="Also keep the tries that pass, for comparison.")
 @click.option("--repeat", type=click.IntRange(1, 100), help="Play the rounds or the schedule up to N times in a run.")
+@set_aside_option
 @round_file_option
 @json_option
 @junit_option
-def replay_command(
-    options: CaseOptions,
-    source: str,
-    tries: int | None,
-    keep: bool,
-    repeat: int | None,
-    round_file: str | None,
-    wants_json: bool,
-    junit: Path | None,
-) -> None:
+def replay_command(options: CaseOptions, source: str, wants_json: bool, junit: Path | None, **choices: Any) -> None:
     """Run a case again, check it, and explain a violation.
 
     CASE is a file; RUN is an ID from `runs`, a run's folder, or `last`. A simulated run is deterministic. A live run
     skips and lists the faults that it does not support. A case of your own system needs --system.
+
+    A case from a live search stores its violation. It is tried until that shows, or until it can count as gone. The
+    exit status is then that of the violation, or 0. It is 125 if the fix is untested or another violation has shown.
 
     BUG is a name from `bugs`. A seeded bug runs on the bundled node. A third-party bug runs live on the affected
     version, and then on the fixed one, if any.
@@ -77,49 +78,98 @@ def replay_command(
     With --keep, the case runs on real processes until its violation shows, up to 10 times or --tries. The cluster then
     stays up with its faults, like one from `up`.
     """
-    bug = THIRD_PARTY_BUGS.get(source)
-    out = console(stderr=wants_json)
-    tries = tries or (TRIES if keep else 1)
-    if keep:
+    replay = _Replay(console(stderr=wants_json), source, **choices)
+    if replay.keep:
         options = with_real_processes(options)
         refuse("conflicts with --keep, which is interactive; leave it out", "--jobs", "--json")
-    elif tries == 1:
+    elif (replay.tries or 1) == 1:
         refuse("is for several runs; add --tries", "--jobs")
-    if seeded := BUGS.get(source):
-        print_lines(out, f"{source}, seen in {seeded.source}\n  Raft, {seeded.rule}")
-        source = str(seeded.case_file)
-
-    def play(version: SystemSpec | None) -> Iterator[Run]:
-        chosen = options._replace(system=version)
-        if bug and bug.file.suffix == ".py":
-            return _try_scenario(bug.file, chosen, tries, keep=keep)
-        case, name, chosen = find_case(str(bug.file) if bug else source, chosen, round_file)
-        if repeat:
-            case = case.repeated(repeat)
-        world = prepare_world(chosen, source if bug else name, round_file)
-        return keep_case(out, world, case, tries) if keep else _try_case(out, world, case, tries)
-
+    bug = THIRD_PARTY_BUGS.get(source)
     versions = [options.system]
     if bug and not options.system:
-        versions = [SystemSpec.parse(name) for name in (bug.affected, None if keep else bug.fixed) if name]
+        versions = [SystemSpec.parse(name) for name in (bug.affected, None if replay.keep else bug.fixed) if name]
     done: dict[SystemSpec | None, list[Run]] = {version: [] for version in versions}
     with writing_junit(junit, "replay", lambda: _junit_cases(done)):
         try:
             for version, runs in done.items():
-                runs.extend(play(version))
-                shown = _worst_run(runs)
-                if not wants_json and shown.folder.exists():
-                    print_run(out, shown)
+                runs.extend(replay.play(options._replace(system=version)))
+                replay.print_result(runs, is_brief=wants_json)
         finally:
-            if bug or any(len(runs) > 1 for runs in done.values()):
-                _print_counts(out, done, names_versions=bug is not None)
+            if bug or (not replay.recurrence and any(len(runs) > 1 for runs in done.values())):
+                _print_counts(replay.out, done, names_versions=bug is not None)
             if wants_json:
-                results = [{**_as_json(runs), "system": str(version)} for version, runs in done.items()]
-                click.echo(json.dumps(results if bug else _as_json(done[options.system]), indent=2))
-    verdict = worst(run.verdict for runs in done.values() for run in runs)
-    if verdict is Verdict.SKIPPED:  # That says nothing about the bug, and `git bisect` must not take it for a pass.
-        verdict = Verdict.UNKNOWN
-    sys.exit(verdict.exit_status)
+                results = [{**replay.as_json(runs), "system": str(version)} for version, runs in done.items()]
+                click.echo(json.dumps(results if bug else replay.as_json(done[options.system]), indent=2))
+    sys.exit(replay.exit_status([run for runs in done.values() for run in runs]))
+
+
+@dataclass
+class _Replay:
+    """One command's tries of a case, a run or a known bug."""
+
+    out: Console
+    source: str
+    tries: int | None
+    keep: bool
+    keep_all: bool
+    repeat: int | None
+    set_aside: tuple[str, ...]
+    round_file: str | None
+    recurrence: Recurrence | None = None
+    """The tries of a live case that stores its violation."""
+
+    def play(self, options: CaseOptions) -> Iterator[Run]:
+        source = self.source
+        bug = THIRD_PARTY_BUGS.get(source)
+        tries = self.tries or (TRIES if self.keep else 1)
+        if bug and bug.file.suffix == ".py":
+            return _try_scenario(bug.file, options, tries, keep=self.keep)
+        if seeded := BUGS.get(source):
+            print_lines(self.out, f"{source}, seen in {seeded.source}\n  Raft, {seeded.rule}")
+            source = str(seeded.case_file)
+        case, name, options = find_case(str(bug.file) if bug else source, options, self.round_file)
+        if self.repeat:
+            case = case.repeated(self.repeat)
+        world = replace(prepare_world(options, source if bug else name, self.round_file), keep_all=self.keep_all)
+        if self.keep:
+            return keep_case(self.out, world, case, tries)
+        if bug or world.IS_DETERMINISTIC or case.violation is None:
+            refuse("is for a live case that stores its violation; leave it out", "--set-aside")
+            return _try_case(self.out, world, case, tries)
+        self.recurrence = Recurrence(case.violation, self.set_aside)
+        if self.tries:
+            return map(self.recurrence.add, _try_case(self.out, world, case, tries))
+        return self.recurrence.settle(lambda: _try_once(self.out, world, case))
+
+    def print_result(self, runs: list[Run], *, is_brief: bool) -> None:
+        """Print the answer for the case's violation, if it has one. Unless `is_brief`, explain the worst run."""
+        if self.recurrence:
+            print_lines(self.out, "\n".join(self.recurrence.lines()))
+        shown = _worst_run((self.recurrence and self.recurrence.failed) or runs)
+        is_answered = self.recurrence and shown.verdict is Verdict.VALID
+        if not is_brief and not is_answered and shown.folder.exists():
+            print_run(self.out, shown)
+
+    def as_json(self, runs: list[Run]) -> dict[str, object]:
+        result = as_json(_worst_run(runs)) if runs else {"verdict": Verdict.UNKNOWN}
+        answer = {"answer": self.recurrence.answer.name.lower()} if self.recurrence else {}
+        return {**result, **answer, "tries": Counter(run.verdict for run in runs)}
+
+    def exit_status(self, runs: list[Run]) -> int:
+        if self.recurrence:
+            return self.recurrence.exit_status
+        verdict = worst(run.verdict for run in runs)
+        # A skipped run says nothing about the bug, and `git bisect` must not take it for a pass.
+        return (Verdict.UNKNOWN if verdict is Verdict.SKIPPED else verdict).exit_status
+
+
+def _try_once(out: Console, world: World, case: Case) -> Run:
+    with showing(out, "replaying"):
+        result = world.run(case)
+    print_case_result(console(stderr=True), result)
+    keep_report(result)
+    assert result.run is not None
+    return result.run
 
 
 def _try_case(out: Console, world: World, case: Case, tries: int) -> Iterator[Run]:
@@ -178,11 +228,6 @@ def _print_counts(out: Console, done: dict[SystemSpec | None, list[Run]], *, nam
             print_lines(out, f"{count} of {len(runs)} {verdict}{where}")
 
 
-def _as_json(runs: list[Run]) -> dict[str, object]:
-    result = as_json(_worst_run(runs)) if runs else {"verdict": Verdict.UNKNOWN}
-    return {**result, "tries": Counter(run.verdict for run in runs)}
-
-
 def _junit_cases(done: dict[SystemSpec | None, list[Run]]) -> Iterator[JunitCase]:
     for version, runs in done.items():
         for number, run in enumerate(runs, 1):
@@ -198,7 +243,7 @@ def find_case(source: str, options: CaseOptions, round_file: str | None) -> tupl
     case, name, visibility = case_file.find(source, options.system, runs_path())
     if round_file and not (isinstance(case.body, Rounds) and round_file.endswith(".py")):
         raise UserError("--rounds cannot choose the rounds of a case; pass only the FILE.py that defines them, if any")
-    if isinstance(case.body, Steps):
+    if isinstance(case.body, Steps) or case.violation:
         options = options._replace(world=options.world or "live")
     options = options._replace(system=SystemSpec.parse(case.system), visibility=options.visibility or visibility)
     return case.with_patience(options.patience).with_disk(options.disk), name, options
@@ -246,9 +291,9 @@ def keep_report(result: CaseResult) -> None:
         write_report(result.run.folder)
 
 
-def print_run(out: Console, run: Run, replay: str = "") -> None:
-    """Print the findings of a run on one screen, with the command `replay` if there is one."""
+def print_run(out: Console, run: Run, replay: str = "", only: Finding | None = None) -> None:
+    """Print the findings of a run, or `only` one, on one screen, with the command `replay` if there is one."""
     if not run.stored.report.exists():
         write_report(run.folder)
     view = view_of(run.stored)
-    print_lines(out, "\n".join(brief(view, notable(view), replay)))
+    print_lines(out, "\n".join(brief(view, [only] if only else notable(view), replay)))

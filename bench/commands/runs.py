@@ -12,14 +12,16 @@ from rich.table import Table
 
 from bench import PROGRAM
 from bench.commands.merge import merge_command
-from bench.commands.options import refuse, runs_path
+from bench.commands.options import CaseOptions, refuse, runs_path
 from bench.commands.output import VERDICT_COLOURS, console, print_lines
+from bench.commands.shrink import shrink_source
+from bench.core.case import Rounds
 from bench.report import drawing, page, terminal, writer
 from bench.report.export import export
-from bench.runs import by_hand, store
+from bench.runs import kept_test, store
 from bench.runs.manifest import RunKind
 from bench.runs.store import RunState, StoredRun
-from faults.errors import printable
+from faults.errors import UserError, printable
 from faults.phrases import counted
 
 UNIT_SECONDS = {"d": 86_400, "h": 3_600, "min": 60, "s": 1}
@@ -73,7 +75,7 @@ def runs_command(as_json: bool, keep: int | None) -> None:
     type=click.Path(path_type=Path, file_okay=False),
     help="Write a bug report for a maintainer into this folder.",
 )
-@click.option("--as-test", is_flag=True, help="Print the commands and clicks of a run of `up` as a pytest file.")
+@click.option("--as-test", is_flag=True, help="Print a finding of a live search, or a run of `up`, as a pytest file.")
 def show_command(name: str, in_browser: bool, svg: Path | None, folder: Path | None, as_test: bool) -> None:
     """Show a run's findings, its timeline and the end of its log.
 
@@ -83,14 +85,7 @@ def show_command(name: str, in_browser: bool, svg: Path | None, folder: Path | N
     run = store.find(runs_path(), name)
     if as_test:
         refuse("conflicts with --as-test; use one of them", "--open", "--svg", "--export")
-        if name == "last":  # The test of an earlier attempt may have left a newer run.
-            runs = store.runs_in(runs_path()).runs
-            run = next((other for other in runs if other.manifest.kind is RunKind.UP), run)
-        with console(stderr=True).status("reading"):
-            test = by_hand.as_test(run)
-        click.echo(test.source, nl=False)
-        for warning in test.warnings:
-            click.echo(f"bench: warning: {printable(warning)}", err=True)
+        _print_test(_newest_with_steps(run) if name == "last" else run)
         return
     if folder is not None:
         refuse("conflicts with --export; use one of them", "--open", "--svg")
@@ -109,6 +104,31 @@ def show_command(name: str, in_browser: bool, svg: Path | None, folder: Path | N
     print_lines(out, f"written to\n  {(svg or run.report).absolute()}")
     if in_browser and not webbrowser.open(run.report.absolute().as_uri()):
         print_lines(out, "no browser was found; open that file in one")
+
+
+def _newest_with_steps(newest: StoredRun) -> StoredRun:
+    """Return the newest run by hand or finding. The test of an earlier attempt may have left a newer run."""
+    runs = store.runs_in(runs_path()).runs
+    return next((run for run in runs if run.manifest.kind is RunKind.UP or kept_test.tried_case(run)), newest)
+
+
+def _print_test(run: StoredRun) -> None:
+    """Print a run's test. Shrink and try the finding of a search first, if that has not been done."""
+    errors = console(stderr=True)
+    case = run.case()
+    is_found = case and isinstance(case.body, Rounds) and run.manifest.verdict and run.manifest.verdict.is_violation
+    if is_found and not kept_test.tried_case(run):
+        manifest = run.manifest
+        if manifest.file or not manifest.system.is_shipped:  # A run is data, and must not choose the code that runs.
+            shrink = terminal.repeat_command(run).replace(" replay ", " shrink ", 1)
+            raise UserError(f"the case of {run.id} has not been tried yet; if you trust it, first run: {shrink}")
+        options = CaseOptions(*[None] * len(CaseOptions._fields))._replace(world="live")
+        shrink_source(errors, options, str(run.folder))
+    with errors.status("reading"):
+        test = kept_test.as_test(run)
+    click.echo(test.source, nl=False)
+    for warning in test.warnings:
+        click.echo(f"bench: warning: {printable(warning)}", err=True)
 
 
 def _prune(folder: Path, keep: int) -> None:

@@ -1,6 +1,7 @@
 """The `shrink` command: reduces a failing case."""
 
 import time
+from collections.abc import Iterator
 from contextlib import closing, suppress
 from dataclasses import replace
 from pathlib import Path
@@ -9,54 +10,76 @@ import click
 from rich.console import Console
 
 from bench import PROGRAM
-from bench.checkers.liveness import OUTAGES_OF_STALLS, RECOVERY
-from bench.commands.options import CaseOptions, GoDuration, case_options
+from bench.commands.options import CaseOptions, GoDuration, case_options, runs_path
 from bench.commands.output import console, print_lines, write_report
 from bench.commands.progress import showing
 from bench.commands.replay import find_case, follow, prepare_world, print_run, round_file_option
 from bench.core.case import Case
 from bench.core.schedule import Schedule
 from bench.core.steps import Steps
-from bench.core.timeline import StallOutcome
 from bench.core.verdict import Verdict
 from bench.ending.ending import EndingMode
 from bench.report import terminal
 from bench.runs import store
+from bench.runs.recurrence import find_in, with_rate
+from bench.search import worlds
 from bench.search.case_result import CaseResult
 from bench.search.reductions import size
 from bench.search.shrink import ShrinkProgress
-from bench.search.worlds import REPRODUCTION_TRIES, Live, World
+from bench.search.worlds import Live, World
+from bench.systems.spec import SystemSpec
 from faults.errors import UserError
-from faults.phrases import counted
-
-REPLAY_SHARE = 0.5
-"""The time for counting how often the smallest live case fails, as a share of the time for shrinking."""
+from faults.phrases import counted, listed
 
 
 @click.command("shrink", epilog=f"Example: {PROGRAM} shrink last --for 5m")
 @click.argument("source", metavar="CASE|RUN")
 @case_options
 @round_file_option
-@click.option("--for", "limit_ms", type=GoDuration(), help="Time limit; by default 1m, or 5m live.")
+@click.option("--for", "limit_ms", type=GoDuration(), help="Time limit; by default 1m, or 3m live.")
 def shrink_command(options: CaseOptions, source: str, round_file: str | None, limit_ms: int | None) -> None:
     """Reduce a failing case to the faults that cause the failure.
 
-    Rounds, faults, nodes, clients and settings are removed while the case fails in the same way. Each smaller case is
-    saved at once, and Ctrl-C ends the search with the smallest so far.
+    Rounds, steps, faults, nodes, clients and settings are removed while the case fails in the same way. A round becomes
+    plain steps if those fail too. Each smaller case is saved at once, and Ctrl-C ends the search with the smallest so
+    far. A live case is then replayed, and stores how often it failed.
 
     CASE is a file; RUN is an ID from `runs`, a run's folder, or `last`.
     """
-    case, name, options = find_case(source, options, round_file)
-    if isinstance(case.body, Steps):
-        raise UserError(f"cannot shrink {source}: it was made by hand; delete lines from the test of `show --as-test`")
     out = console()
-    world = prepare_world(options, name, round_file)
-    *_, last = follow(out, world.reproduce(case))
-    if not last.violation:
-        raise UserError(f"nothing to shrink: the case is {last.finding.verdict}; see: {PROGRAM} replay")
-    smallest, replay = shrink_and_save(out, world, last, limit_ms)
+    smallest, replay = shrink_source(out, options, source, round_file, limit_ms)
     assert smallest.run is not None
-    print_run(out, smallest.run, replay)
+    print_run(out, smallest.run, replay, smallest.finding)
+
+
+def shrink_source(
+    out: Console, options: CaseOptions, source: str, round_file: str | None = None, limit_ms: int | None = None
+) -> tuple[CaseResult, str]:
+    """Do what `shrink_and_save` does for a case's file or a run. Raises UserError if that does not fail."""
+    case, name, options = find_case(source, options, round_file)
+    world = prepare_world(options, name, round_file)
+    failed = _stored_failure(source, case) if isinstance(world, Live) else None
+    if failed is None:
+        *_, last = follow(out, world.reproduce(case))
+        failed = last.find_repeat_of(case.violation) if case.violation and last.is_live else last
+        if failed is None or not failed.violation:
+            problem = (
+                f"{case.violation.situation} did not recur" if case.violation else f"the case is {last.finding.verdict}"
+            )
+            raise UserError(f"nothing to shrink: {problem}; see: {PROGRAM} replay")
+    return shrink_and_save(out, world, failed, limit_ms)
+
+
+def _stored_failure(source: str, case: Case) -> CaseResult | None:
+    """Return the failure of a live run that has played exactly this case, which saves a replay."""
+    folder = Path(source).parent if Path(source).is_file() else store.find(runs_path(), source).folder
+    if not (folder / store.VERDICT).exists():
+        return None
+    stored = store.read(folder)
+    if stored.manifest.world != "live" or stored.case() != case:
+        return None
+    result = CaseResult.of_stored(case, stored)
+    return result.find_repeat_of(case.violation) if case.violation else next(iter(result.by_kind()), None)
 
 
 def shrink_and_save(out: Console, world: World, failed: CaseResult, limit_ms: int | None) -> tuple[CaseResult, str]:
@@ -67,33 +90,34 @@ def shrink_and_save(out: Console, world: World, failed: CaseResult, limit_ms: in
     assert failed.run is not None
     stored = failed.run.stored
     file = stored.folder / store.SMALLEST
+    if failed.finding != failed.run.decisive:  # A run can have several kinds of violation.
+        file = file.with_stem(f"{file.stem}-{failed.run.findings.index(failed.finding)}")
     limit_s = world.SHRINK_S if limit_ms is None else limit_ms / 1000
     store.write_atomically(file, failed.case.to_json())
     smallest = failed
     if limit_s:
-        smallest = _shrink(out, world, failed, file, limit_s)
+        world = _with_ending_for(failed, world)
+        progress = _shrink(out, world, failed, file, limit_s)
+        smallest = _most_reliable(out, world, progress) if isinstance(world, Live) else progress.smallest
         store.write_atomically(file, smallest.case.to_json())
     run = smallest.run or world.record(smallest.case)
-    if not run.stored.report.exists():
-        write_report(run.folder)
+    if smallest.case.violation and run is not failed.run:  # So that the ID of that run stands for the smallest case.
+        store.write_atomically(run.folder / store.CASE, smallest.case.to_json())
+    write_report(run.folder)
     return replace(smallest, run=run), terminal.replay_command_for(file, stored.manifest)
 
 
-def _shrink(out: Console, world: World, failed: CaseResult, file: Path, limit_s: float) -> CaseResult:
+def _with_ending_for(failed: CaseResult, world: World) -> World:
+    """Skip the steps that only find out what ends an outage, unless its length decides whether it is expected."""
     if not (isinstance(world, Live) and failed.finding.verdict is Verdict.OUTAGE):
-        return _shrink_with_progress(out, world, failed, file, limit_s)
-    quick = replace(world, ending=EndingMode.QUICK)  # Four fifths of a stalled ending only find out what ends it.
-    wanted = failed
-    if failed.finding.check == RECOVERY:
-        rule, _ = OUTAGES_OF_STALLS[StallOutcome.GAVE_UP_WITHOUT_RESTART]
-        wanted = replace(failed, finding=replace(failed.finding, rule=rule))
-    smallest = _shrink_with_progress(out, quick, wanted, file, limit_s)
-    if smallest.case is failed.case:
-        return failed
-    return _confirm_outage(out, world, smallest.case, failed) or failed
+        return world
+    has_limits = any(
+        entry.outage not in (None, "any") for entry in SystemSpec.parse(failed.case.system).definition.expected
+    )
+    return world if has_limits else replace(world, ending=EndingMode.QUICK)
 
 
-def _shrink_with_progress(out: Console, world: World, failed: CaseResult, file: Path, limit_s: float) -> CaseResult:
+def _shrink(out: Console, world: World, failed: CaseResult, file: Path, limit_s: float) -> ShrinkProgress:
     """Shrink until the time limit or Ctrl-C, and write each smaller case to the file."""
     found = _describe_size(failed.case)
     best = ShrinkProgress(failed)
@@ -113,34 +137,54 @@ def _shrink_with_progress(out: Console, world: World, failed: CaseResult, file: 
     end = "nothing more can be removed" if best.minimal else "`shrink` may reduce it further"
     tries = counted(best.tries, "try", "tries")
     print_lines(out, f"shrunk to {_describe_size(best.case)}, from {failed.case.body.size} in {tries}; {end}")
-    if isinstance(world, Live):
-        _print_replay_rate(out, world, best.smallest, REPLAY_SHARE * limit_s)
-    return best.smallest
+    return best
 
 
-def _confirm_outage(out: Console, world: World, case: Case, failed: CaseResult) -> CaseResult | None:
-    with suppress(KeyboardInterrupt), showing(out, "confirming the outage with the whole ending"):
-        *_, last = world.reproduce(case)
-        if outage := last.find_repeat_of(failed):
-            return outage
-    print_lines(out, "the whole ending did not confirm that outage; keeping the case as found")
-    return None
-
-
-def _print_replay_rate(out: Console, world: Live, smallest: CaseResult, limit_s: float) -> None:
-    recurred: list[bool] = []
-    with (
-        suppress(KeyboardInterrupt),
-        closing(world.replays(smallest.case)) as results,
-        showing(out, "replaying the smallest case", limit_s) as progress,
-    ):
-        for result in results:
-            recurred.append(result.find_repeat_of(smallest) is not None)
-            progress.done = f"replaying the smallest case: {sum(recurred)} of {len(recurred)} failed"
-            progress.share = len(recurred) / REPRODUCTION_TRIES
-            if time.monotonic() > progress.deadline_s:
+def _most_reliable(out: Console, world: Live, progress: ShrinkProgress) -> CaseResult:
+    """Return the smallest case with its rate. Steps that mostly pass give way to earlier steps, or to their round."""
+    measured = progress.smallest
+    with suppress(KeyboardInterrupt):
+        *earlier, last = _fallbacks(progress)
+        for candidate in (*earlier, last):
+            measured = _measured(out, world, candidate, may_give_up=candidate is not last)
+            violation = measured.case.violation
+            assert violation is not None
+            rate = f"failed again in {violation.shown} of {counted(violation.tries, 'replay')}"
+            if 2 * violation.shown >= violation.tries or candidate is last:
+                faults = measured.wanted.situation.faults
+                needs = f"; its faults: {listed(faults)}" if faults else ""
+                print_lines(out, f"the smallest case, of {measured.case.body.size}, {rate}{needs}")
                 break
-    print_lines(out, f"the smallest case failed again in {sum(recurred)} of {counted(len(recurred), 'replay')}")
+            print_lines(out, f"the case of {candidate.case.body.size} {rate}; going back to a larger one")
+    return measured
+
+
+def _fallbacks(progress: ShrinkProgress) -> Iterator[CaseResult]:
+    """Yield the smallest case. If it has steps, also yield the first steps that failed, and the last rounds."""
+    yield progress.smallest
+    if isinstance(progress.case.body, Steps):
+        yield from [result for result in progress.larger if isinstance(result.case.body, Steps)][:1]
+        yield from [result for result in progress.larger if not isinstance(result.case.body, Steps)][-1:]
+
+
+def _measured(out: Console, world: Live, failed: CaseResult, *, may_give_up: bool) -> CaseResult:
+    """Replay a case, and return one of its failures with the rate in its case."""
+    wanted = failed.wanted
+    case = failed.case.kept_for(wanted)
+    runs = []
+    shown = 0
+    with closing(world.replays(case)) as results, showing(out, "replaying the smallest case") as progress:
+        for result in results:
+            assert result.run is not None
+            runs.append(result.run)
+            if finding := find_in(result.run, wanted):
+                failed = replace(result, finding=finding, other_violations=())
+                shown += 1
+            progress.done = f"replaying the smallest case: {shown} of {len(runs)} failed"
+            progress.share = len(runs) / worlds.RATE_TRIES
+            if may_give_up and 2 * (len(runs) - shown) > worlds.RATE_TRIES:
+                break
+    return replace(failed, case=with_rate(case, runs))
 
 
 def _describe_size(case: Case) -> str:

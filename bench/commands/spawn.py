@@ -1,25 +1,33 @@
 """The `spawn` command."""
 
 import os
+import sys
+import time
 from pathlib import Path
 
 import click
 
 from bench import PROGRAM
+from bench.commands.errors import SIGNAL_EXIT_BASE
 from bench.commands.options import cluster_command, name_suffix
 from bench.control import handover
 from bench.control.client import find, send_command
-from faults.errors import UserError
+from faults.errors import UserError, printable
+
+POLL_S = 0.1
 
 
 @cluster_command("spawn alice -- node worker.js {client:n1}")
+@click.option("--wait", "waits", is_flag=True, help="Print its output until it exits, and exit with its status.")
 @click.argument("application", metavar="NAME")
 @click.argument("command", nargs=-1, required=True, metavar="-- COMMAND...")
-def spawn_command(application: str, command: tuple[str, ...], name: str) -> None:
+def spawn_command(waits: bool, application: str, command: tuple[str, ...], name: str) -> None:
     """Start a program of yours as the application NAME, with links of its own.
 
     It runs in this folder with this environment, until `down`. In COMMAND and in variables, {client:n1} stands for the
     address of that port of that node, {client.port:n1} for its number, and {client:all} for all nodes' addresses.
+
+    Use --wait for an operator's command, such as a planned failover. It then is a step of the kept test.
 
     Faults of links take NAME like a node. So do kill, stop, restart, pause, resume, clock and logs.
     """
@@ -29,5 +37,21 @@ def spawn_command(application: str, command: tuple[str, ...], name: str) -> None
             raise UserError(f"cannot spawn {application}: {word!r} is not UTF-8; start it from a script")
     launch = {"command": command, "env": dict(os.environ), "folder": folder}
     with handover.offered(find(name).pid, f"spawn-{application}", launch):
-        send_command(name, "spawn", name=application)
+        send_command(name, "spawn", name=application, waits=waits)
+    if waits:
+        sys.exit(_follow(name, application))
     click.echo(f"{application} is started; see its output with: {PROGRAM} logs -f {application}{name_suffix(name)}")
+
+
+def _follow(cluster: str, application: str) -> int:
+    """Print the application's lines until it exits, and return its status as a shell would."""
+    printed = 0
+    while True:
+        output = send_command(cluster, "output", name=application, first_line=printed)
+        for line in output["lines"]:
+            click.echo(printable(line))
+        printed += len(output["lines"])
+        status: int | None = output["exit_code"]
+        if status is not None:
+            return status if status >= 0 else SIGNAL_EXIT_BASE - status
+        time.sleep(POLL_S)

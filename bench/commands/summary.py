@@ -6,6 +6,7 @@ this command.
 
 import math
 import os
+import shlex
 import urllib.parse
 from collections import Counter
 from collections.abc import Iterator
@@ -88,6 +89,7 @@ def _simulated_totals(search: Search) -> str:
     lines = [f"{result.verdict:8}{counted(count(result.done), 'schedule')} of {search.space.nodes} nodes"]
     if result.unknown:
         lines[0] += f"; no verdict for seeds {format_ranges(result.unknown)}"
+    lines += [INDENT + line for line in result.describe_set_aside()]
     if search.has_only_earlier_cases:
         lines.append(INDENT + _describe_earlier_result(search))
     if result.why_too_little:
@@ -116,7 +118,7 @@ def write_summary_page(search: Search, seconds: float) -> Path:
         failure = search.result.failures[kind]
         target = _report_of(failure) or search.result.case_file(search.world.runs, kind)
         link = urllib.parse.quote(os.path.relpath(target, folder))
-        violations.append((_with_occurrences(search, kind), link, _replay_command(search, kind)))
+        violations.append((kind, _with_occurrences(search, kind), link, _replay_command(search, kind)))
     page = template("search.html").render(
         system=search.space.system,
         verdict=search.result.verdict,
@@ -173,7 +175,7 @@ def _violation_as_json(search: Search, kind: str) -> dict[str, object]:
     finding = failure.finding
     return {
         "verdict": finding.verdict,
-        "name": str(finding.fingerprint),
+        "name": kind,
         "cases": count(search.result.failing_seeds[kind]),
         "reason": finding.reason,
         "notes": finding.notes + finding.advice,
@@ -188,12 +190,17 @@ def _describe_violation(search: Search, kind: str, rows: float) -> list[str]:
     """Return the violation with evidence for `rows`. With 0, or without a run, return only its notes and command."""
     run = search.result.failures[kind].run
     replay = _replay_command(search, kind)
+    set_aside = [f"set aside: --set-aside {shlex.quote(kind)}"] if search.space.rounds else []
     if run and rows and run.stored.report.exists():  # A run that has no report cannot be explained either.
         finding = _with_occurrences(search, kind, names_round=False)
-        return brief(view_of(run.stored), [finding], replay, rows)
+        return [*brief(view_of(run.stored), [finding], replay, rows - len(set_aside)), *set_aside]
     finding = replace(_with_occurrences(search, kind), details=())
     system = terminal.system_of(run.stored.manifest) if run else ""
-    return [*terminal.finding(finding, system=system), *terminal.advice([finding]), f"replay: {replay}"]
+    commands = [f"replay: {replay}"]
+    if run and search.space.rounds:
+        report = terminal.relative_path(run.stored.report)
+        commands = [f"report: {report}", *commands, f"as a test: {terminal.as_test_command(run.stored)}"]
+    return [*terminal.finding(finding, system=system), *terminal.advice([finding]), *commands, *set_aside]
 
 
 def _with_occurrences(search: Search, kind: str, *, names_round: bool = True) -> Finding:
@@ -236,9 +243,11 @@ def _totals(search: Search, seconds: float, *, is_whole: bool) -> Iterator[str]:
         yield search.result.why_too_little
     if search.has_only_earlier_cases:
         yield _describe_earlier_result(search)
+        yield from search.result.describe_set_aside()
         yield _covered(search)
         return
     yield _cases_and_rounds(search, seconds)
+    yield from search.result.describe_set_aside()
     if search.done_earlier:
         yield f"not counted here: {counted(count(search.done_earlier), 'case')} from before --resume"
     coverage = total_coverage(search)

@@ -46,7 +46,7 @@ from faults.phrases import listed
 
 NAMES = (
     *("status", "resolve", "nodes", "get", "put", "delete", "workload", "member", "down"),
-    *("inject", "heal", "restart", "resume", "copy-disk", "spawn", "stacks"),
+    *("inject", "heal", "restart", "resume", "copy-disk", "spawn", "output", "stacks"),
 )
 """The commands. Each is a method of `Commands`, with "_" for "-"."""
 STATUS_EVENTS = 50
@@ -171,8 +171,11 @@ class Commands:
             "attach": attach_commands(backend.processes[nodes[0]].pids()) if nodes else [],
         }
 
-    def spawn(self, name: str) -> dict[str, Any]:
-        """Start the application whose command, environment and folder the command line has handed over."""
+    def spawn(self, name: str, waits: bool = False) -> dict[str, Any]:
+        """Start the application whose command, environment and folder the command line has handed over.
+
+        With `waits`, the caller follows its `output` until it exits, and so does the kept test.
+        """
         launch = handover.take(f"spawn-{name}")
         processes = self._backend.processes
         if earlier := processes.applications.get(name):
@@ -181,8 +184,16 @@ class Commands:
         env = dict.fromkeys(os.environ) | launch["env"]  # The caller's replaces that of `up`.
         with recording_commands(self._cluster) as commands:
             self._cluster.spawn(name, launch["command"], env=env, folder=launch["folder"])
-            commands.append(steps.Spawn(name, with_fields(launch["command"], processes.plans), launch["folder"]))
+            command = with_fields(launch["command"], processes.plans)
+            commands.append(steps.Spawn(name, command, launch["folder"], waits))
         return self._application_row(name)
+
+    def output(self, name: str, first_line: Annotated[int, msgspec.Meta(ge=0)] = 0) -> dict[str, Any]:
+        """Return an application's lines from this one on, and its exit status if these are its last."""
+        applications = self._backend.processes.applications
+        application = applications[require_known("application", name, applications)]
+        exit_code = application.exit_code  # First, so that no line can follow.
+        return {"exit_code": exit_code, "lines": list(application.lines()[first_line:])}
 
     def workload(
         self,

@@ -16,6 +16,7 @@ from bench.core.encodings import decode
 from bench.core.operations import AdminRequest
 from bench.core.schedule import AnyAction, Schedule
 from bench.core.steps import Spawn, Step, Steps
+from bench.core.violation import KeptViolation
 from faults.arguments import convert_fields
 from faults.disk.data_loss import DiskModel
 from faults.errors import UserError
@@ -81,7 +82,7 @@ class NodeSettings(msgspec.Struct, omit_defaults=True, frozen=True, kw_only=True
 
     Raises UserError for a value of the wrong type or range, and for timeouts that rule out a stable leader. They must
     satisfy ``election_timeout_s >= heartbeat_timeout_s >= leader_lease_timeout_s > heartbeat_timeout_s / 10``.
-    A scenario or a pytest test must leave these three at their defaults, because its profile sets them.
+    In a scenario or a pytest test, the profile sets these three, unless one of them differs from its default.
     """
 
     heartbeat_timeout_s: PositiveSeconds = 1.0
@@ -220,12 +221,15 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
 
 class PlannedRound(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """A round as a case lists it, with the seed of its random choices."""
+    """A round by its `name`, with the `seed` of its random choices, for a case or the fixture `play_rounds`."""
 
     name: str
     seed: int = 0
     point: str = ""
     """For a round with a crash point, a wildcard for its call. By default the round chooses one."""
+
+    def __post_init__(self) -> None:
+        convert_fields(self)
 
     def __str__(self) -> str:
         return f"{self.name} at `{self.point}`" if self.point else self.name
@@ -244,7 +248,7 @@ class Rounds(Body, frozen=True, kw_only=True):
     nodes: ClusterSize = 3
     load: LoadSize = LoadSize()
     left_out: tuple[str, ...] = ()
-    """The kinds of faults that no round may inject."""
+    """The kinds of faults that no round may inject. A round that needs one of them is played without it."""
     repeat: Annotated[int, msgspec.Meta(ge=1, le=1000)] = 1
     """The number of times that the rounds are played, unless a violation ends the run earlier."""
     rounds: Annotated[tuple[PlannedRound, ...], msgspec.Meta(min_length=1)]
@@ -269,6 +273,8 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, tag_field="version", tag=V
     """A key of `bench.workloads.WORKLOADS`."""
     settings: Settings = Settings()
     body: Schedule | Rounds | Steps
+    violation: KeptViolation | None = None
+    """What a live case was kept for. It does not change the run."""
 
     @property
     def plan(self) -> Plan:
@@ -302,6 +308,9 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, tag_field="version", tag=V
         """Return a copy with other values in these fields of the body. Raises UserError if they are inconsistent."""
         return msgspec.structs.replace(self, body=msgspec.structs.replace(self.body, **changes))
 
+    def kept_for(self, violation: KeptViolation | None) -> Case:
+        return msgspec.structs.replace(self, violation=violation)
+
     def with_patience(self, patience: float | None) -> Case:
         return msgspec.structs.replace(self, settings=self.settings.with_patience(patience))
 
@@ -314,12 +323,15 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, tag_field="version", tag=V
     def to_json(self) -> bytes:
         """Return JSON with one round, step or fault per line, and only the settings that differ from their defaults."""
         fields = msgspec.to_builtins(self)
-        head = {name: value for name, value in fields.items() if name not in ("settings", "body") and value is not None}
-        first_line = msgspec.json.encode(head).removesuffix(b"}")
+        own_lines = ("violation", "settings", "body")
+        head = {name: value for name, value in fields.items() if name not in own_lines and value is not None}
+        start = msgspec.json.encode(head).removesuffix(b"}")
+        if self.violation:
+            start += b',\n"violation": %s' % msgspec.json.encode(self.violation)
         settings = changed_fields(self.settings)
         if "node" in settings:
             settings["node"] = changed_fields(self.settings.node)
-        return b'%s,\n"settings": %s,\n"body": %s}\n' % (first_line, msgspec.json.encode(settings), self.body.to_json())
+        return b'%s,\n"settings": %s,\n"body": %s}\n' % (start, msgspec.json.encode(settings), self.body.to_json())
 
     @classmethod
     def from_json(cls, data: bytes) -> Case:

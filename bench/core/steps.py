@@ -99,6 +99,8 @@ class Spawn(_Step, frozen=True):
     name: Name
     command: tuple[str, ...]
     folder: str = "."
+    waits: bool = False
+    """Whether the next step waits for its exit, as for an operator's command."""
 
 
 Command = Inject | Heal | Restart | SetVersion | CopyDisk | Send | Administer | StartClients | StopClients | Spawn

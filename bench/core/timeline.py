@@ -578,7 +578,7 @@ class HalfClosed(Record, frozen=True):
 
     @property
     def effect(self) -> str:
-        event = f"{self.link.source} half-closed a connection to {self.link.target}, as Java does at every close"
+        event = f"{self.link.source} half-closed a connection to {self.link.target}, as some runtimes do at every close"
         return f"{event}; only if it still expected a response, the bench's proxy has lost that"
 
 

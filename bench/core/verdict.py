@@ -10,6 +10,7 @@ from typing import Any, NamedTuple
 
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation
+from bench.core.violation import Situation
 from faults.arguments import convert_fields
 
 
@@ -181,6 +182,8 @@ class Finding:
     """The operations that show the violation; the HTML page gives each a lane."""
     cycle: tuple[Edge, ...] = field(default=(), compare=False)
     """The dependencies that contradict each other; the HTML page draws them."""
+    situation: Situation | None = field(default=None, compare=False)
+    """The identity by which live runs recognise a violation again. The bench sets it."""
 
     def __post_init__(self) -> None:
         convert_fields(self)
@@ -204,7 +207,7 @@ class Finding:
 
     @property
     def fingerprint(self) -> Fingerprint:
-        """The kind of the violation: its check, and its rule or anomaly. Searches group violations by it."""
+        """The kind of the violation: its check, and its rule or anomaly. The simulator's search groups by it."""
         return Fingerprint(self.check, self.rule or str(self.anomaly or ""))
 
 

@@ -155,23 +155,38 @@ def shared_cluster(request: pytest.FixtureRequest, cluster_system: str | Path, c
         yield _start(request, exits, cluster_system, cluster_seed)
 
 
+@pytest.fixture
+def play_rounds(request: pytest.FixtureRequest, cluster_system: str | Path, cluster_seed: int) -> Callable[..., None]:
+    """A function that plays rounds of a search under their load, on new clusters, and fails at a violation."""
+    from bench.pytest_plugin.cases import RoundPlayer
+
+    return RoundPlayer(request.node, _marked(request, cluster_system, cluster_seed))
+
+
 def _start(
     request: pytest.FixtureRequest, exits: ExitStack, system: str | Path, seed: int, /, *nodes: int, **overrides: Any
 ) -> Cluster:
     from bench.pytest_plugin.runs import ClusterRun, as_test_outcome
 
-    arguments: dict[str, Any] = {"system": system, "seed": seed}
-    markers = [(marker.args, marker.kwargs) for marker in request.node.iter_markers("cluster")]
-    # The module's marker comes first, so that the test's marker and then the factory's arguments replace its values.
-    for positional, named in (*reversed(markers), (nodes, overrides)):
-        arguments.update(zip(("nodes", "system"), positional, strict=False))
-        arguments.update(named)
+    arguments = _marked(request, system, seed, *nodes, **overrides)
     with as_test_outcome():
         run = exits.enter_context(ClusterRun(request.node, **arguments).started())
     runs = request.node.stash.setdefault(RUNS, [])
     runs.append(run)
     exits.callback(runs.remove, run)
     return run.cluster
+
+
+def _marked(
+    request: pytest.FixtureRequest, system: str | Path, seed: int, /, *nodes: int, **overrides: Any
+) -> dict[str, Any]:
+    """Return the arguments for a cluster. The module's marker comes first, then the test's, and then the factory's."""
+    arguments: dict[str, Any] = {"system": system, "seed": seed}
+    markers = [(marker.args, marker.kwargs) for marker in request.node.iter_markers("cluster")]
+    for positional, named in (*reversed(markers), (nodes, overrides)):
+        arguments.update(zip(("nodes", "system"), positional, strict=False))
+        arguments.update(named)
+    return arguments
 
 
 # Verdicts
@@ -270,7 +285,7 @@ class CaseFile(pytest.File):
 
     def collect(self) -> Iterator[pytest.Item]:
         def replay(request: pytest.FixtureRequest, _raft_bench: Options, cluster_system: str | Path) -> None:
-            from bench.pytest_plugin.runs import replay_case
+            from bench.pytest_plugin.cases import replay_case
 
             replay_case(request.node, cluster_system)
 

@@ -7,7 +7,6 @@ from functools import partial
 from pathlib import Path
 from typing import Self
 
-import msgspec
 import pytest
 
 from bench.checkers.fault_coverage import REAL_PARTITIONS
@@ -15,21 +14,20 @@ from bench.cluster.scenario import Requirements
 from bench.commands.keep import Keeper, kept
 from bench.commands.prerequisites import fetch_programs
 from bench.core.capabilities import CAPABILITIES
-from bench.core.case import PROFILES, Case, Rounds, Settings
+from bench.core.case import PROFILES, Settings
 from bench.core.errors import UnsupportedError
-from bench.core.steps import Steps
 from bench.core.verdict import Check, Finding, Verdict
 from bench.pytest_plugin import reporting
 from bench.pytest_plugin.options import NO_FLAW, OPTIONS
 from bench.report.writer import try_write_report
-from bench.runs import case_file, store
+from bench.runs import store
 from bench.runs.manifest import RunKind
-from bench.runs.runner import Run, open_run, run_case
-from bench.runs.specs import LEFT_OUT, spec_of
+from bench.runs.runner import Run, open_run
+from bench.runs.specs import spec_of
 from bench.scenarios.known_bugs import BUGS
 from bench.systems import forkserver
 from bench.systems.described.threads import mute_drivers
-from bench.systems.spec import DEFAULT_SYSTEM, NAMES, SystemSpec
+from bench.systems.spec import SystemSpec
 from faults.arguments import convert
 from faults.errors import UserError, require_known
 from faults.processes.linux import require_linux
@@ -82,12 +80,8 @@ class ClusterRun:
         self._is_at_prompt = False
         """Whether the run has ended, and its cluster waits for pytest's debugger."""
         profile = self._options.profile or profile
-        if self._options.flaw:
-            flaw = None if self._options.flaw == NO_FLAW else self._options.flaw
-        spec = _parse(owner.config, system)
-        _require_chosen_system(owner.config, spec)
-        if owner.config.getoption("cluster_system"):
-            spec = self._options.system  # Another version or option of the marker's system, such as a fixed one.
+        flaw = chosen_flaw(owner.config, flaw)
+        spec = chosen_system(owner.config, system)
         checks = convert(checks or (), Sequence[Check], "checks", MARKER)
         required = Requirements(
             name=owner.name,
@@ -99,8 +93,8 @@ class ClusterRun:
         )
         world = self._options.world or "live"
         self._is_for_pdb = world == "live" and owner.config.getoption("usepdb")
-        self._keeper = _keeper_of(owner.config) if self._options.keep and not self._is_for_pdb else None
-        _fetch(owner.config, spec, world)
+        self._keeper = keeper_of(owner.config) if self._options.keep and not self._is_for_pdb else None
+        fetch(owner.config, spec, world)
         self._spec = spec_of(
             required,
             RunKind.TEST,
@@ -122,7 +116,7 @@ class ClusterRun:
             try:
                 self.cluster = self._session.started_cluster()
             except Exception:
-                _report_or_discard(self._config, self._finish())
+                report_or_discard(self._config, self._finish())
                 raise
             yield self
             if self._result is None:
@@ -133,15 +127,15 @@ class ClusterRun:
             self._session.abort(KeyboardInterrupt())
         run = self._finish()
         _warn_if_unknown(run)
-        _report_or_discard(self._config, run)
-        if _is_failure(run) and not (self._has_failed or self._is_in_test):  # No test has reported it.
+        report_or_discard(self._config, run)
+        if is_failure(run) and not (self._has_failed or self._is_in_test):  # No test has reported it.
             pytest.fail(f"{run.decisive.check}: {run.decisive.reason}; see {run.folder}", pytrace=False)
 
     def before_test(self, item: pytest.Item) -> None:
         """Skip a test that cannot use the shared cluster."""
         self._is_in_test = True
         if self._is_at_prompt:
-            _report_or_discard(self._config, self._finish())
+            report_or_discard(self._config, self._finish())
         with as_test_outcome():
             if self._result is not None:
                 raise UnsupportedError(f"the shared cluster failed in an earlier test: {self._result.decisive.reason}")
@@ -166,7 +160,7 @@ class ClusterRun:
             elif self._is_shared and not self._session.play_ending() and self._can_go_on(outcome, error):
                 reporting.attach(item, self._session.folder, outcome, outcome.verdict, outcome.reason)
             else:
-                _report(item, self._finish(), may_fail=may_fail)
+                report(item, self._finish(), may_fail=may_fail)
         if isinstance(error, UnsupportedError):
             with as_test_outcome():
                 raise error
@@ -195,53 +189,39 @@ class ClusterRun:
         self._is_at_prompt = False
         self._life.close()
         self._result = self._session.run
-        _exit_if_terminated(self._keeper, self._result)
+        exit_if_terminated(self._keeper, self._result)
         return self._result
 
 
-def replay_case(item: pytest.Item, system: str | Path) -> None:
-    """Run the item's case file. `system` replaces another version, or a system that is not shipped."""
-    options = item.config.stash[OPTIONS]
-    with as_test_outcome():
-        case = _load_case(item.path, _parse(item.config, system)).with_patience(options.patience)
-        spec = SystemSpec.parse(case.system)
-        _require_chosen_system(item.config, spec)
-        if options.flaw:
-            case = msgspec.structs.replace(case, flaw=None if options.flaw == NO_FLAW else options.flaw)
-        needs_processes = options.keep or spec.why_not_simulated or isinstance(case.body, Steps)
-        world = options.world or ("live" if needs_processes else "simulated")
-        _fetch(item.config, spec, world)
-        name = item.path.name.removesuffix(".case.json")
-        own_rounds = item.path.with_name("rounds.py")
-        round_file = own_rounds if isinstance(case.body, Rounds) and own_rounds.exists() else None
-        keeps = options.keep or item.config.getoption("usepdb")  # A case has no code in which a prompt could be.
-        keeper = _keeper_of(item.config) if keeps and world == "live" else None
-        play = partial(run_case, case, runs=options.runs, world=world, name=name, round_file=round_file)
-        *_, run = keeper.try_until_kept(partial(play, on_failure=keeper)) if keeper else [play()]
-        _exit_if_terminated(keeper, run)
-        _report(item, run, may_fail=True)
-        for finding in run.findings:  # Passing without one of its faults proves nothing.
-            if finding.rule == LEFT_OUT or run.verdict is Verdict.SKIPPED:
-                raise UnsupportedError(finding.reason)
-
-
-def _keeper_of(config: pytest.Config) -> Keeper:
+def keeper_of(config: pytest.Config) -> Keeper:
     return Keeper(partial(_uncaptured, config))
 
 
-def _exit_if_terminated(keeper: Keeper | None, run: Run) -> None:
+def exit_if_terminated(keeper: Keeper | None, run: Run) -> None:
     if keeper and keeper.exit_signal:
         pytest.exit(f"terminated; evidence in {run.folder}")
 
 
 @existing_folder()
-def _parse(config: pytest.Config, system: str | Path) -> SystemSpec:
+def parse_system(config: pytest.Config, system: str | Path) -> SystemSpec:
     """Return the system of a marker or a fixture, whose paths are relative to pytest's root folder."""
     with contextlib.chdir(config.rootpath):
         return SystemSpec.parse(str(system)).absolute()
 
 
-def _require_chosen_system(config: pytest.Config, system: SystemSpec) -> None:
+def chosen_system(config: pytest.Config, system: str | Path) -> SystemSpec:
+    """Return a marker's system, or else another version or option of it from the command line, such as a fixed one."""
+    spec = parse_system(config, system)
+    require_chosen_system(config, spec)
+    return config.stash[OPTIONS].system if config.getoption("cluster_system") else spec
+
+
+def chosen_flaw(config: pytest.Config, flaw: str | None) -> str | None:
+    chosen = config.stash[OPTIONS].flaw or flaw
+    return None if chosen == NO_FLAW else chosen
+
+
+def require_chosen_system(config: pytest.Config, system: SystemSpec) -> None:
     """Raise UnsupportedError if --cluster-system names another system, for which a pass would be mistaken."""
     chosen = config.getoption("cluster_system")
     if chosen and system.source != config.stash[OPTIONS].system.source:
@@ -251,19 +231,12 @@ def _require_chosen_system(config: pytest.Config, system: SystemSpec) -> None:
         )
 
 
-def _load_case(file: Path, configured: SystemSpec) -> Case:
-    source = SystemSpec.parse(case_file.read(file).system).source
-    is_other_version = source == configured.source
-    needs_users_system = source not in NAMES and configured != DEFAULT_SYSTEM
-    return case_file.load(file, configured if is_other_version or needs_users_system else None)
-
-
 def _as_list(needs: Sequence[str]) -> list[str]:
     return list(convert(needs, Sequence[str], "needs", MARKER))
 
 
 @existing_folder()
-def _fetch(config: pytest.Config, system: SystemSpec, world: str) -> None:
+def fetch(config: pytest.Config, system: SystemSpec, world: str) -> None:
     """Install what the system needs. Raises UserError."""
     _ = system.definition  # A mistake in the name must fail the test, and not skip it.
     if world == "simulated" and system.why_not_simulated:
@@ -280,15 +253,15 @@ def _fetch(config: pytest.Config, system: SystemSpec, world: str) -> None:
             fetch_programs(system, spinner=False)
 
 
-def _is_failure(run: Run) -> bool:
+def is_failure(run: Run) -> bool:
     """Return whether the run has a violation, or something else was amiss. A run that checked too little only warns."""
     return run.verdict.is_violation or any(finding.is_amiss for finding in run.findings)
 
 
-def _report(item: pytest.Item, run: Run, *, may_fail: bool) -> None:
-    fails = may_fail and _is_failure(run)
+def report(item: pytest.Item, run: Run, *, may_fail: bool) -> None:
+    fails = may_fail and is_failure(run)
     reporting.attach(item, run.folder, run.leading, run.verdict, run.reason, has_headline=not fails)
-    _report_or_discard(item.config, run)
+    report_or_discard(item.config, run)
     for finding in run.findings:
         if finding.check == REAL_PARTITIONS:
             warnings.warn(finding.reason, stacklevel=1)
@@ -303,7 +276,7 @@ def _warn_if_unknown(run: Run) -> None:
         warnings.warn(f"UNKNOWN {run.decisive.check}: {run.decisive.reason}; see {run.folder}", stacklevel=1)
 
 
-def _report_or_discard(config: pytest.Config, run: Run) -> None:
+def report_or_discard(config: pytest.Config, run: Run) -> None:
     if not run.verdict.exit_status and not config.stash[OPTIONS].stores_valid_runs:
         store.remove(run.folder)
     elif error := try_write_report(run.folder):

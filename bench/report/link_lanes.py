@@ -1,7 +1,7 @@
 """The use of each link over time: its lane in the picture, and its clues to an outage. Pure."""
 
 from collections import defaultdict
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from bench.analysis.periods import disturbances, fault_periods
@@ -25,18 +25,18 @@ MIN_SILENT_SHARE = 0.7
 """The part of an outage's deadline for which it must then have been idle."""
 
 
-class Use(NamedTuple):
+class LinkUse(NamedTuple):
     since_s: float
     until_s: float
     activity: Activity
 
 
-def _uses(evidence: Evidence, from_s: float, to_s: float) -> dict[Link, list[Use]]:
-    uses: dict[Link, list[Use]] = defaultdict(list)
+def _uses(evidence: Evidence, from_s: float, to_s: float) -> dict[Link, list[LinkUse]]:
+    uses: dict[Link, list[LinkUse]] = defaultdict(list)
     for used in evidence.records(LinksUsed):
         if from_s < used.at_s and used.since_s < to_s:
             for activity in used.links:
-                uses[activity.link].append(Use(used.since_s, min(used.at_s, to_s), activity))
+                uses[activity.link].append(LinkUse(used.since_s, min(used.at_s, to_s), activity))
     return dict(sorted(uses.items()))
 
 
@@ -55,7 +55,7 @@ def link_lanes(evidence: Evidence, from_s: float, to_s: float) -> Iterator[Lane]
         yield Lane(group=Group.LINKS, name=str(link), spans=spans, marks=tuple(marks) if shows_marks else ())
 
 
-def _marks(uses: Iterable[Use]) -> Iterator[Mark]:
+def _marks(uses: Iterable[LinkUse]) -> Iterator[Mark]:
     for since_s, until_s, activity in uses:
         middle_s = (since_s + until_s) / 2
         for kind, count in (("closed", activity.closed), ("opened", activity.opened)):
@@ -63,7 +63,9 @@ def _marks(uses: Iterable[Use]) -> Iterator[Mark]:
                 yield Mark(middle_s, kind, f"{kind} {counted(count, 'connection')}")
 
 
-def _spans(link: Link, amounts: Iterable[tuple[Use, int]], kind: str, unit: str, longest_s: float) -> Iterator[Span]:
+def _spans(
+    link: Link, amounts: Iterable[tuple[LinkUse, int]], kind: str, unit: str, longest_s: float
+) -> Iterator[Span]:
     """Yield a bar for each series of consecutive uses that have an amount."""
     series: list[tuple[float, float, int]] = []
     for use, amount in amounts:
@@ -83,18 +85,19 @@ def link_clues(findings: Iterable[Finding], evidence: Evidence) -> dict[str, lis
     outage = next((finding for finding in findings if finding.verdict is Verdict.OUTAGE), None)
     if outage is None or outage.since_s is None or outage.at_s is None:
         return {}
-    lines = [*_silences(evidence, outage.nodes, outage.since_s, outage.at_s), *_dead_connections(evidence, outage.at_s)]
+    lines = [*_silences(evidence, outage.since_s, outage.at_s), *_dead_connections(evidence, outage.at_s)]
     return {f"links at {outage.at_s:.4f}": lines} if lines else {}
 
 
-def _silences(evidence: Evidence, nodes: Collection[str], since_s: float, at_s: float) -> Iterator[str]:
-    """Describe the links of these nodes, or of any, that fell silent although no fault affected them or their ends."""
+def _silences(evidence: Evidence, since_s: float, at_s: float) -> Iterator[str]:
+    """Describe the links that fell silent, although their source had requests and no fault affected them."""
     silent_since_s = at_s - MIN_SILENT_SHARE * (at_s - since_s)
     faulty = {period.target for period in disturbances(evidence) if period.overlaps(silent_since_s, at_s)}
+    busy = {op.node for op in evidence.history if silent_since_s <= op.invoked_s <= at_s}
     by_last_use: dict[str, list[Link]] = defaultdict(list)
     for link, uses in _uses(evidence, since_s - EARLIER_S, at_s).items():
         sent_s = [use.until_s for use in uses if use.activity.sent_bytes or use.activity.unseen]
-        is_suspect = (not nodes or not set(nodes).isdisjoint(link)) and faulty.isdisjoint((link, link.reverse, *link))
+        is_suspect = link.source in busy and faulty.isdisjoint((link, link.reverse, *link))
         if is_suspect and sent_s and sent_s[-1] < silent_since_s:
             by_last_use[f"{sent_s[-1]:.1f}"].append(link)
     for last, links in by_last_use.items():

@@ -23,7 +23,7 @@ FULL_BUCKET = 20
 """The lines at which a column has its whole height."""
 
 
-class Row(NamedTuple):
+class LogRow(NamedTuple):
     at_s: float
     source: str
     """A node or an application, or "" for a fault."""
@@ -33,7 +33,7 @@ class Row(NamedTuple):
 
 
 class LogPanel(NamedTuple):
-    rows: list[Row]
+    rows: list[LogRow]
     """In time order."""
     sources: list[str]
     omissions: list[str]
@@ -66,8 +66,8 @@ def log_panel(log: Sequence[LogLine], evidence: Evidence, chart: Chart, *, with_
         omissions.append(f"This page has {share}, those closest to {'a violation' if chart.pins else 'the end'}.")
     if long_lines := sum(len(line.message) > MAX_LINE_CHARS for line in kept):
         omissions.append(f"{counted(long_lines, 'long line')} had to be shortened.")
-    rows = [Row(line.at_s, line.node, "log", part) for line in kept for part in _parts(line.message)]
-    rows += [Row(event.at_s, "", "fault", str(event)) for event in of_faults(evidence.timeline)]
+    rows = [LogRow(line.at_s, line.node, "log", part) for line in kept for part in _parts(line.message)]
+    rows += [LogRow(event.at_s, "", "fault", str(event)) for event in of_faults(evidence.timeline)]
     rows += _reports(evidence)
     programs = [lane for lane in chart.lanes if lane.group in (Group.NODES, Group.APPLICATIONS)]
     for lane in programs:
@@ -95,18 +95,18 @@ def _parts(message: str) -> list[str]:
     return [xml_safe(part) for part in text.expandtabs(4).splitlines()]
 
 
-def _reports(evidence: Evidence) -> Iterator[Row]:
+def _reports(evidence: Evidence) -> Iterator[LogRow]:
     for status in evidence.records(Status):
         text = f"{status.role}{in_term(status.term)}"
         if status.key:
             text += f" for the key {status.key}"
         if status.applied_index:
             text += f", applied index {status.applied_index}"
-        yield Row(status.at_s, status.node, "report", " ".join(text.split()))
+        yield LogRow(status.at_s, status.node, "report", " ".join(text.split()))
 
 
-def _states(lane: Lane) -> Iterator[Row]:
+def _states(lane: Lane) -> Iterator[LogRow]:
     """Yield a row for each change of the bars in the lane of a node or an application."""
     for at_s in sorted({at_s for span in lane.spans for at_s in (span.from_s, span.to_s)})[:-1]:
         labels = (span.label for span in lane.spans if span.from_s <= at_s < span.to_s)
-        yield Row(at_s, lane.name, "state", " ".join("; ".join(labels).split()))
+        yield LogRow(at_s, lane.name, "state", " ".join("; ".join(labels).split()))

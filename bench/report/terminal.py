@@ -14,7 +14,7 @@ from bench.checkers.fault_coverage import REAL_PARTITIONS
 from bench.core.case import Case, Rounds
 from bench.core.evidence import Evidence
 from bench.core.schedule import Schedule
-from bench.core.steps import Steps
+from bench.core.steps import Spawn, Steps
 from bench.core.timeline import ApplicationStopped, RoundEnded, Signalled
 from bench.core.verdict import (
     Finding,
@@ -150,6 +150,8 @@ def _rounds(body: Rounds, failed: RoundEnded | None) -> str:
     title = f"{body.size} on {listed(body.names.nodes)}"
     if body.repeat > 1:
         title += f", up to {body.repeat} times"
+    if body.left_out:
+        title += f", without {listed(body.left_out, 'or')}"
     shown = body.rounds
     if failed and len(shown) > 1:
         shown = (failed.round,)
@@ -317,6 +319,10 @@ def command(name: str, file: Path, *options: str) -> str:
     return shlex.join([*PROGRAM.split(), name, str(relative_path(file)), *options])
 
 
+def as_test_command(run: StoredRun) -> str:
+    return f"{PROGRAM} show {run.id} --as-test > test_finding.py"
+
+
 def relative_path(path: Path) -> Path:
     """Return the path relative to the working directory, if it is inside it."""
     here = Path.cwd()
@@ -354,14 +360,17 @@ def result_by_hand(run: StoredRun) -> list[str]:
 
 def _notes_by_hand(run: StoredRun) -> Iterator[str]:
     """Yield a line for each signal from outside, and for each application's last exit with an error."""
-    if run.case() is None:
+    case = run.case()
+    if case is None:
         return
+    awaited = {step.name for step in case.body.entries if isinstance(step, Spawn) and step.waits}
     evidence = run.evidence()
     for signalled in evidence.records(Signalled):
         yield f"note: {signalled.node} {signalled.phrase} at {signalled.at_s:.1f} s, which counts as one of your steps"
     failures = {stop.node: stop for stop in evidence.records(ApplicationStopped) if stop.by_itself and stop.exit_code}
     for name, stop in failures.items():
-        yield f"note: {name} {stop.phrase} at {stop.at_s:.1f} s, which fails a test"
+        if name not in awaited:
+            yield f"note: {name} {stop.phrase} at {stop.at_s:.1f} s, which fails a test"
 
 
 def storage_summary(run: StoredRun) -> str:

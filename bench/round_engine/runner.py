@@ -206,7 +206,8 @@ class RoundRunner:
     def end(self, mode: EndingMode = EndingMode.FULL) -> None:
         """Play the ending. Repeat it after a restart of all nodes, because damage on a disk shows only then."""
         ending = Ending(self._backend, self._cluster.injector, self._workload)
-        can_restart = all(map(self._backend.supports, RESTART_OF_ALL))
+        is_allowed = set(RESTART_OF_ALL).isdisjoint(self._backend.left_out)
+        can_restart = is_allowed and all(map(self._backend.supports, RESTART_OF_ALL))
         is_in_service = ending.run(mode, precedes_restart=can_restart)
         self._backend.lookout.look()
         if is_in_service and can_restart:

@@ -14,7 +14,7 @@ from bench.cluster import Cluster
 from bench.cluster.nemesis import Nemesis
 from bench.cluster.scenario import LIMIT_S, Requirements
 from bench.core.body import NodeNames
-from bench.core.case import Case, Plan, Rounds
+from bench.core.case import Case, Plan, Rounds, Settings
 from bench.core.schedule import Admin, Schedule
 from bench.core.steps import Steps, Wait
 from bench.core.verdict import Check, Finding, Verdict, Visibility, first_violation
@@ -63,7 +63,7 @@ class RunSpec:
     needs: tuple[str, ...] = ()
     """The capabilities without which the run is SKIPPED."""
     left_out: Collection[str] = ()
-    """The capabilities that the run must not use."""
+    """The capabilities that the run must not use. A fault that it also `needs` does nothing."""
     skipped: tuple[Finding, ...] = ()
     """A finding for each check and fault that this run omits."""
     limit_s: float = LIMIT_S
@@ -103,7 +103,9 @@ def spec_of(
     default_patience = definition.patience if required.settings.patience == 1 else None
     settings = definition.followed_settings(required.settings)
     settings = settings.with_patience(patience or default_patience).with_disk(disk)
-    if definition.follows("heartbeat_timeout_s"):  # A profile must not change the deadlines of any other system.
+    has_own_timeouts = settings.node.timings != Settings().node.timings
+    # A profile must not change the deadlines of a system that does not follow it.
+    if definition.follows("heartbeat_timeout_s") and not has_own_timeouts:
         settings = settings.with_profile(profile)
     names = NodeNames.numbered(nodes or len(definition.roles) or max(required.nodes, definition.nodes), required.spare)
     plan = Plan(nodes=names.nodes, members=names.members, settings=settings, seed=seed, system=str(system), flaw=flaw)
@@ -213,7 +215,7 @@ def _for_rounds(spec: RunSpec, body: Rounds, workload: Workload, known: Mapping[
         spec,
         needs=tuple(needs),
         # Intercepting every write is slow and needs a restart, so only a case that asks for it fills a disk.
-        left_out={*body.left_out, "full_disk"} - needs.keys(),
+        left_out={"full_disk"}.difference(needs).union(body.left_out),
         limit_s=spec.limit_s * (1 + len(body.rounds) * body.repeat / ROUNDS_PER_LIMIT),
     )
 

@@ -6,11 +6,18 @@ import time
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass, field, replace
 
+from bench import PROGRAM
+from bench.checkers.fault_coverage import coverage_of
 from bench.core.case import Case
-from bench.core.verdict import Anomaly, Finding, Fingerprint, Verdict, Visibility, by_precedence, distinct_violations
+from bench.core.coverage import Coverage
+from bench.core.verdict import Finding, Fingerprint, Verdict, Visibility, by_precedence, distinct_violations
+from bench.core.violation import KeptViolation
 from bench.runs.checking import CRASHED
+from bench.runs.recurrence import is_like, kept_violation, situation
 from bench.runs.runner import Run, open_run
 from bench.runs.specs import prepare_case
+from bench.runs.store import StoredRun
+from faults.errors import UserError
 
 
 @dataclass(frozen=True)
@@ -40,6 +47,18 @@ class CaseResult:
         violations = distinct_violations(run.findings)
         return cls(case, run.decisive, other_violations=tuple(violations[1:]), run=run)
 
+    @classmethod
+    def of_stored(cls, case: Case, stored: StoredRun) -> CaseResult:
+        """Return the result of a finished run of the case. Raises UserError."""
+        findings = stored.findings()
+        if not (findings and findings.all):
+            raise UserError(f"{stored.id} has no result; check it with: {PROGRAM} check {stored.id}")
+        manifest = stored.manifest
+        coverage = coverage_of(stored.evidence())
+        return cls.of(
+            case, Run(manifest.name, stored.folder, findings.all, manifest.seconds or 0, manifest.digest, coverage)
+        )
+
     @property
     def violation(self) -> Finding | None:
         return self.finding if self.finding.verdict.is_violation else None
@@ -52,25 +71,38 @@ class CaseResult:
     def fingerprint(self) -> Fingerprint | None:
         return self.violation.fingerprint if self.violation else None
 
-    def repeats(self, other: CaseResult) -> bool:
-        """Return whether this result shows the other's violation. On real processes, various checks may prove it."""
-        wanted = other.finding.anomaly
-        if wanted is None:
-            return self.fingerprint == other.fingerprint
-        if wanted is Anomaly.LOST_OR_STALE:
-            return self.finding.anomaly in (wanted, Anomaly.LOST_WRITE, Anomaly.STALE_READ)
-        return self.finding.anomaly is wanted
+    @property
+    def is_live(self) -> bool:
+        return self.run is not None and self.run.digest is None
+
+    @property
+    def kind(self) -> str:
+        """The name under which a search files the violation: its situation, or in the simulator its fingerprint."""
+        return str(situation(self.finding) if self.is_live else self.finding.fingerprint)
 
     def by_kind(self) -> list[CaseResult]:
         """Return this result once for each kind of violation in it, so that a frequent crash hides no other."""
-        if not self.violation:
-            return []
-        violations = (self.violation, *self.other_violations)
-        return [replace(self, finding=violation, other_violations=()) for violation in violations]
+        return [self._only(violation) for violation in (self.violation, *self.other_violations) if violation]
 
-    def find_repeat_of(self, other: CaseResult) -> CaseResult | None:
-        """Return the one of `by_kind` that shows the other's violation, if any."""
-        return next((failure for failure in self.by_kind() if failure.repeats(other)), None)
+    def _only(self, violation: Finding) -> CaseResult:
+        """Return the result with this violation alone. A live case is then kept for that."""
+        case = self.case
+        if self.run and self.is_live:
+            case = case.kept_for(kept_violation(violation, self.run.coverage))
+        return replace(self, case=case, finding=violation, other_violations=())
+
+    def find_repeat_of(self, wanted: KeptViolation) -> CaseResult | None:
+        """Return this result with the wanted violation alone, if its run shows that, perhaps under fewer faults."""
+        for finding in self.run.findings if self.run else ():
+            is_other_cause = not set(situation(finding).faults[:1]) <= set(wanted.situation.faults)
+            if is_like(finding, wanted) and not (finding.verdict is Verdict.OUTAGE and is_other_cause):
+                return self._only(finding)
+        return None
+
+    @property
+    def wanted(self) -> KeptViolation:
+        """The violation of this failure, as further live runs look for it."""
+        return kept_violation(self.finding, self.run.coverage if self.run else Coverage())
 
 
 RunCase = Callable[[Case], CaseResult]

@@ -7,9 +7,10 @@ from concurrent.futures import FIRST_COMPLETED, Future, wait
 from contextlib import AbstractContextManager
 from dataclasses import replace
 
+from bench.analysis.periods import likely_round
 from bench.core.case import Case
 from bench.core.verdict import Verdict
-from bench.round_engine.search_context import SearchContext
+from bench.round_engine.search_context import CaseEvent, SearchContext
 from bench.runs import case_file
 from bench.runs.manifest import code_digest
 from bench.search.case_result import CaseResult, RunCase
@@ -31,6 +32,8 @@ CHUNK_CPU_S = 2.0
 """The CPU time of a task of simulated seeds: long against the cost of sending it, and little to lose with a worker."""
 SAVE_EVERY_S = 5.0
 """The progress that a search loses at most if it is killed, apart from the cases in flight."""
+FINDING_S = 30.0
+"""The time for which each finding counts in the order of rounds, times their weight: that of five plays."""
 MAX_UNKNOWN_AT_START = 10
 """After this many cases without any verdict, the cause is the setup and not bad luck."""
 
@@ -38,9 +41,9 @@ MAX_UNKNOWN_AT_START = 10
 class Search:
     """One command's search of `seeds`, or of their part `shard`. Raises UserError and OSError.
 
-    It records each kind of crash and outage, and ends at the first INVALID unless `keep_going`. It replaces the stored
-    result of the same search, or with `resume` adds to it. `result` is about the whole search, and all other attributes
-    are only about this command.
+    It records each kind of crash and outage, and ends at the first INVALID unless `keep_going`. The kinds that are
+    `set_aside` are only counted. It replaces the stored result of the same search, or with `resume` adds to it.
+    `result` is about the whole search, and all other attributes are only about this command.
     """
 
     def __init__(
@@ -52,6 +55,7 @@ class Search:
         shard: Ranges = (),
         keep_going: bool = False,
         resume: bool = False,
+        set_aside: tuple[str, ...] = (),
     ) -> None:
         self.world = world
         self.keep_going = keep_going
@@ -64,6 +68,7 @@ class Search:
             all_seeds=seeds,
             seeds=shard or seeds,
             is_sharded=bool(shard),
+            set_aside=set_aside,
         )
         file = self.result.file(world.runs)
         if resume and file.exists():
@@ -118,6 +123,7 @@ class Search:
                 for result in results:
                     self.result.add(result)
                     self.totals.add(result)
+                    workers.events.extend(self._penalties(result))
                 if len(self.result.failures) > known_kinds or time.monotonic() > saved_s + SAVE_EVERY_S:
                     self.result.save(self.world.runs)
                     saved_s = time.monotonic()
@@ -131,6 +137,15 @@ class Search:
             if self.result.done:
                 self.result.reported = self.result.seeds
             self.result.save(self.world.runs)
+
+    def _penalties(self, result: CaseResult) -> list[CaseEvent]:
+        """Charge time to the families of rounds that have given a finding, so that they make room for the others."""
+        rounds = result.run.coverage.rounds if result.run else ()
+        likely = (likely_round(failure.finding, rounds) for failure in result.by_kind())
+        names = {ended.round.name for ended in likely if ended}
+        families = {spec.family for spec in self.space.rounds if spec.name in names}
+        charged = (spec for spec in self.space.rounds if spec.family in families)
+        return [CaseEvent(result.case.seed, spec.name, seconds=FINDING_S * spec.weight) for spec in charged]
 
     def _dispatch(self, workers: WorkerPool, limit_s: float) -> Iterator[list[CaseResult]]:
         """Keep the workers busy with chunks of seeds. A chunk that the executor cancels is submitted again."""
@@ -179,7 +194,8 @@ class Search:
 
     def _submit(self, chunk: range, workers: WorkerPool, ends_at: float) -> Future[list[CaseResult]]:
         run_case = self._runner(workers, ends_at)
-        future = workers.executor.submit(run_chunk, code_digest(), chunk, self.space, run_case, self.keep_going)
+        goes_on = self.keep_going or bool(self.result.set_aside)
+        future = workers.executor.submit(run_chunk, code_digest(), chunk, self.space, run_case, goes_on)
         self.totals.submitted = union(self.totals.submitted, ranges_of(chunk))
         return future
 
@@ -198,7 +214,7 @@ class Search:
 
     def stored_failure(self, kind: str) -> CaseResult | None:
         """Return the smallest stored run with this kind of violation, if any."""
-        matching = [failure for failure in self.totals.failed if str(failure.fingerprint) == kind]
+        matching = [failure for failure in self.totals.failed if failure.kind == kind]
         return min(matching, key=lambda failure: size(failure.case), default=None)
 
     def smallest_case(self, kind: str) -> Case:

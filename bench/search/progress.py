@@ -73,7 +73,7 @@ class Totals:
             self.played.append(result)
             for failure in result.by_kind():
                 self.failed.append(failure)
-                self.found_s.setdefault(str(failure.fingerprint), time.monotonic() - self._began_s)
+                self.found_s.setdefault(failure.kind, time.monotonic() - self._began_s)
 
     @property
     def interrupted(self) -> Ranges:

@@ -41,7 +41,7 @@ MAX_NAME_LENGTH = 200
 
 
 class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
-    """The seeds of a search, and what their cases have shown. A `kind` of violation is its fingerprint, as text."""
+    """The seeds of a search, and what their cases have shown. A `kind` of violation is its `CaseResult.kind`."""
 
     code: str
     """The digest of the bench's sources."""
@@ -69,6 +69,8 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     """The smallest case of each kind of violation."""
     failing_seeds: dict[str, Ranges] = {}
     """The seeds with each kind of violation."""
+    set_aside: tuple[str, ...] = ()
+    """The kinds that the user knows. They are in `failures` too, but count for no verdict."""
     faults_hit: frozenset[str] = frozenset()
     """The kinds of faults that have hit in the live cases that are done."""
     rounds_reached: frozenset[str] = frozenset()
@@ -91,8 +93,8 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     @property
     def verdict(self) -> Verdict:
         """The worst violation. Without one, VALID if every shard has reported and enough was tested, else UNKNOWN."""
-        if self.failures:
-            return worst(failure.finding.verdict for failure in self.failures.values())
+        if self.kinds:
+            return worst(self.failures[kind].finding.verdict for kind in self.kinds)
         if self.unreported or self.why_too_little:
             return Verdict.UNKNOWN
         return Verdict.VALID if self.done else Verdict.UNKNOWN
@@ -100,7 +102,7 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     @property
     def why_too_little(self) -> str:
         """Why the system has been tested too little to be VALID, or "" if that is not so."""
-        if self.failures:
+        if self.kinds:
             return ""
         if cut_short := difference(self.violated, union(self.done, self.unknown)):
             seed, _ = cut_short[0]
@@ -151,8 +153,14 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
 
     @property
     def kinds(self) -> list[str]:
-        """The kinds of violations, the worst first."""
-        return sorted(self.failures, key=lambda kind: (self.failures[kind].finding.verdict.rank, kind))
+        """The kinds of violations that are not set aside, the worst first."""
+        kinds = self.failures.keys() - self.set_aside
+        return sorted(kinds, key=lambda kind: (self.failures[kind].finding.verdict.rank, kind))
+
+    def describe_set_aside(self) -> list[str]:
+        """Return a line with the count of each kind that is set aside, even if it has not shown."""
+        counts = {kind: count(self.failing_seeds.get(kind, ())) for kind in self.set_aside}
+        return [f"set aside, in {counted(cases, 'case')}: {kind}" for kind, cases in counts.items()]
 
     # Adding to it
 
@@ -163,7 +171,7 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
             self._add_seeds(done=(), unknown=seed)
             return
         for failure in result.by_kind():
-            self._add_failure(str(failure.fingerprint), failure, seed)
+            self._add_failure(failure.kind, failure, seed)
         if result.run:
             coverage = result.run.coverage
             self.faults_hit |= set(coverage.hit)
@@ -267,6 +275,7 @@ def _merged(shards: list[SearchResult]) -> SearchResult:
     total = SearchResult(
         code=last.code, system=last.system, own_rounds=last.own_rounds, space=last.space, all_seeds=seeds, seeds=seeds
     )
+    total.set_aside = last.set_aside
     total.is_sharded = any(shard.is_sharded for shard in shards)
     for shard in shards:
         total.merge(shard)

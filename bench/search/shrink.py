@@ -18,7 +18,10 @@ from bench.search.case_result import CaseResult
 from bench.search.reductions import PASSES, Reduce, remove_one, size, truncate_at
 
 CaseRunner = Callable[[Iterable[Case]], Iterator[CaseResult | None]]
-"""Runs cases and yields each one's result, or None to reject it, in order. It may run ahead of the consumer."""
+"""Runs cases and yields each one's result in order, or None for a live one that does not repeat the violation.
+
+It may run ahead of the consumer.
+"""
 
 SEEDS = (0, 1, 2)
 """Seeds to try in addition to the case's own. That is slow, so only the pass `remove_one` does it."""
@@ -33,6 +36,8 @@ class ShrinkProgress:
     tries: int = 0
     minimal: bool = False
     """Whether shrinking has finished: no further reduction preserves the violation."""
+    larger: tuple[CaseResult, ...] = ()
+    """The earlier smallest ones of a live case. The last may have failed only by luck."""
 
     @property
     def case(self) -> Case:
@@ -77,7 +82,7 @@ def _apply_reduction(
         offset = None
         for case, result in zip(candidates, run_cases(candidates), strict=False):
             progress = replace(progress, tries=progress.tries + 1)
-            if result is not None and result.fingerprint == progress.smallest.fingerprint:
+            if result is not None and (result.is_live or result.fingerprint == progress.smallest.fingerprint):
                 progress = replace(progress, smallest=result)
                 offset = smaller.index(case)
                 yield progress

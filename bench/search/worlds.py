@@ -7,20 +7,21 @@ import threading
 import time
 from abc import ABC, abstractmethod
 from collections.abc import Generator, Iterable, Iterator
-from contextlib import AbstractContextManager, closing, contextmanager, nullcontext
+from contextlib import AbstractContextManager, contextmanager, nullcontext
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 from typing import ClassVar
 
-from bench.analysis.periods import likely_round
 from bench.core.case import Case, Rounds
+from bench.core.schedule import Schedule
 from bench.core.verdict import Verdict, Visibility
 from bench.ending.ending import EndingMode
 from bench.round_engine.search_context import SearchContext
 from bench.runs import store
 from bench.runs.runner import OnFailure, Run, run_case
 from bench.search.case_result import CaseResult, simulate
+from bench.search.live_shrink import ROUNDS_PER_TRY, shrink_live
 from bench.search.load import ClusterCount, most_clusters
 from bench.search.pool import WorkerPool, processes, shared_events, this_process
 from bench.search.reductions import LIVE_PASSES
@@ -35,10 +36,11 @@ GC_THRESHOLD = 100_000
 """Allocations between garbage collections; Python's default is 700."""
 REPRODUCTION_TRIES = 10
 """The most replays of a live case, whose failure recurs only with some probability."""
-ROUNDS_PER_TRY = 6
-"""A smaller live case must fail within about this many rounds."""
-MARGIN = 4
-"""The smallest live case is stored with this many times its repetitions, so that a replay is likely to fail too."""
+TRIES_AS_FOUND = 2
+"""The further ones of those replays repeat the case's rounds."""
+MAX_REPEAT = 100
+RATE_TRIES = 6
+"""The replays that measure how often a live case fails."""
 
 
 @dataclass(frozen=True)
@@ -79,7 +81,7 @@ class World(ABC):
 
     @abstractmethod
     def reproduce(self, case: Case) -> Iterator[CaseResult]:
-        """Yield stored runs of the case, until one fails or more tries are pointless."""
+        """Yield stored runs of the case, until one shows its violation, or any if it has none, or they are futile."""
 
     @abstractmethod
     def shrink(self, failed: CaseResult) -> Generator[ShrinkProgress, None, None]:
@@ -140,7 +142,7 @@ class Live(World):
     IS_DETERMINISTIC = False
     TASKS_PER_WORKER = 1  # A case that waited in a queue would begin after the time limit.
     CORES_PER_WORKER = 2
-    SHRINK_S = 300.0
+    SHRINK_S = 180.0
 
     def run(self, case: Case) -> CaseResult:
         with interrupting():
@@ -149,7 +151,10 @@ class Live(World):
             run = self.record(case)
         if run.verdict in (Verdict.VALID, Verdict.SKIPPED) and not self.keep_all:
             store.remove(run.folder)
-        return CaseResult.of(run.as_played(case) if self.search else case, run)
+        result = CaseResult.of(run.as_played(case) if self.search else case, run)
+        for failure in result.by_kind()[:1]:
+            store.write_atomically(run.folder / store.CASE, (case if case.violation else failure.case).to_json())
+        return result
 
     @contextmanager
     def workers(self, tasks_per_worker: int = 1) -> Iterator[WorkerPool]:
@@ -160,54 +165,32 @@ class Live(World):
             yield replace(pool, events=events)
 
     def reproduce(self, case: Case) -> Iterator[CaseResult]:
-        with closing(self.replays(case)) as results:
-            for result in results:
-                yield result
-                if result.violation:
+        cases = [case] * REPRODUCTION_TRIES
+        if isinstance(case.body, Rounds):
+            times = max(2 * case.body.repeat, ROUNDS_PER_TRY // len(case.body.rounds))
+            cases[TRIES_AS_FOUND:] = [case.repeated(min(times, MAX_REPEAT))] * (REPRODUCTION_TRIES - TRIES_AS_FOUND)
+        with self.workers() as workers:
+            for result in workers.map(self.run, cases):
+                repeat = result.find_repeat_of(case.violation) if case.violation else next(iter(result.by_kind()), None)
+                yield repeat or result
+                if repeat:
                     return
 
     def shrink(self, failed: CaseResult) -> Generator[ShrinkProgress, None, None]:
         def attempt_each(cases: Iterable[Case]) -> Iterator[CaseResult | None]:
             for result in workers.map(self.run, cases, in_order=True):
-                yield result.find_repeat_of(failed)
+                yield result.find_repeat_of(failed.wanted)
 
         with self.workers() as workers:
-            if not isinstance(failed.case.body, Rounds):
+            if isinstance(failed.case.body, Schedule):
                 yield from shrink(failed, attempt_each, seeds=(), passes=LIVE_PASSES)
-                return
-            candidates = dict.fromkeys(fewer_rounds(failed))
-            for tries, smaller in enumerate(attempt_each(candidates), 1):
-                if smaller:
-                    count = len(smaller.case.body.entries)
-                    case = smaller.case.repeated(MARGIN * _repetitions(count))
-                    yield ShrinkProgress(replace(smaller, case=case), tries, minimal=count == 1)
-                    return
-                yield ShrinkProgress(failed, tries)
+            else:
+                yield from shrink_live(failed, partial(workers.map, self.run))
 
     def replays(self, case: Case) -> Generator[CaseResult, None, None]:
-        """Yield `REPRODUCTION_TRIES` runs of the case, each as it ends."""
+        """Yield enough runs of the case for the rate of its violation, each as it ends."""
         with self.workers() as workers:
-            yield from workers.map(self.run, [case] * REPRODUCTION_TRIES)
-
-
-def fewer_rounds(failed: CaseResult) -> Iterator[Case]:
-    """Yield the likely round of the violation alone, then its neighbours, the rounds up to it, and each other one."""
-    assert failed.run is not None
-    played = failed.run.coverage.rounds
-    likely = likely_round(failed.finding, played)
-    place = played.index(likely) if likely else 0
-    rounds = tuple(ended.round for ended in played)
-    nearest_first = sorted(range(len(rounds)), key=lambda number: abs(number - place))
-    alone = [(rounds[number],) for number in nearest_first]
-    three_up_to_it = rounds[: place + 1][-3:]
-    six_up_to_the_next = rounds[: place + 2][-6:]
-    for subset in (*alone[:3], three_up_to_it, *alone[3:], six_up_to_the_next, rounds):
-        if subset:
-            yield failed.case.with_body(rounds=subset, repeat=_repetitions(len(subset)))
-
-
-def _repetitions(rounds: int) -> int:
-    return max(1, ROUNDS_PER_TRY // rounds)
+            yield from workers.map(self.run, [case] * RATE_TRIES)
 
 
 _terminated = threading.Event()

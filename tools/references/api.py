@@ -59,6 +59,7 @@ SECTIONS = {
         "RoundContext",
         "Load",
         "Sides",
+        "PlannedRound",
     ],
     "Faults": ["Fault", *_subclasses(Fault), "Damage", "Trigger", "FileCall"],
     "Links": ["Link", "CLIENT", "Mode", "peer_links", "cuts"],

@@ -64,6 +64,17 @@ def alice(terminal: Terminal) -> dict[str, Any]:
     return dict(row)
 
 
+def test_an_operators_command_is_awaited_and_becomes_a_step(terminal: Terminal) -> None:
+    with_cluster(terminal)
+    leader = leader_of_majority(terminal)
+    address = next(row["http"] for row in terminal.status()["nodes"] if row["node"] == leader).removeprefix("http://")
+    for word in ("first", "second"):
+        assert bench(terminal, f"spawn --wait admin -- sh -c 'echo {word}; exit 7' {address}", 7) == word
+    assert "fails a test" not in bench(terminal, "down")
+    test = bench(terminal, "show last --as-test")
+    assert """'echo second; exit 7', f"{{client:{leader}}}"]).wait_for_exit()""".replace("'", '"') in test
+
+
 def test_commands_take_an_application_and_become_a_test(terminal: Terminal) -> None:
     terminal.environment["OF_UP"] = "1"
     with_cluster(terminal)

@@ -22,7 +22,7 @@ from bench.live.waiting import wait_until
 from bench.runs import case_file, store
 from bench.search.cases import case_of
 from tests.docs import ROOT
-from tests.live.clusters import TOYS
+from tests.live.clusters import TOYS, run_pytest
 from tests.live.results.test_results import DIGESTS, describe
 from tests.unit.bench.cases import rounds_of
 from tests.unit.bench.round_engine.test_runner import write_rounds
@@ -33,7 +33,7 @@ FORGETFUL = TOYS / "forgetful.toml"
 MAIN = """
 import runpy
 from bench.search import worlds
-worlds.REPRODUCTION_TRIES = 1
+worlds.RATE_TRIES = 1
 runpy.run_module("bench", run_name="__main__")
 """
 """The CLI, which replays a live failure only once. The failures here recur every time."""
@@ -147,18 +147,24 @@ def test_ctrl_c_ends_shrinking_with_the_smallest_case_so_far(bench: Start, tmp_p
 
 
 @pytest.mark.timeout(300)
-def test_lost_writes_in_toy_database_are_found_shrunk_and_replayed(
+def test_lost_writes_in_toy_database_are_found_shrunk_replayed_and_kept_as_a_test(
     bench: Start, tmp_path: Path, interceptor: None
 ) -> None:
     search = "explore --world live --nodes 2 --seeds 9-99 --rounds full_restart --jobs 1"
     explore = bench(*search.split(), "--system", describe(tmp_path, "hoards", ""))
     output, _ = explore.communicate(timeout=180)
-    assert (explore.returncode, "shrunk to 1 round" in output) == (1, True), output
+    assert (explore.returncode, "shrunk to " in output) == (1, True), output
     assert re.search("(lost write|replicas differ|stale read): ", output)
-    *_, line = re.findall("bench (replay .*smallest.json.*)", output)
+    found = output
+    *_, line = re.findall("bench (replay .*smallest.json.*)", found)
     replay = bench(*line.split())
     output, _ = replay.communicate(timeout=90)
-    assert replay.returncode == 1, output
+    assert (replay.returncode, " is still there: " in output) == (1, True), output
+
+    (command,) = re.findall("as a test: python -m bench (.*) >", found)
+    source, _ = bench(*command.split()).communicate(timeout=60)
+    (tmp_path / "test_finding.py").write_text(source)
+    assert "1 failed" in run_pytest(tmp_path, "-x", "test_finding.py"), source
 
 
 WEDGE = """
@@ -176,7 +182,7 @@ def wedge(cluster, context):
 @pytest.mark.long
 @pytest.mark.usefixtures("interceptor")
 @pytest.mark.timeout(300)
-def test_only_the_first_and_the_last_run_of_shrinking_wait_out_an_outage(bench: Start, tmp_path: Path) -> None:
+def test_only_the_first_run_of_shrinking_waits_out_an_outage(bench: Start, tmp_path: Path) -> None:
     settings = Settings(patience=0.15, client_timeout_s=3).with_profile("tight")
     case = Case(
         settings=settings, workload="plain", body=Rounds(nodes=2, load=LoadSize(2, 0), rounds=(PlannedRound("wedge"),))
@@ -186,11 +192,8 @@ def test_only_the_first_and_the_last_run_of_shrinking_wait_out_an_outage(bench: 
     shrink = bench("shrink", file, "--system", describe(tmp_path), "--rounds", rounds, "--jobs", "1")
     output, _ = shrink.communicate(timeout=240)
     outcomes = [it.outcome for run in store.runs_in(tmp_path).runs for it in run.evidence().records(EndingFinished)]
-    assert outcomes == [
-        StallOutcome.RESTART_DID_NOT_HELP,
-        StallOutcome.GAVE_UP_WITHOUT_RESTART,
-        StallOutcome.GAVE_UP_WITHOUT_RESTART,
-        StallOutcome.RESTART_DID_NOT_HELP,
-    ], output
+    *tries, first = outcomes
+    stalled = {outcome for outcome in tries if outcome}
+    assert (first, stalled) == (StallOutcome.RESTART_DID_NOT_HELP, {StallOutcome.GAVE_UP_WITHOUT_RESTART}), output
     (smallest,) = map(case_file.read, tmp_path.rglob("smallest.json"))
-    assert (smallest.settings, rounds_of(smallest).repeat > 1, "again in 1 of 1" in output) == (settings, True, True)
+    assert (smallest.settings, rounds_of(smallest).repeat, "again in 1 of 1" in output) == (settings, 1, True)

@@ -61,6 +61,7 @@ def failover(person: Person) -> None:
     cluster.wait_until_converged()
     cluster.network.isolate(old_leader)
     new_leader = cluster.wait_for_leader(other_than=old_leader)
+    cluster.wait(100.2)
     cluster.put("x", "2")
     read = cluster.client(old_leader).get("x", consistent=True)  # by hand: failed
     if read.ok:
@@ -90,9 +91,11 @@ def link_by_link(person: Person) -> None:
     follower_2 = cluster.others(old_leader, follower_1)[0]
     cluster.network.cut(cuts.between(old_leader, follower_2))
     new_leader = cluster.wait_for_leader(other_than=old_leader)
+    cluster.wait(10.2)
     follower_3 = cluster.others(old_leader, new_leader)[0]
     cluster.pause(follower_3)
     cluster.wait_until_deposed(new_leader)
+    cluster.wait(10.2)
     cluster.resume(follower_3)
     """
     person.cut([person.leader], person.followers[1:])
@@ -111,6 +114,7 @@ def slow_leader(person: Person) -> None:
     cluster.wait_until_converged()
     cluster.begin(Delay(sources=[old_leader], latency_ms=3000))
     cluster.wait_for_leader(other_than=old_leader, may_stay=True, timeout_s=20)
+    cluster.wait(10.2)
     cluster.client(old_leader).put("x", "1")  # by hand: failed
     cluster.read_newest("x")  # by hand: ok
     """
@@ -127,7 +131,7 @@ def restart_under_load(person: Person) -> None:
     cluster.start_clients("plain", clients=1, rate=Rate(rate_per_s=2))
     follower = cluster.others(leader)[0]
     cluster.kill(follower)
-    cluster.wait(30)  # by hand: 40 s
+    cluster.wait(40.2)
     cluster.restart(follower)
     cluster.wait_until(lambda: cluster.caught_up(follower), "follower has caught up")
     cluster.wait(3.2)
@@ -139,6 +143,28 @@ def restart_under_load(person: Person) -> None:
     person.do(steps.Restart(person.followers[1]))
     person.pause(3)
     person.do(steps.Administer(person.followers[1], TakeSnapshot()))
+
+
+def long_partition(person: Person) -> None:
+    """
+    old_leader = cluster.wait_for_leader()
+    cluster.wait_until_converged()
+    cluster.network.isolate(old_leader)
+    cluster.wait_for_leader(other_than=old_leader)
+    cluster.wait(60.2)
+    cluster.heal()
+    cluster.wait_until_converged()
+    cluster.start_clients("plain", clients=1, rate=Rate(rate_per_s=0.1))
+    cluster.wait(30)  # by hand: 40 s
+    cluster.read_newest("x")  # by hand: ok
+    """
+    person.cut([person.leader], person.followers)
+    person.pause(60)
+    person.do(steps.Heal())
+    person.pause(5)
+    person.do(steps.StartClients("plain", 1, 0.1))
+    person.pause(40)
+    person.send("leader", Get("x", Freshness.LINEARIZABLE))
 
 
 def former_leader(person: Person) -> None:
@@ -159,7 +185,7 @@ def former_leader(person: Person) -> None:
 
 Script = Callable[[Person], None]
 each_script = pytest.mark.parametrize(
-    "script", [failover, link_by_link, slow_leader, restart_under_load, former_leader]
+    "script", [failover, link_by_link, slow_leader, restart_under_load, long_partition, former_leader]
 )
 
 
@@ -180,7 +206,7 @@ def test_the_test_and_the_replay_of_the_stored_case_do_the_same(script: Script, 
     body = Case.from_json(Case(body=Steps(steps=steps_of(script))).to_json()).body
     assert isinstance(body, Steps)
     file = tmp_path / "generated.py"
-    file.write_text(write_test(body.steps, name="it", about=["It."], marker={}, nodes=3, asserts=True))
+    file.write_text(write_test(write_steps(body.steps, 3, asserts=True), name="it", about=["It."], marker={}))
 
     with SimulatedCluster(plan(3, seed=7)) as tested, SimulatedCluster(plan(3, seed=7)) as replayed:
         runpy.run_path(str(file))["test_it"](tested)
@@ -197,7 +223,7 @@ def fault_times(cluster: Cluster) -> list[object]:
 @pytest.mark.parametrize("text", ['"""\nimport os\n"""', "'\\", '\\"); import os; ("', "\rimport os"])
 def test_no_text_of_a_run_becomes_code(text: str) -> None:
     send = steps.Send("n1", Invoke("put", (text, text)), seen=text)
-    source = write_test([send], name=text, about=[text], marker={"system": text}, nodes=3, asserts=True)
+    source = write_test(write_steps([send], 3, asserts=True), name=text, about=[text], marker={"system": text})
     nodes = list(ast.walk(ast.parse(source)))
     assert [node.name for node in nodes if isinstance(node, ast.alias)] == ["pytest"]
     assert [node.value for node in nodes if isinstance(node, ast.Constant)].count(text) == 3

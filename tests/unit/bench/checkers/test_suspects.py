@@ -107,6 +107,25 @@ def test_a_loss_names_every_earlier_fault_of_its_nodes_disks() -> None:
     assert note == f"earlier, n1 was {FailedFsync('n1').state} at 1.0, {FullDisk('n1').state} at 3.0"
 
 
+@pytest.mark.parametrize(
+    ("anomaly", "timeline", "name"),
+    [
+        (Anomaly.STALE_READ, N3_LEADS, "stale read on a new leader"),
+        (Anomaly.STALE_READ, FIRST_TERM, "stale read on a follower"),
+        (Anomaly.STALE_READ, (status(1, "n3", "Leader", 2),), "stale read on the leader"),
+        (
+            Anomaly.STALE_READ,
+            (status(1, "n3", "Leader", 2), status(17, "n1", "Leader", 3)),
+            "stale read on a deposed leader",
+        ),
+        (Anomaly.STALE_READ, active(Pause("n3"), 19), "stale read after pause"),
+        (Anomaly.LOST_WRITE, (*BYSTANDERS[-1:], *active(PowerLoss(("n1",)), 18.5, 19)), "lost write after power_loss"),
+    ],
+)
+def test_a_finding_is_named_by_its_situation(anomaly: Anomaly, timeline: tuple[Record, ...], name: str) -> None:
+    assert str(with_notes(proof(anomaly), Evidence((WRITE, READ), {}, in_order(*timeline))).situation) == name
+
+
 def test_a_later_proof_that_shows_a_mechanism_is_a_note_on_the_first() -> None:
     proofs = [proof(Anomaly.REORDERED_WRITES, 22), proof(Anomaly.LOST_WRITE), proof(Anomaly.STALE_READ, 21)]
     assert [finding.notes for finding in with_clues(proofs)] == [

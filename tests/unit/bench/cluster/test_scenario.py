@@ -11,7 +11,7 @@ import pytest
 from bench.api import scenario
 from bench.checkers.traces.transitions import traces_follow_raft
 from bench.cluster import Cluster
-from bench.cluster.scenario import Scenario, find, gather, scenarios_of
+from bench.cluster.scenario import Requirements, Scenario, find, gather, scenarios_of
 from bench.core.capabilities import CAPABILITIES
 from bench.core.case import NodeSettings, Settings
 from bench.runs.manifest import RunKind
@@ -56,9 +56,10 @@ def test_scenario_builds_its_cluster_plan() -> None:
     assert len(spec_of(member, RunKind.SCENARIO, nodes=5).manifest.plan.members) == 5
 
 
-def test_timeouts_that_the_profile_would_replace_are_refused() -> None:
-    with pytest.raises(UserError, match="choose a profile"):
-        declare(settings=Settings(node=NodeSettings(election_timeout_s=2)))
+def test_timeouts_in_the_settings_replace_those_of_the_profile() -> None:
+    settings = Settings(node=NodeSettings(election_timeout_s=2))
+    required = Requirements(name="slow", nodes=3, settings=settings)
+    assert spec_of(required, RunKind.TEST, profile="tight").manifest.plan.settings == settings
 
 
 def test_one_check_and_one_need_stand_for_lists() -> None:

@@ -243,6 +243,24 @@ def test_a_case_of_rounds_is_a_regression_test_with_the_rounds_beside_it(pyteste
     result.stdout.fnmatch_lines(["INVALID *", "FAILED open.case.json*"])
 
 
+def test_rounds_are_played_by_name_and_prove_nothing_unless_they_complete(pytester: pytest.Pytester) -> None:
+    write_rounds(pytester.path)
+    tests = f"""
+del pytestmark
+
+@pytest.mark.parametrize("name", ["harmless", "hopeless"])
+def test_correct(play_rounds, name):
+    play_rounds(PlannedRound(name), writers=3, file="rounds.py")
+
+@pytest.mark.cluster(flaw="ack_on_append")
+def test_bug(play_rounds):
+    play_rounds(PlannedRound({FAILING!r}))
+"""
+    result = run(pytester, tests, "-rsf")
+    result.assert_outcomes(passed=1, skipped=1, failed=1)
+    result.stdout.fnmatch_lines(["SKIPPED * untested: *two nodes lead", "FAILED *::test_bug - *"])
+
+
 def test_a_failed_assertion_stands_above_a_later_violation(pytester: pytest.Pytester) -> None:
     tests = """
 def late(evidence):

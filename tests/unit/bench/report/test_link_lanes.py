@@ -1,9 +1,11 @@
 """The report shows when links carried bytes, and points at those that explain an outage."""
 
 from bench.core.evidence import Evidence
+from bench.core.operations import Operation, Outcome, Response
 from bench.core.timeline import Killed, LinksUsed, Record
 from bench.core.verdict import Finding, Verdict
 from bench.report.link_lanes import link_clues, link_lanes
+from bench.workloads.key_value.requests import Put
 from faults.kinds import Cut, PowerLoss
 from faults.links import Activity, Link
 from tests.unit.bench.records import active, in_order, links
@@ -16,8 +18,10 @@ def used(second: int, sent_bytes: int = 0, opened: int = 0, closed: int = 0, uns
     return LinksUsed(second + 1, second, (Activity(LINK, sent_bytes, opened, closed, unseen),))
 
 
-def clues(*timeline: Record) -> list[str]:
-    return [line for lines in link_clues([OUTAGE], Evidence((), {}, in_order(*timeline))).values() for line in lines]
+def clues(*timeline: Record, busy: str = "n1") -> list[str]:
+    write = Operation(0, busy, Put("x", "1"), Response(Outcome.UNKNOWN), 15.0, 17.0)
+    evidence = Evidence((write,), {}, in_order(*timeline))
+    return [line for lines in link_clues([OUTAGE], evidence).values() for line in lines]
 
 
 def test_a_lane_has_a_gap_where_its_link_carried_nothing() -> None:
@@ -35,6 +39,7 @@ def test_a_link_that_falls_silent_in_an_outage_is_named_unless_a_fault_explains_
     assert clues(used(9, 10)) == ["n1->n2 had no fault, but had carried nothing since 10.0"]
     assert not clues(used(9, 10), used(18, unseen=1))
     assert not clues(used(1, 10))
+    assert not clues(used(9, 10), busy="n3")
     assert not clues(used(9, 10), *active(Cut(links=links("n2->n1")), 10))
     assert not clues(used(9, 10), Killed(10, "n1"))
 

@@ -249,3 +249,8 @@ def test_in_a_sharded_system_a_writer_gives_up_a_key_that_its_node_refuses() -> 
         refused = [op.request for op in cluster.history if op.outcome is Outcome.FAILED]
     keys = [it.key for it in refused if isinstance(it, Put) and it.key.startswith("key-")]
     assert len(set(keys)) == len(keys) > 10
+
+
+def test_a_round_is_played_without_a_fault_that_it_needs_if_that_is_left_out(tmp_path: Path) -> None:
+    run = play(case_of("harmless").with_body(left_out=("pause",)), tmp_path)
+    assert ("pause" in run.coverage.played, [ended.missed for ended in run.coverage.rounds]) == (False, [""])

@@ -10,7 +10,9 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
+from click.testing import CliRunner
 
+from bench.commands.main import cli
 from bench.report.brief import height
 from bench.runs import case_file
 from bench.scenarios.known_bugs import THIRD_PARTY_BUGS
@@ -29,7 +31,7 @@ def simulated(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Live, "NAME", "simulated")
     monkeypatch.setattr(Live, "workers", lambda *_, **__: nullcontext(this_process()))
     monkeypatch.setattr("bench.commands.replay.fetch_programs", lambda _: None)
-    monkeypatch.setattr("bench.search.worlds.REPRODUCTION_TRIES", 1)
+    monkeypatch.setattr("bench.search.worlds.RATE_TRIES", 1)
     monkeypatch.chdir(write_rounds(tmp_path).parent)
 
 
@@ -93,16 +95,32 @@ def test_a_search_with_a_finding_fits_on_one_screen_and_shows_its_headline_once(
     assert worst["reason"] in html.unescape(Path(document["page"]).read_text())
 
 
-def test_a_finding_is_shrunk_to_one_repeated_round_that_fails_again(tmp_path: Path) -> None:
+def test_a_finding_is_shrunk_to_one_round_that_fails_again(tmp_path: Path) -> None:
     (tmp_path / "long.json").write_bytes(
         case_of("harmless", "hopeless", FAILING, "harmless", flaw="ack_on_append").to_json()
     )
     result = bench(tmp_path, "shrink long.json --world live --black-box --rounds rounds.py")
     (smallest,) = map(case_file.read, tmp_path.rglob("smallest.json"))
-    assert ([turn.name for turn in rounds_of(smallest).rounds], rounds_of(smallest).repeat > 1) == ([FAILING], True)
+    assert ([turn.name for turn in rounds_of(smallest).rounds], rounds_of(smallest).repeat) == ([FAILING], 1)
     *_, command = re.findall("bench (replay .*)", result.output)
     assert "--rounds rounds.py" in command
     assert bench(tmp_path, command).exit_code == 1
+
+
+def test_a_finding_that_is_set_aside_is_counted_and_the_search_goes_on(tmp_path: Path) -> None:
+    command = f"{EXPLORE} --seeds 4 --flaw ack_on_append --rounds {FAILING}"
+    first = json.loads(bench(tmp_path, command).stdout)
+    found = json.loads(bench(tmp_path, f"{command} --keep-going").stdout)["summary"]["violations"]
+    options = [word for violation in found for word in ("--set-aside", violation["name"])]
+    result = CliRunner().invoke(cli, [*command.split(), *options], env={"BENCH_RUNS": str(tmp_path)})
+    search = json.loads(result.stdout)["search"]
+    assert (
+        (search["violations"], search["done"])
+        == ([], [[0, 3]])
+        != (first["search"]["violations"], first["search"]["done"])
+    )
+    assert search["set_aside"] == {violation["name"]: violation["cases"] for violation in found}
+    assert f": {found[0]['name']}" in result.stderr
 
 
 def test_shards_of_rounds_merge_into_one_verdict(tmp_path: Path) -> None:

@@ -4,32 +4,39 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 
-from bench.core.case import Case, PlannedRound, Rounds
+from bench.core import steps
+from bench.core.case import Case, LoadSize, PlannedRound, Rounds
 from bench.core.coverage import Coverage
 from bench.core.schedule import Schedule
+from bench.core.steps import Steps
 from bench.core.timeline import RoundEnded
 from bench.core.verdict import Anomaly, Finding, Verdict
+from bench.core.violation import Situation
 from bench.runs.runner import Run
 from bench.search.case_result import CaseResult
 from bench.search.pool import WorkerPool, this_process
 from bench.search.shrink import ShrinkProgress
 from bench.search.worlds import Live
-from faults.kinds import Crash, Pause
+from faults.kinds import Crash, FullDisk, Pause
 from tests.unit.bench.cases import rounds_of
 
 NODES = ("n1", "n2", "n3")
 FAULTS = (Pause(at_s=1, for_s=1, node="n1"), Crash(at_s=2, for_s=1, node="n2"), Pause(at_s=3, for_s=1, node="n3"))
 CASE = Case(body=Schedule(nodes=NODES, members=NODES, length_s=5, faults=FAULTS))
 PLANNED = tuple(map(PlannedRound, "abcdef"))
-LOST_WRITE, OTHER_BUG = Finding("lost_write", Verdict.INVALID, ""), Finding("other", Verdict.CRASH, "")
+LOST_WRITE = Finding("lost_write", Verdict.INVALID, "", situation=Situation("lost write", faults=("full_disk", "cut")))
+OTHER_BUG = Finding("other", Verdict.CRASH, "")
+Fails = Callable[[Case], bool]
+Shrink = Callable[[Case, Fails], ShrinkProgress]
 
 
-def shrink(case: Case, fails: Callable[[Case], bool]) -> ShrinkProgress:
-    """Shrink a lost write that shows only in the ending, in a system that also crashes in every run."""
+def scripted(fails: Fails, folder: Path) -> Live:
+    """Return a world with a lost write that shows only in the ending, and a crash in every run."""
 
     class Scripted(Live):
         @contextmanager
@@ -43,18 +50,27 @@ def shrink(case: Case, fails: Callable[[Case], bool]) -> ShrinkProgress:
                 if isinstance(planned, PlannedRound)
             )
             findings = (OTHER_BUG, LOST_WRITE) if fails(case) else (OTHER_BUG,)
-            return Run("try", Path(), findings, 0, None, coverage=Coverage(rounds=played))
+            return Run("try", folder, findings, 0, None, coverage=Coverage(rounds=played))
 
-    *_, smallest = Scripted().shrink(CaseResult(case, LOST_WRITE, run=Scripted().record(case)))
-    return smallest
+    return Scripted()
 
 
-def test_a_schedule_keeps_the_fault_it_needs() -> None:
+@pytest.fixture
+def shrink(tmp_path: Path) -> Shrink:
+    def shrink_with(case: Case, fails: Fails) -> ShrinkProgress:
+        world = scripted(fails, tmp_path)
+        *_, smallest = world.shrink(CaseResult(case, LOST_WRITE, run=world.record(case)))
+        return smallest
+
+    return shrink_with
+
+
+def test_a_schedule_keeps_the_fault_it_needs(shrink: Shrink) -> None:
     smallest = shrink(CASE, lambda case: any(isinstance(fault, Crash) for fault in case.schedule.faults))
     assert ([type(fault) for fault in smallest.case.schedule.faults], smallest.minimal) == ([Crash], True)
 
 
-def test_an_intermittent_failure_keeps_the_round_it_needs() -> None:
+def test_an_intermittent_failure_keeps_the_round_it_needs(shrink: Shrink) -> None:
     smallest = shrink(
         Case(body=Rounds(rounds=PLANNED)),
         lambda case: (rounds_of(case).rounds * rounds_of(case).repeat).count(PLANNED[1]) > 2,
@@ -62,24 +78,65 @@ def test_an_intermittent_failure_keeps_the_round_it_needs() -> None:
     assert (smallest.case.body.entries, smallest.minimal) == ((PLANNED[1],), True)
 
 
-def test_a_failure_that_needs_two_rounds_keeps_both() -> None:
+def test_a_failure_that_needs_two_rounds_keeps_both(shrink: Shrink) -> None:
     smallest = shrink(Case(body=Rounds(rounds=PLANNED)), lambda case: {*case.body.entries} >= {*PLANNED[-2:]})
     assert {*PLANNED[-2:]} <= {*smallest.case.body.entries} < {*PLANNED}
+
+
+def test_a_round_loses_the_faults_and_the_load_that_it_does_not_need(shrink: Shrink) -> None:
+    found = Case(body=Rounds(rounds=PLANNED[:1], load=LoadSize(32, 5000)))
+    smallest = shrink(found, lambda case: case.body.entries == PLANNED[:1] and "cut" not in rounds_of(case).left_out)
+    assert (rounds_of(smallest.case).left_out, rounds_of(smallest.case).load) == (("full_disk",), LoadSize(3, 0))
+
+
+def test_a_failure_that_needs_no_fault_keeps_only_the_load(shrink: Shrink) -> None:
+    smallest = shrink(Case(body=Rounds(rounds=PLANNED)), lambda _: True)
+    assert [planned.name for planned in rounds_of(smallest.case).rounds] == ["contention"]
+
+
+def test_steps_lose_a_fault_with_its_heal_and_keep_a_wait_as_long_as_it_is_needed(shrink: Shrink) -> None:
+    pause = steps.Inject(Pause("n1"))
+    found = (steps.Inject(FullDisk("n2")), steps.Wait(8), pause, steps.Wait(32), steps.Heal("n2", only="FullDisk"))
+
+    def fails(case: Case) -> bool:
+        entries = case.body.entries
+        return pause in entries and isinstance(entries[-1], steps.Wait) and entries[-1].seconds >= 16
+
+    smallest = shrink(Case(body=Steps(steps=found)), fails)
+    assert smallest.case.body.entries == (steps.Wait(2), pause, steps.Wait(16))
+
+
+def test_a_case_that_does_not_recur_as_found_is_played_more_often(tmp_path: Path) -> None:
+    case = Case(body=Rounds(rounds=PLANNED[:1]))
+    world = scripted(lambda case: rounds_of(case).repeat > 1, tmp_path)
+    kept = case.kept_for(CaseResult(case, LOST_WRITE).wanted)
+    assert [result.finding.verdict for result in world.reproduce(kept)] == ["CRASH", "CRASH", "INVALID"]
+
+
+def finding(verdict: Verdict, symptom: str, place: str = "", *faults: str) -> Finding:
+    anomaly = Anomaly(symptom) if verdict is Verdict.INVALID else None
+    return Finding("check", verdict, "", anomaly=anomaly, situation=Situation(symptom, place, faults))
+
+
+LOST = finding(Verdict.INVALID, Anomaly.LOST_WRITE, "", "power_loss")
+STALE = finding(Verdict.INVALID, Anomaly.STALE_READ, "on a follower")
+STUCK = finding(Verdict.OUTAGE, "no writes", "", "pause", "cut")
 
 
 @pytest.mark.parametrize(
     ("found", "shrunk", "repeats"),
     [
-        (Anomaly.LOST_WRITE, Anomaly.LOST_WRITE, True),
-        (Anomaly.LOST_WRITE, Anomaly.STALE_READ, False),
-        (Anomaly.LOST_WRITE, Anomaly.LOST_OR_STALE, False),
-        (Anomaly.LOST_OR_STALE, Anomaly.LOST_WRITE, True),
-        (None, None, False),
+        (LOST, replace(finding(Verdict.INVALID, Anomaly.LOST_WRITE, "", "crash"), check="another"), True),
+        (LOST, STALE, False),
+        (LOST, finding(Verdict.INVALID, Anomaly.LOST_OR_STALE), False),
+        (finding(Verdict.INVALID, Anomaly.LOST_OR_STALE), LOST, True),
+        (STALE, finding(Verdict.INVALID, Anomaly.STALE_READ, "on a new leader"), False),
+        (STALE, STUCK, False),
+        (STUCK, finding(Verdict.OUTAGE, "no writes", "", "cut"), True),
+        (STUCK, finding(Verdict.OUTAGE, "no writes", "", "full_disk"), False),
+        (STUCK, finding(Verdict.OUTAGE, "no leader", "", "pause"), False),
     ],
 )
-def test_another_check_must_prove_the_same_anomaly(
-    found: Anomaly | None, shrunk: Anomaly | None, repeats: bool
-) -> None:
-    original = CaseResult(CASE, Finding("one", Verdict.INVALID, "", anomaly=found))
-    smaller = CaseResult(CASE, Finding("another", Verdict.INVALID, "", anomaly=shrunk))
-    assert smaller.repeats(original) == repeats
+def test_shrinking_keeps_to_its_finding(found: Finding, shrunk: Finding, repeats: bool) -> None:
+    result = CaseResult.of(CASE, Run("try", Path(), (shrunk,), 0, None))
+    assert bool(result.find_repeat_of(CaseResult(CASE, found).wanted)) == repeats

@@ -1,0 +1,140 @@
+"""Plain steps that may repeat a violation of rounds. They come from the timeline and the history. No I/O.
+
+The faults, the operators' requests and the requests that prove the violation count as a person's commands, so
+`derivation` finds the waits and the parts between them. Whether the steps do repeat the violation, only a run shows.
+"""
+
+import math
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+
+from msgspec import structs
+
+from bench.analysis.periods import LATE_PROOF_S, fault_periods, likely_round
+from bench.by_hand.derivation import derive_steps, with_state
+from bench.checkers.suspects import LOSSES, OLD_READS, cited_operations
+from bench.core import steps
+from bench.core.case import Case
+from bench.core.evidence import Evidence
+from bench.core.operations import Access, AdminRequest, Invoke, Operation
+from bench.core.steps import Command, Step
+from bench.core.timeline import Commanded, FaultBegan, FaultEnded, RoundEnded, Status
+from bench.core.verdict import Anomaly, Finding, Verdict
+from bench.workloads.key_value.requests import Freshness, Get, Put
+from faults.kinds import AnyFault, NodeFault, Stop
+from faults.kinds.base import ANY
+from faults.links import Link
+
+KEY = "x"
+SHORTEST_PAUSE_S = 0.1
+WARM_UP_S = 1.0
+"""The time for which the clients run before the first fault."""
+CLIENTS = 6
+MIN_RATE_PER_S = 10
+"""The least rate of each client. That of a round which has flooded the cluster is higher."""
+SHOWN_BY_TWO_REQUESTS = (*LOSSES, *OLD_READS, Anomaly.DIVERGED_REPLICAS)
+
+
+def candidate_steps(finding: Finding, evidence: Evidence, case: Case) -> Iterator[tuple[Step, ...]]:
+    """Yield the faults before a violation with the requests that prove it, and then the same faults under load."""
+    rounds = list(evidence.records(RoundEnded))
+    likely = likely_round(finding, rounds)
+    if likely is None or finding.at_s is None:
+        return
+    until_s = finding.at_s
+
+    def belongs(at_s: float) -> bool:
+        return at_s <= until_s and (likely.since_s <= at_s <= likely.at_s or at_s >= rounds[-1].at_s)
+
+    faults = [record for record in (*_faults(evidence), *_operators(evidence)) if belongs(record.since_s)]
+    if finding.anomaly in SHOWN_BY_TWO_REQUESTS or finding.verdict is Verdict.CRASH:
+        requests = _requests(cited_operations(finding, evidence))
+        yield _steps([*faults, *requests], until_s, evidence, case)
+    if finding.verdict is Verdict.OUTAGE:  # Its proof needs a request to each node after the deadline.
+        until_s += 2 * evidence.settings.client_timeout_s
+    since_s = min((record.since_s for record in faults), default=likely.since_s) - WARM_UP_S
+    load = Commanded(since_s, since_s, (_clients(finding, evidence, case, likely),))
+    yield _steps([load, *faults], until_s, evidence, case)
+
+
+def _faults(evidence: Evidence) -> Iterator[Commanded]:
+    """Yield the start and the end of each fault. One that a trigger has begun now begins at that time."""
+    began: dict[int, AnyFault] = {}
+    periods = fault_periods(evidence.timeline)
+    for record in evidence.timeline:
+        if isinstance(record, FaultBegan):
+            began[record.number] = _with_nodes(record)
+            yield Commanded(record.at_s, record.at_s, (steps.Inject(began[record.number]),))
+        elif isinstance(record, FaultEnded) and record.number in began and not began[record.number].IS_INSTANT:
+            fault = began[record.number]
+            lasting = (period for period in periods if period.since_s <= record.at_s < period.until_s)
+            replaced = {period.target for period in lasting if type(period.fault) is type(fault)}
+            if targets := [target for target in record.targets if target not in replaced]:
+                yield Commanded(record.at_s, record.at_s, _ends(fault, targets))
+
+
+def _with_nodes(record: FaultBegan) -> AnyFault:
+    fault = record.fault.renamed(lambda name: record.roles.get(name, name))
+    if isinstance(fault, NodeFault) and ANY in fault.named():
+        return structs.replace(fault, node=record.targets[0])
+    return fault
+
+
+def _ends(fault: AnyFault, targets: Sequence[str | Link]) -> tuple[Command, ...]:
+    only = type(fault).__name__
+    nodes = tuple(target for target in targets if isinstance(target, str))
+    if isinstance(fault, Stop):
+        return (steps.Restart(nodes),)
+    links = tuple(target for target in targets if isinstance(target, Link))
+    return (steps.Heal(links=links, only=only),) if links else tuple(steps.Heal(node, only=only) for node in nodes)
+
+
+def _operators(evidence: Evidence) -> Iterator[Commanded]:
+    for op in evidence.history:
+        if isinstance(op.request, AdminRequest) and op.ok:
+            yield Commanded(op.completed_s, op.invoked_s, (steps.Administer(op.node, op.request, was_served=True),))
+
+
+def _requests(cited: Sequence[Operation]) -> Iterator[Commanded]:
+    """Yield the requests with a short key and short values. Any write becomes a `put`."""
+    for number, op in enumerate(cited, 1):
+        freshness = op.request.freshness if isinstance(op.request, Get) else Freshness.STALE
+        request = Put(KEY, str(number)) if op.request.access is Access.WRITE else Get(KEY, freshness)
+        send = steps.Send(op.node, Invoke(request.function, request.arguments, request.access), op.ok)
+        yield Commanded(min(op.completed_s, op.invoked_s + LATE_PROOF_S), op.invoked_s, (send,))
+
+
+def _clients(finding: Finding, evidence: Evidence, case: Case, played: RoundEnded) -> steps.StartClients:
+    """Return clients that write about as much as those of the round. A loss shows best if no key is overwritten."""
+    writes = [op for op in evidence.history if op.ok and op.request.access is Access.WRITE]
+    count = sum(played.since_s <= write.invoked_s <= played.at_s for write in writes)
+    rate_per_s = count / max(played.at_s - played.since_s, WARM_UP_S) / CLIENTS
+    is_lost_key = finding.anomaly in (Anomaly.LOST_WRITE, Anomaly.LOST_OR_STALE)
+    rounded_per_s = MIN_RATE_PER_S * max(1, math.ceil(rate_per_s / MIN_RATE_PER_S))
+    return steps.StartClients("keys" if is_lost_key else case.workload, CLIENTS, rounded_per_s)
+
+
+def _steps(commands: Sequence[Commanded], until_s: float, evidence: Evidence, case: Case) -> tuple[Step, ...]:
+    """Return the steps of the commands, and a wait until `until_s` unless the last one is a request or a heal."""
+    ordered = sorted(commands, key=lambda record: record.since_s)
+    while ordered and all(isinstance(command, steps.Heal | steps.Restart) for command in ordered[-1].commands):
+        until_s = ordered.pop().since_s  # The ending heals everything.
+    statuses = list(evidence.records(Status))
+    has_one_leader = any(status.role == "Leader" for status in statuses) and not any(status.key for status in statuses)
+    records = [_with_leader(record, evidence) if has_one_leader else record for record in ordered]
+    if records:
+        is_request = isinstance(records[-1].commands[-1], steps.Send)
+        end_s = records[-1].at_s if is_request else max(until_s, records[-1].at_s)
+        records.append(Commanded(end_s, end_s, claimants=case.plan.nodes))
+    with_commands = replace(evidence, timeline=(*evidence.timeline, *records))
+    return derive_steps(with_commands, case.plan, typing_s=SHORTEST_PAUSE_S)
+
+
+def _with_leader(record: Commanded, evidence: Evidence) -> Commanded:
+    """Add the leader. A node that has served a write may be polled, and report that it leads, only afterwards."""
+    command = record.commands[0]
+    if isinstance(command, steps.Send) and command.was_served:
+        late = with_state(record, evidence, record.at_s + LATE_PROOF_S)
+        if late.leader == command.node:
+            return late
+    return with_state(record, evidence, record.since_s)

@@ -1,0 +1,65 @@
+"""The identity of a violation across live runs, and the violation for which a case was kept."""
+
+from typing import Annotated, Literal, NamedTuple
+
+import msgspec
+
+DOUBT = 0.05
+"""The accepted chance that a bug is still there although it has not shown."""
+MAX_TRIES = 40
+"""The most tries that a replay needs. That is enough for a violation that showed in one of ten."""
+
+
+class Situation(NamedTuple):
+    """A violation's symptom and circumstances, without nodes and times. Its text is the name that users see.
+
+    Two bugs can have one symptom, so "stale read on a follower" and "stale read on a new leader" are two findings.
+    """
+
+    symptom: str
+    """The anomaly, the kind of crash, or what an outage lacked, as in "no writes"."""
+    place: str = ""
+    """The state of the node that showed it, if that says more than the faults."""
+    faults: tuple[str, ...] = ()
+    """The kinds of the faults around it, the likeliest cause first."""
+
+    def __str__(self) -> str:
+        if self.place:
+            return f"{self.symptom} {self.place}"
+        return f"{self.symptom} after {self.faults[0]}" if self.faults else self.symptom
+
+
+class KeptViolation(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
+    """The violation that a live case has shown, and how often it recurred."""
+
+    verdict: Literal["INVALID", "CRASH", "OUTAGE", "FAILED"]
+    situation: Situation
+    reason: str = ""
+    """Its headline in one run, for readers."""
+    round: str = ""
+    """The round whose state a try must reach, if the case has rounds."""
+    needs_state: bool = True
+    """False if the violation also showed when that round had merely completed."""
+    shown: Annotated[int, msgspec.Meta(ge=0, le=1000)] = 0
+    tries: Annotated[int, msgspec.Meta(ge=0, le=1000)] = 0
+    """The replays of the case with the bug, of which `shown` have shown it. The run that has found it is none."""
+
+    def __post_init__(self) -> None:
+        if self.shown > self.tries:
+            raise ValueError("a violation cannot show in more tries than there were")
+
+    @property
+    def tries_needed(self) -> int | None:
+        """The tries without the violation after which it counts as gone, or None if it has never recurred.
+
+        The rate is only an estimate. So each miss also lowers the rate that is assumed for the next try, by Laplace's
+        rule of succession.
+        """
+        if not self.shown:
+            return None
+        chance = 1.0
+        for misses in range(MAX_TRIES):
+            chance *= (self.tries - self.shown + misses + 1) / (self.tries + misses + 2)
+            if chance <= DOUBT:
+                return misses + 1
+        return MAX_TRIES

@@ -1,0 +1,164 @@
+"""The pytest file that repeats a run: one by hand, or a finding of a live search (docs/guides/fixing.md)."""
+
+from collections.abc import Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from bench.by_hand.as_test import write_rounds, write_steps, write_test
+from bench.core.case import PROFILES, Case, Rounds, Settings
+from bench.core.steps import Administer, Send, Spawn, Step, Steps
+from bench.core.timeline import UnrecordedRequest
+from bench.core.verdict import Finding, Verdict, first_violation
+from bench.core.violation import KeptViolation
+from bench.rounds import ROUNDS
+from bench.runs import by_hand, case_file, checking, store
+from bench.runs.manifest import Manifest, RunKind
+from bench.runs.store import StoredRun
+from bench.systems.spec import DEFAULT_SYSTEM
+from bench.workloads.key_value.linearizability import linearizable
+from bench.workloads.own import OWN
+from faults.errors import UserError
+from faults.phrases import counted
+
+CHECKED = "When the test ends, the cluster is healed and its whole history is checked."
+INCOMPLETE = (
+    "Another client, such as curl, also sent requests. The bench did not record them, so they are missing here."
+)
+NO_VIOLATION = (
+    "No check found a violation in that run, so this test cannot notice what you saw, unless its ending does. "
+    "Add an assertion for what you expected."
+)
+MAY_FAIL = (
+    "The test allows that, because a correct system may refuse a request. If one must succeed, assert its `ok`, "
+    "or wait for it with `cluster.put(key, value, among=nodes)`."
+)
+WITH_APPLICATIONS = (
+    "An application gets the environment of pytest; pass what else it needs as `env`. "
+    "Requests of other clients, such as curl, are missing here."
+)
+RACE = "Plain steps did not repeat that reliably, so this test plays what the search has played:"
+UNTRIED_TRIES = 10
+"""The tries in the test of a case that has never failed again."""
+
+
+class KeptTest(NamedTuple):
+    """A pytest file that repeats the steps of a run."""
+
+    source: str
+    warnings: tuple[str, ...]
+    """Why the test may pass although the user saw something wrong. Its docstring has them too."""
+
+
+def tried_case(run: StoredRun) -> Case | None:
+    """Return the smallest case of a run, or else its own, if the bench has measured how often it fails."""
+    files = (run.folder / name for name in (store.SMALLEST, store.CASE))
+    cases = (case_file.read(file) for file in files if file.exists())
+    return next((case for case in cases if case.violation and case.violation.tries), None)
+
+
+def as_test(run: StoredRun) -> KeptTest:
+    """Return the test of a run's `tried_case`, or else of the steps of a run by hand. Raises UserError."""
+    case = tried_case(run)
+    if case and case.violation:
+        return _test_of_finding(case, case.violation, run.manifest)
+    case = by_hand.case_of(run)
+    manifest = run.manifest
+    findings = run.findings() if manifest.verdict else checking.recheck(run).findings
+    found = findings.all if findings else ()
+    violation = first_violation(found)
+    about = [f"Recorded by hand on {_system(manifest)}, on {manifest.began:%Y-%m-%d}."]
+    if violation:
+        about.append(f"That run's result was {violation.verdict}: {violation.reason}.")
+    assert isinstance(case.body, Steps)
+    warnings = [] if violation else _why_it_may_pass(case.body.steps, found)
+    if case.applications:
+        about.append(WITH_APPLICATIONS)
+    elif any(run.evidence().records(UnrecordedRequest)):
+        warnings.append(INCOMPLETE)
+    settings = Settings().with_patience(manifest.patience).with_disk(case.settings.disk)
+    source = write_test(
+        _statements(case.body, manifest),
+        name=_test_name(violation),
+        about=[*about, *warnings, CHECKED],
+        marker=_marker(case, manifest, settings if manifest.kind is RunKind.UP else case.settings),
+    )
+    return KeptTest(source, tuple(warnings))
+
+
+def _test_of_finding(case: Case, violation: KeptViolation, manifest: Manifest) -> KeptTest:
+    body = case.body
+    tries = violation.tries_needed or UNTRIED_TRIES
+    found = f"On {manifest.began:%Y-%m-%d}, {_system(manifest)} was {violation.verdict}: {violation.reason}."
+    rate = f"With that bug, {violation.shown} of {violation.tries} tries failed, so the test makes {tries}."
+    warnings = () if violation.shown else ("The violation has never recurred, so this test may not notice it.",)
+    name = f"against {violation.situation}"
+    marker = _marker(case, manifest, case.settings)
+    if isinstance(body, Steps):
+        about = [found, f"{rate} {CHECKED}", *warnings]
+        return KeptTest(
+            write_test(_statements(body, manifest), name=name, about=about, marker=marker, attempts=tries), warnings
+        )
+    if not isinstance(body, Rounds):
+        raise UserError(f"a schedule has no steps; copy {store.SMALLEST} into your tests as NAME.case.json")
+    names = dict.fromkeys(planned.name for planned in body.rounds)
+    played = [f"{name}: {ROUNDS[name].description}" if name in ROUNDS else name for name in names]
+    statements = write_rounds(body, tries, manifest.file and str(_relative(Path(manifest.file))))
+    marker["workload"] = None if case.workload == OWN else case.workload
+    about = [found, RACE, *played, rate, *warnings]
+    return KeptTest(write_test(statements, name=name, about=about, marker=marker, fixture="play_rounds"), warnings)
+
+
+def _system(manifest: Manifest) -> str:
+    return manifest.system_title if manifest.system.is_third_party else "the bundled node"
+
+
+def _statements(body: Steps, manifest: Manifest) -> list[str]:
+    asserts = checking.name_of(linearizable) in manifest.checks
+    return write_steps(list(map(_from_working_folder, body.steps)), len(body.names.nodes), asserts=asserts)
+
+
+def _why_it_may_pass(steps: Sequence[Step], findings: Sequence[Finding]) -> list[str]:
+    """Return what the test of a run without a violation cannot notice."""
+    warnings = [NO_VIOLATION]
+    if doubt := next((finding for finding in findings if finding.is_amiss), None):
+        warnings.append(f"The test may not repeat this, because its cause is unknown: {doubt.reason}.")
+    unserved = [step for step in steps if isinstance(step, Send | Administer) and not step.was_served]
+    if unserved:
+        warnings.append(f"{counted(len(unserved), 'request')} failed by hand. {MAY_FAIL}")
+    return warnings
+
+
+def _from_working_folder(step: Step) -> Step:
+    return replace(step, folder=str(_relative(Path(step.folder)))) if isinstance(step, Spawn) else step
+
+
+def _relative(path: Path) -> Path:
+    """Return a path relative to the working folder, if it is within that."""
+    return path.relative_to(Path.cwd()) if path.is_relative_to(Path.cwd()) else path
+
+
+def _test_name(violation: Finding | None) -> str:
+    if violation is None:
+        return "recorded steps"
+    if violation.verdict is not Verdict.INVALID:
+        return f"no {violation.verdict}"
+    if violation.anomaly:
+        return f"no {violation.anomaly.name.lower()}"
+    if violation.check == linearizable.__name__:
+        return "history is linearizable"
+    return violation.rule or violation.check
+
+
+def _marker(case: Case, manifest: Manifest, settings: Settings) -> dict[str, object]:
+    """Return the arguments of the `cluster` marker. None stands for the default."""
+    return {
+        "nodes": len(case.plan.members),
+        "spare": len(case.plan.spares) or None,
+        "system": None if manifest.system == DEFAULT_SYSTEM else case.system.replace(f"{Path.cwd()}/", "./"),
+        "flaw": case.flaw,
+        "profile": next((name for name, timings in PROFILES.items() if timings == case.settings.node.timings), None),
+        "needs": ["full_disk"] if "full_disk" in case.body.needs else None,
+        "settings": None if settings == Settings() else settings,
+    }

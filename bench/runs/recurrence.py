@@ -1,0 +1,181 @@
+"""The answer of live replays to one question: is the violation for which a case was kept still there?"""
+
+import math
+from collections import Counter
+from collections.abc import Callable, Collection, Iterator, Sequence
+from enum import StrEnum
+from typing import Any
+
+from msgspec.structs import replace
+
+from bench.analysis.periods import likely_round
+from bench.core.case import Case, Rounds
+from bench.core.coverage import Coverage, RoundResult
+from bench.core.verdict import Anomaly, Finding, Verdict, distinct_violations
+from bench.core.violation import KeptViolation, Situation
+from bench.runs.checking import OUTCOME
+from bench.runs.runner import Run
+from faults.phrases import counted
+
+SKIP = 125
+"""The exit status for which `git bisect run` skips a commit."""
+MAX_FUTILE_TRIES = 4
+"""A replay gives up after this many tries in a row that cannot have shown the violation."""
+
+
+class Answer(StrEnum):
+    PRESENT = "is still there"
+    GONE = "is gone"
+    UNTESTED = "is untested"
+    UNMEASURED = "did not show"
+    """The case has no rate, so no number of tries would prove anything."""
+
+
+def situation(finding: Finding) -> Situation:
+    """Return a violation's situation. That of a finding without notes has only its symptom."""
+    return finding.situation or Situation(str(finding.anomaly or finding.fingerprint))
+
+
+def kept_violation(finding: Finding, coverage: Coverage) -> KeptViolation:
+    """Return what a case stores about a violation that has shown in a run with this coverage."""
+    likely = likely_round(finding, coverage.rounds)
+    name = likely.round.name if likely else ""
+    verdict: Any = finding.verdict.value
+    return KeptViolation(verdict=verdict, situation=situation(finding), reason=finding.reason, round=name)
+
+
+def is_like(finding: Finding, wanted: KeptViolation) -> bool:
+    """Return whether a violation has the wanted one's verdict, symptom and place, whatever its faults."""
+    found = situation(finding)
+    if wanted.situation.symptom == Anomaly.LOST_OR_STALE:
+        return finding.anomaly in (Anomaly.LOST_OR_STALE, Anomaly.LOST_WRITE, Anomaly.STALE_READ)
+    is_same_symptom = finding.verdict == wanted.verdict and found.symptom == wanted.situation.symptom
+    return is_same_symptom and found.place == wanted.situation.place
+
+
+def find_in(run: Run, wanted: KeptViolation) -> Finding | None:
+    """Return the run's finding that repeats a violation. An outage before the fault that had caused it is another."""
+    for finding in run.findings:
+        has_cause = set(wanted.situation.faults[:1]) <= set(situation(finding).faults)
+        if is_like(finding, wanted) and (has_cause or finding.verdict is not Verdict.OUTAGE):
+            return finding
+    return None
+
+
+def with_rate(case: Case, runs: Sequence[Run]) -> Case:
+    """Return a case with the rate of its violation in these replays, and with only the repetitions that they needed."""
+    wanted = case.violation
+    assert wanted is not None
+    failed = [(run, finding) for run in runs if (finding := find_in(run, wanted))]
+    plays = [result for run, _ in failed for result in _plays(run, wanted)]
+    needs_state = not plays or any(result.ended.missed or not result.why_not_reached for result in plays)
+    if isinstance(case.body, Rounds) and failed:
+        case = case.repeated(max(_passes_until(finding, run, case.body) for run, finding in failed))
+    return case.kept_for(replace(wanted, needs_state=needs_state, shown=len(failed), tries=len(runs)))
+
+
+def _plays(run: Run, wanted: KeptViolation) -> list[RoundResult]:
+    return [result for result in run.coverage.results if wanted.round in ("", result.ended.round.name)]
+
+
+def _passes_until(finding: Finding, run: Run, body: Rounds) -> int:
+    """Return how often the run had begun its list of rounds when the violation showed."""
+    begun = sum(finding.at_s is None or ended.since_s <= finding.at_s for ended in run.coverage.rounds)
+    return max(1, math.ceil(begun / len(body.rounds)))
+
+
+def why_not_reached(run: Run, wanted: KeptViolation) -> str:
+    """Return why a run has not got to where the violation showed, or ""."""
+    if plays := _plays(run, wanted):
+        reasons = [result.why_not_reached if wanted.needs_state else result.ended.missed for result in plays]
+        if all(reasons):
+            return f"{plays[-1].ended.round.name}: {reasons[-1]}"
+    elif wanted.round:
+        return f"{wanted.round} was not played: {run.decisive.reason}"
+    unfinished = (finding for finding in run.findings if finding.check == OUTCOME or finding.is_amiss)
+    reasons = [finding.reason for finding in unfinished if finding.verdict is not Verdict.VALID]
+    if run.verdict is Verdict.SKIPPED:
+        reasons.append(run.decisive.reason)
+    return next(iter(reasons), "")
+
+
+class Recurrence:
+    """The tries of a case that was kept for `violation`. The findings that are `set_aside` do not change the status."""
+
+    def __init__(self, violation: KeptViolation, set_aside: Collection[str] = ()) -> None:
+        self._violation = violation
+        self._set_aside = set_aside
+        self.runs: list[Run] = []
+
+    def add(self, run: Run) -> Run:
+        self.runs.append(run)
+        return run
+
+    def settle(self, play: Callable[[], Run]) -> Iterator[Run]:
+        """Add and yield the runs of `play`, until they give an answer or further ones are futile."""
+        futile = 0
+        while futile < MAX_FUTILE_TRIES and (not self.runs or self.answer is Answer.UNTESTED):
+            run = self.add(play())
+            yield run
+            futile = futile + 1 if self._why_no_test(run) else 0
+            if run.verdict is Verdict.SKIPPED or not self._violation.tries_needed:
+                return
+
+    @property
+    def failed(self) -> list[Run]:
+        """The runs that have shown the violation."""
+        return [run for run in self.runs if find_in(run, self._violation)]
+
+    @property
+    def others(self) -> Counter[str]:
+        """The number of runs with each other violation."""
+        passed = (run for run in self.runs if run not in self.failed)
+        return Counter(str(situation(finding)) for run in passed for finding in distinct_violations(run.findings))
+
+    def _why_no_test(self, run: Run) -> str:
+        """Return why a run cannot have shown the violation, or "". A run ends at its first proof."""
+        if run.verdict is Verdict.INVALID and not find_in(run, self._violation):
+            return f"it ended at another violation, {situation(run.decisive)}"
+        return "" if find_in(run, self._violation) else why_not_reached(run, self._violation)
+
+    @property
+    def _tests(self) -> int:
+        return sum(not self._why_no_test(run) for run in self.runs)
+
+    @property
+    def answer(self) -> Answer:
+        needed = self._violation.tries_needed
+        if self.failed:
+            return Answer.PRESENT
+        if needed is None:
+            return Answer.UNMEASURED if self._tests else Answer.UNTESTED
+        return Answer.GONE if self._tests >= needed else Answer.UNTESTED
+
+    @property
+    def exit_status(self) -> int:
+        """That of the violation if it has shown, 0 if nothing else went wrong and it did not, and otherwise `SKIP`."""
+        if self.failed:
+            return Verdict(self._violation.verdict).exit_status
+        is_clean = self.answer is not Answer.UNTESTED and self.others.keys() <= set(self._set_aside)
+        return 0 if is_clean else SKIP
+
+    def lines(self) -> list[str]:
+        """Return the answer with its counts, and then what else went wrong."""
+        kept = self._violation
+        tries = counted(len(self.runs), "try", "tries")
+        headline = f"{kept.situation} {self.answer}: it showed in {len(self.failed)} of {tries}"
+        lines = [f"{headline}, and {self._tests} reached its state"]
+        if kept.tries:
+            lines.append(f"  when the case was kept, it showed in {kept.shown} of {kept.tries}")
+        if self.answer is Answer.UNTESTED:
+            reasons = [reason for run in self.runs if (reason := self._why_no_test(run))]
+            lines.append(f"  {counted(kept.tries_needed or 1, 'try', 'tries')} must reach its state")
+            lines += [f"  the last one that did not: {reason}" for reason in reasons[-1:]]
+        elif self.answer is Answer.UNMEASURED:
+            lines.append(
+                "  that proves little, because its rate is unknown; `shrink` measures it while the bug is there"
+            )
+        for name, count in self.others.most_common():
+            label = "set aside" if name in self._set_aside else "another violation"
+            lines.append(f"{label}, in {count} of {tries}: {name}")
+        return lines

@@ -1,0 +1,179 @@
+"""Shrinking of rounds and steps on real processes, where each try takes seconds and a failure recurs only sometimes.
+
+    many rounds ──> one round ──┬──> plain steps ──> fewer steps
+                                └──> the load alone, a smaller load, or fewer kinds of faults
+
+Tries run side by side, and each new one is derived from the smallest case so far.
+"""
+
+import dataclasses
+from collections.abc import Callable, Iterable, Iterator, Sequence
+
+from msgspec.structs import replace
+
+from bench.analysis.periods import likely_round
+from bench.by_hand.from_rounds import candidate_steps
+from bench.core import steps
+from bench.core.case import Case, LoadSize, PlannedRound, Rounds
+from bench.core.steps import Step, Steps
+from bench.core.verdict import Verdict
+from bench.runs.recurrence import why_not_reached
+from bench.search.case_result import CaseResult
+from bench.search.shrink import ShrinkProgress
+from faults.kinds import Stop
+
+ROUNDS_PER_TRY = 6
+"""A smaller case must fail within about this many rounds."""
+RARE = 4
+"""If no part of a case fails that soon, its likeliest round is played this many times as often."""
+LOAD_ALONE = (PlannedRound("contention"),)
+SMALL_LOAD = LoadSize(writers=3, value_bytes=0)
+USUAL_NODES = 3
+LONG_WAIT_S = 4.0
+"""A wait of at least this length is tried at half of it."""
+
+
+def shrink_live(
+    failed: CaseResult, run_cases: Callable[[Iterable[Case]], Iterator[CaseResult]]
+) -> Iterator[ShrinkProgress]:
+    """Shrink rounds or steps, and yield the progress after each try. `run_cases` must take its cases lazily."""
+    wanted = failed.wanted
+    progress = ShrinkProgress(failed)
+    waiting = list(_candidates(failed))
+    tried: set[Case] = set()
+
+    def untried() -> Iterator[Case]:
+        while waiting:
+            if (case := waiting.pop(0)) not in tried:
+                tried.add(case)
+                yield case
+
+    while waiting:  # A late result can bring new candidates.
+        for result in run_cases(untried()):
+            repeat = result.find_repeat_of(wanted)
+            if repeat and _is_sound(repeat) and _size(repeat.case) < _size(progress.case):
+                progress = ShrinkProgress(repeat, progress.tries, larger=(*progress.larger, progress.smallest))
+                waiting[:] = _candidates(repeat)
+            progress = dataclasses.replace(progress, tries=progress.tries + 1)
+            yield progress
+    yield dataclasses.replace(progress, minimal=True)
+
+
+def _is_sound(repeat: CaseResult) -> bool:
+    """Return whether a case that shows a proof also runs to its end. Otherwise it could not pass after a fix."""
+    assert repeat.run is not None
+    if repeat.finding.verdict is not Verdict.INVALID:  # A crash or an outage itself makes waits fail.
+        return True
+    if isinstance(repeat.case.body, Rounds):
+        return not all(ended.missed for ended in repeat.run.coverage.rounds)
+    return not why_not_reached(repeat.run, repeat.wanted)
+
+
+def _size(case: Case) -> tuple[float, ...]:
+    """Return the size, by which any steps are smaller than any rounds."""
+    body = case.body
+    if isinstance(body, Steps):
+        return (0, len(body.steps), sum(step.seconds for step in body.steps if isinstance(step, steps.Wait)))
+    assert isinstance(body, Rounds)
+    has_faults = body.rounds != LOAD_ALONE
+    return (1, len(body.rounds), has_faults, body.nodes, -len(body.left_out), body.load.writers, body.load.value_bytes)
+
+
+def _candidates(failed: CaseResult) -> Iterator[Case]:
+    """Yield smaller cases, the most promising first."""
+    case = failed.case.kept_for(None)
+    body = case.body
+    if isinstance(body, Steps):
+        yield from (case.with_body(steps=fewer) for fewer in _fewer_steps(body.steps, failed.finding.verdict) if fewer)
+        return
+    assert isinstance(body, Rounds)
+    if len(body.rounds) > 1:
+        yield from _fewer_rounds(failed, case)
+        return
+    yield from _as_steps(failed, case, body)
+    yield from _lighter_round(failed, case.repeated(max(body.repeat, ROUNDS_PER_TRY)))
+
+
+def _fewer_rounds(failed: CaseResult, case: Case) -> Iterator[Case]:
+    """Yield the likely round of the violation alone, then its neighbours, the rounds up to it, and each other one."""
+    assert failed.run is not None
+    played = failed.run.coverage.rounds
+    rounds = tuple(case.body.entries)
+    likely = likely_round(failed.finding, played)
+    place = played.index(likely) % len(rounds) if likely else 0
+    nearest_first = sorted(range(len(rounds)), key=lambda number: abs(number - place))
+    alone = [(rounds[number],) for number in nearest_first]
+    three_up_to_it = rounds[: place + 1][-3:]
+    six_up_to_the_next = rounds[: place + 2][-6:]
+
+    def cases_of(*subsets: Sequence[object], factor: int = 1) -> Iterator[Case]:
+        for subset in subsets:
+            if len(subset) < len(rounds):
+                yield case.with_body(rounds=subset, repeat=factor * max(1, ROUNDS_PER_TRY // len(subset)))
+
+    yield from cases_of(*alone[:3], three_up_to_it)
+    yield from cases_of(alone[0], factor=RARE)
+    yield from cases_of(*alone[3:], six_up_to_the_next)
+
+
+def _as_steps(failed: CaseResult, case: Case, body: Rounds) -> Iterator[Case]:
+    """Yield the round as plain steps. Each comes with two seeds, because it has only one chance in a try."""
+    assert failed.run is not None
+    if not failed.is_live or failed.finding.at_s is None:
+        return
+    candidates = [found for found in candidate_steps(failed.finding, failed.run.stored.evidence(), case) if found]
+    for seed in (case.seed, case.seed + 1):
+        for found in candidates:
+            yield replace(case, seed=seed, body=Steps(nodes=body.nodes, steps=found))
+
+
+def _lighter_round(failed: CaseResult, case: Case) -> Iterator[Case]:
+    """Yield the load alone, fewer nodes, the round without each kind of fault, and a smaller load."""
+    assert failed.run is not None
+    body = case.body
+    assert isinstance(body, Rounds)
+    if body.rounds != LOAD_ALONE:
+        yield case.with_body(rounds=LOAD_ALONE, left_out=())
+        if body.nodes > USUAL_NODES and not failed.run.stored.manifest.system.definition.roles:
+            yield case.with_body(nodes=USUAL_NODES)
+        for kind in reversed(failed.wanted.situation.faults):
+            if kind not in body.left_out:
+                yield case.with_body(left_out=(*body.left_out, kind))
+    if body.load != SMALL_LOAD:
+        yield case.with_body(load=SMALL_LOAD)
+
+
+# Steps
+
+
+def _fewer_steps(all_steps: Sequence[Step], verdict: Verdict) -> Iterator[tuple[Step, ...]]:
+    """Yield the steps without each kind of fault, without each command, and with each long wait halved."""
+    kinds = dict.fromkeys(type(step.fault) for step in all_steps if isinstance(step, steps.Inject))
+    for kind in kinds:
+        yield _tidied(step for step in all_steps if not (isinstance(step, steps.Inject) and type(step.fault) is kind))
+    for position, step in enumerate(all_steps):
+        before, after = all_steps[:position], all_steps[position + 1 :]
+        if isinstance(step, steps.Inject | steps.Send | steps.Administer | steps.Heal):
+            yield _tidied((*before, *after))
+        elif isinstance(step, steps.Wait) and step.seconds >= LONG_WAIT_S and verdict is not Verdict.OUTAGE:
+            yield (*before, steps.Wait(round(step.seconds / 2, 1)), *after)
+
+
+def _tidied(remaining: Iterable[Step]) -> tuple[Step, ...]:
+    """Drop the steps that have lost their purpose, and join waits. Return none if the others cannot work."""
+    kept: list[Step] = []
+    for step in remaining:
+        faults = [earlier.fault for earlier in kept if isinstance(earlier, steps.Inject)]
+        has_stop = any(isinstance(fault, Stop) for fault in faults)
+        match step:
+            case steps.Heal(only=str(only)) if only not in {type(fault).__name__ for fault in faults}:
+                continue
+            case steps.Restart(wipe=False, older=False, without="") if not has_stop:
+                continue
+            case steps.AwaitLeader(other_than=str(), for_s=None) | steps.AwaitStepDown() if not faults:
+                return ()
+            case steps.Wait(seconds) if kept and isinstance(kept[-1], steps.Wait):
+                kept[-1] = steps.Wait(round(kept[-1].seconds + seconds, 1))
+            case _:
+                kept.append(step)
+    return tuple(kept)

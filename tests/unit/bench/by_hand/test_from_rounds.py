@@ -1,0 +1,60 @@
+"""The faults and requests of a round become the plain steps of a test."""
+
+from bench.by_hand.as_test import write_steps
+from bench.by_hand.from_rounds import candidate_steps
+from bench.core.case import Case, PlannedRound, Rounds
+from bench.core.evidence import Evidence
+from bench.core.operations import Operation, Outcome, Response
+from bench.core.timeline import Record, RoundEnded, Started, Status
+from bench.core.verdict import Anomaly, Finding, Verdict
+from bench.workloads.key_value.requests import Cas, Freshness, Get
+from faults.kinds import Crash, Cut, Pause, SlowDisk
+from tests.unit.bench.records import NODES, active, in_order
+
+CASE = Case(workload="register", body=Rounds(rounds=(PlannedRound("earlier"), PlannedRound("failing"))))
+WRITE = Operation(0, "n2", Cas("key-53", "54.", 0), Response(Outcome.OK), 12.0, 12.1)
+READ = Operation(1, "n1", Get("key-53", Freshness.LINEARIZABLE), Response(Outcome.OK), 12.15, 12.2)
+BEFORE = (
+    *(Started(0, node) for node in NODES),
+    Status(1, "n1", 1, "Leader", 1),
+    *active(Pause("n3"), 3, 4),
+    RoundEnded(9, 2, PlannedRound("earlier")),
+    RoundEnded(40, 9.5, PlannedRound("failing")),
+)
+
+
+def bodies(finding: Finding, *timeline: Record) -> list[list[str]]:
+    evidence = Evidence((WRITE, READ), {}, in_order(*BEFORE, *timeline))
+    return [write_steps(steps, 3) for steps in candidate_steps(finding, evidence, CASE)]
+
+
+def test_a_stale_read_has_the_faults_of_its_round_and_its_two_requests() -> None:
+    finding = Finding("check", Verdict.INVALID, "", 12.2).citing(WRITE, READ).named(Anomaly.STALE_READ)
+    new_leader = Status(12.3, "n2", 12.3, "Leader", 2)
+    with_requests, _ = bodies(finding, *active(Cut(sources=("n1",)), 10, 20), new_leader)
+    assert with_requests == [
+        "old_leader = cluster.wait_for_leader()",
+        "cluster.network.isolate(old_leader)",
+        "cluster.wait_for_leader(other_than=old_leader)",
+        'cluster.put("x", "1")',
+        'cluster.client(old_leader).get("x", consistent=True)',
+    ]
+
+
+def test_an_outage_has_its_faults_under_load_for_long_enough_to_prove_it() -> None:
+    finding = Finding("check", Verdict.OUTAGE, "", 23, since_s=13)
+    faults = (*active(Crash("n2"), 10, 11), *active(SlowDisk("n2", 100), 13, 39))
+    assert bodies(finding, *faults) == [
+        [
+            "leader = cluster.wait_for_leader()",
+            'cluster.start_clients("register", clients=6, rate=Rate(rate_per_s=10))',
+            "cluster.wait(1)",
+            "follower = cluster.others(leader)[0]",
+            "cluster.kill(follower)",
+            "cluster.wait(1)",
+            "cluster.restart(follower)",
+            "cluster.wait(2)",
+            "cluster.begin(SlowDisk(follower, latency_ms=100))",
+            "cluster.wait(26)",
+        ]
+    ]

@@ -1,0 +1,86 @@
+"""A replay answers for the violation for which its case was kept."""
+
+from collections.abc import Iterable
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from bench.core.case import Case, PlannedRound, Rounds
+from bench.core.coverage import Coverage, RoundResult
+from bench.core.timeline import RoundEnded
+from bench.core.verdict import Finding, Verdict
+from bench.core.violation import KeptViolation, Situation
+from bench.runs.recurrence import SKIP, Answer, Recurrence, with_rate
+from bench.runs.runner import Run
+
+STUCK = Finding("check", Verdict.OUTAGE, "", 0.5, situation=Situation("no writes", faults=("pause", "cut")))
+STUCK_EARLIER = replace(STUCK, situation=Situation("no writes", faults=("cut",)))
+LOST = Finding("check", Verdict.INVALID, "", situation=Situation("lost write"))
+KEPT = KeptViolation(verdict="OUTAGE", situation=Situation("no writes", faults=("pause",)), round="r", shown=6, tries=6)
+
+
+def run(*findings: Finding, missed: str = "", is_seen: bool = True, passes: int = 1) -> Run:
+    observations = (("a node lags", is_seen),)
+    rounds = tuple(RoundEnded(at_s + 1, at_s, PlannedRound("r"), missed, (), observations) for at_s in range(passes))
+    coverage = Coverage(rounds=rounds, results=tuple(map(RoundResult, rounds)))
+    return Run("try", Path(), (Finding("outcome", Verdict.VALID, ""), *findings), 0, None, coverage)
+
+
+def replayed(runs: Iterable[Run], kept: KeptViolation = KEPT, *set_aside: str) -> Recurrence:
+    recurrence = Recurrence(kept, set_aside)
+    list(recurrence.settle(iter(runs).__next__))
+    return recurrence
+
+
+@pytest.mark.parametrize(("shown", "tries", "needed"), [(6, 6, 2), (3, 6, 6), (1, 6, 23), (0, 6, None), (0, 0, None)])
+def test_a_rarer_violation_needs_more_tries(shown: int, tries: int, needed: int | None) -> None:
+    kept = KeptViolation(verdict="CRASH", situation=Situation("crash"), shown=shown, tries=tries)
+    assert kept.tries_needed == needed
+
+
+@pytest.mark.parametrize(
+    ("runs", "answer", "tries", "status"),
+    [
+        ([run(), run(STUCK), run()], Answer.PRESENT, 2, 3),
+        ([run()] * 9, Answer.GONE, 2, 0),
+        ([run(is_seen=False), *[run()] * 9], Answer.GONE, 3, 0),
+        ([run(is_seen=False)] * 9, Answer.UNTESTED, 4, SKIP),
+        ([run(STUCK_EARLIER, missed="it timed out")] * 9, Answer.UNTESTED, 4, SKIP),
+        ([run(LOST)] * 9, Answer.UNTESTED, 4, SKIP),
+        ([run(STUCK_EARLIER)] * 9, Answer.GONE, 2, SKIP),
+    ],
+)
+def test_it_is_gone_only_after_enough_tries_that_reached_its_state(
+    runs: list[Run], answer: Answer, tries: int, status: int
+) -> None:
+    recurrence = replayed(runs)
+    assert (recurrence.answer, len(recurrence.runs), recurrence.exit_status) == (answer, tries, status)
+
+
+def test_the_next_bug_is_reported_apart() -> None:
+    assert replayed([run(STUCK_EARLIER, missed="it timed out")] * 9).lines() == [
+        "no writes after pause is untested: it showed in 0 of 4 tries, and 0 reached its state",
+        "  when the case was kept, it showed in 6 of 6",
+        "  2 tries must reach its state",
+        "  the last one that did not: r: it timed out",
+        "another violation, in 4 of 4 tries: no writes after cut",
+    ]
+
+
+def test_a_violation_that_is_set_aside_is_counted_but_does_not_change_the_status() -> None:
+    recurrence = replayed([run(STUCK_EARLIER)] * 9, KEPT, "no writes after cut")
+    assert (recurrence.exit_status, recurrence.lines()[-1]) == (0, "set aside, in 2 of 2 tries: no writes after cut")
+
+
+def test_without_a_rate_nothing_is_called_gone() -> None:
+    unmeasured = KeptViolation(verdict="OUTAGE", situation=KEPT.situation, round="r")
+    assert replayed([run()] * 9, unmeasured).answer is Answer.UNMEASURED
+
+
+def test_a_case_keeps_its_rate_and_only_the_repetitions_that_it_needs() -> None:
+    case = Case(body=Rounds(rounds=(PlannedRound("r"),), repeat=6), violation=KEPT)
+    measured = with_rate(case, [run(STUCK, passes=3), run(replace(STUCK, at_s=1.5), passes=3), run(passes=6)])
+    stored = Case.from_json(measured.to_json())
+    assert stored.violation is not None
+    assert (stored.body, stored.violation.shown, stored.violation.tries) == (case.body.repeated(2), 2, 3)
