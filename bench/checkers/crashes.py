@@ -28,9 +28,7 @@ from bench.core.verdict import Finding, Verdict, passed
 from faults.kinds import DamagedFile, DiskLoss, FailedFsync, FullDisk, NoMemory
 from faults.phrases import counted
 
-PROGRAMMING_ERROR = re.compile(
-    r"\b(Type|Reference|Attribute|Name)Error\b|NullPointerException|nil pointer dereference|index out of range"
-)
+PROGRAMMING_ERROR = re.compile(r"\b(Type|Reference|Attribute|Name)Error\b|NullPointerException|nil pointer dereference")
 """No design ends a process with one of these, so the bench does not suggest declaring it expected."""
 CHECK = "no_node_crashes"
 SIGNALS = {-4: "SIGILL", -6: "SIGABRT", -7: "SIGBUS", -8: "SIGFPE", -9: "SIGKILL", -11: "SIGSEGV"}

@@ -279,7 +279,7 @@ def _shrink(out: Console, search: Search, kind: str, *, shrinks: bool) -> None:
     if failure is None:
         print_lines(out, f"not shrinking {kind}: it did not recur in a replay")
         return
-    if shrinks:
+    if shrinks and len(search.result.kinds) > 1:
         print_lines(out, f"shrinking {kind}")
     with preserving_interrupt():  # Ctrl-C saves the smallest case so far, and then ends the command.
         smallest, replay = shrink_and_save(out, search.world, failure, None if shrinks else 0)

@@ -187,20 +187,23 @@ def _violation_as_json(search: Search, kind: str) -> dict[str, object]:
 
 
 def _describe_violation(search: Search, kind: str, rows: float) -> list[str]:
-    """Return the violation with evidence for `rows`. With 0, or without a run, return only its notes and command."""
+    """Return the violation with evidence for `rows`. With 0, or without a run, return only its notes and commands."""
     run = search.result.failures[kind].run
     replay = _replay_command(search, kind)
-    set_aside = [f"set aside: --set-aside {shlex.quote(kind)}"] if search.space.rounds else []
-    if run and rows and run.stored.report.exists():  # A run that has no report cannot be explained either.
+    commands = []
+    if search.space.rounds:
+        commands += [terminal.as_test_line(run.stored)] if run else []
+        commands.append(f"set aside: --set-aside {shlex.quote(kind)}")
+    has_report = run is not None and run.stored.report.exists()  # A run without one cannot be explained either.
+    if run and has_report and rows:
         finding = _with_occurrences(search, kind, names_round=False)
-        return [*brief(view_of(run.stored), [finding], replay, rows - len(set_aside)), *set_aside]
+        return [*brief(view_of(run.stored), [finding], replay, rows - len(commands)), *commands]
     finding = replace(_with_occurrences(search, kind), details=())
     system = terminal.system_of(run.stored.manifest) if run else ""
-    commands = [f"replay: {replay}"]
-    if run and search.space.rounds:
-        report = terminal.relative_path(run.stored.report)
-        commands = [f"report: {report}", *commands, f"as a test: {terminal.as_test_command(run.stored)}"]
-    return [*terminal.finding(finding, system=system), *terminal.advice([finding]), *commands, *set_aside]
+    lines = [*terminal.finding(finding, system=system), *terminal.advice([finding])]
+    if run and has_report:
+        lines.append(f"report: {terminal.relative_path(run.stored.report)}")
+    return [*lines, f"replay: {replay}", *commands]
 
 
 def _with_occurrences(search: Search, kind: str, *, names_round: bool = True) -> Finding:

@@ -39,7 +39,8 @@ def replay_case(item: pytest.Item, system: str | Path) -> None:
         recurrence = Recurrence(case.violation)
         played = list(recurrence.settle(play))
         answer = "\n".join(recurrence.lines())
-        item.add_report_section("call", "replay", answer)
+        if case.violation.tries:
+            item.add_report_section("call", "replay", answer)
         _conclude(item, played, recurrence.failed)
         if recurrence.answer is Answer.UNTESTED:
             raise UnsupportedError(answer)

@@ -114,8 +114,6 @@ def _paths(view: RunView, replay: str) -> list[str]:
         lines.insert(0, f"digest: {view.run.manifest.digest}")
     if replay:
         lines.append(f"replay: {replay}")
-    if replay and view.case and view.case.violation:
-        lines.append(f"as a test: {terminal.as_test_command(view.run)}")
     return lines
 
 

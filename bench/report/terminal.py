@@ -319,8 +319,8 @@ def command(name: str, file: Path, *options: str) -> str:
     return shlex.join([*PROGRAM.split(), name, str(relative_path(file)), *options])
 
 
-def as_test_command(run: StoredRun) -> str:
-    return f"{PROGRAM} show {run.id} --as-test > test_finding.py"
+def as_test_line(run: StoredRun) -> str:
+    return f"as a test: {PROGRAM} show {run.id} --as-test > test_finding.py"
 
 
 def relative_path(path: Path) -> Path:

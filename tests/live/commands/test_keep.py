@@ -123,6 +123,26 @@ def test_a_case_is_kept_while_its_nodes_are_stuck(command: tuple[str, ...], term
 
 
 @pytest.mark.long
+@pytest.mark.timeout(300)
+def test_a_search_keeps_the_cluster_of_its_finding(terminal: Terminal, start: Start) -> None:
+    options = "--system quorumdb.toml --patience 0.3 --nodes 3 --rounds long_cut --seeds 1 --for 5s --no-shrink --keep"
+    search = start("bench", "explore", *options.split())
+    assert_is_stuck(read_until(search, IS_KEPT), terminal)
+    terminal.run("down")
+    rest, _ = search.communicate()
+    assert search.returncode == 3, rest
+
+
+def test_a_description_can_name_its_own_way_to_get_stacks(terminal: Terminal) -> None:
+    (terminal.folder / "dump.txt").write_text("thread 1\n  wait_for_peer (peer.c:7)\n")
+    description = terminal.folder / "quorumdb.toml"
+    description.write_text(f'stacks = {{ command = "cat {terminal.folder}/dump.txt" }}\n{description.read_text()}')
+    assert terminal.run("up", "3", "--system", str(description), "--detach").returncode == 0
+    (file,) = re.findall("all threads: (.*)", terminal.run("stacks", "n1").stdout)
+    assert "wait_for_peer (peer.c:7)" in Path(file).read_text()
+
+
+@pytest.mark.long
 def test_without_keep_the_report_has_the_stacks_too(terminal: Terminal, start: Start) -> None:
     output, _ = start(*PYTEST, "test_outage.py").communicate()
     assert ": merge_on_peer (quorumdb.py:" in output, output

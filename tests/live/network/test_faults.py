@@ -67,6 +67,7 @@ class ProxiedNetwork(Network):
             links=links,
             timeline=SimpleNamespace(record=self.timeline.append),
             require=lambda *needs: None,
+            left_out=(),
             resolve=str,
         )
         self.injector = Injector(cast("Backend", backend))

@@ -13,6 +13,7 @@ import pytest
 from click.testing import CliRunner
 
 from bench.commands.main import cli
+from bench.core.case import PlannedRound
 from bench.report.brief import height
 from bench.runs import case_file
 from bench.scenarios.known_bugs import THIRD_PARTY_BUGS
@@ -32,6 +33,7 @@ def simulated(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Live, "workers", lambda *_, **__: nullcontext(this_process()))
     monkeypatch.setattr("bench.commands.replay.fetch_programs", lambda _: None)
     monkeypatch.setattr("bench.search.worlds.RATE_TRIES", 1)
+    monkeypatch.setattr("bench.search.live_shrink.ROUNDS_PER_TRY", 1)
     monkeypatch.chdir(write_rounds(tmp_path).parent)
 
 
@@ -95,7 +97,8 @@ def test_a_search_with_a_finding_fits_on_one_screen_and_shows_its_headline_once(
     assert worst["reason"] in html.unescape(Path(document["page"]).read_text())
 
 
-def test_a_finding_is_shrunk_to_one_round_that_fails_again(tmp_path: Path) -> None:
+def test_a_finding_is_shrunk_to_one_round_that_fails_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("bench.search.live_shrink.LOAD_ALONE", (PlannedRound("harmless"),))  # The real one is slow.
     (tmp_path / "long.json").write_bytes(
         case_of("harmless", "hopeless", FAILING, "harmless", flaw="ack_on_append").to_json()
     )
@@ -108,19 +111,15 @@ def test_a_finding_is_shrunk_to_one_round_that_fails_again(tmp_path: Path) -> No
 
 
 def test_a_finding_that_is_set_aside_is_counted_and_the_search_goes_on(tmp_path: Path) -> None:
-    command = f"{EXPLORE} --seeds 4 --flaw ack_on_append --rounds {FAILING}"
-    first = json.loads(bench(tmp_path, command).stdout)
-    found = json.loads(bench(tmp_path, f"{command} --keep-going").stdout)["summary"]["violations"]
-    options = [word for violation in found for word in ("--set-aside", violation["name"])]
-    result = CliRunner().invoke(cli, [*command.split(), *options], env={"BENCH_RUNS": str(tmp_path)})
+    command = f"{EXPLORE} --seeds 0-1 --flaw ack_on_append --rounds {FAILING}"
+    first = json.loads(bench(tmp_path, command).stdout)["search"]
+    name = first["violations"][0]["name"]
+    result = CliRunner().invoke(cli, [*command.split(), "--set-aside", name], env={"BENCH_RUNS": str(tmp_path)})
     search = json.loads(result.stdout)["search"]
-    assert (
-        (search["violations"], search["done"])
-        == ([], [[0, 3]])
-        != (first["search"]["violations"], first["search"]["done"])
-    )
-    assert search["set_aside"] == {violation["name"]: violation["cases"] for violation in found}
-    assert f": {found[0]['name']}" in result.stderr
+    assert name not in [violation["name"] for violation in search["violations"]]
+    assert (first["done"], search["done"]) == ([[0, 0]], [[0, 1]])
+    assert search["set_aside"][name] > 0
+    assert re.search(rf"set aside, in \d cases?: {re.escape(name)}", result.stderr)
 
 
 def test_shards_of_rounds_merge_into_one_verdict(tmp_path: Path) -> None:
