@@ -20,6 +20,7 @@ from bench.core.case import Rounds, changed_fields
 from bench.core.history import as_declared
 from bench.core.operations import Request
 from bench.core.steps import NODE_FIELD, Step
+from bench.core.violation import KeptViolation
 from bench.core.workload import Rate
 from bench.workloads import request_types
 from bench.workloads.key_value.requests import Delete, Freshness, Get, Put
@@ -58,12 +59,16 @@ def write_test(
     return f"import pytest\n{imports}\n\n{test}"
 
 
-def write_rounds(body: Rounds, tries: int, file: str | None) -> list[str]:
+def write_rounds(body: Rounds, violation: KeptViolation, tries: int, file: str | None) -> list[str]:
     """Return the statement that plays the rounds with the fixture `play_rounds`. `file` has the user's own."""
     rounds = [
         _call("PlannedRound", planned.name, seed=planned.seed, point=planned.point or None) for planned in body.rounds
     ]
     options = {"repeat": body.repeat, "tries": tries, "left_out": body.left_out or None, "file": file}
+    if violation.round not in ("", body.rounds[-1].name):
+        options["decisive"] = violation.round
+    if not violation.needs_state:
+        options["needs_state"] = False
     return [_long_call("play_rounds", WIDTH - len(INDENT), *rounds, **changed_fields(body.load), **options)]
 
 

@@ -131,10 +131,15 @@ def _last_status(node: str, evidence: Evidence, at_s: float) -> Status | None:
 
 
 def _last_leader(evidence: Evidence, at_s: float) -> Status | None:
-    """Return the report of the leader with the highest term so far. A sharded system has none."""
-    reports = (status for status in evidence.records(Status) if status.at_s <= at_s and not status.key)
-    leaders = (status for status in reports if status.role == "Leader")
+    """Return the status with the highest term among the nodes that last reported to lead. Shards have no leader."""
+    latest = {status.node: status for status in evidence.records(Status) if status.at_s <= at_s and not status.key}
+    leaders = (status for status in latest.values() if status.role == "Leader")
     return max(leaders, key=lambda status: (status.term or 0, status.at_s), default=None)
+
+
+def _leader_of(op: Operation, evidence: Evidence) -> Status | None:
+    """Return the leader at an operation, whose status may have been polled only a little later."""
+    return _last_leader(evidence, op.completed_s + LATE_PROOF_S) or _last_leader(evidence, op.completed_s)
 
 
 def situation_of(finding: Finding, evidence: Evidence, since_s: float, at_s: float) -> Situation:
@@ -161,7 +166,7 @@ def situation_of(finding: Finding, evidence: Evidence, since_s: float, at_s: flo
 def _place_of(read: Operation, evidence: Evidence) -> str:
     """Return the state of the node that served a read, or "" if the system reports no leader."""
     own = _last_status(read.node, evidence, read.invoked_s)
-    leader = _last_leader(evidence, read.completed_s + LATE_PROOF_S)
+    leader = _leader_of(read, evidence)
     if own is None or leader is None:
         return ""
     recent = (status for status in evidence.records(Status) if read.invoked_s - JUST_S <= status.at_s <= read.invoked_s)
@@ -170,7 +175,10 @@ def _place_of(read: Operation, evidence: Evidence) -> str:
         return "on a deposed leader"
     if leader.node != read.node:
         return "on a follower"
-    has_just_won = any(change.at_s >= read.invoked_s - JUST_S for change in _role_changes(read.node, evidence))
+    earlier = _last_status(read.node, evidence, read.invoked_s - JUST_S)
+    first = next(status for status in evidence.records(Status) if status.node == read.node)
+    before = earlier or first
+    has_just_won = (before.role, before.term) != (leader.role, leader.term)
     return "on a new leader" if has_just_won else "on the leader"
 
 
@@ -192,7 +200,7 @@ def _suspicion(finding: Finding, evidence: Evidence) -> Callable[[Period], bool]
     if not cited:
         return None
     *earlier, read = cited
-    leader = _last_leader(evidence, read.completed_s + LATE_PROOF_S)
+    leader = _leader_of(read, evidence)
     own = _last_status(read.node, evidence, read.invoked_s)
     if leader is None or own is None:  # Without a leader, any node can contribute to a read.
         return None

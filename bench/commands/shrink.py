@@ -50,8 +50,7 @@ def shrink_command(options: CaseOptions, source: str, round_file: str | None, li
     smallest, replay = shrink_source(out, options, source, round_file, limit_ms)
     assert smallest.run is not None
     print_run(out, smallest.run, replay, smallest.finding)
-    if smallest.case.violation and not isinstance(smallest.case.body, Schedule):
-        print_lines(out, terminal.as_test_line(smallest.run.stored))
+    print_lines(out, "\n".join(terminal.as_test_lines(smallest.run.stored, smallest.case)))
 
 
 def shrink_source(

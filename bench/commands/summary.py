@@ -192,7 +192,7 @@ def _describe_violation(search: Search, kind: str, rows: float) -> list[str]:
     replay = _replay_command(search, kind)
     commands = []
     if search.space.rounds:
-        commands += [terminal.as_test_line(run.stored)] if run else []
+        commands += terminal.as_test_lines(run.stored, search.result.failures[kind].case) if run else []
         commands.append(f"set aside: --set-aside {shlex.quote(kind)}")
     has_report = run is not None and run.stored.report.exists()  # A run without one cannot be explained either.
     if run and has_report and rows:

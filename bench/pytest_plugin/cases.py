@@ -12,11 +12,10 @@ from bench.core.case import PROFILES, Case, LoadSize, PlannedRound, Rounds, Sett
 from bench.core.errors import UnsupportedError
 from bench.core.steps import Steps
 from bench.core.verdict import Verdict
-from bench.core.violation import KeptViolation, Situation
 from bench.pytest_plugin import runs
 from bench.pytest_plugin.options import OPTIONS
 from bench.runs import case_file
-from bench.runs.recurrence import MAX_FUTILE_TRIES, Answer, Recurrence, why_not_reached
+from bench.runs.recurrence import MAX_FUTILE_TRIES, Answer, Recurrence, why_not_tested
 from bench.runs.runner import Run, run_case
 from bench.runs.specs import LEFT_OUT
 from bench.systems.spec import DEFAULT_SYSTEM, NAMES, SystemSpec
@@ -60,26 +59,35 @@ class RoundPlayer:
         self._item = item
         self._marker = dict(marker)
 
-    def __call__(self, *rounds: PlannedRound, tries: int = 1, file: str | None = None, **options: Any) -> None:
-        """Play the rounds until `tries` clusters have completed them. `file` has your own rounds.
+    def __call__(
+        self,
+        *rounds: PlannedRound,
+        tries: int = 1,
+        decisive: str | None = None,
+        needs_state: bool = True,
+        file: str | None = None,
+        **options: Any,
+    ) -> None:
+        """Play the rounds on new clusters, until the `decisive` one, or the last, has reached its state on `tries`.
 
-        The `options` are those of `_body`. The test is skipped if the rounds do not complete.
+        Without `needs_state`, it need only complete. Otherwise the test is skipped. `file` has your own rounds, and
+        the `options` are those of `_body`.
         """
         item = self._item
         with runs.as_test_outcome():
             case = self._case(_body(rounds, self._marker.get("nodes", 3), **options))
             play, _ = _player(item, case, item.name, item.config.rootpath / file if file else None, is_live=True)
-            any_round = KeptViolation(verdict="INVALID", situation=Situation(""), needs_state=False)
             played: list[Run] = []
             misses: list[str] = []
             while len(played) - len(misses) < tries and len(misses) < tries + MAX_FUTILE_TRIES:
                 played.append(play())
                 if runs.is_failure(played[-1]) or played[-1].verdict is Verdict.SKIPPED:
                     break
-                misses += filter(None, [why_not_reached(played[-1], any_round)])
+                if why := why_not_tested(played[-1], decisive or rounds[-1].name, needs_state=needs_state):
+                    misses.append(why)
             _conclude(item, played)
             if len(played) - len(misses) < tries:
-                raise UnsupportedError(f"untested: {len(misses)} of {len(played)} tries did not complete; {misses[-1]}")
+                raise UnsupportedError(f"untested: {len(misses)} of {len(played)} tries proved nothing; {misses[-1]}")
 
     def _case(self, body: Rounds) -> Case:
         marker = self._marker

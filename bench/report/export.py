@@ -2,7 +2,7 @@
 
 import ast
 import re
-from collections.abc import Collection
+from collections.abc import Collection, Mapping
 from contextlib import suppress
 from dataclasses import replace
 from pathlib import Path
@@ -67,13 +67,14 @@ def export(run: StoredRun, folder: Path) -> list[str]:
     system, builds = _portable_name(manifest.system.absolute())
     view = _portable_view(view, case, system, own)
     command = "python -m bench" + terminal.repeat_command(replace(view.run, folder=Path())).removeprefix(PROGRAM)
-    texts = _texts(view, _issue(view, finding, description, own, command=command, builds=builds), command)
     copies = [*_copy(own, folder, OWN), *_copy(source, folder, SYSTEM)]
     names = {run.folder.absolute(): "RUN"}
     if own:
         names[own.parent] = str(OWN)
     if source:
         names[source.parent] = str(SYSTEM)
+    view = _with_redacted_log(view, names)
+    texts = _texts(view, _issue(view, finding, description, own, command=command, builds=builds), command)
     store.unpack(folder, {file: redact(text, names).encode() for file, text in texts.items()})
     return [*texts, *copies]
 
@@ -95,6 +96,12 @@ def _portable_view(view: RunView, case: Case | None, system: str, own: Path | No
         file=str(OWN / own.name) if own else None,
     )
     return replace(view, run=StoredRun(view.run.folder, portable), case=case.on(system) if case else None)
+
+
+def _with_redacted_log(view: RunView, names: Mapping[Path, str]) -> RunView:
+    """Redact the lines before the page escapes and shortens them, which would disguise a secret."""
+    messages = redact("\n".join(line.message for line in view.log), names).split("\n")
+    return replace(view, log=[line._replace(message=text) for line, text in zip(view.log, messages, strict=False)])
 
 
 def _texts(view: RunView, issue: str, command: str) -> dict[str, str]:

@@ -29,8 +29,8 @@ MAX_CHARS = 200
 """The length to which a line is cut."""
 MAX_COMPARED = 5000
 """Only this many of a node's last lines are grouped by their message, because a log can be huge."""
-LIVE_LINE = re.compile(r"(?P<node>\S+) +(?P<at_s>\d+\.\d+) (?:INFO +log: ?)?(?P<text>.*)")
-SIMULATED_LINE = re.compile(r" *(?P<at_s>\d+\.\d+) +(?P<node>\S+) +(?P<text>.*)")
+LIVE_LINE = re.compile(r"(?P<node>\S+) +(?P<at_s>\d+\.\d{4}) (?=[A-Z]+ )(?:INFO +log: ?)?(?P<text>.*)")
+SIMULATED_LINE = re.compile(r" *(?P<at_s>\d+\.\d{4})  (?P<node>\S+) +(?P<text>.*)")
 FRAME = re.compile(r"\s+at ")
 FRAME_OR_RULE = re.compile(r"\s*at \S+\(.*\)|\W*")
 NUMBER = re.compile(r"\b[\da-f]{8}[\da-f-]*\b|\d+")

@@ -319,8 +319,14 @@ def command(name: str, file: Path, *options: str) -> str:
     return shlex.join([*PROGRAM.split(), name, str(relative_path(file)), *options])
 
 
-def as_test_line(run: StoredRun) -> str:
-    return f"as a test: {PROGRAM} show {run.id} --as-test > test_finding.py"
+def as_test_lines(run: StoredRun, case: Case) -> list[str]:
+    """Return the command for the test of a case, unless its run stands for another of its violations."""
+    own = run.case()
+    if isinstance(case.body, Schedule) or own is None:
+        return []
+    if case.violation and own.violation and case.violation.situation != own.violation.situation:
+        return []
+    return [f"as a test: {PROGRAM} show {run.id} --as-test > test_finding.py"]
 
 
 def relative_path(path: Path) -> Path:

@@ -104,7 +104,7 @@ def _test_of_finding(case: Case, violation: KeptViolation, manifest: Manifest) -
         raise UserError(f"a schedule has no steps; copy {store.SMALLEST} into your tests as NAME.case.json")
     names = dict.fromkeys(planned.name for planned in body.rounds)
     played = [f"{name}: {ROUNDS[name].description}" if name in ROUNDS else name for name in names]
-    statements = write_rounds(body, tries, manifest.file and str(_relative(Path(manifest.file))))
+    statements = write_rounds(body, violation, tries, manifest.file and str(_relative(Path(manifest.file))))
     marker["workload"] = None if case.workload == OWN else case.workload
     about = [found, RACE, *played, rate, *warnings]
     return KeptTest(write_test(statements, name=name, about=about, marker=marker, fixture="play_rounds"), warnings)

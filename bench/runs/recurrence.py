@@ -2,19 +2,21 @@
 
 import math
 from collections import Counter
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from enum import StrEnum
 from typing import Any
 
 from msgspec.structs import replace
 
 from bench.analysis.periods import likely_round
+from bench.checkers.fault_coverage import some_fault_hit
 from bench.core.case import Case, Rounds
 from bench.core.coverage import Coverage, RoundResult
-from bench.core.verdict import Anomaly, Finding, Verdict, distinct_violations
+from bench.core.verdict import Anomaly, Finding, Verdict, by_precedence
 from bench.core.violation import KeptViolation, Situation
 from bench.runs.checking import OUTCOME
 from bench.runs.runner import Run
+from bench.runs.specs import LEFT_OUT
 from faults.phrases import counted
 
 SKIP = 125
@@ -67,15 +69,15 @@ def with_rate(case: Case, runs: Sequence[Run]) -> Case:
     wanted = case.violation
     assert wanted is not None
     failed = [(run, finding) for run in runs if (finding := find_in(run, wanted))]
-    plays = [result for run, _ in failed for result in _plays(run, wanted)]
+    plays = [result for run, _ in failed for result in _plays(run, wanted.round)]
     needs_state = not plays or any(result.ended.missed or not result.why_not_reached for result in plays)
     if isinstance(case.body, Rounds) and failed:
         case = case.repeated(max(_passes_until(finding, run, case.body) for run, finding in failed))
     return case.kept_for(replace(wanted, needs_state=needs_state, shown=len(failed), tries=len(runs)))
 
 
-def _plays(run: Run, wanted: KeptViolation) -> list[RoundResult]:
-    return [result for result in run.coverage.results if wanted.round in ("", result.ended.round.name)]
+def _plays(run: Run, round_name: str) -> list[RoundResult]:
+    return [result for result in run.coverage.results if result.ended.round.name == round_name]
 
 
 def _passes_until(finding: Finding, run: Run, body: Rounds) -> int:
@@ -84,19 +86,37 @@ def _passes_until(finding: Finding, run: Run, body: Rounds) -> int:
     return max(1, math.ceil(begun / len(body.rounds)))
 
 
-def why_not_reached(run: Run, wanted: KeptViolation) -> str:
-    """Return why a run has not got to where the violation showed, or ""."""
-    if plays := _plays(run, wanted):
-        reasons = [result.why_not_reached if wanted.needs_state else result.ended.missed for result in plays]
-        if all(reasons):
-            return f"{plays[-1].ended.round.name}: {reasons[-1]}"
-    elif wanted.round:
-        return f"{wanted.round} was not played: {run.decisive.reason}"
-    unfinished = (finding for finding in run.findings if finding.check == OUTCOME or finding.is_amiss)
-    reasons = [finding.reason for finding in unfinished if finding.verdict is not Verdict.VALID]
-    if run.verdict is Verdict.SKIPPED:
-        reasons.append(run.decisive.reason)
-    return next(iter(reasons), "")
+def why_not_tested(run: Run, round_name: str, *, needs_state: bool = True) -> str:
+    """Return why a run that passes would prove nothing, or "". The round, if there is one, must reach its state.
+
+    Without `needs_state`, it need only complete.
+    """
+    plays = _plays(run, round_name)
+    reasons = [result.why_not_reached if needs_state else result.ended.missed for result in plays]
+    if plays and all(reasons):
+        return f"{round_name}: {reasons[-1]}"
+    if round_name and not plays:
+        return f"{round_name} was not played: {run.decisive.reason}"
+    for finding in by_precedence(run.findings):
+        has_no_fault = finding.check == some_fault_hit.__name__ and not run.coverage.played
+        is_undecided = finding.verdict is Verdict.UNKNOWN and not has_no_fault
+        is_unfinished = finding.check == OUTCOME and finding.verdict is not Verdict.VALID
+        if is_undecided or is_unfinished or finding.rule == LEFT_OUT or run.verdict is Verdict.SKIPPED:
+            return f"{finding.check}: {finding.reason}"
+    return ""
+
+
+def distinct_situations(findings: Iterable[Finding], set_aside: Collection[str] = ()) -> list[Finding]:
+    """Return the first violation of each situation. All proofs count as one, except those that are `set_aside`."""
+    first: dict[str, Finding] = {}
+    has_proof = False
+    for finding in by_precedence(findings):
+        is_proof = finding.verdict is Verdict.INVALID
+        if finding.verdict.is_violation and not (finding.is_secondary and first) and not (is_proof and has_proof):
+            name = str(situation(finding))
+            first.setdefault(name, finding)
+            has_proof |= is_proof and name not in set_aside
+    return list(first.values())
 
 
 class Recurrence:
@@ -128,15 +148,22 @@ class Recurrence:
 
     @property
     def others(self) -> Counter[str]:
-        """The number of runs with each other violation."""
-        passed = (run for run in self.runs if run not in self.failed)
-        return Counter(str(situation(finding)) for run in passed for finding in distinct_violations(run.findings))
+        """The number of runs with each other violation, and with each check that has found something amiss."""
+        names = Counter[str]()
+        for run in self.runs:
+            if run not in self.failed:
+                violations = [str(situation(finding)) for finding in distinct_situations(run.findings, self._set_aside)]
+                names.update(violations or {f"UNKNOWN {finding.check}" for finding in run.findings if finding.is_amiss})
+        return names
 
     def _why_no_test(self, run: Run) -> str:
         """Return why a run cannot have shown the violation, or "". A run ends at its first proof."""
-        if run.verdict is Verdict.INVALID and not find_in(run, self._violation):
+        kept = self._violation
+        if find_in(run, kept):
+            return ""
+        if run.verdict is Verdict.INVALID:
             return f"it ended at another violation, {situation(run.decisive)}"
-        return "" if find_in(run, self._violation) else why_not_reached(run, self._violation)
+        return why_not_tested(run, kept.round, needs_state=kept.needs_state)
 
     @property
     def _tests(self) -> int:
@@ -148,7 +175,7 @@ class Recurrence:
         if self.failed:
             return Answer.PRESENT
         if needed is None:
-            return Answer.UNMEASURED if self._tests else Answer.UNTESTED
+            return Answer.UNMEASURED if self._tests and not self._violation.tries else Answer.UNTESTED
         return Answer.GONE if self._tests >= needed else Answer.UNTESTED
 
     @property
@@ -167,7 +194,9 @@ class Recurrence:
         lines = [f"{headline}, and {self._tests} reached its state"]
         if kept.tries:
             lines.append(f"  when the case was kept, it showed in {kept.shown} of {kept.tries}")
-        if self.answer is Answer.UNTESTED:
+        if self.answer is Answer.UNTESTED and kept.tries and not kept.shown:
+            lines.append("  so no number of tries shows that it is gone; `shrink` it again while the bug is there")
+        elif self.answer is Answer.UNTESTED:
             reasons = [reason for run in self.runs if (reason := self._why_no_test(run))]
             lines.append(f"  {counted(kept.tries_needed or 1, 'try', 'tries')} must reach its state")
             lines += [f"  the last one that did not: {reason}" for reason in reasons[-1:]]
@@ -176,6 +205,6 @@ class Recurrence:
                 "  that proves little, because its rate is unknown; `shrink` measures it while the bug is there"
             )
         for name, count in self.others.most_common():
-            label = "set aside" if name in self._set_aside else "another violation"
+            label = "set aside" if name in self._set_aside else "another finding"
             lines.append(f"{label}, in {count} of {tries}: {name}")
         return lines

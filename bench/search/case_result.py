@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field, replace
 
 from bench import PROGRAM
@@ -13,7 +13,7 @@ from bench.core.coverage import Coverage
 from bench.core.verdict import Finding, Fingerprint, Verdict, Visibility, by_precedence, distinct_violations
 from bench.core.violation import KeptViolation
 from bench.runs.checking import CRASHED
-from bench.runs.recurrence import is_like, kept_violation, situation
+from bench.runs.recurrence import distinct_situations, is_like, kept_violation, situation
 from bench.runs.runner import Run, open_run
 from bench.runs.specs import prepare_case
 from bench.runs.store import StoredRun
@@ -79,6 +79,13 @@ class CaseResult:
     def kind(self) -> str:
         """The name under which a search files the violation: its situation, or in the simulator its fingerprint."""
         return str(situation(self.finding) if self.is_live else self.finding.fingerprint)
+
+    def beside(self, set_aside: Collection[str]) -> CaseResult:
+        """Return a live result with a violation for each situation. One that is set aside then hides no other."""
+        if not (self.run and self.is_live and self.violation):
+            return self
+        first, *others = distinct_situations(self.run.findings, set_aside)
+        return replace(self, finding=first, other_violations=tuple(others))
 
     def by_kind(self) -> list[CaseResult]:
         """Return this result once for each kind of violation in it, so that a frequent crash hides no other."""

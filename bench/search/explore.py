@@ -170,7 +170,7 @@ class Search:
                 if future.cancelled():
                     waiting = union(waiting, ranges_of(chunk))
                 else:
-                    results += map(receive, future.result())
+                    results += [receive(result).beside(self.result.set_aside) for result in future.result()]
             for event in self.activities.read(workers.events, [chunk[0] for chunk in running.values()]):
                 if event.verdict:
                     self.result.violated = union(self.result.violated, ranges_of([event.seed]))

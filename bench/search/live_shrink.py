@@ -17,7 +17,7 @@ from bench.core import steps
 from bench.core.case import Case, LoadSize, PlannedRound, Rounds
 from bench.core.steps import Step, Steps
 from bench.core.verdict import Verdict
-from bench.runs.recurrence import why_not_reached
+from bench.runs.checking import OUTCOME
 from bench.search.case_result import CaseResult
 from bench.search.shrink import ShrinkProgress
 from faults.kinds import Stop
@@ -66,7 +66,7 @@ def _is_sound(repeat: CaseResult) -> bool:
         return True
     if isinstance(repeat.case.body, Rounds):
         return not all(ended.missed for ended in repeat.run.coverage.rounds)
-    return not why_not_reached(repeat.run, repeat.wanted)
+    return all(finding.verdict is Verdict.VALID for finding in repeat.run.findings if finding.check == OUTCOME)
 
 
 def _size(case: Case) -> tuple[float, ...]:

@@ -275,7 +275,7 @@ def _merged(shards: list[SearchResult]) -> SearchResult:
     total = SearchResult(
         code=last.code, system=last.system, own_rounds=last.own_rounds, space=last.space, all_seeds=seeds, seeds=seeds
     )
-    total.set_aside = last.set_aside
+    total.set_aside = tuple(kind for kind in last.set_aside if all(kind in shard.set_aside for shard in shards))
     total.is_sharded = any(shard.is_sharded for shard in shards)
     for shard in shards:
         total.merge(shard)

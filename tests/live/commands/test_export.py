@@ -28,7 +28,7 @@ def run(tmp_path: Path) -> Run:
 
 
 def export(run: Run, folder: Path) -> Result:
-    return CliRunner().invoke(cli, ["show", str(run.folder), "--export", str(folder)], env={"CI_TOKEN": "hunter2-env"})
+    return CliRunner().invoke(cli, ["show", str(run.folder), "--export", str(folder)], env={"CI_TOKEN": "hunter2&env"})
 
 
 def all_text(folder: Path) -> str:
@@ -41,7 +41,7 @@ def test_paths_and_tokens_are_removed(run: Run, tmp_path: Path) -> None:
     manifest = run.folder / store.MANIFEST
     manifest.write_text(manifest.read_text().replace('"simulated"', '"live"'))
     paths = [f"{Path.home()}/a", sys.executable, "/var/cache/b", str(tmp_path)]
-    secrets = 'hunter2-env {"root_token": "hunter2-json"} --password hunter2-flag Bearer hunter2-header'
+    secrets = 'hunter2&env {"root_token": "hunter2-json"} --password hunter2-flag Bearer hunter2-header'
     (run.folder / store.LOG).write_text(f"GET /v1/sys/leader {' '.join(paths)} {secrets}")
     assert export(run, tmp_path / "sent").exit_code == 0
     text = all_text(tmp_path / "sent")

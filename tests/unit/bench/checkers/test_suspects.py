@@ -118,6 +118,12 @@ def test_a_loss_names_every_earlier_fault_of_its_nodes_disks() -> None:
             (status(1, "n3", "Leader", 2), status(17, "n1", "Leader", 3)),
             "stale read on a deposed leader",
         ),
+        (
+            Anomaly.STALE_READ,
+            (status(1, "n3", "Leader", 2), status(25, "n3", "Follower", 3)),
+            "stale read on the leader",
+        ),
+        (Anomaly.STALE_READ, (*FIRST_TERM, status(2, "n1", "Follower", 3)), "stale read"),
         (Anomaly.STALE_READ, active(Pause("n3"), 19), "stale read after pause"),
         (Anomaly.LOST_WRITE, (*BYSTANDERS[-1:], *active(PowerLoss(("n1",)), 18.5, 19)), "lost write after power_loss"),
     ],

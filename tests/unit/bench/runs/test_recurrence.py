@@ -9,10 +9,11 @@ import pytest
 from bench.core.case import Case, PlannedRound, Rounds
 from bench.core.coverage import Coverage, RoundResult
 from bench.core.timeline import RoundEnded
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import Finding, Verdict, amiss
 from bench.core.violation import KeptViolation, Situation
-from bench.runs.recurrence import SKIP, Answer, Recurrence, with_rate
+from bench.runs.recurrence import SKIP, Answer, Recurrence, distinct_situations, with_rate
 from bench.runs.runner import Run
+from bench.runs.specs import LEFT_OUT
 
 STUCK = Finding("check", Verdict.OUTAGE, "", 0.5, situation=Situation("no writes", faults=("pause", "cut")))
 STUCK_EARLIER = replace(STUCK, situation=Situation("no writes", faults=("cut",)))
@@ -47,6 +48,9 @@ def test_a_rarer_violation_needs_more_tries(shown: int, tries: int, needed: int 
         ([run(is_seen=False), *[run()] * 9], Answer.GONE, 3, 0),
         ([run(is_seen=False)] * 9, Answer.UNTESTED, 4, SKIP),
         ([run(STUCK_EARLIER, missed="it timed out")] * 9, Answer.UNTESTED, 4, SKIP),
+        ([run(Finding("final reads", Verdict.UNKNOWN, ""))] * 9, Answer.UNTESTED, 4, SKIP),
+        ([run(Finding("without pause", Verdict.SKIPPED, "", rule=LEFT_OUT))] * 9, Answer.UNTESTED, 4, SKIP),
+        ([run(amiss("faults_hit", "")), *[run()] * 9], Answer.GONE, 3, SKIP),
         ([run(LOST)] * 9, Answer.UNTESTED, 4, SKIP),
         ([run(STUCK_EARLIER)] * 9, Answer.GONE, 2, SKIP),
     ],
@@ -64,7 +68,7 @@ def test_the_next_bug_is_reported_apart() -> None:
         "  when the case was kept, it showed in 6 of 6",
         "  2 tries must reach its state",
         "  the last one that did not: r: it timed out",
-        "another violation, in 4 of 4 tries: no writes after cut",
+        "another finding, in 4 of 4 tries: no writes after cut",
     ]
 
 
@@ -76,6 +80,15 @@ def test_a_violation_that_is_set_aside_is_counted_but_does_not_change_the_status
 def test_without_a_rate_nothing_is_called_gone() -> None:
     unmeasured = KeptViolation(verdict="OUTAGE", situation=KEPT.situation, round="r")
     assert replayed([run()] * 9, unmeasured).answer is Answer.UNMEASURED
+    never_recurred = KeptViolation(verdict="OUTAGE", situation=KEPT.situation, round="r", tries=6)
+    assert replayed([run()] * 9, never_recurred).exit_status == SKIP
+
+
+def test_a_proof_that_is_set_aside_hides_no_other() -> None:
+    stale = Finding("check", Verdict.INVALID, "", 0.1, situation=Situation("stale read", "on a follower"))
+    findings = [stale, LOST, STUCK, STUCK_EARLIER]
+    assert distinct_situations(findings) == [stale, STUCK, STUCK_EARLIER]
+    assert distinct_situations(findings, ["stale read on a follower"]) == findings
 
 
 def test_a_case_keeps_its_rate_and_only_the_repetitions_that_it_needs() -> None:
