@@ -36,7 +36,9 @@ from faults.phrases import counted, listed
 @click.argument("source", metavar="CASE|RUN")
 @case_options
 @round_file_option
-@click.option("--for", "limit_ms", type=GoDuration(), help="Time limit; by default 1m, or 3m live.")
+@click.option(
+    "--for", "limit_ms", type=GoDuration(), help="Time limit, and again for the replays; by default 1m, or 3m live."
+)
 def shrink_command(options: CaseOptions, source: str, round_file: str | None, limit_ms: int | None) -> None:
     """Reduce a failing case to the faults that cause the failure.
 
@@ -50,7 +52,8 @@ def shrink_command(options: CaseOptions, source: str, round_file: str | None, li
     smallest, replay = shrink_source(out, options, source, round_file, limit_ms)
     assert smallest.run is not None
     print_run(out, smallest.run, replay, smallest.finding)
-    print_lines(out, "\n".join(terminal.as_test_lines(smallest.run.stored, smallest.case)))
+    for line in terminal.as_test_lines(smallest.run.stored, smallest.case):
+        print_lines(out, line)
 
 
 def shrink_source(
@@ -62,11 +65,10 @@ def shrink_source(
     failed = _stored_failure(source, case) if isinstance(world, Live) else None
     if failed is None:
         *_, last = follow(out, world.reproduce(case))
-        failed = last.find_repeat_of(case.violation) if case.violation and last.is_live else last
+        kept = case.violation
+        failed = last.find_repeat_of(kept) if kept and last.is_live else last
         if failed is None or not failed.violation:
-            problem = (
-                f"{case.violation.situation} did not recur" if case.violation else f"the case is {last.finding.verdict}"
-            )
+            problem = f"{kept.situation} did not recur" if kept else f"the case is {last.finding.verdict}"
             raise UserError(f"nothing to shrink: {problem}; see: {PROGRAM} replay")
     return shrink_and_save(out, world, failed, limit_ms)
 
@@ -99,7 +101,7 @@ def shrink_and_save(out: Console, world: World, failed: CaseResult, limit_ms: in
     if limit_s:
         world = _with_ending_for(failed, world)
         progress = _shrink(out, world, failed, file, limit_s)
-        smallest = _most_reliable(out, world, progress) if isinstance(world, Live) else progress.smallest
+        smallest = _most_reliable(out, world, progress, limit_s) if isinstance(world, Live) else progress.smallest
         store.write_atomically(file, smallest.case.to_json())
     run = smallest.run or world.record(smallest.case)
     if smallest.case.violation and run is not failed.run:  # So that the ID of that run stands for the smallest case.
@@ -112,9 +114,8 @@ def _with_ending_for(failed: CaseResult, world: World) -> World:
     """Skip the steps that only find out what ends an outage, unless its length decides whether it is expected."""
     if not (isinstance(world, Live) and failed.finding.verdict is Verdict.OUTAGE):
         return world
-    has_limits = any(
-        entry.outage not in (None, "any") for entry in SystemSpec.parse(failed.case.system).definition.expected
-    )
+    expected = SystemSpec.parse(failed.case.system).definition.expected
+    has_limits = any(entry.outage not in (None, "any") for entry in expected)
     return world if has_limits else replace(world, ending=EndingMode.QUICK)
 
 
@@ -141,13 +142,14 @@ def _shrink(out: Console, world: World, failed: CaseResult, file: Path, limit_s:
     return best
 
 
-def _most_reliable(out: Console, world: Live, progress: ShrinkProgress) -> CaseResult:
+def _most_reliable(out: Console, world: Live, progress: ShrinkProgress, limit_s: float) -> CaseResult:
     """Return the smallest case with its rate. Steps that mostly pass give way to earlier steps, or to their round."""
     measured = progress.smallest
     with suppress(KeyboardInterrupt):
-        *earlier, last = _fallbacks(progress)
-        for candidate in (*earlier, last):
-            measured = _measured(out, world, candidate, may_give_up=candidate is not last)
+        candidates = list(_fallbacks(progress))
+        last = candidates[-1]
+        for candidate in candidates:
+            measured = _measured(out, world, candidate, limit_s, may_give_up=candidate is not last)
             violation = measured.case.violation
             assert violation is not None
             rate = f"failed again in {violation.shown} of {counted(violation.tries, 'replay')}"
@@ -168,13 +170,13 @@ def _fallbacks(progress: ShrinkProgress) -> Iterator[CaseResult]:
         yield from [result for result in progress.larger if not isinstance(result.case.body, Steps)][-1:]
 
 
-def _measured(out: Console, world: Live, failed: CaseResult, *, may_give_up: bool) -> CaseResult:
-    """Replay a case, and return one of its failures with the rate in its case."""
+def _measured(out: Console, world: Live, failed: CaseResult, limit_s: float, *, may_give_up: bool) -> CaseResult:
+    """Replay a case for up to about `limit_s`, and return one of its failures with the rate in its case."""
     wanted = failed.wanted
     case = failed.case.kept_for(wanted)
     runs = []
     shown = 0
-    with closing(world.replays(case)) as results, showing(out, "replaying the smallest case") as progress:
+    with closing(world.replays(case)) as results, showing(out, "replaying the smallest case", limit_s) as progress:
         for result in results:
             assert result.run is not None
             runs.append(result.run)
@@ -183,7 +185,8 @@ def _measured(out: Console, world: Live, failed: CaseResult, *, may_give_up: boo
                 shown += 1
             progress.done = f"replaying the smallest case: {shown} of {len(runs)} failed"
             progress.share = len(runs) / worlds.RATE_TRIES
-            if may_give_up and 2 * (len(runs) - shown) > worlds.RATE_TRIES:
+            is_hopeless = may_give_up and 2 * (len(runs) - shown) > worlds.RATE_TRIES
+            if is_hopeless or time.monotonic() > progress.deadline_s:
                 break
     return replace(failed, case=with_rate(case, runs))
 

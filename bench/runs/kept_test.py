@@ -38,7 +38,7 @@ WITH_APPLICATIONS = (
     "An application gets the environment of pytest; pass what else it needs as `env`. "
     "Requests of other clients, such as curl, are missing here."
 )
-RACE = "Plain steps did not repeat that reliably, so this test plays what the search has played:"
+RACE = "Plain steps did not repeat that reliably, so this test plays rounds of the search:"
 UNTRIED_TRIES = 10
 """The tries in the test of a case that has never failed again."""
 

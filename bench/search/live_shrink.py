@@ -16,6 +16,7 @@ from bench.by_hand.from_rounds import candidate_steps
 from bench.core import steps
 from bench.core.case import Case, LoadSize, PlannedRound, Rounds
 from bench.core.steps import Step, Steps
+from bench.core.timeline import Overloaded
 from bench.core.verdict import Verdict
 from bench.runs.checking import OUTCOME
 from bench.search.case_result import CaseResult
@@ -60,10 +61,14 @@ def shrink_live(
 
 
 def _is_sound(repeat: CaseResult) -> bool:
-    """Return whether a case that shows a proof also runs to its end. Otherwise it could not pass after a fix."""
+    """Return whether a case fails because of its faults, and can pass after a fix.
+
+    A proof must leave the case's waits intact. A crash or an outage makes them fail, but an overloaded machine can
+    cause either without any fault.
+    """
     assert repeat.run is not None
-    if repeat.finding.verdict is not Verdict.INVALID:  # A crash or an outage itself makes waits fail.
-        return True
+    if repeat.finding.verdict is not Verdict.INVALID:
+        return not any(repeat.run.stored.evidence().records(Overloaded))
     if isinstance(repeat.case.body, Rounds):
         return not all(ended.missed for ended in repeat.run.coverage.rounds)
     return all(finding.verdict is Verdict.VALID for finding in repeat.run.findings if finding.check == OUTCOME)

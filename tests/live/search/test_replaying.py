@@ -146,19 +146,19 @@ def test_ctrl_c_ends_shrinking_with_the_smallest_case_so_far(bench: Start, tmp_p
     assert (shrink.returncode, "may reduce it further" in output) == (130, True), output
 
 
-@pytest.mark.timeout(300)
+@pytest.mark.timeout(600)  # Shrinking and its replays may each use their whole time limit.
 def test_lost_writes_in_toy_database_are_found_shrunk_replayed_and_kept_as_a_test(
     bench: Start, tmp_path: Path, interceptor: None
 ) -> None:
     search = "explore --world live --nodes 2 --seeds 9-99 --rounds full_restart --jobs 1"
     explore = bench(*search.split(), "--system", describe(tmp_path, "hoards", ""))
-    output, _ = explore.communicate(timeout=180)
+    output, _ = explore.communicate()
     assert (explore.returncode, "shrunk to " in output) == (1, True), output
     assert re.search("(lost write|replicas differ|stale read): ", output)
     found = output
     *_, line = re.findall("bench (replay .*smallest.json.*)", found)
     replay = bench(*line.split())
-    output, _ = replay.communicate(timeout=90)
+    output, _ = replay.communicate()
     assert (replay.returncode, " is still there: " in output) == (1, True), output
 
     (command,) = re.findall("as a test: python -m bench (.*) >", found)
