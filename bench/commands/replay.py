@@ -89,13 +89,15 @@ def replay_command(options: CaseOptions, source: str, wants_json: bool, junit: P
     if bug and not options.system:
         versions = [SystemSpec.parse(name) for name in (bug.affected, None if replay.keep else bug.fixed) if name]
     done: dict[SystemSpec | None, list[Run]] = {version: [] for version in versions}
+    is_answered = False
     with writing_junit(junit, "replay", lambda: _junit_cases(done)):
         try:
             for version, runs in done.items():
                 runs.extend(replay.play(options._replace(system=version)))
                 replay.print_result(runs, is_brief=wants_json)
+            is_answered = replay.recurrence is not None
         finally:
-            if bug or (not replay.recurrence and any(len(runs) > 1 for runs in done.values())):
+            if bug or (not is_answered and any(len(runs) > 1 for runs in done.values())):
                 _print_counts(replay.out, done, names_versions=bug is not None)
             if wants_json:
                 results = [{**replay.as_json(runs), "system": str(version)} for version, runs in done.items()]
