@@ -97,7 +97,8 @@ def replay_command(options: CaseOptions, source: str, wants_json: bool, junit: P
                 replay.print_result(runs, is_brief=wants_json)
             is_answered = replay.recurrence is not None
         finally:
-            if bug or (not is_answered and any(len(runs) > 1 for runs in done.values())):
+            has_several_tries = (replay.tries or 1) > 1 or any(len(runs) > 1 for runs in done.values())
+            if bug or (has_several_tries and not is_answered):
                 _print_counts(replay.out, done, names_versions=bug is not None)
             if wants_json:
                 results = [{**replay.as_json(runs), "system": str(version)} for version, runs in done.items()]
