@@ -180,7 +180,7 @@ class Recurrence:
 
     @property
     def exit_status(self) -> int:
-        """That of the violation if it has shown, 0 if nothing else went wrong and it did not, and otherwise `SKIP`."""
+        """The status of the violation if it has shown, 0 if the tries tested it cleanly, and otherwise `SKIP`."""
         if self.failed:
             return Verdict(self._violation.verdict).exit_status
         is_clean = self.answer is not Answer.UNTESTED and self.others.keys() <= set(self._set_aside)
