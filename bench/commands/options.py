@@ -87,23 +87,26 @@ def profile_option(default: str) -> Callable[[F], F]:
 
 
 def system_option(command: F) -> F:
-    """Add --system, and --workload, which becomes a part of the system's name."""
+    """Add --system, and the options that become a part of the system's name."""
 
     def parse(context: click.Context, _option: click.Parameter, name: str | None) -> SystemSpec | None:
         system = (SystemSpec.parse(name) if name else DEFAULT_SYSTEM).with_workload(context.meta.get("workload"))
+        system = system.with_additions(context.meta.get("node_arguments", ()), context.meta.get("node_config", ()))
         if not name:
             return None
         _ = system.definition  # Report a mistake in the name or the description before anything starts.
         return system.absolute()
 
-    command = click.option(
-        "--workload",
-        metavar="NAME",
-        is_eager=True,
-        expose_value=False,
-        callback=lambda context, _, name: context.meta.update(workload=name),
-        help="One of the system's workloads, such as log, queue or transactions.",
-    )(command)
+    def keep(context: click.Context, option: click.Parameter, value: object) -> None:
+        context.meta[str(option.name)] = value
+
+    part_of_name = functools.partial(click.option, is_eager=True, expose_value=False, callback=keep)
+    line = "A further line for the configuration file of each node, such as 'maxmemory 64mb'. May be repeated."
+    arguments = "Further arguments for the command of each node, such as '--maxmemory 64mb'."
+    workload = "One of the system's workloads, such as log, queue or transactions."
+    command = part_of_name("--node-config", metavar="LINE", multiple=True, help=line)(command)
+    command = part_of_name("--node-arguments", metavar="TEXT", multiple=True, help=arguments)(command)
+    command = part_of_name("--workload", metavar="NAME", help=workload)(command)
     return click.option(
         "--system",
         callback=parse,

@@ -12,6 +12,7 @@ from __future__ import annotations
 import json
 import os
 import re
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from pathlib import Path
 from pkgutil import resolve_name
@@ -30,6 +31,11 @@ SHIPPED = {file.parent.name: file.parent for file in sorted(Path(__file__).paren
 """The folders of the descriptions that come with the bench."""
 NAMES = (BUNDLED, *SHIPPED)
 PICKS_WORKLOAD = "workload="
+NODE_ARGUMENTS = "node-arguments="
+NODE_CONFIG = "node-config="
+"""The variants with further arguments, and with a further line of configuration. Neither is a `PLAIN_OPTION`."""
+ESCAPES = {ord(character): f"%{ord(character):02X}" for character in "%@,\n"}
+"""The characters of these two that would split the name, as in a URL."""
 RELEASE = r"[0-9]+(\.[0-9]+){1,3}(-?(alpha|beta|rc|RC)\.?[0-9]+)?"
 """A published version. It excludes Go's pseudo-versions, which can name a commit of anybody's fork."""
 PLAIN_OPTION = "[a-z_]+=[a-z0-9]+(-[a-z0-9]+)*"
@@ -120,7 +126,10 @@ class SystemSpec:
         first, *others = self.versions
         words = [Path(self.source.removesuffix("/system.toml")).name.removesuffix(".toml")]
         words.append(version or next((word for word in self.variants[0] if re.fullmatch(RELEASE, word)), ""))
-        if options := [f"{name}={Path(value).name}" for name, value in first.options.items()]:
+        options = [f"{name}={Path(value).name}" for name, value in first.options.items()]
+        if any(word.startswith((NODE_ARGUMENTS, NODE_CONFIG)) for word in self.variants[0]):
+            options.append("with further settings")
+        if options:
             words.append(f"({', '.join(options)})")
         return " and ".join([" ".join(filter(None, words)), *(other.title() for other in others)])
 
@@ -138,6 +147,14 @@ class SystemSpec:
         if self.source in (BUNDLED, COMMAND):
             raise UserError("cannot pick a workload: only a description can have several; name one with --system")
         return replace(self, variants=tuple((*words, PICKS_WORKLOAD + workload) for words in self.variants))
+
+    def with_additions(self, arguments: Sequence[str], lines: Sequence[str]) -> SystemSpec:
+        """Return the system with further arguments and lines of configuration. Raises UserError as `with_workload`."""
+        added = [NODE_ARGUMENTS + text.translate(ESCAPES) for text in arguments]
+        added += [NODE_CONFIG + line.translate(ESCAPES) for line in lines]
+        if added and self.source in (BUNDLED, COMMAND):
+            raise UserError("cannot add to the nodes' settings: only a description takes more; name one with --system")
+        return replace(self, variants=tuple((*words, *added) for words in self.variants))
 
     @property
     def definition(self) -> SystemDefinition:

@@ -26,7 +26,8 @@ body = "{value}"
 path = "/kv/{key}"
 ```
 
-Only `command` is required. Top-level keys must come before the first `[table]`, as TOML demands. Three terms recur:
+Only `command` is required, unless the description `extends` another.
+Top-level keys must come before the first `[table]`, as TOML demands. Three terms recur:
 
 - A *field* is a name in braces, such as `{data}`, which the bench replaces. [Fields](#fields) lists them all.
 - A *JSON path* locates a value in a JSON response. It is either plain, such as `kvs.0.value`, or a
@@ -40,7 +41,7 @@ description, run `python -m bench init --schema > description.schema.json`, and 
 #:schema ./description.schema.json
 ```"""
 SECTIONS = {
-    "command": ("Starting a node", ""),
+    "extends": ("Starting a node", ""),
     "nodes": ("The shape of the cluster", "[A guide](../guides/clusters.md) has an example for each of these."),
     "put": ("Clients", ""),
     "init": ("Actions", "In place of a table, the client file may have a function of the same name."),
@@ -77,7 +78,7 @@ These fields are available in commands, `files`, `env` and actions:
 | `{folder}` | The node's own folder. |
 | `{data}` | The folder `data` in `{folder}`. Faults of disks act only on this one. |
 | `{shared}` | A folder that all nodes have in common, for example for certificates. |
-| `{client}`, `{client.host}`, `{client.port}` | The address at which the node must listen, and its two parts. Every name in `ports` has these three fields. |
+| `{client}`, `{client.host}`, `{client.port}` | The address at which the node must listen, and its two parts. Every name in `ports` has these three fields. Unless a port is named `client`, that name means the first port for clients. |
 | `{public}`, `{public.host}`, `{public.port}` | The address that the node should [advertise to clients](../guides/clusters.md#clients-that-discover-nodes), and use in redirects. Connections to it pass through the bench. |
 | `{admin.public}`, `{admin.public.host}`, `{admin.public.port}` | The same for another port for clients, here one named `admin`. |
 | `{peer:n2}`, `{client.port:n1}` | A field above, but for the node after the colon. |

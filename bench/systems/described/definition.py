@@ -7,6 +7,7 @@ import shutil
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property, partial
 from pathlib import Path
+from urllib.parse import unquote
 
 from msgspec.structs import asdict, replace
 
@@ -22,7 +23,7 @@ from bench.systems.described.status import NUMBERS
 from bench.systems.described.templates import fields_in, fill, settings_fields
 from bench.systems.files import with_mentioned
 from bench.systems.protocol import Obstacle, SystemDefinition
-from bench.systems.spec import PICKS_WORKLOAD
+from bench.systems.spec import NODE_ARGUMENTS, NODE_CONFIG, PICKS_WORKLOAD, SHIPPED
 from bench.workloads import FUNCTIONS, VARIANTS, WORKLOADS, default_workload, served_workloads, supported_workloads
 from faults.errors import UserError
 from faults.install.go_build import ReportStep, UnavailableError
@@ -43,6 +44,7 @@ class Definition(SystemDefinition):
 
     def __init__(self, name: str, description: Description, source: Path, variants: Sequence[str] = ()) -> None:
         super().__init__(name)
+        description = description.with_additions(_values(variants, NODE_ARGUMENTS), _values(variants, NODE_CONFIG))
         self.roles = description.node_roles
         self.without_clients = description.without_clients
         self.helper_ports = description.helper_ports
@@ -63,9 +65,10 @@ class Definition(SystemDefinition):
         self.folder = source.parent if source.is_file() else source
         self._loaded = {source: _content(source)}
         """The content that the description and the client file had when they were loaded."""
-        picked = [variant for variant in variants if variant.startswith(PICKS_WORKLOAD)]
-        self._picked = picked[-1].removeprefix(PICKS_WORKLOAD) if picked else None
-        self.release = Release(description, self.folder, [variant for variant in variants if variant not in picked])
+        picked = _values(variants, PICKS_WORKLOAD)
+        self._picked = picked[-1] if picked else None
+        of_release = [word for word in variants if not word.startswith((PICKS_WORKLOAD, NODE_ARGUMENTS, NODE_CONFIG))]
+        self.release = Release(description, self.folder, of_release)
         self.guarantees = dict(self._read_guarantees())
 
     def has_changed(self) -> bool:
@@ -220,6 +223,21 @@ class Definition(SystemDefinition):
 
     def installation(self, progress: ReportStep) -> str:
         self.fetch(progress)
+        if self.description.refuses_root and os.geteuid() == 0:
+            raise self.error_at("refuses_root", "this system does not work as root; run the bench as another user")
+        found = self._found_programs()
+        oldest = self.description.oldest_version
+        if not oldest:
+            return found
+        version = self.find_version()
+        if not _numbers(version):
+            return f"not checked: its version is unknown, and must be {oldest} or newer; {found}"
+        if (*_numbers(version), 0, 0) < _numbers(oldest):
+            problem = f"version {version} is too old for this description; install {oldest} or newer"
+            raise self.error_at("oldest_version", problem)
+        return f"{found}, version {version}"
+
+    def _found_programs(self) -> str:
         if self.description.probe:
             return "found by the description's probe"
         programs = dict.fromkeys(self.release.programs())
@@ -236,6 +254,8 @@ class Definition(SystemDefinition):
         programs = self._files_among(words)
         for script in [program for program in programs if program.suffix == ".sh"]:
             programs += self._files_among([script.read_text(errors="replace")])
+        if base := self.description.extends:
+            programs.append(SHIPPED[base] / "system.toml")
         for file in filter(Path.is_file, (self._source, self.folder / self.description.client, *programs)):
             yield from with_mentioned(file)
 
@@ -281,6 +301,15 @@ def from_command(name: str, options: str) -> Definition:
     """Return the system that the encoded `--command` options describe. Raises UserError."""
     description = decode_inline(options)
     return Definition(name, description, Path(description.folder))
+
+
+def _values(variants: Sequence[str], prefix: str) -> list[str]:
+    return [unquote(variant.removeprefix(prefix)) for variant in variants if variant.startswith(prefix)]
+
+
+def _numbers(version: str) -> tuple[int, ...]:
+    """Return the numbers of a version such as 3.5.0-rc1, without those of its suffix."""
+    return tuple(map(int, re.findall(r"\d+", re.split("[a-zA-Z-]", version)[0])))
 
 
 def _content(file: Path) -> bytes | None:

@@ -14,7 +14,7 @@ from difflib import get_close_matches
 from inspect import get_annotations
 from operator import attrgetter
 from pathlib import Path
-from typing import Annotated, Any, Literal, TypeVar
+from typing import Annotated, Any, Literal, Self, TypeVar
 
 import jmespath
 import msgspec
@@ -25,6 +25,7 @@ from bench.core import encodings
 from bench.core.body import MAX_NODES
 from bench.core.case import Count, Patience, Settings
 from bench.core.expected import Expected
+from bench.systems.described.extending import with_base
 from bench.systems.described.templates import fields_in, settings_fields
 from bench.workloads import FUNCTIONS
 from bench.workloads.transactions.workload import RUN_LEVELS
@@ -33,6 +34,7 @@ from faults.errors import UserError
 from faults.kinds.base import ANY, ROLES
 
 D = TypeVar("D", bound="Description")
+T = TypeVar("T", bound="Description | Role")
 
 MAX_FILE_BYTES = 1024 * 1024
 """Far more than any description has. A larger file was named by mistake, and is not read to its end."""
@@ -40,6 +42,9 @@ FIELDS = ("node", "n", "role", "size", "data", "folder", "shared", "release", "p
 """A node's template fields, besides its addresses and the options. docs/reference/description.md has them."""
 LISTS = ("nodes", "peers", "members", "peers...", "members...")
 """The template fields that list several nodes."""
+ARGUMENTS = "{arguments...}"
+"""The place of a user's further arguments in a command, if that is not its end."""
+SHELL_SCRIPT = re.compile(r"\s*\S*sh +-\w*c ")
 GUARANTEES = {
     "isolation": RUN_LEVELS,
     "delivery": ("at-least-once", "at-most-once", "exactly-once"),
@@ -237,9 +242,17 @@ class Description(_Table, frozen=True, kw_only=True):
 
     # Starting a node
 
+    extends: str = ""
+    """A shipped description, as in `"redis"`, whose keys this one takes over. Tables are merged key by key, and any
+    other value here replaces the shipped one."""
     command: CommandLine = ""
     """The command that runs one node in the foreground, in the description's folder. It is split into arguments as a
     shell would, but no shell runs it. A list starts several programs, which form one node."""
+    arguments: str = ""
+    """Further arguments for the first `command` of each node that has clients. They go to its end, or replace the field
+    `{arguments...}`. `--node-arguments` adds more."""
+    config: str = ""
+    """Further lines for the first of the `files` of each node that has clients. `--node-config` adds more."""
     prepare: CommandLine = ""
     """A command that runs to its end before a node's first start, and again after its data was wiped. A list runs
     several in order."""
@@ -388,6 +401,10 @@ class Description(_Table, frozen=True, kw_only=True):
     `command` begins with a shell or an interpreter."""
     version: str = ""
     """The version for reports: a command that prints it, as in `"mydb --version"`, or the number itself."""
+    oldest_version: Annotated[str, msgspec.Meta(pattern=r"^([0-9]+(\.[0-9]+)*)?$")] = ""
+    """The oldest version that this description can start, as in `"3.4"`. `doctor` compares it with `version`."""
+    refuses_root: bool = False
+    """Whether the system does not work as root. `doctor` checks that too."""
     install: str = ""
     """The command that installs `{version}` into the empty folder `{release}`. It runs once for each version that you
     name, as in `--system mydb.toml@1.2.0`."""
@@ -433,6 +450,19 @@ class Description(_Table, frozen=True, kw_only=True):
         return msgspec.structs.replace(
             self, **texts, ports=ports, env=self.env | role.env, files=self.files | role.files
         )
+
+    def with_additions(self, arguments: Iterable[str], lines: Iterable[str]) -> Self:
+        """Return the description with `arguments` and `config`, and then these, in place. Raises UserError."""
+        words = " ".join(filter(None, (self.arguments, *arguments)))
+        text = "\n".join(filter(None, (self.config, *lines)))
+        roles = {
+            name: _with_additions(role, words, text) if role.clients else role for name, role in self.roles.items()
+        }
+        need_top_file = not self.roles or any(role.clients and not role.files for role in self.roles.values())
+        if text and need_top_file and not self.files:
+            raise UserError("at config: the description has no [files] to add lines to; add arguments instead")
+        top = _with_additions(self, words, text if need_top_file else "")
+        return msgspec.structs.replace(top, roles=roles, arguments="", config="")
 
     @property
     def program(self) -> str:
@@ -493,9 +523,11 @@ class Description(_Table, frozen=True, kw_only=True):
     def _fields_by_key(self) -> dict[str, list[str]]:
         """Return the fields that the templates under each key may use."""
         own = self._node_fields()
-        keys_of_nodes = ("command", "prepare", "join_arguments", "env", "files", "roles", "operations", *ACTIONS)
+        keys_of_nodes = ("arguments", "config", "prepare", "join_arguments", "env", "files", "operations", *ACTIONS)
         return {
             **{key: [*own, *LISTS] for key in keys_of_nodes},
+            "command": [*own, *LISTS, "arguments..."],
+            "roles": [*own, *LISTS, "arguments..."],
             "helpers": ["shared", "release", "python", *self.options, *self._addresses(self.helper_ports)],
             "leader": [*own, *LISTS, "key"],
             "each": own,
@@ -540,7 +572,12 @@ class Description(_Table, frozen=True, kw_only=True):
 
     def _command_problems(self) -> Iterator[tuple[str, str]]:
         optional = {f"{name}.command": action.command for name, action in self.actions.items()}
-        optional |= {"install": self.install, "probe": self.probe, "join_arguments": self.join_arguments or ""}
+        optional |= {
+            "arguments": self.arguments,
+            "install": self.install,
+            "probe": self.probe,
+            "join_arguments": self.join_arguments or "",
+        }
         each_role_has_one = self.roles and all(role.command for role in self.roles.values())
         if not self.command and not each_role_has_one:
             yield "roles" if self.roles else "command", "there is no `command`; set it to the command of one node"
@@ -615,6 +652,22 @@ class InlineDescription(Description, frozen=True, kw_only=True):
     """The command's working directory."""
 
 
+def _with_additions(table: T, arguments: str, lines: str) -> T:
+    """Add the arguments to the table's first command, and the lines to its first file, if it has those."""
+    commands = as_list(table.command)
+    if any(ARGUMENTS in command for command in commands):
+        commands = [command.replace(ARGUMENTS, arguments) for command in commands]
+    elif commands and arguments:
+        if SHELL_SCRIPT.match(commands[0]) and "$@" not in commands[0]:
+            raise UserError(f"at command: its shell script would ignore further arguments; put {ARGUMENTS} into it")
+        commands[0] += f" {arguments}"
+    files = dict(table.files)
+    if files and lines:
+        first = next(iter(files))
+        files[first] = f"{files[first].rstrip()}\n{lines}\n"
+    return msgspec.structs.replace(table, command=commands or "", files=files)
+
+
 def as_list(value: str | Iterable[str]) -> list[str]:
     """Return the items of a key that takes one string or several."""
     if isinstance(value, str):
@@ -632,13 +685,18 @@ def read(file: Path) -> Description:
             content = stream.read(MAX_FILE_BYTES + 1)
         if len(content) > MAX_FILE_BYTES:
             raise UserError(f"more than {MAX_FILE_BYTES} bytes, too many for a description")
-        return _decode(lambda: msgspec.toml.decode(encodings.decode(content), type=Description), "TOML")
+        return _decode(lambda: _from_toml(content), "TOML")
     except OSError as error:
         raise UserError(f"{file} cannot be read: {error.strerror}") from error
     except UserError as error:
         # The parser's own message has the line of a syntax error.
         position = file if "invalid TOML" in str(error) else locate(file, str(error))
         raise UserError(f"{position}: {error}") from error
+
+
+def _from_toml(content: bytes) -> Description:
+    keys = msgspec.toml.decode(encodings.decode(content))
+    return msgspec.convert(with_base(keys), Description)
 
 
 def locate(file: Path, problem: str) -> str:

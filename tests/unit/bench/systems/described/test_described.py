@@ -71,9 +71,9 @@ def load_description(tmp_path: Path, text: str = CONSUL_LIKE) -> Description:
         ("command = 'mydb {dta}'", r"at command: there is no field \{dta\}; try \{data\}"),
         (
             "command = 'mydb'\nport = 1",
-            "unknown field `port`; the keys are command, prepare, env, ports, .*, go_package, options$",
+            "unknown field `port`; the keys are extends, command, .*, go_package, options$",
         ),
-        ("command = 'mydb'\n[unseal]", "unknown field `unseal`; the keys are command, "),
+        ("command = 'mydb'\n[unseal]", "unknown field `unseal`; the keys are extends, "),
         *(
             (f"command = 'mydb'\n[{table}]\nwrong = 1", f"at {table}: .*`wrong`; the keys are {keys}")
             for table, keys in {

@@ -1,0 +1,72 @@
+"""A description that extends a shipped one, as keys that are not checked yet."""
+
+import re
+import shlex
+import tomllib
+from collections.abc import Mapping
+from pathlib import Path
+from typing import Any
+
+from bench.systems.spec import SHIPPED
+from faults.errors import UserError
+
+SOURCES = {"path", "command", "client"}
+"""The keys of which an action has only one."""
+MAPPINGS = ("ports", "fixed_ports", "options", "env", "files", "data_files", "roles", "operations")
+"""The tables whose keys are the user's own names."""
+
+
+def with_base(keys: Mapping[str, Any]) -> dict[str, Any]:
+    """Return the keys of a description together with those of the one that it `extends`. Raises UserError."""
+    name = keys.get("extends")
+    if not name or not isinstance(name, str):
+        return dict(keys)
+    if name not in SHIPPED:
+        raise UserError(f"at extends: there is no shipped description `{name}`; there are {', '.join(SHIPPED)}")
+    folder = SHIPPED[name]
+    base = with_base(tomllib.loads((folder / "system.toml").read_text()))
+    if "client" in base:
+        base["client"] = str(folder / base["client"])
+    if isinstance(base.get("command"), str):
+        base["command"] = _with_absolute_scripts(base["command"], folder)
+    _refuse_ineffective(base, keys)
+    return _merged(base, keys)
+
+
+def _refuse_ineffective(base: Mapping[str, Any], own: Mapping[str, Any]) -> None:
+    """Raise UserError for a key that an inherited one would override, and for a new option that nothing uses."""
+    name = own["extends"]
+    for key in ("leader", "members"):
+        if key in own and key in base.get("status", ()):
+            raise UserError(f"at {key}: {name} takes that from [status]; change that table instead")
+    for role, table in base.get("roles", {}).items():
+        is_shadowed = "command" in own and "command" in table
+        if is_shadowed or _names_in(own, "files") & _names_in(table, "files"):
+            key = "command" if is_shadowed else "files"
+            raise UserError(f"at {key}: the role {role} of {name} has its own; set roles.{role}.{key} instead")
+    for option in sorted(_names_in(own, "options") - _names_in(base, "options")):
+        if f"{{{option}}}" not in str(own) and "client" not in own:
+            known = ", ".join(base.get("options", ())) or "none"
+            raise UserError(f"at options: nothing uses the option `{option}`; those of {name} are {known}")
+
+
+def _names_in(keys: Mapping[str, Any], table: str) -> set[str]:
+    return set(keys[table]) if isinstance(keys.get(table), dict) else set()
+
+
+def _with_absolute_scripts(command: str, folder: Path) -> str:
+    """Let the command find its scripts, although it now runs in the folder of another description."""
+    for script in folder.glob("*.py"):
+        command = re.sub(rf"(?<!\S){re.escape(script.name)}(?!\S)", shlex.quote(str(script)), command)
+    return command
+
+
+def _merged(base: Mapping[str, Any], own: Mapping[str, Any]) -> dict[str, Any]:
+    """Merge tables key by key. Any other value replaces that of the base, and so does an action of another kind."""
+    merged = dict(base)
+    for key, value in own.items():
+        inherited = base.get(key)
+        is_table = isinstance(value, dict) and isinstance(inherited, dict)
+        is_new_action = is_table and key not in MAPPINGS and (not value or SOURCES.intersection(value) - set(base[key]))
+        merged[key] = _merged(base[key], value) if is_table and not is_new_action else value
+    return merged
