@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import os
 from pathlib import Path
 
 import pytest
@@ -39,11 +38,9 @@ OTHER_FORMS = {"zookeeper_autopurge": "CRASH"}
 
 def require(system: str) -> None:
     try:
-        SystemSpec.parse(system).definition.fetch(print)
+        SystemSpec.parse(system).definition.installation(print)
     except UserError as error:
         pytest.skip(str(error))
-    if system.startswith(("galera", "patroni")) and not os.geteuid():
-        pytest.skip("this needs a user other than root")
 
 
 @pytest.mark.parametrize("system", long_except(IN_CI, [RELEASES.get(name, name) for name in SHIPPED]))
@@ -77,6 +74,26 @@ def test_a_shipped_system_serves_while_its_leader_leaves_and_joins(system: str, 
     run = run_scenario(scenario, runs=tmp_path, world="live", system=system)
     if run.verdict is Verdict.CRASH and "failed to find local ID in cluster members" in run.decisive.reason:
         pytest.xfail("a member of etcd 3.4 panics if a request reaches it just after its removal")
+    assert run.verdict is Verdict.VALID, explain(run.stored)
+
+
+def leader_hands_over(cluster: Cluster) -> None:
+    successor = cluster.others(cluster.wait_for_leader())[0]
+    cluster.transfer_leadership(successor)
+    assert cluster.wait_for_leader() == successor
+
+
+@pytest.mark.long
+@pytest.mark.timeout(900)
+@pytest.mark.parametrize("system", [RELEASES.get(name, name) for name in SHIPPED])
+def test_a_shipped_system_serves_after_a_planned_failover(system: str, tmp_path: Path) -> None:
+    require(system)
+    if reason := SystemSpec.parse(system).definition.why_unsupported("transfer"):
+        pytest.skip(reason)
+    if system == "consul" and SystemSpec.parse(system).definition.find_version().startswith("1.7."):
+        pytest.skip("conda-forge's Consul 1.7 has no transfer")
+    scenario = Scenario(name="failover", family="failover", description="", play=leader_hands_over, nodes=3)
+    run = run_scenario(scenario, runs=tmp_path, world="live", system=system)
     assert run.verdict is Verdict.VALID, explain(run.stored)
 
 

@@ -12,6 +12,7 @@ OPEN = 3
 EXECUTE = 8
 SELECT = 9
 CLUSTER = 16
+TRANSFER = 17
 
 FAILURE = 0  # A type of response.
 VOTER = 0  # A role of a node.
@@ -61,8 +62,21 @@ def leader(http: HTTPConnection, fields: dict[str, str]) -> bytes:
     return call(fields, 1, (LEADER, b""))[WORD:]  # The leader's ID precedes its address.
 
 
+def servers(fields: dict[str, str]) -> list[tuple[int, bytes, int]]:
+    """Return the ID, the address and the role of each node in this node's configuration."""
+    nodes = call(fields, 1, (CLUSTER, b"\1"))[WORD:]  # The number of nodes precedes them.
+    return [(number, address.rstrip(b"\0"), role) for number, address, role in struct.iter_unpack("<Q16sQ", nodes)]
+
+
+def members(http: HTTPConnection, fields: dict[str, str]) -> list[str]:
+    return [address.decode() for _, address, _ in servers(fields)]
+
+
 def ready(http: HTTPConnection, fields: dict[str, str]) -> bool:
     """Return whether three nodes vote. Each joins as a spare, and is promoted later."""
-    nodes = call(fields, 1, (CLUSTER, b"\1"))[WORD:]  # The number of nodes precedes them.
-    roles = [role for _id, _address, role in struct.iter_unpack("<Q16sQ", nodes)]
-    return roles.count(VOTER) >= 3
+    return [role for _, _, role in servers(fields)].count(VOTER) >= 3
+
+
+def transfer(http: HTTPConnection, target: dict[str, str], fields: dict[str, str]) -> None:
+    (number,) = (number for number, address, _ in servers(fields) if address.decode() == target["peer"])
+    call(fields, http.timeout, (TRANSFER, struct.pack("<Q", number)))

@@ -39,3 +39,10 @@ def transact(db: Connection, steps: list[tuple[str, str, int]], fields: dict[str
 
 def ready(db: Connection) -> object:
     return db.cursor().execute("SHOW STATUS WHERE Variable_name = 'wsrep_local_state_comment' AND Value = 'Synced'")
+
+
+def members(db: Connection) -> object:
+    """Return the addresses for clients of the nodes in this node's component."""
+    cursor = db.cursor()
+    cursor.execute("SHOW STATUS LIKE 'wsrep_incoming_addresses'")
+    return cursor.fetchone()[1]

@@ -78,3 +78,9 @@ async def join(nats: NATS, target: dict[str, str]) -> None:
 
 async def leave(nats: NATS, target: dict[str, str]) -> None:
     await place(nats, set(await members(nats)) - {target["node"]})
+
+
+async def transfer(nats: NATS, target: dict[str, str]) -> None:
+    request = {"placement": {"preferred": target["node"]}}
+    response = await nats.request("$JS.API.STREAM.LEADER.STEPDOWN.LOG", json.dumps(request).encode(), 2)
+    assert json.loads(response.data).get("success"), response.data

@@ -52,3 +52,8 @@ def ready(db: Connection, fields: dict[str, str]) -> bool:
 
 def leader(db: Connection) -> bool:
     return not db.execute("SELECT pg_is_in_recovery()").fetchone()[0]
+
+
+def transfer(db: Connection, target: dict[str, str], fields: dict[str, str]) -> None:
+    switchover = {"leader": fields["node"], "candidate": target["node"]}
+    requests.post(f"http://{fields['rest']}/switchover", json=switchover, timeout=30).raise_for_status()

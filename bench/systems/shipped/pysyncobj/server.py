@@ -1,5 +1,6 @@
 """A dictionary that PySyncObj replicates, served over HTTP."""
 
+import json
 import sys
 
 import waitress
@@ -10,9 +11,13 @@ try:
 except ImportError as error:
     sys.exit(f"{error}; run: pip install pysyncobj")
 
-port, data, compact, address, *peers = sys.argv[1:]
+port, data, compact, address, *rest = sys.argv[1:]
+peers = [word for word in rest if "=" not in word]
 conf = SyncObjConf(journalFile=f"{data}/journal", fullDumpFile=f"{data}/dump", logCompactionMinEntries=int(compact))
 conf.dynamicMembershipChange = True
+for name, value in (word.split("=") for word in rest if "=" in word):  # Such as: --node-arguments raftMaxTimeout=2
+    getattr(conf, name)  # Raises for a name that the library would ignore.
+    setattr(conf, name, json.loads(value))
 store = batteries.ReplDict()
 raft = SyncObj(address, peers, conf, consumers=[store])
 app = Flask(__name__)

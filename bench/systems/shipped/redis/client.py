@@ -1,3 +1,8 @@
+import contextlib
+import time  # noqa: TID251
+from collections.abc import Callable
+
+import redis
 from redis import ReadOnlyError, Redis, ResponseError
 
 DEFINITELY_FAILED = (ResponseError,)  # Redis sends READONLY, NOREPLICAS and the like in place of running the command.
@@ -46,3 +51,48 @@ def leader(db: Redis) -> object:
     if info["role"] == "master":
         return True
     return info["master_port"] if info["master_link_status"] == "up" else None
+
+
+def members(db: Redis, fields: dict[str, str]) -> list[object]:
+    """Return this node, and the port of each Sentinel that its own has discovered."""
+    with Redis.from_url(f"redis://{fields['sentinel']}", socket_timeout=1) as sentinel:
+        return [fields["node"], *(other["port"] for other in sentinel.sentinel_sentinels("bench"))]
+
+
+def transfer(db: Redis, target: dict[str, str], fields: dict[str, str]) -> None:
+    """Give the target the best priority, and request a failover once Sentinel has seen that."""
+    sentinel = Redis.from_url(f"redis://{fields['sentinel']}", socket_timeout=1)
+
+    def priorities() -> dict[str, int]:
+        return {str(replica["port"]): replica["slave-priority"] for replica in sentinel.sentinel_slaves("bench")}
+
+    best = max(1, min(priorities().values()) - 1)
+    Redis(target["client.host"], int(target["client.port"]), socket_timeout=1).config_set("replica-priority", best)
+    sentinel.execute_command("SENTINEL", "DEBUG", "info-period", 100)
+    try:
+        wait_until(lambda: priorities().get(target["public.port"]) == best, "Sentinel does not reach the target")
+    finally:
+        sentinel.execute_command("SENTINEL", "DEBUG", "info-period", 1000 if fields["timers"] == "short" else 10_000)
+    hand_over(db, sentinel, target)
+
+
+def hand_over(db: Redis, sentinel: Redis, target: dict[str, str]) -> None:
+    """Request a failover. Sentinel alone would let the old primary acknowledge writes for 10 s more, and lose them."""
+    successor = Redis(target["client.host"], int(target["client.port"]), socket_timeout=1)
+    db.client_pause(5000, all=False)
+    try:
+        sentinel.sentinel_failover("bench")
+        wait_until(lambda: successor.info("replication")["role"] == "master", "the target was not promoted")
+        db.replicaof(target["public.host"], target["public.port"])
+        db.config_rewrite()
+    finally:
+        db.client_unpause()
+
+
+def wait_until(condition: Callable[[], bool], problem: str) -> None:
+    for _ in range(40):
+        with contextlib.suppress(redis.ConnectionError):  # A promotion closes the connections of all clients.
+            if condition():
+                return
+        time.sleep(0.05)
+    raise TimeoutError(problem)

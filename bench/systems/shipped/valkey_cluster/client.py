@@ -1,21 +1,23 @@
-from valkey import ResponseError, Valkey
+"""The client of Valkey and of Redis in cluster mode. It talks to one node, and follows no redirect."""
+
+from redis import Redis, ResponseError
 
 DEFINITELY_FAILED = (ResponseError,)  # MOVED and CLUSTERDOWN
 
 
-def connect(host: str, port: int, timeout_s: float) -> Valkey:
-    return Valkey(host, port, socket_timeout=timeout_s, retry=None)
+def connect(host: str, port: int, timeout_s: float) -> Redis:
+    return Redis(host, port, socket_timeout=timeout_s, retry=None)
 
 
-def put(db: Valkey, key: str, value: str) -> None:
+def put(db: Redis, key: str, value: str) -> None:
     db.set(key, value)
 
 
-def get(db: Valkey, key: str, linearizable: bool) -> object:
+def get(db: Redis, key: str, linearizable: bool) -> object:
     return db.get(key)  # Only the primary of the key's shard serves it.
 
 
-def ready(db: Valkey) -> bool:
+def ready(db: Redis) -> bool:
     """Return whether the node lists a primary and a replica of each shard."""
     if db.cluster("INFO")["cluster_state"] != "ok":
         return False
@@ -23,9 +25,22 @@ def ready(db: Valkey) -> bool:
     return all(len(shard) > 3 for shard in db.cluster("SLOTS"))
 
 
-def leader(db: Valkey, key: str) -> object:
+def leader(db: Redis, key: str) -> object:
     slot = db.cluster("KEYSLOT", key)
     for first, last, primary, *_ in db.cluster("SLOTS"):
         if first <= slot <= last:
             return primary[1]  # Its port.
     return None
+
+
+def members(db: Redis) -> list[str]:
+    """Return the nodes that this one has met and can dial, even those that it suspects."""
+    return [
+        address
+        for address, node in db.cluster("NODES").items()
+        if not {"handshake", "noaddr"} & set(node["flags"].split(","))
+    ]
+
+
+def failover(db: Redis) -> None:
+    db.cluster("FAILOVER")

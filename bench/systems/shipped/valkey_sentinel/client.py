@@ -1,3 +1,6 @@
+import time  # noqa: TID251
+
+import valkey
 from valkey import ReadOnlyError, Valkey
 
 DEFINITELY_FAILED = (ReadOnlyError,)
@@ -37,3 +40,28 @@ def leader(db: Valkey) -> object:
     if info["role"] == "master":
         return True
     return info["master_port"] if info["master_link_status"] == "up" else None
+
+
+def is_promoted(db: Valkey) -> bool:
+    try:
+        return leader(db) is True
+    except valkey.ConnectionError:  # A promotion closes the connections of all clients.
+        return False
+
+
+def transfer(db: Valkey, target: dict[str, str], fields: dict[str, str]) -> None:
+    """Fail over to the only replica. Sentinel alone would let the old primary acknowledge writes for 10 s more."""
+    first, *_ = fields["members...:sentinel"].split()
+    successor = Valkey(target["client.host"], int(target["client.port"]), socket_timeout=1)
+    db.client_pause(5000, all=False)
+    try:
+        Valkey.from_url(first, socket_timeout=1).sentinel_failover("bench")
+        for _ in range(40):
+            if is_promoted(successor):
+                db.replicaof(target["public.host"], target["public.port"])
+                db.config_rewrite()
+                return
+            time.sleep(0.05)
+    finally:
+        db.client_unpause()
+    raise TimeoutError("the replica was not promoted")

@@ -1,4 +1,5 @@
 import json
+import time  # noqa: TID251
 from pathlib import Path
 from typing import Any
 
@@ -44,3 +45,13 @@ def started(url: str, fields: dict[str, str]) -> None:
 def ready(url: str) -> bool:
     servers = call(url, "GET", "sys/storage/raft/configuration")["data"]["config"]["servers"]
     return all(server["voter"] for server in servers)
+
+
+def transfer(url: str, target: dict[str, str]) -> None:
+    """Step down. Vault chooses the successor, so this fails unless that is the target, and callers must retry."""
+    call(url, "PUT", "sys/step-down")
+    for _ in range(30):
+        time.sleep(0.1)
+        if call(f"http://{target['client']}/v1", "GET", "sys/leader")["is_self"]:
+            return
+    raise TimeoutError("another node has taken over")
