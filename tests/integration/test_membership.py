@@ -73,7 +73,7 @@ def test_all_nodes_agree_on_the_members_after_a_hundred_changes(cluster: Cluster
     cluster.wait_for_leader()
     # Clients must use all nodes: a new member may become leader, and the others would redirect to it forever.
     with cluster.run_clients(), cluster.run_clients([joins_and_leaves("n4"), joins_and_leaves("n5")]) as changes:
-        cluster.wait_until(lambda: changes.acknowledged() >= 100, "100 joins and leaves succeed")
+        cluster.wait_until(lambda: changes.acknowledged() >= 100, "100 joins and leaves succeed", timeout_s=60)
 
     cluster.add_member("n4")
     cluster.add_member("n5")
