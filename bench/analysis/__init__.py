@@ -2,5 +2,6 @@
 
 * `roster`: the nodes that are members, and must therefore return to service.
 * `periods`: the times in which faults were active and nodes were down.
+* `views`: how the nodes disagree on the members and the leader, and since when.
 * `backoff`: the time after a fault in which TCP may keep a link silent.
 """

@@ -65,6 +65,12 @@ class Roster(dict[str, Standing]):
     def members(self) -> list[str]:
         return [node for node, standing in self.items() if standing is Standing.MEMBER]
 
+    @property
+    def with_clients(self) -> list[str]:
+        """The members to which clients connect. Only they report a view, and only they must be listed."""
+        without_clients = {start.node for start in select(self._timeline, Started) if not start.has_clients}
+        return [node for node in self.members if node not in without_clients]
+
     def was_asked_to_leave(self, node: str, at_s: float) -> bool:
         """Return whether a request may have removed the node by this time, and none had certainly added it again."""
         periods = removals(self._requests)

@@ -15,6 +15,7 @@ from typing import Protocol, TypeVar, runtime_checkable
 
 from bench.analysis.roster import Roster
 from bench.backend.lookout import Lookout
+from bench.backend.view_log import ViewLog
 from bench.core.case import Plan
 from bench.core.errors import ClusterStoppedError, NoSuchNodeError, UnknownNodeError, UnsupportedError, ViolationError
 from bench.core.evidence import Evidence
@@ -193,6 +194,8 @@ class Backend(abc.ABC):
     """The nodes to which no client connects."""
     guarantees: Mapping[str, str] = {}
     expected: tuple[Expected, ...] = ()
+    forgets_after_s: float | None = None
+    """The time after which a node has given up a silent peer, if the description states it."""
     lifecycle = Lifecycle.READY
     stacks = Stacks()
 
@@ -212,6 +215,7 @@ class Backend(abc.ABC):
         self.timeline = timeline
         self.clock = DeadlineClock(self._read_clock)
         self.lookout = Lookout(timeline)
+        self.views = ViewLog(self)
         self.mechanisms = mechanisms
         self.processes = mechanisms.processes
         self.disks = mechanisms.disks

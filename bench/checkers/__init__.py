@@ -10,6 +10,7 @@ incomplete is UNKNOWN.
 * `sets_and_counters`: two of those models, checked without a search.
 * `calls`, `edn`, `jepsen`: a run's operations as such calls; the notation and the events of Jepsen's histories.
 * `liveness`, `majorities`: OUTAGE, if a healthy majority serves nothing, or the cluster does not recover.
+* `views`: OUTAGE, if the nodes of a healthy cluster keep disagreeing on its members or its leader.
 * `followers`: whether a member that refuses a request does so by design.
 * `crashes`, `logs`: CRASH, if a node exits by itself, hangs at a stop, or logs a panic.
 * `circumstances`: the other events around a finding, for its notes and for the description's `expected`.

@@ -27,7 +27,18 @@ from bench.core.case import Settings
 from bench.core.evidence import Evidence
 from bench.core.expected import Expected
 from bench.core.operations import Access, Operation
-from bench.core.timeline import BenchStalled, EndingFinished, FaultEnded, Stall, StallOutcome, Started, Status
+from bench.core.timeline import (
+    BenchStalled,
+    EndingBegan,
+    EndingFinished,
+    FaultEnded,
+    Ready,
+    Stall,
+    StallOutcome,
+    Started,
+    Status,
+    ViewsPolled,
+)
 from bench.core.verdict import Finding, Verdict, amiss, cite, passed
 from bench.core.violation import Situation
 from faults.kinds import KINDS, LinkFault, SlowDisk
@@ -51,16 +62,17 @@ LIMIT_STEP_S = 10
 ACCESSES = (Access.WRITE, Access.FRESH_READ)
 """The kinds of request that must make progress."""
 OUTAGES_OF_STALLS: dict[StallOutcome | None, tuple[str, str]] = {
-    StallOutcome.SERVED_AFTER_LONGER_WAIT: ("late", "served only after {:.0f} s"),
+    StallOutcome.SERVED_AFTER_LONGER_WAIT: ("late", "{recovered} only after {seconds} s"),
     StallOutcome.SERVED_AFTER_RESTART: (
         "only after a restart",
-        "served only after a restart of all nodes, {:.0f} s after the faults",
+        "{recovered} only after a restart of all nodes, {seconds} s after the faults",
     ),
-    StallOutcome.GAVE_UP_WITHOUT_RESTART: ("never", "not back in service after {:.0f} s"),
-    StallOutcome.TIME_LIMIT: ("late", "not back in service in time, and the run was cut short after {:.0f} s"),
-    StallOutcome.RESTART_DID_NOT_HELP: ("never", "not back in service after {:.0f} s and a restart of all nodes"),
+    StallOutcome.GAVE_UP_WITHOUT_RESTART: ("never", "{stuck} after {seconds} s"),
+    StallOutcome.TIME_LIMIT: ("late", "{stuck} at the deadline, and the run was cut short after {seconds} s"),
+    StallOutcome.RESTART_DID_NOT_HELP: ("never", "{stuck} after {seconds} s and a restart of all nodes"),
 }
 """The kind of outage and its phrase, for each outcome of a stall that is an outage."""
+SPLIT_VIEWS = Situation("split views")
 
 
 class Outage(NamedTuple):
@@ -184,7 +196,7 @@ def service_recovers(evidence: Evidence) -> Finding:
             unproven.append(ended.stall)
         elif ended.outcome in OUTAGES_OF_STALLS:
             outages.append(_outage_of_ending(ended, ended.stall, evidence))
-    reason = f"the healed cluster converged and served within {max(in_time_s, default=0):.1f} s"
+    reason = f"the healed cluster {_what_was_shown(evidence)} within {max(in_time_s, default=0):.1f} s"
     otherwise = passed(RECOVERY, len(in_time_s), reason, "no ending finished with all nodes in time")
     if unproven:
         stall = unproven[0]
@@ -194,8 +206,23 @@ def service_recovers(evidence: Evidence) -> Finding:
     return first_unexpected(outages, evidence, replace(otherwise, expected=tuple(expected)))
 
 
+def _what_was_shown(evidence: Evidence) -> str:
+    """Return a phrase with only those things that the endings have compared and requested."""
+    lacks = {need for began in evidence.records(EndingBegan) for need in began.lacks}
+    compared = [f"its {part}" for part in ("members", "leader") if part not in lacks]
+    phrases = [] if "workload" in lacks else ["served"]
+    if compared:
+        phrases.append(f"agreed on {listed(compared)}")
+    return ", and ".join(phrases) or "responded"
+
+
 def _was_tried(ended: EndingFinished, stall: Stall, evidence: Evidence) -> bool:
-    """Return whether a request was under way within one deadline before the stall, or its node could accept none."""
+    """Return whether a request was under way within one deadline before the stall, or its node could accept none.
+
+    In a system without data, the queries for the views are the requests.
+    """
+    if is_without_data(evidence):
+        return True
     down = {period.target for period in down_periods(evidence) if period.overlaps(stall.at_s, stall.at_s)}
     if down.intersection(stall.nodes):
         return True
@@ -209,9 +236,13 @@ def _was_tried(ended: EndingFinished, stall: Stall, evidence: Evidence) -> bool:
 def _outage_of_ending(ended: EndingFinished, stall: Stall, evidence: Evidence) -> Outage:
     kind, phrase = OUTAGES_OF_STALLS[ended.outcome]
     lasted_s = awake_between(evidence.timeline, ended.since_s, ended.at_s)
-    reason = f"{phrase.format(lasted_s)}: {stall.reason}"
-    finding = Finding(RECOVERY, Verdict.OUTAGE, reason, stall.at_s, stall.details, rule=kind)
-    finding = replace(finding, nodes=stall.nodes, since_s=ended.since_s, situation=Situation("no recovery"))
+    if stall.is_about_views:
+        phrase = phrase.format(recovered="the views agreed", stuck="the views still differed", seconds=round(lasted_s))
+    else:
+        phrase = phrase.format(recovered="served", stuck="not back in service", seconds=round(lasted_s))
+    situation = SPLIT_VIEWS if stall.is_about_views else Situation("no recovery")
+    finding = Finding(RECOVERY, Verdict.OUTAGE, f"{phrase}: {stall.reason}", stall.at_s, stall.details, rule=kind)
+    finding = replace(finding, nodes=stall.nodes, since_s=ended.since_s, situation=situation)
     if kind == "late":
         return Outage(finding, lasted_s)
     given_up_s = ended.at_s if ended.outcome is StallOutcome.RESTART_DID_NOT_HELP else 0.0
@@ -328,6 +359,19 @@ def _responses(evidence: Evidence, first: Collection[str], since_s: float, until
 def liveness_deadline_s(settings: Settings) -> float:
     """Return the time within which a healthy majority must elect a leader and serve a client."""
     return settings.outage_after_s * settings.patience
+
+
+def recovery_deadline_s(settings: Settings) -> float:
+    """Return the time in which a healed cluster must make progress: twice the deadline of an outage."""
+    return 2 * liveness_deadline_s(settings)
+
+
+def is_without_data(evidence: Evidence) -> bool:
+    """Return whether the system has no workload and reports views, and no client of the user's has sent anything."""
+    has_workload = all(ready.has_workload for ready in evidence.records(Ready))
+    if has_workload or not any(evidence.records(ViewsPolled)):
+        return False
+    return all(op.request.access is Access.ADMIN for op in evidence.history)
 
 
 def settling_s(settings: Settings) -> float:

@@ -26,7 +26,7 @@ from bench.core.status import NodeStatus, elected_leader
 from bench.core.timeline import KeysShared, RecordingBegan, Remark
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate
 from bench.ending.attempt import Attempt, new_ending
-from bench.ending.convergence import Convergence
+from bench.ending.convergence import Convergence, differing_views
 from bench.ending.ending import Ending
 from bench.ending.probes import Probes
 from bench.text.phrases import describe_blockers
@@ -52,7 +52,7 @@ from faults.kinds import (
 from faults.kinds.base import ROLES, Seconds
 from faults.kinds.mechanisms import Launch
 from faults.links import CLIENT, UP, Address, Link, peer_links
-from faults.phrases import counted
+from faults.phrases import counted, listed
 
 T = TypeVar("T")
 Nodes = TypeVar("Nodes", str, Sequence[str])
@@ -216,6 +216,12 @@ class Cluster:
     def leads(self, node: str) -> bool:
         """Return whether `node` reports the role of the leader. A node that is cut off may still do so."""
         return self.role(node) == "Leader"
+
+    def lists(self, node: str, other: str) -> bool:
+        """Return whether `node` responds, and has `other` among the members that it reports."""
+        self.backend.require("members")
+        status = self.status(node)
+        return status is not None and self.resolve(other) in status.members
 
     def caught_up(self, node: str) -> bool:
         """Return whether `node` follows the leader, and has applied the log up to the leader's commit index.
@@ -624,6 +630,7 @@ class Cluster:
         that every write is inside `record`, and the bench does not look at the bytes.
         """
         routes = self.backend.links.client_routes(self.resolve(node), recorded=recorded)
+        routes.setdefault("client", next(iter(routes.values())))
         _, address = routes[require_known("port", port or next(iter(routes)), routes)]
         return address
 
@@ -820,11 +827,45 @@ class Cluster:
     def wait_until_converged(self, timeout_s: Seconds | None = None) -> None:
         """Wait up to `timeout_s` until all running members follow one leader and have applied its whole log.
 
+        They must also list each other. What the system does not report is not compared.
+
         Some systems catch up only with the next write. From half of `timeout_s` on, this therefore writes new keys,
         and it suffices that every member has applied one of those.
         """
         what = "all running members have applied one log and follow one leader"
-        self.wait_until(Convergence(self.backend, self._late_probes(timeout_s)).is_reached, what, timeout_s)
+        if not self.supports("workload"):
+            what = "the views of all running members agree"
+        convergence = Convergence(self.backend, self._late_probes(timeout_s))
+        self.wait_until(lambda: convergence.is_reached() and not differing_views(self.backend), what, timeout_s)
+
+    def wait_until_dropped(self, node: str, by: Sequence[str] | None = None, timeout_s: Seconds | None = None) -> None:
+        """Wait up to `timeout_s` until the nodes `by` respond, and no longer list `node` as a member.
+
+            with cluster.network.isolated("n3"):
+                cluster.wait_until_dropped("n3", timeout_s=60)
+            cluster.wait_until_listed("n3")
+
+        By default, these are all other members that are running and whose lists count.
+        """
+        self._wait_for_lists(node, by, timeout_s, is_listed=False)
+
+    def wait_until_listed(self, node: str, by: Sequence[str] | None = None, timeout_s: Seconds | None = None) -> None:
+        """Wait up to `timeout_s` until the nodes `by` list `node` as a member. See `wait_until_dropped`."""
+        self._wait_for_lists(node, by, timeout_s, is_listed=True)
+
+    def _wait_for_lists(self, node: str, by: Sequence[str] | None, timeout_s: float | None, *, is_listed: bool) -> None:
+        self.backend.require("members")
+        node = self.resolve(node)
+        running = filter(self.is_running, self.backend.roster().with_clients)
+        observers = [self.resolve(other) for other in by] if by else [other for other in running if other != node]
+
+        def holds() -> bool:
+            views = [view for view in self.backend.views.poll().views if view.node in observers]
+            found = {node in view.members for view in views if view.members is not None}
+            return len(views) == len(set(observers)) and found == {is_listed}
+
+        verb = "listed" if is_listed else "no longer listed"
+        self.wait_until(holds, f"{node} is {verb} by {listed(observers or ['another member'])}", timeout_s)
 
     def _late_probes(self, timeout_s: float | None) -> Probes:
         """Return the probes for a wait of a test. They begin late, because the test does not expect them."""
@@ -869,6 +910,7 @@ class Cluster:
         `run_clients`, or the load of a round. Raises UserError if there are none.
         """
         if not self.backend.client_groups:
+            self.backend.require("workload")
             raise UserError("cannot wait for writes: no clients run; wait inside `with cluster.run_clients():`")
         self.wait_until(self.writes_condition(count, on), f"clients make {counted(count, 'more write')}", timeout_s)
 

@@ -24,6 +24,8 @@ INDENT = " " * 8
 NOT_TESTED = """
 not tested: partitions, power loss and the loss of the leader
   so stale reads, and writes that are not synced or not replicated, can pass these steps"""
+NOT_TESTED_WITHOUT_DATA = """
+not tested: partitions, so a node that never rejoins can pass these steps; and data, because there are no writes"""
 
 
 def print_checkup(system: SystemSpec, patience: float | None) -> bool:
@@ -46,7 +48,7 @@ def print_checkup(system: SystemSpec, patience: float | None) -> bool:
         print_lines(out, f"the report is {_relative(str(store.read(checkup.folder).report))}")
         print_lines(out, f"the whole log is {_relative(str(checkup.folder / store.LOG))}")
         return False
-    print_lines(out, NOT_TESTED)
+    print_lines(out, NOT_TESTED_WITHOUT_DATA if system.definition.why_unsupported("workload") else NOT_TESTED)
     print_lines(out, "the description works; search for bugs with")
     print_lines(out, f"  {PROGRAM} explore --system {shlex.quote(_relative(str(system)))} --for 2m")
     if changes := description_changes(system):

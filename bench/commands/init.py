@@ -23,15 +23,16 @@ NAME = re.compile(r"[A-Za-z][A-Za-z0-9_-]*")
 @click.command("init", epilog=f"Example: {PROGRAM} init mydb --client")
 @click.argument("name", default="mydb")
 @click.option("--client", "has_client", is_flag=True, help="Talk to the system through Python functions, not HTTP.")
+@click.option("--no-data", is_flag=True, help="The cluster stores nothing, and only reports its members or its leader.")
 @click.option("--schema", "only_schema", is_flag=True, help="Only print the JSON Schema of descriptions, for editors.")
-def init_command(name: str, has_client: bool, only_schema: bool) -> None:
+def init_command(name: str, has_client: bool, no_data: bool, only_schema: bool) -> None:
     """Write a commented description of your system, and a first test.
 
     NAME is the name of the system, and may begin with a folder. It is mydb by default. No file is overwritten.
     """
     schema = json.dumps(json_schema(), indent=2)
     if only_schema:
-        refuse("has no effect with --schema", "--client")
+        refuse("has no effect with --schema", "--client", "--no-data")
         click.echo(schema)
         return
 
@@ -45,12 +46,12 @@ def init_command(name: str, has_client: bool, only_schema: bool) -> None:
     to_edit = {description: "description.toml.jinja"}
     if has_client:
         to_edit[client] = "client.py.jinja"
-    templates = to_edit | {test: "test.py.jinja"}
+    templates = to_edit | {test: "test_views.py.jinja" if no_data else "test.py.jinja"}
     if taken := [str(file) for file in templates if file.exists() or file.is_symlink()]:
         raise UserError(f"nothing was written: it would overwrite {listed(taken)}; choose another name or folder")
 
     fields = {"name": path.name, "client": client.name if has_client else "", "schema": SCHEMA_FILE, "program": PROGRAM}
-    texts = {file: _render(template, fields) for file, template in templates.items()}
+    texts = {file: _render(template, {**fields, "has_data": not no_data}) for file, template in templates.items()}
     if not path.with_name(SCHEMA_FILE).exists():
         texts[path.with_name(SCHEMA_FILE)] = f"{schema}\n"
     path.parent.mkdir(parents=True, exist_ok=True)
@@ -62,7 +63,7 @@ def init_command(name: str, has_client: bool, only_schema: bool) -> None:
     click.echo(f"  {PROGRAM} doctor --system {shlex.quote(str(description))}")
 
 
-def _render(template: str, fields: dict[str, str]) -> str:
+def _render(template: str, fields: dict[str, object]) -> str:
     loader = jinja2.PackageLoader("bench.commands")
     environment = jinja2.Environment(
         loader=loader, trim_blocks=True, keep_trailing_newline=True, undefined=jinja2.StrictUndefined

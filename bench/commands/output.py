@@ -110,6 +110,10 @@ def cluster_table(status: Mapping[str, Any], *, with_events: bool = False) -> Re
     parts: list[RenderableType] = [_node_table(rows)]
     if split_brain := describe_split_brain(status):
         parts.append(split_brain)
+    parts += [f"for {found['for_s']} s, {found['words']}" for found in status.get("disagreements", ())]
+    if shards := status.get("shards"):
+        leaders = ", ".join(f"{leader or 'nobody'} leads {key}" for key, leader in shards.items())
+        parts.append(f"one key of each shard: {leaders}")
     parts += _other_addresses(rows)
     parts += map(_application_line, status.get("applications", ()))
     parts += [Text(f"{row['node']} runs {row['version']}") for row in rows if row.get("version")]

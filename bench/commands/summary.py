@@ -266,7 +266,8 @@ def _totals(search: Search, seconds: float, *, is_whole: bool) -> Iterator[str]:
         share = coverage.verified_writes / coverage.writes
         writes = counted(coverage.writes, "write")
         operations += f"; {share:.0%} of {writes} verified, by a later read or by a condition"
-    yield operations
+    has_data = not search.space.system.definition.why_unsupported("workload")
+    yield operations if has_data else "the cluster has no data, so only its views and crashes were checked"
     findings = (finding for played in search.totals.played if played.run for finding in played.run.findings)
     fallbacks = {finding.reason for finding in findings if finding.check == REAL_PARTITIONS}
     notes = [f"note: {note}" for note in (*fallbacks, *coverage.notes)]

@@ -7,6 +7,7 @@ from typing import Annotated, Any, Literal
 
 import msgspec
 
+from bench.analysis import views
 from bench.backend.injector import Resolve
 from bench.control import handover
 from bench.control.background import BackgroundWorkload
@@ -85,7 +86,10 @@ class Commands:
         """Return the state of parties, links, alerts and background activity. `scan_bypasses` makes it slower."""
         cluster = self._cluster
         links = self._backend.links
+        since_s = cluster.now_s
         statuses = cluster.statuses()
+        self._backend.views.note(statuses.values(), since_s)
+        shards = self._backend.shards.leaders(statuses)
         members = _reported_members(statuses.values())
         leader = leader_among(statuses.values())
         state = links.proxies.state()
@@ -93,6 +97,9 @@ class Commands:
         descriptions = {link: f"{state[link]}, bypassed" if link in bypassed else str(state[link]) for link in state}
         labels = {str(link): link_label(state[link], bypassed=link in bypassed) for link in state}
         rows = [self._node_row(node, statuses[node], members.get(node)) for node in cluster.nodes]
+        for row in rows:
+            if row["node"] in shards.values():
+                row["role"] = "Leader"
         recording = self._backend.recording
         prometheus = self._backend.prometheus
         firing = prometheus.poll_alerts() if prometheus else []
@@ -102,6 +109,8 @@ class Commands:
             "leader": leader.name if leader else None,
             "reports_leader": cluster.supports("leader"),
             "has_one_leader": cluster.supports("one_leader"),
+            "shards": shards,
+            "disagreements": self._disagreements(),
             "links": {str(link): text for link, text in descriptions.items() if text != str(UP)},
             "waiting": [f"{fault.phrase} {fault.on}" for fault in cluster.injector.waiting()],
             "link_labels": {link: text for link, text in labels.items() if text},
@@ -115,6 +124,15 @@ class Commands:
             "folder": str(recording.folder),
             "log": str(recording.log),
         }
+
+    def _disagreements(self) -> list[dict[str, Any]]:
+        """Return how the nodes' views differ, and since when."""
+        found = views.with_starts(self._cluster.timeline, self._backend.roster().with_clients)
+        now_s = self._cluster.now_s
+        return [
+            {"words": disagreement.sentence, "since_s": round(since_s, 1), "for_s": round(now_s - since_s)}
+            for disagreement, since_s in found.items()
+        ]
 
     def _node_row(self, node: str, status: NodeStatus | None, member: str | None) -> dict[str, Any]:
         """Return a node's entry in the status. A value that the node has not reported is None."""
@@ -136,6 +154,7 @@ class Commands:
             "faults": [fault.state for fault in faults if not isinstance(fault, hidden)],
             "version": version.name if version else None,
             "member": member,
+            "members": list(status.members) if status and "addresses" not in status.inferred else None,
             "role": status.role if status else None,
             "term": status.term if status and has_terms and status.term else None,
             "leader": status.leader if status and "leader" not in status.inferred else None,

@@ -38,6 +38,8 @@ CAPABILITIES = {
     "identical_nodes": "all nodes have one role, so any majority of them can serve",
     "odd_size": "two majorities can share a single node",
     "leader": "a node reports the leader",
+    "members": "a node reports the members",
+    "drops_peers": "a node gives up a peer that stays silent",
     "one_leader": "one node leads all keys",
     "terms": "a node reports its term",
     "applied_index": "a node reports its applied index",
@@ -57,6 +59,8 @@ NEEDS_INTERCEPTOR = (
 )
 """Capabilities for which a live node needs the syscall interceptor (`faults.syscalls.interceptor`)."""
 
+NEVER_DROPS_PEERS = "the bundled node keeps a silent peer among its members"
+
 NOT_LIVE = {name: kind.why_not_live for name, kind in KINDS.items() if kind.why_not_live}
 """Capabilities that real processes lack, with the reason for each."""
 NOT_SIMULATED = {
@@ -67,6 +71,7 @@ NOT_SIMULATED = {
     "after_file_calls": NO_FILES,
     "log_lines": "simulated nodes write no log",
     "applications": "a real program cannot run in virtual time",
+    "drops_peers": NEVER_DROPS_PEERS,
     "upgrades": "the simulator has one version of the node",
     "prometheus": "Prometheus needs wall-clock time",
 }

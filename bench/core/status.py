@@ -4,7 +4,7 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 
-from bench.core.timeline import Status
+from bench.core.timeline import Status, View
 from faults.phrases import in_term, listed
 
 DEFAULT_KEY = "x"
@@ -169,6 +169,9 @@ def divergence(statuses: Iterable[NodeStatus | None]) -> str:
     leader = leader_among(responding)
     if leader is None:
         return "there is no leader after all faults were healed"
+    for status in responding:
+        if status.name in leader.members and status.leader not in (None, leader.name):
+            return f"{leader.name} leads, but {status.name} names {status.leader} as the leader"
     _, *behind = lagging({status.name: status for status in responding})
     if behind:
         return f"{listed(behind)} did not catch up with leader {leader.name}"
@@ -185,6 +188,18 @@ def members_of(statuses: Iterable[NodeStatus | None]) -> dict[str, str]:
         return {}
     newest = leader_among(configured) or max(configured, key=lambda status: (status.term, status.last_index))
     return {node: "learner" if node in newest.learners else "voter" for node in newest.members}
+
+
+def view_of(status: NodeStatus, *, has_leader: bool, member_lists: str) -> View:
+    """Return the part of a status that must agree with the other nodes.
+
+    `member_lists` says whose list counts: "all", "leader" or "none".
+    """
+    counts = member_lists == "all" or (member_lists == "leader" and status.role == "Leader")
+    has_members = counts and "addresses" not in status.inferred
+    names_leader = has_leader and "leader" not in status.inferred
+    leader = status.leader or ""
+    return View(status.name, tuple(sorted(status.members)) if has_members else None, leader if names_leader else None)
 
 
 def to_record(node: str, status: NodeStatus, since_s: float, at_s: float, *, always_has_term: bool) -> Status:

@@ -317,6 +317,8 @@ class Ready(Record, frozen=True):
     """The moment at which a live cluster first became ready, `startup_s` after its first node had started."""
 
     startup_s: float
+    has_workload: bool = True
+    """False if the description has no requests for clients."""
 
     @property
     def restart_s(self) -> float:
@@ -341,6 +343,24 @@ class Status(NodeRecord, frozen=True):
     learners: tuple[str, ...] = ()
     key: str = ""
     """In a sharded system, the key for which the node has this role."""
+
+
+class View(msgspec.Struct, frozen=True, array_like=True):
+    """One node's report on the cluster. None stands for a part that it does not report, or that does not count."""
+
+    node: str
+    members: tuple[str, ...] | None
+    leader: str | None
+    """Empty if the node names no leader."""
+
+
+class ViewsPolled(Record, frozen=True):
+    """The views of all nodes that have responded to a poll from `since_s`. They hold until the next such record."""
+
+    since_s: float
+    views: tuple[View, ...]
+    has_leader: bool = False
+    """Whether the system reports a leader."""
 
 
 class LinksUsed(Record, frozen=True):
@@ -515,6 +535,8 @@ class Stall(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
     reason: str
     nodes: tuple[str, ...] = ()
     details: tuple[str, ...] = ()
+    is_about_views: bool = False
+    """Whether only the nodes' views were wrong."""
 
 
 class StallOutcome(StrEnum):

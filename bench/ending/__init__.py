@@ -3,7 +3,8 @@
 * `ending`: its steps. If the cluster stalls, it waits longer, and then restarts all nodes.
 * `obligations`: the table of what each member must show, and the check of that table.
 * `attempt`: the requests for the open rows of that table.
-* `convergence`: the wait until all members have caught up. `probes`: the writes that a wait sends meanwhile.
+* `convergence`: the wait until all members have caught up and agree.
+* `probes`: the writes that a wait sends meanwhile.
 
 docs/reference/results.md describes the ending for users.
 """

@@ -9,15 +9,16 @@ from operator import length_hint
 
 import msgspec
 
+from bench.analysis import views
 from bench.backend.protocol import RETRY_RATE, Backend
-from bench.checkers.liveness import liveness_deadline_s
+from bench.checkers.liveness import liveness_deadline_s, recovery_deadline_s
 from bench.core.errors import WaitTimeoutError
 from bench.core.operations import Join, Request
 from bench.core.status import UNKNOWN_ROLE, divergence, lagging
 from bench.core.timeline import BareMajority, EndingBegan, Stall
 from bench.core.workload import NextRead, OpGenerator, Rate, Workload, until_done
-from bench.ending.convergence import Convergence, has_converged, running_statuses
-from bench.ending.obligations import CLUSTER, RESTART_OF_ALL, Duty, Obligations, Row, State, summarize
+from bench.ending.convergence import Convergence, differing_views, has_converged, running_statuses
+from bench.ending.obligations import CLUSTER, RESTART_OF_ALL, VIEW_DUTIES, Duty, Obligations, Row, State, summarize
 from bench.ending.probes import Probes
 from faults.nodes import NodeState
 from faults.phrases import listed
@@ -28,13 +29,8 @@ REJOIN_INTERVAL_S = 1.0
 """Interval between requests to correct a member's address."""
 MAX_READERS = 8
 """Maximum number of concurrent clients per node that send the final reads."""
-OPTIONAL = ("leader", "one_leader", "identical_nodes", "pause", *RESTART_OF_ALL)
+OPTIONAL = ("leader", "members", "one_leader", "identical_nodes", "pause", *RESTART_OF_ALL)
 """The capabilities on which the obligations depend."""
-
-
-def stall_timeout_s(backend: Backend) -> float:
-    """Return the time in which a healed cluster must make progress: twice the deadline of an outage."""
-    return 2 * liveness_deadline_s(backend.plan.settings)
 
 
 class StallError(WaitTimeoutError):
@@ -63,7 +59,7 @@ class Attempt:
         self._processes = backend.processes
         self._workload = workload
         self._began = began
-        self._timeout_s = timeout_s or stall_timeout_s(backend)
+        self._timeout_s = timeout_s or recovery_deadline_s(backend.plan.settings)
         self._deadline_s = backend.deadline_s(self._timeout_s)
         self._progress: set[object] = set()
         """The reads that were served, and the rows that were met. Each new one extends the deadline."""
@@ -158,8 +154,21 @@ class Attempt:
         return [node for node in down if node in self._started and node in self._backend.roster().members]
 
     def _stall_at(self, rows: Sequence[Row]) -> StallError:
+        is_about_views = rows[0].duty in (Duty.RUNNING, *VIEW_DUTIES) and not self._down()
+        if is_about_views and (stall := self._stall_of_views()):
+            return stall
         nodes = [row.subject for row in rows if row.detail == rows[0].detail and row.subject != CLUSTER]
         return self._stall(summarize(rows), nodes)
+
+    def _stall_of_views(self) -> StallError | None:
+        """Return the stall that says how the views differ, unless they agree."""
+        backend = self._backend
+        found = differing_views(backend)
+        if not found:
+            return None
+        nodes = tuple(dict.fromkeys(node for disagreement in found for node in disagreement.nodes))
+        details = views.describe_starts(backend.timeline, backend.roster().with_clients)
+        return StallError(Stall(backend.now_s, views.summary(found), nodes, details, is_about_views=True))
 
     def _stall(self, reason: str, nodes: Iterable[str] = ()) -> StallError:
         self._backend.poll_statuses(at_once=True)
@@ -229,6 +238,8 @@ class Attempt:
         statuses = running_statuses(backend)
         if silent := [node for node in backend.roster().members if node in statuses and not statuses[node]]:
             raise self._stall(f"{listed(silent)} did not respond", silent)
+        if "workload" in self._began.lacks and (stall := self._stall_of_views()):
+            raise stall
         raise self._stall(divergence(statuses.values()), lagging(statuses))
 
     def _misaddressed_members(self) -> list[str]:

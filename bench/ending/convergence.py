@@ -1,8 +1,9 @@
-"""The condition that all members have caught up with the leader."""
+"""The conditions that all members have caught up with the leader, and that their views agree."""
 
 from collections.abc import Mapping
 from typing import NamedTuple
 
+from bench.analysis.views import Disagreement, disagreements
 from bench.backend.protocol import Backend
 from bench.core.status import NodeStatus, have_applied, have_converged, lagging, leader_among
 from bench.core.timeline import Converged
@@ -25,6 +26,12 @@ def has_converged(backend: Backend) -> bool:
         members = tuple(node for node in leader.members if node in statuses)
         backend.timeline.record(Converged(backend.now_s, since_s, members))
     return converged
+
+
+def differing_views(backend: Backend) -> list[Disagreement]:
+    """Poll the nodes, and return how the views of the running members differ."""
+    polled = backend.views.poll()
+    return disagreements(polled, list(filter(backend.processes.is_running, backend.roster().with_clients)))
 
 
 def running_statuses(backend: Backend) -> dict[str, NodeStatus | None]:

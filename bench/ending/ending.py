@@ -8,6 +8,7 @@ from enum import Enum, auto
 
 from bench.backend.injector import Injector
 from bench.backend.protocol import Backend
+from bench.checkers.liveness import recovery_deadline_s
 from bench.checkers.majorities import majorities
 from bench.core.timeline import (
     ApplicationStarted,
@@ -24,7 +25,7 @@ from bench.core.timeline import (
 )
 from bench.core.verdict import Verdict
 from bench.core.workload import Rate, Workload
-from bench.ending.attempt import POLL_S, Attempt, StallError, new_ending, stall_timeout_s
+from bench.ending.attempt import POLL_S, Attempt, StallError, new_ending
 from bench.ending.obligations import RESTART_OF_ALL
 from bench.ending.probes import new_writer
 from bench.user_code.timeouts import TimeLimitError
@@ -128,7 +129,7 @@ class Ending:
     def _attempt(self, factor: int = 1, *, dumps_stall: bool = False) -> Stall | None:
         backend = self._backend
         delays_s = sum(began.fault.delay_s for began in select(backend.timeline, FaultBegan))
-        timeout_s = factor * stall_timeout_s(backend) + delays_s
+        timeout_s = factor * recovery_deadline_s(backend.plan.settings) + delays_s
         attempt = Attempt(backend, self._workload, self._began, timeout_s)
         self._served_s = None
         try:
@@ -181,7 +182,7 @@ class Ending:
         workload = self._workload
         if not all(map(backend.supports, workload.needs)):
             return False
-        deadline_s = backend.deadline_s(stall_timeout_s(backend))
+        deadline_s = backend.deadline_s(recovery_deadline_s(backend.plan.settings))
         targets = backend.with_clients(nodes or backend.nodes)
         writers = [backend.client_group([new_writer(backend, workload)], [node], WRITE_RATE) for node in targets]
         for writer in writers:

@@ -1,28 +1,30 @@
 """The table of obligations: what a run must show to earn VALID. A pure function of the evidence.
 
 Since the last fault, each member of the roster must be running, take part in a new write, and serve every acknowledged
-object. After rounds, all of that follows a restart of all nodes. Every client function must have succeeded once, and
-every round of the case must have been played. The ending works off the open rows, and `obligations_are_met` checks
-them afterwards.
+object. All members must list each other, and name one leader. After rounds, all of that follows a restart of all nodes.
+Every client function must have succeeded once, and every round of the case must have been played. The ending works off
+the open rows, and `obligations_are_met` checks them afterwards.
 """
 
 import bisect
 import math
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from enum import StrEnum
 from functools import cached_property
 from typing import NamedTuple
 
+from bench.analysis import views
 from bench.analysis.periods import down_periods
 from bench.analysis.roster import Roster, Standing
+from bench.analysis.views import Disagreement
 from bench.checkers.followers import followers_serve, leaders_between
-from bench.checkers.liveness import healed_s, service_recovers
+from bench.checkers.liveness import healed_s, liveness_deadline_s, service_recovers
 from bench.core import timeline
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Request
-from bench.core.timeline import EndingBegan, EndingFinished
+from bench.core.timeline import EndingBegan, EndingFinished, ViewsPolled
 from bench.core.verdict import Finding, Verdict, amiss
 from bench.core.workload import Workload, each_served
 from bench.workloads import WORKLOADS
@@ -45,6 +47,8 @@ class Duty(StrEnum):
     RUNNING = "is running"
     WRITE = "takes part in a new write"
     READ = "serves everything"
+    MEMBERS = "agrees on its members"
+    LEADER = "agrees on its leader"
     RESTART = "returns from a restart of all nodes"
     FUNCTION = "succeeds once"
     ROUNDS = "plays every round"
@@ -72,6 +76,7 @@ class Row(NamedTuple):
 
 
 Result = tuple[State, str]
+VIEW_DUTIES = (Duty.MEMBERS, Duty.LEADER)
 ADVICE = {
     Duty.FUNCTION: "nothing that depends on it was checked, so correct the client",
     Duty.ROUNDS: "if the system is only slow, raise --patience",
@@ -126,6 +131,8 @@ class Obligations:
             *(Row(node, Duty.WRITE, *self._write(node)) for node in members),
             Row(CLUSTER, Duty.READ, *self._cluster_read()),
             *(Row(node, Duty.READ, *self._read(node)) for node in members),
+            Row(CLUSTER, Duty.MEMBERS, *self._views("members", views.of_members)),
+            Row(CLUSTER, Duty.LEADER, *self._views("leader", views.of_leader)),
         ]
 
     def unread(self, *nodes: str) -> Sequence[Request]:
@@ -171,6 +178,30 @@ class Obligations:
             return _unserved(unread, self._reads)
         return State.MET, "some node served each read"
 
+    def _views(self, part: str, compare: Callable[[ViewsPolled, Sequence[str]], Iterable[Disagreement]]) -> Result:
+        """Return whether the views of all members have agreed in one poll. `part` is a capability, and their field."""
+        if part in self._began.lacks:
+            return State.NOT_TESTED, f"the description has no `{part}`"
+        members = [node for node in self.roster.with_clients if node not in self._down]
+        result = State.NOT_TRIED, f"did not report its {part} on every member"
+        for polled in self._evidence.records(ViewsPolled):
+            is_complete = {view.node for view in polled.views}.issuperset(members)
+            if polled.since_s < self.since_s + self._detection_s or not is_complete:
+                continue
+            reporting = [view.node for view in polled.views if getattr(view, part) is not None]
+            if found := views.summary(compare(polled, members)):
+                result = State.REFUSED, f"is split: {found}"
+            elif reporting:
+                return State.MET, f"as reported by {listed(reporting)} at {polled.at_s:.4f}"
+        return result
+
+    @cached_property
+    def _detection_s(self) -> float:
+        """The time after a fault in which views may be outdated. In a store, a new write shows that the links work."""
+        if "workload" in self._began.lacks and any(self._evidence.records(timeline.FaultBegan)):
+            return liveness_deadline_s(self._evidence.settings) / 2
+        return 0.0
+
     def _why_no_write(self) -> str:
         if "workload" in self._began.lacks:
             return "the description has no workload"
@@ -191,7 +222,8 @@ class Obligations:
         leader = self.roster.leader
         if node in self._down:
             return State.REFUSED, "exited again after a restart"
-        if leader and self.roster.listed and node not in self.roster.listed and self._has_clients(node):
+        is_unlisted = bool(self.roster.listed) and node not in self.roster.listed and self._has_clients(node)
+        if leader and is_unlisted and node != leader.node:
             return State.REFUSED, f"is not among the members of the leader {leader.node}, and no request removed it"
         return State.MET, f"since {self._starts[node].at_s:.4f}"
 

@@ -169,6 +169,8 @@ def resolve_launch(name: str, launch: Launch, nodes: Mapping[str, NodePlan]) -> 
 
     def address(node: str, port: str, part: str | None) -> str:
         plan = nodes.get(node)
+        if plan is not None and port == "client" and port not in plan.ports:
+            port = next(iter(plan.externals))
         if plan is None or port not in plan.ports:
             known = f"its ports are {', '.join(plan.ports)}" if plan else f"the nodes are {', '.join(nodes)}"
             raise UserError(f"cannot spawn {name}: {node} has no port {port!r}; {known}")
@@ -185,7 +187,7 @@ def resolve_launch(name: str, launch: Launch, nodes: Mapping[str, NodePlan]) -> 
     def fill(text: str) -> str:
         filled = ADDRESS_FIELD.sub(replacement, text)
         for field in FIELD_LIKE.finditer(filled):
-            if any(field[1] in plan.ports for plan in nodes.values()):
+            if field[1] == "client" or any(field[1] in plan.ports for plan in nodes.values()):
                 forms = f"{{{field[1]}:n1}}, {{{field[1]}.port:n1}} or {{{field[1]}:all}}"
                 raise UserError(f"cannot spawn {name}: {field[0]} is no address; write it as {forms}")
         return filled

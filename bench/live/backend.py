@@ -60,6 +60,7 @@ from bench.live.monitoring.prometheus import Prometheus
 from bench.live.node import LiveNode
 from bench.live.ports import Ports
 from bench.live.processes import LiveProcesses
+from bench.live.shards import Shards
 from bench.live.stacks import LiveStacks
 from bench.live.startup import await_healthy_nodes, form_cluster
 from bench.live.statuses import StatusLog
@@ -111,6 +112,7 @@ class LiveBackend(Backend):
         self.without_clients = system.definition.without_clients
         self.guarantees = system.definition.guarantees
         self.expected = system.definition.expected
+        self.forgets_after_s = system.definition.forgets_after_s
         self.lifecycle = Lifecycle.NEW
         self._toxiproxy_binary = server
         self.warnings: list[str] = []
@@ -166,6 +168,8 @@ class LiveBackend(Backend):
             self._nodes, system, plan, history, timeline, self._intercept_writes, self._membership.on_wipe
         )
         self.stacks: LiveStacks = LiveStacks(self, self._nodes, system, self.recording.folder)
+        is_sharded = system.definition.why_unsupported("one_leader") and not system.definition.why_unsupported("leader")
+        self.shards = Shards((lambda node, key: system.status(self._nodes[node].plan, key)) if is_sharded else None)
         self.memory_limit = MemoryLimit(history, timeline, self._nodes, self.recording.folder)
         return Mechanisms(self.processes, self.disks, self.links)
 
@@ -456,7 +460,7 @@ class LiveBackend(Backend):
                 incarnation.printed()  # Reads the lines of the start, which a fault could otherwise overtake.
         began_s = next((start.at_s for start in select(self.timeline, Started)), self.now_s)
         self._record_stalls()
-        ready = Ready(self.now_s, awake_between(self.timeline, began_s, self.now_s))
+        ready = Ready(self.now_s, awake_between(self.timeline, began_s, self.now_s), self.supports("workload"))
         self.timeline.record(ready)
         self.lifecycle = Lifecycle.READY
         self._restart_s = ready.restart_s

@@ -39,7 +39,8 @@ class Membership:
         """Record the members that a leader has removed without a request, and their return."""
         backend = self._backend
         if status.role == "Leader" and backend.lifecycle.has_been_ready:
-            missing = (node for node in backend.with_clients(backend.plan.members) if node not in status.members)
+            listed = (status.name, *status.members)
+            missing = (node for node in backend.with_clients(backend.plan.members) if node not in listed)
             previous = self._evicted
             self._evicted = {node for node in missing if node in previous or not self._may_have_to_join(node)}
             for node in sorted(previous ^ self._evicted):

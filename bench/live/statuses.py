@@ -102,7 +102,10 @@ class StatusLog:
     def poll(self, nodes: Sequence[str], *, at_once: bool = False) -> None:
         """Query the statuses and, if due or `at_once`, the digests at the highest index that all nodes have applied."""
         backend = self._backend
+        since_s = backend.now_s
         statuses = [backend.status(node) for node in nodes]
+        if len(nodes) == len(backend.nodes):
+            backend.views.note(statuses, since_s, always=at_once)
         applied = {status.name: status.applied_index for status in statuses if status and status.applied_index}
         index = min(applied.values(), default=0)
         began_s = backend.now_s

@@ -10,6 +10,7 @@ from rich.filesize import decimal
 from bench import PROGRAM
 from bench.analysis.periods import active_faults
 from bench.by_hand.as_test import write_steps
+from bench.checkers import views
 from bench.checkers.fault_coverage import REAL_PARTITIONS
 from bench.core.case import Case, Rounds
 from bench.core.evidence import Evidence
@@ -355,9 +356,10 @@ def result_by_hand(run: StoredRun) -> list[str]:
         lines = ["VALID   no check found a violation in what has happened"]
     else:
         lines = findings(notable(stored.all), system=system_of(run.manifest))
-    fallback = [found for found in stored.offline if found.check == REAL_PARTITIONS]
+    skipped = [found for found in stored.offline if found.verdict is Verdict.SKIPPED]
+    worth_a_line = [found for found in skipped if found.check in (REAL_PARTITIONS, views.CHECK)]
     untested = [found for found in stored.online if found.verdict is Verdict.SKIPPED]
-    lines += findings([*untested, *fallback])
+    lines += findings([*untested, *worth_a_line])
     lines += _notes_by_hand(run)
     if (run.folder / CASE).exists():
         lines += ["to keep these steps as a test:", f"  {PROGRAM} show {run.id} --as-test > test_by_hand.py"]

@@ -7,6 +7,9 @@ from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
+from bench.analysis.views import disagreements
 from bench.cluster.cluster import Cluster
 from bench.cluster.nemesis import Nemesis
 from bench.core.case import Case, PlannedRound
@@ -23,6 +26,8 @@ CUTS = ((Mode.BLACKHOLE, True), (Mode.REFUSE, False), (Mode.BLACKHOLE, False))
 
 A hold is not among them: it keeps the kernel's timers from firing, which stalls correct nodes that rely on them.
 """
+MAX_DROP_S = 75.0
+"""The longest wait for nodes to drop each other from their lists. Timeouts of 60 s are common."""
 
 
 class Sides(NamedTuple):
@@ -154,13 +159,13 @@ class RoundContext:
         cluster.network.heal(present - wanted, Cut)
 
     def crash(self, nodes: Collection[str], *, restart: bool = False) -> None:
-        """Kill the nodes at one instant, or half the time cut their power if the system supports that.
+        """Kill the nodes at one instant, or half the time cut their power if the system has data.
 
         Some may be down already. With `restart`, start them again at once, without waiting until they respond.
         """
         cluster = self._cluster
         names = tuple(map(cluster.resolve, nodes))
-        if self.chance(0.5, "power_loss") and all(map(cluster.is_running, names)):
+        if self.chance(0.5, "power_loss", "workload") and all(map(cluster.is_running, names)):
             cluster.begin(PowerLoss(names))
         else:
             cluster.begin(Crash(names))
@@ -192,8 +197,8 @@ class RoundContext:
 
         def find_leader() -> str | None:
             # A node that has just served names the present leader, and other queries may be slow.
-            has_served = cluster.history.writes[-1].node
-            for node in sorted(nodes, key=lambda node: node != has_served):
+            have_served = [write.node for write in cluster.history.writes[-1:]]
+            for node in sorted(nodes, key=lambda node: node not in have_served):
                 status = cluster.status(node)
                 if status is None or status.leader is None or status.leader not in nodes:
                     continue
@@ -218,14 +223,58 @@ class RoundContext:
         near = [leader, *followers[far_end:]]
         return Sides(leader, near, shared=followers[:shared_end], far=followers[shared_end:far_end])
 
+    def wait_for_service(self, on: Collection[str] = (), writes: int = 3) -> None:
+        """Wait until the nodes `on` (default: all) acknowledge `writes` new writes.
+
+        In a cluster without data, give them the time of an election instead. Then wait until those that are running
+        list each other, and name one of themselves as the leader.
+        """
+        cluster = self._cluster
+        if cluster.supports("workload"):
+            cluster.wait_for_writes(writes, on)
+            return
+        nodes = cluster.backend.with_clients(map(cluster.resolve, on or cluster.nodes))
+
+        def agree() -> bool:
+            running = list(filter(cluster.is_running, nodes))
+            polled = cluster.backend.views.poll()
+            views = tuple(view for view in polled.views if view.node in running)
+            return len(views) == len(running) and not disagreements(replace(polled, views=views), running)
+
+        cluster.wait(usual_election_s(cluster, ()))
+        cluster.wait_until(agree, f"the views of {', '.join(nodes)} agree")
+
+    def wait_until_given_up(self, away: Collection[str], longer_s: float = 0) -> None:
+        """Wait until `away` and the other nodes have dropped each other from their lists, and `longer_s` more.
+
+        If the description has `forgets_after`, wait that long instead. This observes the state. It waits at most 75 s
+        for the lists, because some systems never drop a peer.
+        """
+        cluster = self._cluster
+        if forgets_after_s := cluster.backend.forgets_after_s:
+            cluster.wait(forgets_after_s)
+            self.observe("the fault lasts as long as the description's `forgets_after`")
+            return
+        side = set(map(cluster.resolve, away))
+
+        def have_dropped() -> bool:
+            views = [view for view in cluster.backend.views.poll().views if view.members is not None]
+            across = [node for view in views for node in view.members or () if (node in side) != (view.node in side)]
+            return bool(views) and not across
+
+        is_seen = bool(cluster.wait(MAX_DROP_S, until=have_dropped))
+        self.observe("the nodes drop each other from their lists", is_seen)
+        if is_seen:
+            cluster.wait(longer_s)
+
     def wait_for_failover(self, away: Collection[str]) -> str:
-        """Wait until the nodes other than `away` acknowledge a write, and return their leader.
+        """Wait until the nodes other than `away` serve, as in `wait_for_service`, and return their leader.
 
         The time that this takes goes into `election_s`.
         """
         since_s = self._cluster.backend.clock.awake_s
         others = self._cluster.others(*away)
-        self._cluster.wait_for_writes(1, others)
+        self.wait_for_service(others, writes=1)
         self._failovers_s.append(max(self._cluster.backend.clock.awake_s - since_s, self.load.timeout_s))
         return self.choose_leader(others)
 

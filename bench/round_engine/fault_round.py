@@ -45,6 +45,7 @@ def fault_round(
     nodes: int = 3,
     place: Place = "any",
     each: Mapping[str, Sequence[Any]] | None = None,
+    needs_writes: bool = True,
 ) -> Callable[[Body], Body]: ...
 @converts_arguments
 def fault_round(
@@ -56,6 +57,7 @@ def fault_round(
     nodes: int = 3,
     place: Place = "any",
     each: Mapping[str, Sequence[Any]] | None = None,
+    needs_writes: bool = True,
 ) -> Any:
     """Declare a function of a `Cluster` as a round, which `explore --rounds FILE` plays under load among the others.
 
@@ -81,6 +83,7 @@ def fault_round(
         place: "first" if it needs nodes that have never restarted, "last" if it may harm the cluster for good.
         each: Values by the name of a parameter. Each combination is one round, and `needs`, `sources` and `weight` may
             be functions of these parameters.
+        needs_writes: False if it also makes sense in a cluster without data, where no load runs.
 
     Raises:
         UserError: The function has another parameter, or a capability is unknown. Or it has no docstring, which only a
@@ -93,7 +96,8 @@ def fault_round(
             nodes=max(3, nodes), minimum=nodes, needs=needs, each=each, checks=[some_fault_hit], settings=SETTINGS
         )
         variants = scenarios_of(declare(function))
-        vars(function)[SCENARIOS_ATTRIBUTE] = tuple(_as_round(variant, sources, weight, place) for variant in variants)
+        rounds = (_as_round(variant, sources, weight, place, needs_writes=needs_writes) for variant in variants)
+        vars(function)[SCENARIOS_ATTRIBUTE] = tuple(rounds)
         return function
 
     return mark(function) if function else mark
@@ -111,7 +115,12 @@ def _check_parameters(function: Callable[..., None], each: Mapping[str, object])
 
 
 def _as_round(
-    variant: Scenario, sources: str | Callable[..., str], weight: int | Callable[..., int], place: Place
+    variant: Scenario,
+    sources: str | Callable[..., str],
+    weight: int | Callable[..., int],
+    place: Place,
+    *,
+    needs_writes: bool,
 ) -> Round:
     assert isinstance(variant.play, partial)
     arguments = variant.play.keywords
@@ -119,7 +128,8 @@ def _as_round(
     needs = list(variant.needs)
     if place != "last" and set(STOPS).intersection(needs):
         needs.append("restart")  # The next round needs the nodes that this one has stopped.
-    needs.append("workload")
+    if needs_writes:
+        needs.append("workload")
     fields = vars(variant) | {"needs": tuple(needs), "play": partial(play_alone, variant.name, function)}
     return Round(
         **fields,

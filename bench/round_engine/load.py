@@ -57,7 +57,7 @@ class Load:
         with context.load.flooded(8):
             cluster.wait_for_writes(100)
 
-    Its keys are ``key-0``, ``key-1`` and so on, and those of the workload.
+    Its keys are ``key-0``, ``key-1`` and so on, and those of the workload. A cluster without data has no load.
 
     Attributes:
         nodes: The nodes to which clients connect.
@@ -248,6 +248,8 @@ class BackgroundClients:
     def follow_latency(self) -> None:
         """Start the fast clients, or replace them if the latency has changed. Short timeouts add to an overload."""
         recent = self._backend.history.writes[-LATENCY_SAMPLE:]
+        if not recent:
+            return
         self._latency_s = statistics.median(write.completed_s - write.invoked_s for write in recent)
         timeout_s = max(MIN_TIMEOUT_S, TIMEOUT_LATENCIES * self._latency_s)
         timeout_s = min(timeout_s, self._backend.plan.settings.client_timeout_s)
@@ -276,6 +278,8 @@ class BackgroundClients:
 
     def _groups(self) -> Iterator[_Group]:
         """Yield a writer and a reader of each speed for each node, and the clients that move between the nodes."""
+        if not self._backend.supports("workload"):
+            return
         can_read = self._workload.read is not None
         writable = tuple(node for node in self.nodes if node not in self.mix.read_only or not can_read)
         has_fast = self.mix.fast and self._is_measured
@@ -322,7 +326,7 @@ class BackgroundClients:
     def read_newest(self, nodes: Iterable[str]) -> None:
         """Read the newest write on each of these nodes that is running."""
         for node in self._backend.with_clients(filter(self._backend.processes.is_running, nodes)):
-            if self._workload.read:
+            if self._workload.read and self._backend.supports("workload"):
                 self._backend.call(self._reader, node, self._workload.read(self._keys.newest))
 
     def compare_replicas(self, since_s: float, requests: int = 1) -> None:
@@ -334,7 +338,7 @@ class BackgroundClients:
         backend = self._backend
         backend.poll_statuses(at_once=True)
         read_copy = self._workload.read_copy
-        if read_copy is None:
+        if read_copy is None or not backend.supports("workload"):
             return
         with self._keys.at_rest(since_s) as keys:
             has_batches = len(keys) > 1 and backend.supports(read_copy(keys).function)

@@ -1,6 +1,7 @@
 """The runner of a case's rounds on one cluster.
 
-    start the load -> for each round: play, heal, wait for service, compare -> ending -> restart all nodes -> ending
+    start the load -> for each round: play, heal, wait for service and views, compare
+                   -> ending -> restart all nodes -> ending
 
 The checks also run between rounds, but only to end the case early. The run's verdict comes from its stored evidence.
 """
@@ -13,6 +14,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from bench.checkers.liveness import recovery_deadline_s
 from bench.cluster.cluster import Cluster
 from bench.core.case import LoadSize, PlannedRound, Rounds
 from bench.core.errors import NoSuchNodeError, UnknownNodeError, UnsupportedError, ViolationError, WaitTimeoutError
@@ -20,6 +22,7 @@ from bench.core.operations import Access
 from bench.core.timeline import Occasion, RoundEnded, RoundsPlanned, RoundsStopped
 from bench.core.verdict import Finding, Verdict
 from bench.core.workload import Workload
+from bench.ending.convergence import differing_views
 from bench.ending.ending import Ending, EndingMode
 from bench.ending.obligations import RESTART_OF_ALL
 from bench.round_engine.cluster import RoundCluster
@@ -50,6 +53,8 @@ LAST_COMPARISON = 12
 """The size of the comparison of replicas after the last round, as a multiple of that after any other."""
 WARM_UP_WRITES = 3
 """The writes per node before the first round. They give the latency, and show whether followers serve."""
+VIEWS_MARGIN_S = 1.0
+"""A wait rounds the time that nodes and links need to return, which the check does not."""
 
 CheckSoFar = Callable[[], Finding | None]
 """Returns the worst violation so far."""
@@ -83,7 +88,8 @@ class RoundRunner:
         self.unsupported: UnsupportedError | None = None
         """The last error of a round that has used a capability that the cluster lacks."""
 
-        self._start_load()
+        if cluster.supports("workload"):
+            self._start_load()
         self._backend.stacks.dump(Occasion.HEALTH)
         self._backend.processes.count_resources()
 
@@ -296,7 +302,9 @@ class RoundRunner:
         try:
             has_written = self._cluster.writes_condition(1)
             self._wait_until_back(backend.with_clients(members))
-            self._cluster.wait_until(has_written, "the healed cluster serves")
+            if backend.supports("workload"):
+                self._cluster.wait_until(has_written, "the healed cluster serves")
+            self._wait_until_views_agree()
         except WaitTimeoutError as error:
             self.why_not_serving = f"after {name}, the bench {error.problem}"
             return
@@ -307,6 +315,14 @@ class RoundRunner:
             return
         backend.processes.count_resources()
         self._clients.compare_replicas(since_s)
+
+    def _wait_until_views_agree(self) -> None:
+        """Wait long enough for `bench.checkers.views` to prove an outage."""
+        backend = self._backend
+        if backend.supports("leader") or backend.supports("members"):
+            settings = backend.plan.settings
+            timeout_s = (recovery_deadline_s(settings) + VIEWS_MARGIN_S) / settings.wait_factor
+            self._cluster.wait_until(lambda: not differing_views(backend), "the nodes' views agree", timeout_s)
 
     def _wait_until_back(self, nodes: Sequence[str]) -> None:
         """Wait until each node serves, or follows a leader if only leaders serve, or has exited for good."""

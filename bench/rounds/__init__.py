@@ -8,9 +8,20 @@ Each module has the rounds of one topic. `observations` has the signs that a rou
 
 from bench.cluster.scenario import gather
 from bench.round_engine.fault_round import Round
-from bench.rounds import commits, connections, crash_points, disks, elections, logs, members, random_faults, reads
+from bench.rounds import (
+    commits,
+    connections,
+    crash_points,
+    disks,
+    elections,
+    logs,
+    members,
+    random_faults,
+    reads,
+    views,
+)
 
-MODULES = (commits, reads, logs, elections, connections, members, disks, crash_points, random_faults)
+MODULES = (commits, reads, logs, elections, connections, members, views, disks, crash_points, random_faults)
 ROUNDS = {
     name: declared for module in MODULES for name, declared in gather(module).items() if isinstance(declared, Round)
 }

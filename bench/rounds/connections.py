@@ -8,7 +8,7 @@ ACKNOWLEDGED_S = 0.3
 """The time for the last requests to complete, and for TCP's delayed acknowledgements, which take up to 0.2 s."""
 
 
-@fault_round(needs=["cut", "packet_drops"], sources="kvrocks#1170, barge#2", weight=2)
+@fault_round(needs=["cut", "packet_drops"], sources="kvrocks#1170, barge#2", weight=2, needs_writes=False)
 def long_cut(cluster: Cluster, context: RoundContext) -> None:
     """Cut a node off for so long that the others give up their connections to it and dial again.
 
@@ -20,8 +20,8 @@ def long_cut(cluster: Cluster, context: RoundContext) -> None:
     context.loses_bytes = False
     context.partition(node)
     cluster.wait(max(LONG_CUT_S, 3 * context.election_s))
-    cluster.wait_for_writes(on=cluster.others(node))
-    context.observe("the others acknowledge writes late in the cut")
+    context.wait_for_service(on=cluster.others(node))
+    context.observe("the others serve late in the cut")
 
 
 @fault_round(needs=["power_loss", "packet_drops"], sources="kvrocks#284, flux-core#4086", weight=3)
@@ -43,7 +43,12 @@ def power_cycle(cluster: Cluster, context: RoundContext) -> None:
 
 
 # The weight puts it early in a search, because it takes minutes to prove that a node never dials again.
-@fault_round(needs=["strand", "reset"], sources="etcd#18052, hashicorp/raft's requests without a deadline", weight=6)
+@fault_round(
+    needs=["strand", "reset"],
+    sources="etcd#18052, hashicorp/raft's requests without a deadline",
+    weight=6,
+    needs_writes=False,
+)
 def forgotten_connections(cluster: Cluster, context: RoundContext) -> None:
     """Silence a follower's open connections for ever, as when a firewall has dropped its state.
 
@@ -89,7 +94,7 @@ def reset_connections(cluster: Cluster, context: RoundContext) -> None:
     context.observe("writes are acknowledged just before each reset, and after it")
 
 
-@fault_round(needs=["cut", "port_cuts"], weight=2)
+@fault_round(needs=["cut", "port_cuts"], weight=2, needs_writes=False)
 def one_port_dies(cluster: Cluster, context: RoundContext) -> None:
     """Cut one port after the other between a node and its peers.
 
@@ -104,9 +109,9 @@ def one_port_dies(cluster: Cluster, context: RoundContext) -> None:
         is_in_use = cluster.wait(context.election_s / 2, until=lambda: cluster.has_hit(links))
         if is_in_use:
             cluster.wait(context.election_s)
-            cluster.wait_for_writes()
+            context.wait_for_service(on=() if cluster.supports("workload") else cluster.others(node))
             context.load.read_on(node)
-            context.observe("writes are acknowledged while a port in use is cut")
+            context.observe("the cluster serves while a port in use is cut")
         cluster.network.heal(only=Cut)
 
 

@@ -277,7 +277,7 @@ def interrupted_handover(cluster: Cluster, context: RoundContext) -> None:
     context.let_lead(old)
 
 
-@fault_round(needs=["crash"], sources="Redis Sentinel's stuck failover", place="last")
+@fault_round(needs=["crash"], sources="Redis Sentinel's stuck failover", place="last", needs_writes=False)
 def minority_dies(cluster: Cluster, context: RoundContext) -> None:
     """Kill one leader after the other, as long as a majority is left.
 
@@ -288,10 +288,10 @@ def minority_dies(cluster: Cluster, context: RoundContext) -> None:
         old = context.choose_leader()
         cluster.kill(old)
         context.wait_for_failover(old)
-    context.observe("the remaining majority acknowledges a write")
+    context.observe("the remaining majority serves")
 
 
-@fault_round(needs=["cut"], sources="Jepsen's partitions")
+@fault_round(needs=["cut"], sources="Jepsen's partitions", needs_writes=False)
 def flapping_network(cluster: Cluster, context: RoundContext) -> None:
     """Cut off one node after the other, each for about as long as an election takes.
 
@@ -306,4 +306,4 @@ def flapping_network(cluster: Cluster, context: RoundContext) -> None:
         cluster.network.cut(ring, context.mode)
         cluster.wait(2 * context.election_s)
     serving = {op.node for op in requests_to(cluster, nodes, context.began_s) if op.ok}
-    context.observe("several nodes serve while the cuts move", len(serving) > 1)
+    context.observe("several nodes serve while the cuts move", len(serving) > 1 or not cluster.supports("workload"))

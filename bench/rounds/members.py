@@ -129,14 +129,14 @@ def leadership_transfer(cluster: Cluster, context: RoundContext, target: str) ->
     cluster.wait_for_writes(10)
 
 
-@fault_round(needs=lambda stop: [stop], each={"stop": ["crash", "shutdown"]})
+@fault_round(needs=lambda stop: [stop], each={"stop": ["crash", "shutdown"]}, needs_writes=False)
 def rolling_restart(cluster: Cluster, context: RoundContext, stop: str) -> None:
     """Kill or shut down one node after the other, each as soon as the previous one responds again."""
     for node in context.rng.sample(cluster.nodes, len(cluster.nodes)):
         cluster.begin(Crash(node) if stop == "crash" else Shutdown(node))
-        cluster.wait_for_writes()
+        context.wait_for_service()
         cluster.start(node)
-    context.observe("writes are acknowledged while each node is down")
+    context.observe("the others serve while each node is down")
 
 
 @fault_round(needs=["upgrades", "shutdown", "cut"], weight=4)

@@ -18,7 +18,7 @@ from bench.api import (
 )
 from bench.core.schedule import AnyAction, Clients, Schedule
 from bench.scenarios.random_schedules import generate
-from faults.kinds import AnyFault, Stop
+from faults.kinds import KINDS, AnyFault, Fault, Stop
 
 LENGTH_S = 6.0
 """The length of a schedule: four elections, which is enough for its patterns to overlap."""
@@ -28,7 +28,7 @@ LIVE_FAULTS = 3
 """The faults that are drawn besides, of the kinds that the simulator's schedules lack."""
 
 
-@fault_round(weight=4, nodes=2)
+@fault_round(weight=4, nodes=2, needs_writes=False)
 def random_schedule(cluster: Cluster, context: RoundContext) -> None:
     """Inject overlapping faults at random times.
 
@@ -40,7 +40,8 @@ def random_schedule(cluster: Cluster, context: RoundContext) -> None:
     schedule = replace(schedule, faults=actions).stretched(context.election_s / ELECTION_S)
     has_written = cluster.writes_condition(1)
     context.play_schedule(schedule.faults, schedule.length_s)
-    context.observe("writes are acknowledged during a schedule with faults", bool(actions) and has_written())
+    has_served = has_written() or not cluster.supports("workload")
+    context.observe("the cluster serves during a schedule with faults", bool(actions) and has_served)
 
 
 def draw_schedule(rng: random.Random, nodes: int) -> Schedule:
@@ -54,6 +55,9 @@ def draw_schedule(rng: random.Random, nodes: int) -> Schedule:
 
 def is_playable(cluster: Cluster, action: AnyAction) -> bool:
     if isinstance(action, Stop) and not cluster.supports("restart"):
+        return False
+    is_on_disk = isinstance(action, Fault) and KINDS[action.kind].needs_interceptor
+    if is_on_disk and not cluster.supports("workload"):
         return False
     return cluster.supports(*action.all_needs)
 

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from enum import Enum, auto
 from typing import NamedTuple
 
-from bench.checkers import availability, client_errors, crashes, fault_coverage, liveness, statuses
+from bench.checkers import availability, client_errors, crashes, fault_coverage, liveness, statuses, views
 from bench.checkers.traces import elections, transitions
 from bench.core.evidence import Evidence
 from bench.core.verdict import Check, Finding, Visibility
@@ -44,6 +44,7 @@ def table(of_workload: Iterable[Check], of_test: Iterable[Check]) -> list[CheckR
         CheckRow(statuses.statuses_are_consistent),
         CheckRow(liveness.service_recovers),
         CheckRow(liveness.healthy_majority_is_available),
+        CheckRow(views.views_converge),
         *map(CheckRow, of_test),
         CheckRow(fault_coverage.some_fault_hit, Use.ON_REQUEST),
         CheckRow(fault_coverage.faults_hit),
@@ -60,6 +61,6 @@ def table(of_workload: Iterable[Check], of_test: Iterable[Check]) -> list[CheckR
     ]
 
 
-_OF_WORKLOADS = [check for workload in WORKLOADS.values() for check in workload.all_checks]
-BUILT_IN_CHECKS = {row.check.__name__: row for row in table(_OF_WORKLOADS, ())}
+OF_WORKLOADS = [check for workload in WORKLOADS.values() for check in workload.all_checks]
+BUILT_IN_CHECKS = {row.check.__name__: row for row in table(OF_WORKLOADS, ())}
 """The rows by the name under which a run stores their check."""

@@ -14,11 +14,12 @@ from bench.analysis.periods import fault_periods
 from bench.checkers.circumstances import with_clues, with_consequences, with_notes
 from bench.checkers.client_errors import unless_client_error
 from bench.checkers.fault_coverage import faults_hit, some_fault_hit
+from bench.checkers.liveness import healthy_majority_is_available, is_without_data
 from bench.checkers.unrecorded import UnrecordedWrites, unless_explained, with_note_on_blocks
 from bench.core.evidence import Evidence
 from bench.core.verdict import Check, Finding, Verdict, Visibility, amiss, combined
 from bench.core.workload import Workload
-from bench.runs.check_table import BUILT_IN_CHECKS, AnyCheck, Use, table
+from bench.runs.check_table import BUILT_IN_CHECKS, OF_WORKLOADS, AnyCheck, Use, table
 from bench.runs.manifest import RunKind
 from bench.runs.store import Findings, RunState, StoredRun
 from bench.user_code.timeouts import TimeLimitError, time_limit
@@ -42,6 +43,8 @@ NO_ENDING = Finding(
     "the bench did not heal the faults and read everything back, so it can miss a lost write or a node that does not "
     "recover; `replay` and the test from `show --as-test` do both",
 )
+NO_DATA = Finding("the checks of data", Verdict.SKIPPED, "the description has no writes and reads")
+CHECKS_OF_DATA = (healthy_majority_is_available, *OF_WORKLOADS)
 
 RunCheck = Callable[[AnyCheck, Evidence], list[Finding]]
 
@@ -81,10 +84,14 @@ def check_all(checks: Iterable[AnyCheck], evidence: Evidence, run: RunCheck | No
     """Return the findings of the checks with their notes, and what was not tested. `run` replaces `run_check`."""
     run = run or run_check
     checks = tuple(checks)
+    without_data = [NO_DATA] if is_without_data(evidence) else []
+    if without_data:
+        checks = tuple(check for check in checks if check not in CHECKS_OF_DATA)
     not_tested = [row.check for row in BUILT_IN_CHECKS.values() if row.use is Use.NOT_TESTED]
     findings = [
         *_findings_of(checks, evidence, run),
         *_other_workloads(evidence, checks),
+        *without_data,
         *_findings_of(not_tested, evidence, run),
     ]
     linked = with_consequences(findings, evidence)

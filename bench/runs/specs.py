@@ -197,7 +197,8 @@ def prepare_case(
                 search=search,
                 ending=ending,
             )
-            return _for_rounds(spec, body, workload, known), test
+            has_data = not definition.why_unsupported("workload")
+            return _for_rounds(spec, body, workload.needs if has_data else (), known), test
         case Steps() as body:
             limit_s += sum(step.seconds for step in body.steps if isinstance(step, Wait))
             return replace(spec, needs=body.needs, limit_s=limit_s), partial(play_steps, all_steps=body.steps)
@@ -205,8 +206,8 @@ def prepare_case(
             return _for_schedule(spec, body, workload), lambda cluster: Nemesis(cluster, case).play()
 
 
-def _for_rounds(spec: RunSpec, body: Rounds, workload: Workload, known: Mapping[str, Round]) -> RunSpec:
-    needs = dict.fromkeys(workload.needs)
+def _for_rounds(spec: RunSpec, body: Rounds, of_load: Sequence[str], known: Mapping[str, Round]) -> RunSpec:
+    needs = dict.fromkeys(of_load)
     for planned in body.rounds:
         if planned.name not in known:
             raise UserError(f"there is no round {planned.name!r}; see `list --all`, or pass its file with --rounds")

@@ -80,7 +80,7 @@ class SearchSpace(NamedTuple):
         without = unsupported_here(self.system)
         if self.flaw and "flaws" in without:
             raise UserError(f"cannot seed a bug into {self.system}: --flaw works only with the bundled node")
-        if reason := system.why_unsupported("workload"):
+        if reason := system.why_nothing_to_check():
             raise UserError(f"there is nothing to check: {reason}")
         check_unsupported(system)
         system.check_size(nodes or system.nodes)
@@ -96,13 +96,16 @@ class SearchSpace(NamedTuple):
             if supported:
                 example = supported[0]
                 why = f": {example.name} needs {example.minimum} nodes, {', '.join(example.needs)}"
+                if "workload" in without and "workload" in example.needs:
+                    why += ", and a round for a cluster without data must declare needs_writes=False"
             raise UserError(f"no round is left to play{why}; check --rounds, --faults, --nodes and `unsupported`")
-        checks = default_workload(system).checks
+        default = default_workload(system)
+        workloads = supported_workloads(system) or [default]
         return self._replace(
             without=without,
             rounds=tuple(playable),
             sizes=tuple(size for size in sizes if fitting(playable, size)),
-            workloads=tuple(workload.name for workload in supported_workloads(system) if workload.checks == checks),
+            workloads=tuple(workload.name for workload in workloads if workload.checks == default.checks),
             settings=tuple(filter(system.follows, NodeSettings.__struct_fields__)),
         )
 

@@ -212,6 +212,8 @@ def _untested_setups(search: Search) -> Iterator[Gap]:
     """Yield what another workload, description or disk model would test."""
     space = search.space
     system = space.system.definition
+    if system.why_unsupported("workload"):
+        return
     faults_hit = search.result.faults_hit
     others = [workload for workload in supported_workloads(system) if workload.name not in space.workloads]
     first_by_checks = {workload.checks: workload.name for workload in reversed(others)}

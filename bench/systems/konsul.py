@@ -4,6 +4,7 @@ import logging
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 
+from bench.core.capabilities import NEVER_DROPS_PEERS
 from bench.core.case import Plan
 from bench.core.operations import Request, Response
 from bench.core.status import DEFAULT_KEY, NodeStatus
@@ -47,7 +48,7 @@ class KonsulDefinition(SystemDefinition):
     }
 
     def obstacle(self, need: str) -> Obstacle | None:
-        reason = konsul_http.why_no_function(need)
+        reason = NEVER_DROPS_PEERS if need == "drops_peers" else konsul_http.why_no_function(need)
         return Obstacle(reason) if reason else None
 
 

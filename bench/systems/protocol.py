@@ -153,6 +153,8 @@ class SystemDefinition(abc.ABC):
     log_patterns = LogPatterns()
     expected: tuple[Expected, ...] = ()
     """The exits, log lines and outages that are by design."""
+    forgets_after_s: float | None = None
+    """The time after which a node has given up a silent peer, if the description states it."""
     http_scheme = ""
     """The scheme of the URL that is shown for a node, or "" unless clients use HTTP."""
     put_request = ""
@@ -193,6 +195,12 @@ class SystemDefinition(abc.ABC):
     def why_unsupported(self, need: str) -> str | None:
         obstacle = self.obstacle(need)
         return obstacle.reason if obstacle else None
+
+    def why_nothing_to_check(self) -> str | None:
+        """Return why no run can be VALID, or None if the system has a workload or reports views."""
+        if all(map(self.why_unsupported, ("workload", "members", "leader"))):
+            return f"{self.why_unsupported('workload')}; for a cluster without data, add [members] or [leader]"
+        return None
 
     @property
     def chosen_workload(self) -> Workload | None:

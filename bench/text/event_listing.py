@@ -11,7 +11,7 @@ from bench.core.evidence import Evidence
 from bench.core.operations import Operation
 from bench.core.timeline import ScenarioEnded, Started
 from bench.text import phrases
-from bench.text.events import Event, event_of, of_reported_leaders, of_states, of_timeline
+from bench.text.events import Event, event_of, of_member_lists, of_reported_leaders, of_states, of_timeline
 
 MAX_LISTED = 4
 """Limit on consecutive operations listed singly. For a client with at most this many, only repeats are folded."""
@@ -54,6 +54,7 @@ def _rows(evidence: Evidence) -> list[_Row]:
     rows = [_Row(event) for event in _events(evidence, "start", "stop", "role")]
     if not any(evidence.traces.values()):
         rows += map(_Row, (*of_reported_leaders(evidence.timeline), *of_states({}, evidence.timeline)))
+        rows += map(_Row, of_member_lists(evidence.timeline))
     counts = Counter(operation.client for operation in evidence.history)
     for operation in evidence.history:
         is_busy_client = counts[operation.client] > MAX_LISTED

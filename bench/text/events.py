@@ -326,6 +326,7 @@ def of_black_box(evidence: Evidence) -> Iterator[Event]:
     yield from of_faults(evidence.timeline)
     yield from of_states({}, evidence.timeline)
     yield from of_reported_leaders(evidence.timeline)
+    yield from of_member_lists(evidence.timeline)
     started: set[str] = set()
     for record in evidence.timeline:
         if isinstance(record, timeline.Started):
@@ -350,6 +351,21 @@ def of_reported_leaders(records: Iterable[Record]) -> Iterator[Event]:
             shown_terms.add(status.term)
             text = f"reported the role Leader in term {status.term}"
             yield Event(status.at_s, (status.node,), text, EventKind.ELECTED)
+
+
+def of_member_lists(records: Iterable[Record]) -> Iterator[Event]:
+    """Yield each change in a node's list of the members."""
+    last: dict[str, set[str]] = {}
+    for polled in select(records, timeline.ViewsPolled):
+        for view in polled.views:
+            if view.members is None:
+                continue
+            now = set(view.members)
+            before = last.get(view.node, now)
+            last[view.node] = now
+            for verb, changed in (("stopped listing", before - now), ("began to list", now - before)):
+                if changed:
+                    yield Event(polled.at_s, (view.node,), f"{verb} {listed(sorted(changed))}")
 
 
 def _update_links(

@@ -99,21 +99,33 @@ class _Steps:
     def results(self) -> Iterator[StepResult]:
         """Perform one step for each result. Each step assumes that the earlier ones have not failed."""
         yield self._perform("starts", self._start)
+        definition = self._system.definition
+        if definition.why_unsupported("workload") and not definition.why_nothing_to_check():
+            yield self._perform("finds the leader", self._find_leader)
+            yield self._perform("lists the members", self._list_members)
+            yield self._perform("restarts", self._restart_without_data)
+            return
         if self._has_keys:
             yield self._perform("writes", lambda: self._keys.write("hello"))
             yield self._perform("reads", self._read_keys)
             if self._cluster.supports("cas"):
                 yield self._perform("compares and sets", self._keys.try_compare_and_set)
             yield self._perform("finds the leader", self._find_leader)
+            yield from self._members_step()
             yield self._perform("restarts", self._restart_with_keys)
             yield self._perform("passes the checks", self._load_and_check)
         else:  # Only the ending can read such a workload back, and the ending needs the leader.
             yield self._perform("responds", self._await_service)
             yield self._perform("finds the leader", self._find_leader)
+            yield from self._members_step()
             yield self._perform("writes", self._load)
             yield self._perform("reads", self._check)
             yield self._perform("restarts", self._restart_and_check)
         yield self._perform("keeps its data in {data}", self._locate_data)
+
+    def _members_step(self) -> Iterator[StepResult]:
+        if self._cluster.supports("members"):
+            yield self._perform("lists the members", self._list_members)
 
     def _perform(self, step: str, function: Callable[[], str]) -> StepResult:
         self._step = step
@@ -188,7 +200,7 @@ class _Steps:
 
     def _await_service(self) -> str:
         """Wait for the probe that every run sends to a new cluster."""
-        if reason := self._system.definition.why_unsupported("workload"):
+        if reason := self._system.definition.why_nothing_to_check():
             raise StepError("the description has no writes and reads, so nothing can be checked", reason)
         self._await_stage("service", "correct that request or function")
         return "a node serves the client"
@@ -208,6 +220,12 @@ class _Steps:
         if self._has_keys:
             self._keys.write("led", on=[leader], advice=advice)
         return f"a majority follows {leader}"
+
+    def _list_members(self) -> str:
+        self._backend.require("members")
+        advice = 'make `members` give the names or addresses of all members; or add member_lists = "leader"'
+        self._await_stage("members", advice)
+        return "the nodes list each other"
 
     def _restart_all(self, *, copy_disks: bool = False) -> None:
         cluster = self._cluster
@@ -313,6 +331,14 @@ class _Steps:
             advice += '. If it must keep some elsewhere, set unsupported = ["older_disk"]'
             raise StepError(f"{preface} {error}", advice) from None
         return "an older copy of that folder brings back the older value"
+
+    # The step of a cluster without data
+
+    def _restart_without_data(self) -> str:
+        self._backend.require("restart")
+        self._restart_all()
+        self._check()
+        return "the views agree again after all nodes were killed"
 
     # The steps of any other workload
 

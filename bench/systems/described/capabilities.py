@@ -82,6 +82,14 @@ def _has_only_commands(definition: Defined) -> bool:
     return not (description.client or description.put or description.actions or description.ready)
 
 
+def _may_drop_peers(definition: Defined) -> bool:
+    """Return whether it is worth a wait. The members of a store with a leader are usually a fixed configuration."""
+    if definition.description.forgets_after:
+        return bool(definition.covered & {"members", "leader"})
+    has_workload = bool(definition.covered.intersection((*FUNCTIONS, "generator")))
+    return "members" in definition.covered and not (has_workload and "leader" in definition.covered)
+
+
 _LEADER = _keys("leader", "leader", "finding the leader", "add [leader] or a function leader")
 
 # These two widen a search, but no scenario needs them.
@@ -159,6 +167,13 @@ REQUIREMENTS = (
     ),
     *map(_request, FUNCTIONS),
     _LEADER._replace(advice=f'{_LEADER.advice}, or unsupported = ["leader"] if there is none'),
+    _keys("members", "members", "the members", "add [members] or a function members"),
+    Requirement(
+        "`forgets_after`; or `members`, unless it has both `leader` and a workload",
+        ("drops_peers",),
+        "if nodes give up a silent peer, report their views, and add forgets_after = SECONDS",
+        _may_drop_peers,
+    ),
     _keys("term", "terms", "terms", "add term to [leader]"),
     _keys(
         "last_index commit_index applied_index get_all",

@@ -19,7 +19,7 @@ from bench.systems.described.http import templates_of
 from bench.systems.described.node import search_path
 from bench.systems.described.releases import Release
 from bench.systems.described.schema import ACTIONS, GUARANTEES, Description, NodeAction, decode_inline, locate, read
-from bench.systems.described.status import NUMBERS
+from bench.systems.described.status import NUMBERS, QUERIES
 from bench.systems.described.templates import fields_in, fill, settings_fields
 from bench.systems.files import with_mentioned
 from bench.systems.protocol import Obstacle, SystemDefinition
@@ -55,6 +55,7 @@ class Definition(SystemDefinition):
         self.disk = description.disk
         self.log_patterns = description.log
         self.expected = description.expected
+        self.forgets_after_s = description.forgets_after
         self.nodes = len(self.roles) or description.nodes
         self.http_scheme = "" if description.put is None else description.scheme
         self.put_request = _put_request(description)
@@ -103,8 +104,10 @@ class Definition(SystemDefinition):
     def _required_functions(self, client: ClientFile) -> list[str]:
         """Return `connect`, the functions that the closest workload lacks, and those that actions refer to."""
         required = ["connect"]
-        if not client.workload:
-            served = {*client.functions, *templates_of(self.description)}
+        served = {*client.functions, *templates_of(self.description)}
+        has_views = not {*client.functions, *self.description.actions}.isdisjoint(QUERIES)
+        is_without_data = has_views and served.isdisjoint(FUNCTIONS)
+        if not client.workload and not is_without_data:
             required += [name for name in _functions_of_closest_workload(served) if name not in served]
         for name, action in self.description.actions.items():
             if not action.path and not action.command:
@@ -214,6 +217,8 @@ class Definition(SystemDefinition):
         if reason is not None:
             raise UserError(f"cannot intercept the command's system calls: {reason}")
         _ = self.chosen_workload  # Loads the client file, which imports its libraries.
+        if self.guarantees.get("member_lists") == "leader" and self.why_unsupported("leader"):
+            raise self.error_at("member_lists", "no node reports the leader; add [leader], or remove this key")
         self.release.install(progress)
         for key, find in (("command", self.release.programs), ("probe", self.release.probe)):
             try:

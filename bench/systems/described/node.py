@@ -50,7 +50,7 @@ def node_fields(node: NodePlan, peers: Mapping[str, NodePlan]) -> dict[str, str]
     """Return the template fields that differ between nodes."""
     number = list(peers).index(node.name) + 1
     fields = {"node": node.name, "n": str(number), "data": str(node.data), "folder": str(node.folder)}
-    addresses = {**node.ports, **node.helper_ports, "public": node.proxy}
+    addresses = {"client": node.listen, **node.ports, **node.helper_ports, "public": node.proxy}
     addresses |= {f"{name}.public": address for name, address in node.proxies.items()}
     for name, address in addresses.items():
         fields |= {name: str(address), f"{name}.host": address.host, f"{name}.port": str(address.port)}
@@ -165,6 +165,8 @@ class DescribedNode(ProgramProcess):
         """Why the action after the start has not succeeded yet, or ""."""
         self.last_query = ""
         """The result or error of the last status query, for error messages."""
+        self.last_members = ""
+        """The same for the members."""
         self.status_error = ""
         """The error of the last status query, if it is one of the client."""
         env = {name: fill(value, fields) for name, value in description.env.items()}
@@ -363,7 +365,10 @@ class DescribedNode(ProgramProcess):
         """Return whether the description passes this port to the node."""
         description = self.description
         templates = (description.command, description.prepare, description.env, description.files, description.each)
-        return not fields_in(templates).isdisjoint((port, f"{port}.port"))
+        names = [port]
+        if "client" not in description.ports and port == description.first_port_for("clients"):
+            names.append("client")
+        return any(field.removesuffix(".port") in names for field in fields_in(templates))
 
     def close_idle_connections(self) -> None:
         with contextlib.suppress(queue.Empty):
@@ -382,5 +387,5 @@ def _started_sign(description: Description) -> str:
     client_port = description.first_port_for("clients")
     peer_port = description.first_port_for("peers")
     templates = f"{description.command}{description.prepare}{description.env}{description.files}"
-    port = client_port if "{" + client_port in templates else peer_port
-    return "{" + port + "}"
+    is_given = "{" + client_port in templates or ("client" not in description.ports and "{client" in templates)
+    return "{" + (client_port if is_given else peer_port) + "}"

@@ -8,9 +8,11 @@ import re
 from base64 import b64encode
 from collections.abc import Iterable, Mapping
 
+from bench.analysis import views
 from bench.core.evidence import Evidence
 from bench.core.operations import Outcome, Response
-from bench.core.status import NodeStatus, leader_among
+from bench.core.status import NodeStatus, leader_among, view_of
+from bench.core.timeline import ViewsPolled
 from bench.core.workload import Workload
 from bench.systems.described.definition import Definition
 from bench.systems.described.functions import CallError, ClientFile, FunctionConnection
@@ -115,3 +117,20 @@ def why_no_leader(
     # Prefer a node whose query failed, and then one that is queried at all.
     node = min(statuses, key=lambda node: (statuses[node] is not None, node in without_clients))
     return definition.at_action(action, f"{nodes[node].last_query} (on {node})")
+
+
+def why_not_listed(
+    definition: Definition, statuses: Mapping[str, NodeStatus | None], nodes: Mapping[str, DescribedNode]
+) -> str:
+    action = "members" if "members" in definition.actions else "status"
+    member_lists = definition.guarantees.get("member_lists", "all")
+    reported = []
+    for node, status in statuses.items():
+        if status is None:
+            return definition.at_action(action, f"{nodes[node].last_query} (on {node})")
+        reported.append(view_of(status, has_leader=False, member_lists=member_lists))
+    found = next(views.of_members(ViewsPolled(0, 0, tuple(reported)), list(statuses)), None)
+    if found is None:
+        return ""
+    node = found.nodes[-1]
+    return definition.at_action(action, f"{found.sentence}; on {node}, {nodes[node].last_members}")

@@ -23,7 +23,7 @@ from msgspec import inspect
 from bench.checkers.logs import LogPatterns
 from bench.core import encodings
 from bench.core.body import MAX_NODES
-from bench.core.case import Count, Patience, Settings
+from bench.core.case import Count, Patience, PositiveSeconds, Settings
 from bench.core.expected import Expected
 from bench.systems.described.extending import with_base
 from bench.systems.described.templates import fields_in, settings_fields
@@ -49,6 +49,7 @@ GUARANTEES = {
     "isolation": RUN_LEVELS,
     "delivery": ("at-least-once", "at-most-once", "exactly-once"),
     "served_by": ("all", "leader"),
+    "member_lists": ("all", "leader"),
     "consistency": ("linearizable", "eventual"),
     "deletes": ("idempotent", "strict"),
     "monotonic_reads": ("none", "stale", "all"),
@@ -284,6 +285,9 @@ class Description(_Table, frozen=True, kw_only=True):
     fixed_ports: dict[Word, Annotated[int, msgspec.Meta(ge=1024, le=65535)]] = {}
     """The ports that must have the same number on every node, as in `{ peer = 7946 }`. Each node then gets its own
     loopback address."""
+    forgets_after: PositiveSeconds | None = None
+    """The seconds after which a node has given up a silent peer for good. Some rounds keep a partition for this long.
+    Without this key, they keep it until the nodes have dropped each other from their lists."""
     join_arguments: str | None = None
     """Set this if a node cannot run before it is a member. A node that joins then gets these arguments after its
     `command`, as in `"--initial-cluster-state existing"`."""
@@ -315,7 +319,8 @@ class Description(_Table, frozen=True, kw_only=True):
     leader: LeaderAction | None = None
     """Returns the leader according to one node, within one second. Most scenarios and many rounds need it."""
     members: NodeAction | None = None
-    """Returns any text or list that has the members' names or addresses. `join` and `leave` need it."""
+    """Returns any text or list that has the names or addresses of the members according to one node. The bench checks
+    that these lists converge. `join` and `leave` need it."""
     status: StatusAction | None = None
     """Returns everything that a node reports in one query, in place of `leader` and `members`."""
     join: NodeAction | None = None
@@ -352,6 +357,9 @@ class Description(_Table, frozen=True, kw_only=True):
     served_by: str = ""
     """Set this to `"all"` if every member must serve clients, or to `"leader"` if followers may refuse. Without this
     key, the bench infers it from the run."""
+    member_lists: str = ""
+    """Set this to `"leader"` if only the leader's list of the members counts. Without this key, every member must list
+    every other member once the faults are healed."""
     leaders: str = ""
     """Set this to `"one-at-a-time"` if a leader steps down before another can be elected, as with a lease. Without this
     key, the leaders of different terms may overlap."""
@@ -518,7 +526,8 @@ class Description(_Table, frozen=True, kw_only=True):
     def _node_fields(self) -> list[str]:
         """Return the template fields that have a value for each node."""
         public = [f"{name}.public" for name, use in self.all_ports.items() if "clients" in use]
-        return [*FIELDS, *self._addresses([*self.all_ports, "public", *public]), *self.options]
+        ports = dict.fromkeys((*self.all_ports, "client"))
+        return [*FIELDS, *self._addresses([*ports, "public", *public]), *self.options]
 
     def _fields_by_key(self) -> dict[str, list[str]]:
         """Return the fields that the templates under each key may use."""
@@ -546,6 +555,8 @@ class Description(_Table, frozen=True, kw_only=True):
         for name, request in (("put", self.put), ("get", self.get)):
             if request is not None:
                 texts[f"{name}.path"] = request.path
+        if self.members is not None:
+            texts["members.path"] = self.members.path
         for location, text in texts.items():
             if text.startswith(PLACEHOLDER):
                 yield location, f"this is still a TODO; replace it with {text.removeprefix(PLACEHOLDER)}"

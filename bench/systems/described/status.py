@@ -69,6 +69,7 @@ class StatusReader:
         if reported.get("own_id") is not None:
             self._names_by_id[str(reported["own_id"])] = node
         leader = self._leader_in(reported.get("leader"), node)
+        running.last_members = f"the query for the members returned {reported.get('members')!r:.100}"
         members = sorted(set(self.nodes_in(reported["members"]))) if "members" in reported else default_members
         return NodeStatus(
             name=node,

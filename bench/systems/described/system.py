@@ -13,7 +13,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, S
 from contextlib import AbstractContextManager
 from functools import cached_property, partial
 from pathlib import Path
-from typing import Literal, get_args
+from typing import Literal
 
 from msgspec.structs import replace
 
@@ -57,8 +57,8 @@ PROBE_TIMEOUT_S = 5.0
 """The timeout of one attempt of `started`, `ready` or a first request, before it is multiplied by the patience."""
 POLL_S = 0.02
 
-Stage = Literal["actions", "service", "leader"]
-"""A part of a cluster's first start: `init`, `started` and `ready` succeed; a node serves; a leader is reported."""
+Stage = Literal["actions", "service", "leader", "members"]
+"""A part of a cluster's first start: its actions succeed; a node serves; one leads; the nodes list each other."""
 
 
 class DescribedSystem(System):
@@ -237,8 +237,14 @@ class DescribedSystem(System):
             return ""
         return self._diagnosis.likely_mistake() if has_timed_out else self._diagnosis.find_mistake()
 
-    def form_cluster(self, stages: Collection[Stage] = get_args(Stage)) -> Iterator[str]:
-        """Run these `stages` of a first start, and yield the reason for each wait. A later call may repeat a stage."""
+    def form_cluster(self, stages: Collection[Stage] = ()) -> Iterator[str]:
+        """Run these `stages` of a first start, and yield the reason for each wait. A later call may repeat a stage.
+
+        By default, a store has formed once it serves, and a cluster without data once its nodes list each other.
+        """
+        if not stages:
+            has_workload = not self.definition.why_unsupported("workload")
+            stages = ("actions", "service", "leader") if has_workload else ("actions", "leader", "members")
         for reason in self._form_cluster(stages):
             self._diagnosis.last_reason = reason
             yield reason
@@ -264,6 +270,13 @@ class DescribedSystem(System):
         if "leader" in stages and "leader" in self.definition.covered:
             has_written = bool(workloads) and workloads[0].write is not None
             yield from self._wait_for_leader(members, has_written)
+        if "members" in stages and not self.definition.why_unsupported("members"):
+            while why := self._why_not_listed(members):
+                yield why
+
+    def _why_not_listed(self, members: Sequence[str]) -> str:
+        statuses = {node: self.status(self._peers[node]) for node in members}
+        return probes.why_not_listed(self.definition, statuses, self._nodes)
 
     def _wait_for_action(self, name: str, node: str, timeout_s: float) -> Iterator[str]:
         """Repeat an action until it succeeds. Like the other `_wait_for` methods, yield why each attempt failed."""

@@ -12,8 +12,10 @@ import pytest
 from bench.api import CLIENT, Link
 from bench.cluster import Cluster
 from bench.cluster.scenario import Scenario
+from bench.control.commands import Commands
 from bench.core.timeline import Bypassed, Status, select
 from bench.core.verdict import Verdict
+from bench.live.backend import LiveCluster
 from bench.report.terminal import explain
 from bench.runs.runner import Run, run_scenario
 from bench.runs.scenario_files import SCENARIOS
@@ -82,3 +84,14 @@ def test_a_client_that_discovers_a_node_is_a_bypass_unless_it_maps_the_address(
     done = run(tmp_path, play)
     assert done.verdict is (Verdict.VALID if maps_addresses else Verdict.UNKNOWN), explain(done.stored)
     assert maps_addresses or "client->n1 was bypassed" in done.decisive.reason
+
+
+def test_the_status_shows_the_leader_of_every_shard(tmp_path: Path) -> None:
+    def play(cluster: Cluster) -> None:
+        assert isinstance(cluster, LiveCluster)
+        status = Commands(cluster, on_down=print).status()
+        assert [row["role"] for row in status["nodes"]] == ["Leader"] * 3
+        assert not status["disagreements"]
+
+    done = run(tmp_path, play)
+    assert done.verdict is Verdict.VALID, explain(done.stored)

@@ -49,6 +49,8 @@ function show(newer) {
   document.title = `${$("#leader").textContent} · Raft bench`;
   showActivity(cluster.clients);
   showAlerts(cluster);
+  $("#views").replaceChildren(...cluster.disagreements.map(({ words, for_s }) =>
+    create("li", { textContent: `For ${for_s} s, ${words}` })));
   cluster.nodes.forEach(showNode);
   cluster.applications.forEach(showApplication);
   for (const button of $("#matrix").querySelectorAll("button")) showLink(button);
@@ -62,6 +64,7 @@ function headline() {
   const leaders = cluster.nodes.filter((row) => row.role === "Leader");
   const leader = leaders.find((row) => row.node === cluster.leader);
   if (!leader) return "no node leads";
+  if (!cluster.has_one_leader) return `${leaders.map((row) => row.node).join(", ")} lead the shards`;
   if (leader.term !== null) return `${leader.node} leads in term ${leader.term}`;
   return leaders.length > 1 ? `${leaders.map((row) => row.node).join(", ")} claim to lead` : `${leader.node} leads`;
 }

@@ -8,7 +8,7 @@ import pytest
 
 from bench.analysis.periods import fault_periods
 from bench.checkers.crashes import no_node_crashes
-from bench.checkers.liveness import service_recovers
+from bench.checkers.liveness import recovery_deadline_s, service_recovers
 from bench.cluster import Cluster
 from bench.core.case import Case, NodeSettings, Settings
 from bench.core.operations import AdminRequest, Join, Leave, TakeSnapshot, Transfer
@@ -16,7 +16,6 @@ from bench.core.schedule import Admin, AnyAction, Clients, Schedule
 from bench.core.status import NodeStatus
 from bench.core.timeline import Converged, EndingBegan, EndingFinished, Killed, StallOutcome, select
 from bench.core.verdict import Verdict, by_precedence
-from bench.ending.attempt import stall_timeout_s
 from bench.runs.checking import check_all
 from bench.simulated.backend import SimulatedBackend
 from bench.workloads.key_value.durability import acknowledged_writes_survive
@@ -91,7 +90,7 @@ class Starved(SimulatedBackend):
 
 def test_served_requests_extend_the_recovery_deadline() -> None:
     backend = run_faults(Clients(at_s=0.5, for_s=1.5, number=1), kind=Starved)
-    assert backend.now_s > BEFORE_S + 3 + stall_timeout_s(backend)
+    assert backend.now_s > BEFORE_S + 3 + recovery_deadline_s(backend.plan.settings)
 
 
 @pytest.mark.parametrize("what", [Leave("leader"), Leave("follower"), Join("follower"), Transfer("follower")])

@@ -79,3 +79,15 @@ def test_the_templates_cover_a_system_without_failover_and_one_that_starts_in_st
     written = files()
     assert "cluster.restart(writer)" in written["test_mydb.py"]
     assert re.findall(r"# def (\w+)\(db\):", written["mydb_client.py"]) == ["leader", "init", "ready"]
+
+
+@pytest.mark.parametrize("options", ["", "--client"])
+def test_a_cluster_without_data_needs_only_its_members(options: str) -> None:
+    bench(f"init --no-data {options}")
+    description = Path("mydb.toml")
+    description.write_text(re.sub('"TODO: .*"', '"/mine"', description.read_text()))
+
+    definition = SystemSpec.parse("mydb.toml").definition
+
+    assert definition.why_unsupported("workload")
+    assert definition.why_nothing_to_check() is None

@@ -1,0 +1,102 @@
+"""OUTAGE: the nodes of a healthy cluster kept different views of its members or its leader.
+
+This check covers the time between faults. In the ending, the same comparison is an obligation, which also earns VALID.
+"""
+
+import math
+from collections.abc import Iterator, Sequence
+from dataclasses import replace
+
+from bench.analysis import views
+from bench.analysis.backoff import backoff_periods
+from bench.analysis.periods import cluster_fault_periods, down_periods, stall_periods, with_lasting_strands
+from bench.analysis.roster import Roster
+from bench.checkers.liveness import OUTAGES_OF_STALLS, SPLIT_VIEWS, Outage, first_unexpected, recovery_deadline_s
+from bench.core.evidence import Evidence
+from bench.core.operations import Access
+from bench.core.timeline import EndingBegan, EndingFinished, Ready, ViewsPolled
+from bench.core.verdict import Finding, Verdict
+
+CHECK = "views_converge"
+
+
+def views_converge(evidence: Evidence) -> list[Finding]:
+    """Check that the views of a cluster without faults never differ for as long as it may take to recover.
+
+    Only a live run has this check, because only its nodes are polled all the time.
+    """
+    ready = next(evidence.records(Ready), None)
+    if ready is None:
+        return []
+    outages = [outage for calm in _calm_periods(evidence, ready) for outage in _outages(evidence, ready, *calm)]
+    finding = first_unexpected(outages, evidence, Finding(CHECK, Verdict.SKIPPED, "the views differed by design"))
+    return [finding] if outages else _undecided(evidence)
+
+
+def _undecided(evidence: Evidence) -> list[Finding]:
+    """List as not tested the views that still differ at the end of a run without an ending."""
+    polls = list(evidence.records(ViewsPolled))
+    if not polls or any(evidence.records(EndingBegan)):
+        return []
+    found = views.disagreements(polls[-1], Roster.of(evidence).with_clients)
+    reason = f"at the end, no deadline had passed yet, but {views.summary(found)}"
+    return [Finding(CHECK, Verdict.SKIPPED, reason)] if found else []
+
+
+def _calm_periods(evidence: Evidence, ready: Ready) -> Iterator[tuple[float, float]]:
+    """Yield the periods without faults, restarts and operators' requests that are longer than the deadline."""
+    faults = with_lasting_strands(cluster_fault_periods(evidence))
+    periods = (*faults, *backoff_periods(evidence.timeline), *stall_periods(evidence))
+    busy = [(period.since_s, period.until_s + period.delay_s) for period in periods]
+    busy += [(period.since_s, period.until_s + evidence.restart_s) for period in down_periods(evidence)]
+    busy += [(op.invoked_s, op.completed_s) for op in evidence.history if op.request.access is Access.ADMIN]
+    since_s = ready.at_s
+    for began_s, ended_s in sorted([*busy, (evidence.end_s, math.inf)]):
+        if began_s - since_s > recovery_deadline_s(evidence.settings):
+            yield since_s, began_s
+        since_s = max(since_s, ended_s)
+
+
+def _outages(evidence: Evidence, ready: Ready, calm_since_s: float, calm_until_s: float) -> Iterator[Outage]:
+    """Yield each disagreement of a calm period that has outlasted the deadline."""
+    members = Roster.of(evidence.until(calm_until_s)).with_clients
+    polls = [polled for polled in evidence.records(ViewsPolled) if polled.at_s <= calm_until_s]
+    for split_s, agreed_s in _splits(polls, members):
+        since_s = max(split_s, calm_since_s)
+        until_s = min(agreed_s, calm_until_s)
+        due_s = since_s + recovery_deadline_s(evidence.settings)
+        if until_s < due_s or _reaches_stalled_ending(evidence, since_s, until_s):
+            continue
+        if ready.has_workload and not _has_written(evidence, since_s, (since_s + due_s) / 2):
+            continue  # An idle cluster need not make progress, and one that refuses writes has another finding.
+        known = [polled for polled in polls if polled.at_s <= due_s]
+        found = views.disagreements(known[-1], members)
+        reason = f"without a fault, the views differed for {until_s - since_s:.1f} s: {views.summary(found)}"
+        nodes = tuple(dict.fromkeys(node for disagreement in found for node in disagreement.nodes))
+        finding = Finding(CHECK, Verdict.OUTAGE, reason, due_s, views.describe_starts(known, members))
+        yield Outage(replace(finding, nodes=nodes, since_s=since_s, situation=SPLIT_VIEWS), agreed_s - since_s)
+
+
+def _splits(polls: Sequence[ViewsPolled], members: Sequence[str]) -> Iterator[tuple[float, float]]:
+    """Yield the periods in which every poll has a disagreement. The last may have no end."""
+    split_s = None
+    for polled in polls:
+        is_split = len(polled.views) >= len(members) and bool(views.disagreements(polled, members))
+        if is_split and split_s is None:
+            split_s = polled.at_s
+        elif not is_split and split_s is not None:
+            yield split_s, polled.at_s
+            split_s = None
+    if split_s is not None:
+        yield split_s, math.inf
+
+
+def _reaches_stalled_ending(evidence: Evidence, since_s: float, until_s: float) -> bool:
+    """Return whether `service_recovers` reports this outage. That finding also says what has ended it."""
+    stalled = (ended for ended in evidence.records(EndingFinished) if ended.outcome in OUTAGES_OF_STALLS)
+    return any(since_s <= ended.at_s and ended.since_s <= until_s for ended in stalled)
+
+
+def _has_written(evidence: Evidence, since_s: float, until_s: float) -> bool:
+    writes = (op for op in evidence.history if op.ok and op.request.access is Access.WRITE)
+    return any(since_s <= write.invoked_s <= until_s for write in writes)

@@ -1,0 +1,72 @@
+"""Rounds whose faults last until the nodes have given each other up. Afterwards, their views must converge again."""
+
+from bench.api import Cluster, Crash, Pause, RoundContext, fault_round
+
+FORGOTTEN_S = 35.0
+"""Many systems keep contacting a peer for 30 s after they have dropped it from their list."""
+FIRST_CONTACT_S = 5.0
+"""The time for a node that starts to try its peers, and to give up."""
+
+
+@fault_round(
+    needs=lambda fault: ["drops_peers", fault],
+    each={"fault": ["cut", "pause", "crash"]},
+    sources=lambda fault: "emqx#11157" if fault == "cut" else "",
+    weight=4,
+    nodes=2,
+    needs_writes=False,
+)
+def dropped_node(cluster: Cluster, context: RoundContext, fault: str) -> None:
+    """Cut a node off, pause it or kill it, until the others have dropped it from their lists.
+
+    This finds a node that never rejoins.
+    """
+    node = context.rng.choice(context.load.nodes)
+    if fault == "cut":
+        context.partition(node)
+    else:
+        cluster.begin(Pause(node) if fault == "pause" else Crash(node))
+    context.wait_until_given_up(node)
+
+
+@fault_round(needs=["drops_peers", "cut"], sources="mimir#16254", weight=8, nodes=2, needs_writes=False)
+def long_partition(cluster: Cluster, context: RoundContext) -> None:
+    """Split the cluster until the sides have dropped each other from their lists, and for 35 s more.
+
+    This finds sides that stay split, because neither contacts the other again.
+    """
+    minority = split(cluster, context)
+    context.wait_until_given_up(minority, longer_s=FORGOTTEN_S)
+
+
+@fault_round(needs=["drops_peers", "cut", "crash"], sources="weaviate#8246", weight=4, nodes=2, needs_writes=False)
+def restart_in_partition(cluster: Cluster, context: RoundContext) -> None:
+    """Split the cluster until the sides have dropped each other, and restart a node before the partition heals.
+
+    This finds a node that looks for its peers only when it starts.
+    """
+    minority = split(cluster, context)
+    context.wait_until_given_up(minority)
+    context.crash(context.rng.choice((minority[0], *cluster.nodes)), restart=True)
+    cluster.wait(FIRST_CONTACT_S)
+
+
+@fault_round(needs=["drops_peers", "cut", "crash"], weight=4, nodes=2, needs_writes=False)
+def start_in_partition(cluster: Cluster, context: RoundContext) -> None:
+    """Kill all nodes, and start them in a network that is already split.
+
+    This finds sides that each form a cluster of their own, and never merge.
+    """
+    cluster.begin(Crash(cluster.nodes))
+    minority = split(cluster, context)
+    cluster.start(cluster.nodes, wait=False)
+    cluster.wait(FIRST_CONTACT_S)
+    context.wait_until_given_up(minority)
+
+
+def split(cluster: Cluster, context: RoundContext) -> list[str]:
+    """Cut at most half of the nodes off from the others, and return them."""
+    size = context.rng.randint(1, len(cluster.nodes) // 2)
+    minority = context.rng.sample(cluster.nodes, size)
+    context.partition(minority)
+    return minority

@@ -1,0 +1,104 @@
+"""A cluster without data: views that stay split are an OUTAGE, and views that converge are VALID."""
+
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+from click.testing import CliRunner
+
+from bench.api import Cluster, Settings
+from bench.cluster.scenario import Scenario
+from bench.commands.main import cli
+from bench.control.commands import Commands
+from bench.core.case import Case, PlannedRound, Rounds
+from bench.core.verdict import Verdict
+from bench.ending.ending import EndingMode
+from bench.live.backend import LiveCluster
+from bench.report.terminal import explain
+from bench.rounds import ROUNDS
+from bench.runs.runner import Run, run_case, run_scenario
+from tests.live.clusters import TOYS
+from tests.marks import long_except
+
+pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
+
+SYSTEM = TOYS / "members.toml"
+WITHOUT_WRITES = [name for name, known in ROUNDS.items() if "workload" not in known.needs]
+SENTENCES = {"no_rejoin": "not list n3", "sticky_leader": "n1 and n2 name n1 as the leader, but n3 names n3"}
+CONTROLS = {
+    **{f"dropped_node[{fault}]": "no_rejoin" for fault in ("cut", "pause", "crash")},
+    "long_partition": "no_rejoin",
+    "restart_in_partition": "no_rejoin",
+    "start_in_partition": "joins_once",
+}
+"""The flaw of the toy that each round finds."""
+
+
+def run(folder: Path, play: Callable[[Cluster], None], flaw: str = "none", patience: float = 1) -> Run:
+    settings = Settings(patience=patience)
+    scenario = Scenario(name="views", family="views", description="", play=play, nodes=3, settings=settings)
+    return run_scenario(scenario, runs=folder, world="live", system=f"{SYSTEM}@flaw={flaw}")
+
+
+def test_views_that_converge_are_valid_and_the_status_shows_them_meanwhile(tmp_path: Path) -> None:
+    def play(cluster: Cluster) -> None:
+        assert isinstance(cluster, LiveCluster)
+        with cluster.network.isolated("n3"):
+            cluster.wait_until_dropped("n3")
+            assert not cluster.lists("n1", "n3")
+            shown = Commands(cluster, on_down=print).status()["disagreements"]
+            assert any("not list" in disagreement["words"] for disagreement in shown)
+        cluster.wait_until_listed("n3")
+        cluster.wait_until_converged()
+
+    done = run(tmp_path, play)
+
+    assert done.verdict is Verdict.VALID, explain(done.stored)
+    reasons = {finding.check: (finding.verdict, finding.reason) for finding in done.findings}
+    assert reasons["the checks of data"][0] is Verdict.SKIPPED
+    assert "agreed on its members and its leader" in reasons["service_recovers"][1]
+    assert "served" not in reasons["service_recovers"][1]
+
+
+@pytest.mark.parametrize("flaw", SENTENCES)
+def test_views_that_stay_split_are_an_outage(flaw: str, tmp_path: Path) -> None:
+    def play(cluster: Cluster) -> None:
+        with cluster.network.isolated("n3"):
+            cluster.wait_until_dropped("n3")
+            cluster.wait_until(lambda: cluster.leads("n3"), "n3 leads its side")
+
+    done = run(tmp_path, play, flaw, patience=0.05)
+
+    assert done.verdict is Verdict.OUTAGE, explain(done.stored)
+    assert SENTENCES[flaw] in done.decisive.reason
+    assert str(done.decisive.situation) == "split views after cut"
+
+
+@pytest.mark.parametrize("name", long_except(["dropped_node[cut]"], WITHOUT_WRITES))
+@pytest.mark.timeout(300)
+def test_a_round_without_writes_reaches_its_state(name: str, tmp_path: Path) -> None:
+    done = run_scenario(ROUNDS[name], runs=tmp_path, world="live", system=str(SYSTEM))
+
+    assert done.verdict is Verdict.VALID, explain(done.stored)
+    assert done.coverage.reached
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("name", CONTROLS)
+@pytest.mark.timeout(300)
+def test_a_fault_that_outlasts_the_lists_finds_a_node_that_never_rejoins(name: str, tmp_path: Path) -> None:
+    flaw = CONTROLS[name]
+    body = Rounds(rounds=(PlannedRound(name),))
+    case = Case(system=f"{SYSTEM}@flaw={flaw}", workload="keys", settings=Settings(patience=0.2), body=body)
+
+    done = run_case(case, runs=tmp_path, world="live", ending=EndingMode.QUICK)
+
+    assert done.verdict is Verdict.OUTAGE, explain(done.stored)
+    assert "not list" in done.decisive.reason
+
+
+def test_doctor_tries_a_cluster_without_data(tmp_path: Path) -> None:
+    result = CliRunner().invoke(cli, ["doctor", "--system", str(SYSTEM)], env={"BENCH_RUNS": str(tmp_path)})
+
+    assert result.exit_code == 0, result.output
+    assert "the views agree again" in result.output

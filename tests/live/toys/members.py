@@ -1,0 +1,70 @@
+"""A cluster without data. A node lists the peers that respond, and the first of its members is the leader.
+
+Usage: members.py FLAW NAME PORT NAME=ADDRESS...
+
+* no_rejoin: a node never contacts a peer again once it has dropped it.
+* joins_once: a node gives up a peer that it cannot reach when it starts.
+* sticky_leader: a node that has led a part of the cluster never steps down.
+"""
+
+import contextlib
+import json
+import sys
+import threading
+import time
+from http.client import HTTPConnection, HTTPException
+from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+FLAW, NAME, PORT, *PEERS = sys.argv[1:]
+DROP_AFTER_S = 1.5
+INTERVAL_S = 0.1
+STARTED_S = time.monotonic()
+members = {NAME}
+has_led_a_part = False
+
+
+def watch(peer: str, address: str) -> None:
+    global has_led_a_part
+    failures = 0
+    heard_s = 0.0
+    connection = HTTPConnection(address, timeout=DROP_AFTER_S / 3)
+    while True:
+        failures += 1
+        try:
+            connection.request("GET", "/")
+            connection.getresponse().read()
+        except (OSError, HTTPException):
+            connection.close()
+        else:
+            failures = 0
+            heard_s = time.monotonic()
+            members.add(peer)
+        if peer in members and failures >= 3 and time.monotonic() > heard_s + DROP_AFTER_S:
+            members.discard(peer)
+            has_led_a_part |= min(members) == NAME
+            if FLAW == "no_rejoin":
+                return
+        if FLAW == "joins_once" and not heard_s and time.monotonic() > STARTED_S + 3 * DROP_AFTER_S:
+            return
+        time.sleep(INTERVAL_S)
+
+
+class Handler(BaseHTTPRequestHandler):
+    protocol_version = "HTTP/1.1"
+    disable_nagle_algorithm = True
+
+    def do_GET(self) -> None:
+        leader = NAME if FLAW == "sticky_leader" and has_led_a_part else min(members)
+        body = json.dumps({"members": sorted(members), "leader": leader}).encode()
+        with contextlib.suppress(OSError):
+            self.send_response_only(200)
+            self.send_header("Content-Length", str(len(body)))
+            self.end_headers()
+            self.wfile.write(body)
+
+
+for entry in PEERS:
+    threading.Thread(target=watch, args=entry.split("="), daemon=True).start()
+server = ThreadingHTTPServer(("127.0.0.1", int(PORT)), Handler)
+server.handle_error = lambda *_: None  # type: ignore[method-assign]
+server.serve_forever()

@@ -1,0 +1,69 @@
+"""The comparison of the nodes' views, and the outage of views that stay split between faults."""
+
+import pytest
+
+from bench.analysis.views import disagreements, summary, with_starts
+from bench.checkers.views import views_converge
+from bench.core.evidence import Evidence
+from bench.core.status import NodeStatus, view_of
+from bench.core.timeline import Ready, Record, ScenarioEnded, Started, View, ViewsPolled
+from bench.core.verdict import Verdict
+from faults.kinds import Cut, Pause
+from tests.unit.bench.records import NODES, active, in_order
+
+WHOLE = tuple(View(node, NODES, None) for node in NODES)
+SPLIT = (View("n1", ("n1", "n2"), None), View("n2", ("n1", "n2"), None), View("n3", ("n3",), None))
+
+
+def leaders(*names: str | None) -> ViewsPolled:
+    views = (View(node, None, name) for node, name in zip(NODES, names, strict=False))
+    return ViewsPolled(0, 0, tuple(views), has_leader=True)
+
+
+@pytest.mark.parametrize(
+    ("polled", "sentence"),
+    [
+        (ViewsPolled(0, 0, WHOLE), ""),
+        (ViewsPolled(0, 0, SPLIT), "n1 and n2 do not list n3; n3 does not list n1 or n2"),
+        (ViewsPolled(0, 0, (View("n1", ("n2", "n3", "n4"), None),)), ""),
+        (leaders("n2", "n2", "n2"), ""),
+        (leaders(None, "n2", None), ""),
+        (leaders("n1", "n2", "n2"), "n2 and n3 name n2 as the leader, but n1 names n1"),
+        (leaders("n1", "n1", ""), "n1 and n2 name n1 as the leader, but n3 names none"),
+        (leaders(None, None, None), "no node names a leader"),
+        (leaders("n3", "n3"), "n1 and n2 name n3 as the leader, which does not respond"),
+    ],
+)
+def test_a_disagreement_says_who_differs(polled: ViewsPolled, sentence: str) -> None:
+    assert summary(disagreements(polled, NODES)) == sentence
+
+
+@pytest.mark.parametrize(("role", "members"), [("Leader", ("n1",)), ("Follower", None)])
+def test_a_description_can_let_only_the_leaders_list_count(role: str, members: tuple[str, ...] | None) -> None:
+    status = NodeStatus("n1", role, addresses={"n1": ""})
+    assert view_of(status, has_leader=True, member_lists="leader").members == members
+
+
+def test_a_disagreement_begins_anew_after_an_agreement() -> None:
+    polls = [ViewsPolled(at_s, at_s, views) for at_s, views in enumerate([SPLIT, WHOLE, SPLIT, SPLIT])]
+    assert set(with_starts(polls, NODES).values()) == {2}
+
+
+def verdicts(*records: Record, has_workload: bool = False) -> list[Verdict]:
+    start = [*(Started(0, node) for node in NODES), Ready(0, 0, has_workload)]
+    evidence = Evidence((), {}, in_order(*start, ViewsPolled(5, 5, SPLIT), *records, ScenarioEnded(60)))
+    return [finding.verdict for finding in views_converge(evidence)]
+
+
+@pytest.mark.parametrize(("agreed_s", "expected"), [(24, []), (26, [Verdict.OUTAGE])])
+def test_views_must_agree_within_twice_the_deadline(agreed_s: float, expected: list[Verdict]) -> None:
+    assert verdicts(ViewsPolled(agreed_s, agreed_s, WHOLE)) == expected
+
+
+def test_the_deadline_begins_after_the_fault_and_the_silence_of_tcp() -> None:
+    assert verdicts(*active(Pause("n3"), 1, 22)) == [Verdict.OUTAGE]
+    assert verdicts(*active(Cut(sources=("n3",)), 1, 22)) == [Verdict.SKIPPED]
+
+
+def test_an_idle_store_need_not_agree() -> None:
+    assert verdicts(has_workload=True) == [Verdict.SKIPPED]
