@@ -13,9 +13,10 @@ LOCK_FILES = {"go.mod": "go.sum", "Cargo.toml": "Cargo.lock", "package.json": "p
 
 
 @pytest.mark.parametrize("name", SERVERS)
-def test_a_server_is_listed_and_reports_its_leader(name: str) -> None:
+def test_a_server_is_listed_and_reports_a_view(name: str) -> None:
     assert f"({name}/README.md)" in PAGES["examples/README.md"]
-    assert SystemSpec.parse(str(EXAMPLES / name)).definition.why_unsupported("leader") is None
+    definition = SystemSpec.parse(str(EXAMPLES / name)).definition
+    assert not (definition.why_unsupported("leader") and definition.why_unsupported("members"))
 
 
 @pytest.mark.parametrize(("manifest", "lock"), LOCK_FILES.items())
