@@ -12,6 +12,7 @@ from msgspec import structs
 
 from bench.analysis.periods import LATE_PROOF_S, fault_periods, likely_round
 from bench.by_hand.derivation import derive_steps, with_state
+from bench.checkers.liveness import is_without_data
 from bench.checkers.suspects import LOSSES, OLD_READS, cited_operations
 from bench.core import steps
 from bench.core.case import Case
@@ -32,29 +33,45 @@ WARM_UP_S = 1.0
 CLIENTS = 6
 MIN_RATE_PER_S = 10
 """The least rate of each client. That of a round which has flooded the cluster is higher."""
+RACE_RATE_PER_S = 100
+RACE_S = 3.0
+"""The rate of each client, and their time before the first fault, for a proof that needs requests close together."""
 SHOWN_BY_TWO_REQUESTS = (*LOSSES, *OLD_READS, Anomaly.DIVERGED_REPLICAS)
 
 
 def candidate_steps(finding: Finding, evidence: Evidence, case: Case) -> Iterator[tuple[Step, ...]]:
-    """Yield the faults before a violation with the requests that prove it, and then the same faults under load."""
+    """Yield the faults before a violation with the requests that prove it, then under load, and under more load."""
     rounds = list(evidence.records(RoundEnded))
-    likely = likely_round(finding, rounds)
-    if likely is None or finding.at_s is None:
+    if not rounds or finding.at_s is None:
         return
     until_s = finding.at_s
+    likely = likely_round(finding, rounds)
+    # Without a likely round, the load alone has shown the violation before the first.
+    began_s, ended_s = (likely.since_s, likely.at_s) if likely else (until_s - WARM_UP_S, until_s)
 
     def belongs(at_s: float) -> bool:
-        return at_s <= until_s and (likely.since_s <= at_s <= likely.at_s or at_s >= rounds[-1].at_s)
+        return at_s <= until_s and (began_s <= at_s <= ended_s or at_s >= rounds[-1].at_s)
 
     faults = [record for record in (*_faults(evidence), *_operators(evidence)) if belongs(record.since_s)]
     if finding.anomaly in SHOWN_BY_TWO_REQUESTS or finding.verdict is Verdict.CRASH:
         requests = _requests(cited_operations(finding, evidence))
-        yield _steps([*faults, *requests], until_s, evidence, case)
+        proof = _steps([*faults, *requests], until_s, evidence, case)
+        if finding.anomaly in OLD_READS and not faults:  # The ending's reads would come so soon that it looked lost.
+            proof += (steps.Wait(LATE_PROOF_S),)
+        yield proof
+    if is_without_data(evidence):
+        yield _steps(faults, until_s, evidence, case)
+        return
     if finding.verdict is Verdict.OUTAGE:  # Its proof needs a request to each node after the deadline.
         until_s += 2 * evidence.settings.client_timeout_s
-    since_s = min((record.since_s for record in faults), default=likely.since_s) - WARM_UP_S
-    load = Commanded(since_s, since_s, (_clients(finding, evidence, case, likely),))
-    yield _steps([load, *faults], until_s, evidence, case)
+    first_s = min((record.since_s for record in faults), default=began_s)
+    clients = _clients(finding, evidence, case, began_s, ended_s)
+    loads = {WARM_UP_S: clients}
+    if finding.verdict is Verdict.INVALID:
+        loads[RACE_S] = structs.replace(clients, rate_per_s=max(clients.rate_per_s, RACE_RATE_PER_S))
+    for lead_s, start in loads.items():
+        load = Commanded(first_s - lead_s, first_s - lead_s, (start,))
+        yield _steps([load, *faults], until_s, evidence, case)
 
 
 def _faults(evidence: Evidence) -> Iterator[Commanded]:
@@ -104,11 +121,11 @@ def _requests(cited: Sequence[Operation]) -> Iterator[Commanded]:
         yield Commanded(min(op.completed_s, op.invoked_s + LATE_PROOF_S), op.invoked_s, (send,))
 
 
-def _clients(finding: Finding, evidence: Evidence, case: Case, played: RoundEnded) -> steps.StartClients:
-    """Return clients that write about as much as those of the round. A loss shows best if no key is overwritten."""
+def _clients(finding: Finding, evidence: Evidence, case: Case, since_s: float, until_s: float) -> steps.StartClients:
+    """Return clients that write about as much as those of this period. A loss shows best if no key is overwritten."""
     writes = [op for op in evidence.history if op.ok and op.request.access is Access.WRITE]
-    count = sum(played.since_s <= write.invoked_s <= played.at_s for write in writes)
-    rate_per_s = count / max(played.at_s - played.since_s, WARM_UP_S) / CLIENTS
+    count = sum(since_s <= write.invoked_s <= until_s for write in writes)
+    rate_per_s = count / max(until_s - since_s, WARM_UP_S) / CLIENTS
     is_lost_key = finding.anomaly in (Anomaly.LOST_WRITE, Anomaly.LOST_OR_STALE)
     rounded_per_s = MIN_RATE_PER_S * max(1, math.ceil(rate_per_s / MIN_RATE_PER_S))
     return steps.StartClients("keys" if is_lost_key else case.workload, CLIENTS, rounded_per_s)

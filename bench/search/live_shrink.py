@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from bench.analysis.periods import likely_round
 from bench.by_hand.from_rounds import candidate_steps
 from bench.core import steps
-from bench.core.case import Case, LoadSize, PlannedRound, Rounds
+from bench.core.case import Case, LoadSize, PlannedRound, Rounds, Settings
 from bench.core.steps import Step, Steps
 from bench.core.timeline import Overloaded
 from bench.core.verdict import Verdict
@@ -78,7 +78,8 @@ def _size(case: Case) -> tuple[float, ...]:
     """Return the size, by which any steps are smaller than any rounds."""
     body = case.body
     if isinstance(body, Steps):
-        return (0, len(body.steps), sum(step.seconds for step in body.steps if isinstance(step, steps.Wait)))
+        waits_s = sum(step.seconds for step in body.steps if isinstance(step, steps.Wait))
+        return (0, len(body.steps), case.settings != _usual(case.settings), waits_s)
     assert isinstance(body, Rounds)
     has_faults = body.rounds != LOAD_ALONE
     return (1, len(body.rounds), has_faults, body.nodes, -len(body.left_out), body.load.writers, body.load.value_bytes)
@@ -89,6 +90,7 @@ def _candidates(failed: CaseResult) -> Iterator[Case]:
     case = failed.case.kept_for(None)
     body = case.body
     if isinstance(body, Steps):
+        yield replace(case, settings=_usual(case.settings))
         yield from (case.with_body(steps=fewer) for fewer in _fewer_steps(body.steps, failed.finding.verdict) if fewer)
         return
     assert isinstance(body, Rounds)
@@ -97,6 +99,11 @@ def _candidates(failed: CaseResult) -> Iterator[Case]:
         return
     yield from _as_steps(failed, case, body)
     yield from _lighter_round(failed, case.repeated(max(body.repeat, ROUNDS_PER_TRY)))
+
+
+def _usual(settings: Settings) -> Settings:
+    """Return the settings without those that a search has drawn, which a test would have to spell out."""
+    return Settings(patience=settings.patience, disk=settings.disk)
 
 
 def _fewer_rounds(failed: CaseResult, case: Case) -> Iterator[Case]:

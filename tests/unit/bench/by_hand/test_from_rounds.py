@@ -31,7 +31,7 @@ def bodies(finding: Finding, *timeline: Record) -> list[list[str]]:
 def test_a_stale_read_has_the_faults_of_its_round_and_its_two_requests() -> None:
     finding = Finding("check", Verdict.INVALID, "", 12.2).citing(WRITE, READ).named(Anomaly.STALE_READ)
     new_leader = Status(12.3, "n2", 12.3, "Leader", 2)
-    with_requests, _ = bodies(finding, *active(Cut(sources=("n1",)), 10, 20), new_leader)
+    with_requests, *_ = bodies(finding, *active(Cut(sources=("n1",)), 10, 20), new_leader)
     assert with_requests == [
         "old_leader = cluster.wait_for_leader()",
         "cluster.network.isolate(old_leader)",
@@ -39,6 +39,17 @@ def test_a_stale_read_has_the_faults_of_its_round_and_its_two_requests() -> None
         'cluster.put("x", "1")',
         'cluster.client(old_leader).get("x", consistent=True)',
     ]
+
+
+def test_a_proof_before_the_first_round_has_its_requests_and_then_two_loads() -> None:
+    finding = Finding("check", Verdict.INVALID, "", 12.2).citing(WRITE, READ).named(Anomaly.STALE_READ)
+    evidence = Evidence((WRITE, READ), {}, (RoundEnded(40, 20, PlannedRound("later")),))
+
+    with_requests, light, heavy = (write_steps(steps, 3) for steps in candidate_steps(finding, evidence, CASE))
+
+    assert with_requests[-2:] == ['cluster.client("n1").get("x", consistent=True)', "cluster.wait(1)"]
+    assert "rate_per_s=10)" in light[0]
+    assert "rate_per_s=100)" in heavy[0]
 
 
 def test_an_outage_has_its_faults_under_load_for_long_enough_to_prove_it() -> None:
