@@ -9,9 +9,23 @@ from dataclasses import replace
 
 from bench.analysis import views
 from bench.analysis.backoff import backoff_periods
-from bench.analysis.periods import cluster_fault_periods, down_periods, stall_periods, with_lasting_strands
+from bench.analysis.periods import (
+    active_faults,
+    cluster_fault_periods,
+    down_periods,
+    stall_periods,
+    with_lasting_strands,
+)
 from bench.analysis.roster import Roster
-from bench.checkers.liveness import OUTAGES_OF_STALLS, SPLIT_VIEWS, Outage, first_unexpected, recovery_deadline_s
+from bench.checkers.liveness import (
+    OUTAGES_OF_STALLS,
+    SPLIT_VIEWS,
+    Outage,
+    first_unexpected,
+    healed_s,
+    liveness_deadline_s,
+    recovery_deadline_s,
+)
 from bench.core.evidence import Evidence
 from bench.core.operations import Access
 from bench.core.timeline import EndingBegan, EndingFinished, Ready, ViewsPolled
@@ -34,13 +48,15 @@ def views_converge(evidence: Evidence) -> list[Finding]:
 
 
 def _undecided(evidence: Evidence) -> list[Finding]:
-    """List as not tested the views that still differ at the end of a run without an ending."""
-    polls = list(evidence.records(ViewsPolled))
-    if not polls or any(evidence.records(EndingBegan)):
+    """List as not tested the views that have differed for a while at the end of a healed run without an ending."""
+    end_s = evidence.end_s
+    if any(evidence.records(EndingBegan)) or active_faults(evidence, end_s):
         return []
-    found = views.disagreements(polls[-1], Roster.of(evidence).with_clients)
-    reason = f"at the end, no deadline had passed yet, but {views.summary(found)}"
-    return [Finding(CHECK, Verdict.SKIPPED, reason)] if found else []
+    starts_s = views.with_starts(evidence.timeline, Roster.of(evidence).with_clients)
+    recent_s = end_s - liveness_deadline_s(evidence.settings) / 2
+    lasting = [found for found, since_s in starts_s.items() if max(since_s, healed_s(evidence)) < recent_s]
+    reason = f"the run ended before the deadline, but {views.summary(lasting)}"
+    return [Finding(CHECK, Verdict.SKIPPED, reason)] if lasting else []
 
 
 def _calm_periods(evidence: Evidence, ready: Ready) -> Iterator[tuple[float, float]]:

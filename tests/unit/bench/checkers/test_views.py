@@ -65,5 +65,9 @@ def test_the_deadline_begins_after_the_fault_and_the_silence_of_tcp() -> None:
     assert verdicts(*active(Cut(sources=("n3",)), 1, 22)) == [Verdict.SKIPPED]
 
 
+def test_views_may_differ_during_a_fault() -> None:
+    assert verdicts(*active(Cut(sources=("n3",)), 1)) == []
+
+
 def test_an_idle_store_need_not_agree() -> None:
     assert verdicts(has_workload=True) == [Verdict.SKIPPED]
