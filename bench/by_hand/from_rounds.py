@@ -55,10 +55,7 @@ def candidate_steps(finding: Finding, evidence: Evidence, case: Case) -> Iterato
     faults = [record for record in (*_faults(evidence), *_operators(evidence)) if belongs(record.since_s)]
     if finding.anomaly in SHOWN_BY_TWO_REQUESTS or finding.verdict is Verdict.CRASH:
         requests = _requests(cited_operations(finding, evidence))
-        proof = _steps([*faults, *requests], until_s, evidence, case)
-        if finding.anomaly in OLD_READS and not faults:  # The ending's reads would come so soon that it looked lost.
-            proof += (steps.Wait(LATE_PROOF_S),)
-        yield proof
+        yield _steps([*faults, *requests], until_s, evidence, case)
     if is_without_data(evidence):
         yield _steps(faults, until_s, evidence, case)
         return

@@ -47,7 +47,7 @@ def test_a_proof_before_the_first_round_has_its_requests_and_then_two_loads() ->
 
     with_requests, light, heavy = (write_steps(steps, 3) for steps in candidate_steps(finding, evidence, CASE))
 
-    assert with_requests[-2:] == ['cluster.client("n1").get("x", consistent=True)', "cluster.wait(1)"]
+    assert with_requests[-1] == 'cluster.client("n1").get("x", consistent=True)'
     assert "rate_per_s=10)" in light[0]
     assert "rate_per_s=100)" in heavy[0]
 
