@@ -6,8 +6,9 @@ from bench.analysis.views import disagreements, summary, with_starts
 from bench.checkers.views import views_converge
 from bench.core.evidence import Evidence
 from bench.core.status import NodeStatus, view_of
-from bench.core.timeline import Ready, Record, ScenarioEnded, Started, View, ViewsPolled
+from bench.core.timeline import EndingBegan, EndingFinished, Ready, Record, ScenarioEnded, Started, View, ViewsPolled
 from bench.core.verdict import Verdict
+from bench.ending.obligations import obligations_are_met
 from faults.kinds import Cut, Pause
 from tests.unit.bench.records import NODES, active, in_order
 
@@ -71,3 +72,14 @@ def test_views_may_differ_during_a_fault() -> None:
 
 def test_an_idle_store_need_not_agree() -> None:
     assert verdicts(has_workload=True) == [Verdict.SKIPPED]
+
+
+@pytest.mark.parametrize(("polled_s", "verdict"), [(4, Verdict.UNKNOWN), (9, Verdict.VALID)])
+def test_without_data_an_agreement_just_after_the_heal_earns_nothing(polled_s: float, verdict: Verdict) -> None:
+    start = [*(Started(0, node) for node in NODES), *active(Pause("n3"), 1, 3)]
+    began = EndingBegan(3, "keys", 0, lacks=("workload", "leader"))
+    timeline = in_order(*start, began, ViewsPolled(polled_s, polled_s, WHOLE), EndingFinished(10, 3))
+
+    finding, *_ = obligations_are_met(Evidence((), {}, timeline))
+
+    assert finding.verdict is verdict
