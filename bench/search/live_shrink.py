@@ -133,7 +133,8 @@ def _as_steps(failed: CaseResult, case: Case, body: Rounds) -> Iterator[Case]:
     assert failed.run is not None
     if not failed.is_live or failed.finding.at_s is None:
         return
-    candidates = [found for found in candidate_steps(failed.finding, failed.run.stored.evidence(), case) if found]
+    derived = candidate_steps(failed.finding, failed.run.stored.evidence(), case)
+    candidates = [_tidied(found) or found for found in derived if found]
     for seed in (case.seed, case.seed + 1):
         for found in candidates:
             yield replace(case, seed=seed, body=Steps(nodes=body.nodes, steps=found))

@@ -36,9 +36,9 @@ def linearizable(evidence: Evidence) -> Finding:
     missed = wrong_reads(CHECK, evidence)
     if not missed:
         return _with_anomaly(finding, evidence) or replace(finding, is_secondary=True)
-    if all(wrong.anomaly is Anomaly.STALE_READ for wrong in missed):
-        return missed[0]
-    return replace(finding, is_secondary=True)  # `acknowledged_writes_survive` reports the other anomalies.
+    stale = [wrong for wrong in missed if wrong.anomaly is Anomaly.STALE_READ]
+    # `acknowledged_writes_survive` reports the other anomalies. A replay must still find a stale read beside them.
+    return replace(next(iter(stale), finding), is_secondary=len(stale) < len(missed))
 
 
 def _with_anomaly(finding: Finding, evidence: Evidence) -> Finding | None:
