@@ -13,7 +13,7 @@ incomplete is UNKNOWN.
 * `views`: OUTAGE, if the nodes of a healthy cluster keep disagreeing on its members or its leader.
 * `followers`: whether a member that refuses a request does so by design.
 * `crashes`, `logs`: CRASH, if a node exits by itself, hangs at a stop, or logs a panic.
-* `circumstances`: the other events around a finding, for its notes and for the description's `expected`.
+* `notes`: the other events around a finding, for its notes and for the description's `expected`.
 * `availability`, `fault_coverage`: UNKNOWN, if too few operations succeeded, the faults missed or the bench failed.
 * `unrecorded`: how far the writes of other clients cast doubt on a violation.
 

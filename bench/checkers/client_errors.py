@@ -7,7 +7,7 @@ tell which, so the run goes on. But an outage or a failed test that such an erro
 from collections.abc import Hashable, Iterable, Iterator
 from dataclasses import replace
 
-from bench.checkers.circumstances import aftermath_s
+from bench.checkers.notes import aftermath_s
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation
 from bench.core.timeline import StatusUnreadable

@@ -10,7 +10,6 @@ from typing import Literal, NamedTuple
 
 from bench.analysis.periods import Period, fault_periods
 from bench.analysis.roster import Roster, operator_requests
-from bench.checkers.circumstances import aftermath_s, is_announced, recent_faults, with_suggestion
 from bench.checkers.leaks import leak_notes
 from bench.checkers.logs import (
     MAX_LAST_LINES,
@@ -20,6 +19,7 @@ from bench.checkers.logs import (
     last_error,
     message_of,
 )
+from bench.checkers.notes import aftermath_s, is_announced, recent_faults, with_suggestion
 from bench.core.capabilities import NOT_LIVE
 from bench.core.evidence import Evidence
 from bench.core.expected import Expected

@@ -19,8 +19,8 @@ from typing import NamedTuple
 from bench.analysis.backoff import backoff_periods
 from bench.analysis.periods import Period, awake_between, cluster_fault_periods, down_periods
 from bench.checkers.availability import MAX_RETRY_DELAY_S, gaps_of
-from bench.checkers.circumstances import RecentFault, causes_since_s, is_announced, recent_faults, with_suggestion
 from bench.checkers.majorities import ROUND_TRIPS, Majority, majorities, small_latencies
+from bench.checkers.notes import RecentFault, causes_since_s, is_announced, recent_faults, with_suggestion
 from bench.checkers.traces.leaderships import Leadership, leaderships
 from bench.core.capabilities import NOT_LIVE
 from bench.core.case import Settings

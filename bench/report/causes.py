@@ -14,7 +14,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
 from bench.analysis.periods import DECIMALS, disturbances, fault_periods
-from bench.checkers.circumstances import causes_since_s
+from bench.checkers.notes import causes_since_s
 from bench.checkers.suspects import without_bystanders
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.operations import Operation, Outcome

@@ -11,10 +11,10 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from bench.analysis.periods import fault_periods
-from bench.checkers.circumstances import with_clues, with_consequences, with_notes
 from bench.checkers.client_errors import unless_client_error
 from bench.checkers.fault_coverage import faults_hit, some_fault_hit
 from bench.checkers.liveness import healthy_majority_is_available, is_without_data
+from bench.checkers.notes import with_clues, with_consequences, with_notes
 from bench.checkers.unrecorded import UnrecordedWrites, unless_explained, with_note_on_blocks
 from bench.core.evidence import Evidence
 from bench.core.verdict import Check, Finding, Verdict, Visibility, amiss, combined

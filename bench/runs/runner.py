@@ -12,9 +12,9 @@ from dataclasses import dataclass, field, replace
 from pathlib import Path
 from typing import Any
 
-from bench.checkers.circumstances import with_notes
 from bench.checkers.client_errors import unless_client_error
 from bench.checkers.fault_coverage import coverage_of, no_bench_failure
+from bench.checkers.notes import with_notes
 from bench.checkers.traces.transitions import traces_follow_raft
 from bench.cluster import Cluster
 from bench.cluster.scenario import LIMIT_S, Scenario

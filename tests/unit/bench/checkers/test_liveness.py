@@ -9,9 +9,9 @@ from dataclasses import replace
 
 import pytest
 
-from bench.checkers.circumstances import with_notes
 from bench.checkers.liveness import healthy_majority_is_available, service_recovers
 from bench.checkers.majorities import majorities
+from bench.checkers.notes import with_notes
 from bench.core.case import Case, Settings
 from bench.core.errors import ViolationError
 from bench.core.evidence import Evidence, TraceRecord

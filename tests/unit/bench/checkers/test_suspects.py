@@ -2,7 +2,7 @@
 
 import pytest
 
-from bench.checkers.circumstances import with_clues, with_notes
+from bench.checkers.notes import with_clues, with_notes
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome, Response
 from bench.core.timeline import Record, Started, Status, Triggered

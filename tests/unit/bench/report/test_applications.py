@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from bench.analysis.periods import active_faults
-from bench.checkers.circumstances import with_notes
+from bench.checkers.notes import with_notes
 from bench.core.evidence import Evidence
 from bench.core.timeline import ApplicationStarted, ApplicationStopped, ScenarioEnded, Status
 from bench.core.verdict import Finding, Verdict

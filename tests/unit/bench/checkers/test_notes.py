@@ -7,9 +7,9 @@ from pathlib import Path
 
 import pytest
 
-from bench.checkers.circumstances import HOLD_NOTE, with_notes
 from bench.checkers.fault_coverage import no_bench_failure
 from bench.checkers.liveness import Outage, first_unexpected
+from bench.checkers.notes import HOLD_NOTE, with_notes
 from bench.checkers.traces.elections import one_leader_at_a_time
 from bench.cluster import Cluster
 from bench.core.case import PlannedRound
