@@ -9,3 +9,9 @@ from bench.core.case import PlannedRound, Rounds
 def as_listed(body: Rounds, _seed: int, has_time: Callable[[], bool], _plays: object) -> Iterator[PlannedRound]:
     """Yield the case's first round, and the others while there is time."""
     return itertools.takewhile(lambda planned: planned is body.rounds[0] or has_time(), body.rounds)
+
+
+def planned_round(pair: str, seed: int = 0) -> PlannedRound:
+    """Return the round of a text such as "power_loss" or "power_loss + after_compaction"."""
+    name, _, circumstance = pair.partition(" + ")
+    return PlannedRound(name, seed, circumstance=circumstance)

@@ -16,7 +16,7 @@ import msgspec
 from bench import api
 from bench.by_hand.calls import MethodCall, call_of
 from bench.core import steps
-from bench.core.case import Rounds, changed_fields
+from bench.core.case import PlannedRound, Rounds, changed_fields
 from bench.core.history import as_declared
 from bench.core.operations import Request
 from bench.core.steps import NODE_FIELD, Step
@@ -61,15 +61,17 @@ def write_test(
 
 def write_rounds(body: Rounds, violation: KeptViolation, tries: int, file: str | None) -> list[str]:
     """Return the statement that plays the rounds with the fixture `play_rounds`. `file` has the user's own."""
-    rounds = [
-        _call("PlannedRound", planned.name, seed=planned.seed, point=planned.point or None) for planned in body.rounds
-    ]
+    rounds = [_call("PlannedRound", planned.name, **_choices(planned)) for planned in body.rounds]
     options = {"repeat": body.repeat, "tries": tries, "left_out": body.left_out or None, "file": file}
     if violation.round not in ("", body.rounds[-1].name):
         options["decisive"] = violation.round
     if not violation.needs_state:
         options["needs_state"] = False
     return [_long_call("play_rounds", WIDTH - len(INDENT), *rounds, **changed_fields(body.load), **options)]
+
+
+def _choices(planned: PlannedRound) -> dict[str, object]:
+    return {"seed": planned.seed, "point": planned.point or None, "circumstance": planned.circumstance or None}
 
 
 def write_steps(all_steps: Sequence[Step], nodes: int, *, asserts: bool = False) -> list[str]:

@@ -11,6 +11,7 @@ incomplete is UNKNOWN.
 * `calls`, `edn`, `jepsen`: a run's operations as such calls; the notation and the events of Jepsen's histories.
 * `liveness`, `majorities`: OUTAGE, if a healthy majority serves nothing, or the cluster does not recover.
 * `views`: OUTAGE, if the nodes of a healthy cluster keep disagreeing on its members or its leader.
+* `operators`: OUTAGE, if a transfer or a change of members keeps failing in an idle, healthy cluster.
 * `followers`: whether a member that refuses a request does so by design.
 * `crashes`, `logs`: CRASH, if a node exits by itself, hangs at a stop, or logs a panic.
 * `notes`: the other events around a finding, for its notes and for the description's `expected`.

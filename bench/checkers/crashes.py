@@ -155,13 +155,14 @@ def _doubt(exited: Exited, circumstance: str, *, is_amiss: bool) -> Finding:
 
 
 def _incidents(evidence: Evidence) -> list[tuple[list[Logged], Stopped | None]]:
-    """Return each exit or kill with the panics that its process logged just before, and every other panic by itself."""
+    """Return each exit or kill with the panics that its process never recovered from, and every other panic alone."""
     panics = [logged for logged in evidence.records(Logged) if logged.panic]
     incidents: list[tuple[list[Logged], Stopped | None]] = []
     for end in evidence.records(Stopped):
         if isinstance(end, ShutDown) and end.is_clean:
             continue
         own = [panic for panic in panics if _belongs_to(panic, end, evidence)]
+        own = [panic for panic in own if panic.at_s >= own[-1].at_s - aftermath_s(evidence)]  # It survived the others.
         panics = [panic for panic in panics if panic not in own]
         if own or isinstance(end, Exit):
             incidents.append((own, end))
@@ -170,10 +171,14 @@ def _incidents(evidence: Evidence) -> list[tuple[list[Logged], Stopped | None]]:
 
 
 def _belongs_to(panic: Logged, end: Stopped, evidence: Evidence) -> bool:
-    """Return whether the process that ended logged the panic, and at most shortly before its end."""
-    if panic.node != end.node or panic.at_s < end.at_s - aftermath_s(evidence):
+    """Return whether the process that ended logged the panic, and served no client well after it."""
+    if panic.node != end.node or _started_s(panic, evidence) != _started_s(end, evidence):
         return False
-    return _started_s(panic, evidence) == _started_s(end, evidence)
+    return not _has_served(end.node, panic.at_s + aftermath_s(evidence), end.at_s, evidence)
+
+
+def _has_served(node: str, since_s: float, until_s: float, evidence: Evidence) -> bool:
+    return any(op.ok and op.node == node and since_s < op.invoked_s < until_s for op in evidence.history)
 
 
 def _started_s(event: Stopped | Logged, evidence: Evidence) -> float:
@@ -205,7 +210,8 @@ def _default_rule(event: Logged | Exit, end: Stopped, panics: list[Logged], evid
         if exited.exit_code == 0 and roster.was_asked_to_leave(exited.node, exited.at_s):
             return "a clean exit of a node that was asked to leave"
     own_faults = _faults_that_hit(exited.node, event.at_s, evidence)
-    if _is_during_resource_fault(exited, own_faults, evidence):
+    failed_s = min([exited.at_s, *(panic.at_s for panic in panics)]) if event is end else event.at_s
+    if _is_during_resource_fault(exited, failed_s, own_faults, evidence):
         return "an exit during the node's own disk or memory fault"
     if _has_unusable_files(exited, own_faults, evidence):
         return "an exit of a node with damaged or missing files"
@@ -226,10 +232,10 @@ def _faults_that_hit(node: str, until_s: float, evidence: Evidence) -> list[Peri
     return [period for period in own if period.since_s <= until_s and (period.hits is None or period.hits.amount)]
 
 
-def _is_during_resource_fault(exited: Exit, own_faults: list[Period], evidence: Evidence) -> bool:
-    """Return whether the node exited while its disk failed or its memory was short.
+def _is_during_resource_fault(exited: Exit, failed_s: float, own_faults: list[Period], evidence: Evidence) -> bool:
+    """Return whether the node's panic or exit at `failed_s` came while its disk failed or its memory was short.
 
-    A process that was already running when the fault began may also exit shortly after its end.
+    A process that was already running when the fault began may also fail shortly after its end.
     """
     for period in own_faults:
         if not isinstance(period.fault, FullDisk | FailedFsync | NoMemory):
@@ -237,7 +243,7 @@ def _is_during_resource_fault(exited: Exit, own_faults: list[Period], evidence: 
         until_s = period.until_s
         if _started_s(exited, evidence) <= period.since_s:
             until_s += aftermath_s(evidence)
-        if exited.at_s <= until_s:
+        if failed_s <= until_s:
             return True
     return False
 
@@ -254,9 +260,7 @@ def _has_unusable_files(exited: Exit, own_faults: list[Period], evidence: Eviden
     if isinstance(last, DiskLoss) and not last.without:
         return False
     settled_s = _started_s(exited, evidence) + aftermath_s(evidence)
-    return not any(
-        op.ok and op.node == exited.node and settled_s < op.invoked_s < exited.at_s for op in evidence.history
-    )
+    return not _has_served(exited.node, settled_s, exited.at_s, evidence)
 
 
 def _lost_its_port(exited: Exit, evidence: Evidence) -> bool:

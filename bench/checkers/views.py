@@ -4,7 +4,7 @@ This check covers the time between faults. In the ending, the same comparison is
 """
 
 import math
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
 from bench.analysis import views
@@ -42,7 +42,10 @@ def views_converge(evidence: Evidence) -> list[Finding]:
     ready = next(evidence.records(Ready), None)
     if ready is None:
         return []
-    outages = [outage for calm in _calm_periods(evidence, ready) for outage in _outages(evidence, ready, *calm)]
+    admin = [(op.invoked_s, op.completed_s) for op in evidence.history if op.request.access is Access.ADMIN]
+    outages = [
+        outage for calm in calm_periods(evidence, ready.at_s, admin) for outage in _outages(evidence, ready, *calm)
+    ]
     finding = first_unexpected(outages, evidence, Finding(CHECK, Verdict.SKIPPED, "the views differed by design"))
     return [finding] if outages else _undecided(evidence)
 
@@ -59,14 +62,15 @@ def _undecided(evidence: Evidence) -> list[Finding]:
     return [Finding(CHECK, Verdict.SKIPPED, reason)] if lasting else []
 
 
-def _calm_periods(evidence: Evidence, ready: Ready) -> Iterator[tuple[float, float]]:
-    """Yield the periods without faults, restarts and operators' requests that are longer than the deadline."""
+def calm_periods(
+    evidence: Evidence, since_s: float, also_busy: Iterable[tuple[float, float]]
+) -> Iterator[tuple[float, float]]:
+    """Yield the periods without faults and restarts, outside `also_busy`, that are longer than the deadline."""
     faults = with_lasting_strands(cluster_fault_periods(evidence))
     periods = (*faults, *backoff_periods(evidence.timeline), *stall_periods(evidence))
     busy = [(period.since_s, period.until_s + period.delay_s) for period in periods]
     busy += [(period.since_s, period.until_s + evidence.restart_s) for period in down_periods(evidence)]
-    busy += [(op.invoked_s, op.completed_s) for op in evidence.history if op.request.access is Access.ADMIN]
-    since_s = ready.at_s
+    busy += also_busy
     for began_s, ended_s in sorted([*busy, (evidence.end_s, math.inf)]):
         if began_s - since_s > recovery_deadline_s(evidence.settings):
             yield since_s, began_s

@@ -38,8 +38,9 @@ from bench.commands.replay import (
 )
 from bench.commands.shrink import shrink_and_save
 from bench.commands.summary import result_text, summary_as_json, times_real_time, write_summary_page
-from bench.core.verdict import Visibility
+from bench.core.verdict import Verdict, Visibility
 from bench.report import terminal
+from bench.round_engine.circumstances import CIRCUMSTANCES
 from bench.runs.scenario_files import known_rounds
 from bench.runs.store import CASE, SMALLEST
 from bench.search.case_result import CaseResult
@@ -70,7 +71,7 @@ from faults.processes.signals import preserving_interrupt
     "--rounds",
     default="",
     metavar="NAMES",
-    help="Live only: play only these rounds. A minus excludes one, and FILE.py adds your own.",
+    help="Live only: play only these rounds. A minus excludes one, or a circumstance. FILE.py adds your own.",
 )
 @click.option("--for", "limit_ms", type=GoDuration(), help="Begin no case or round after this time, such as 10m.")
 @click.option("--keep-going", is_flag=True, help="Continue past INVALID. --shard and --dask imply this.")
@@ -165,7 +166,9 @@ def _prepare(
     world = prepare_world(options, "explore", round_file)
     if world_name == "live":
         promised = faults + CHECKSUM_ROUNDS if system.definition.checksummed_files else faults
-        space = space.with_rounds(select_rounds(names, known_rounds(world.round_file), promised), nodes)
+        excluded = [name for name in CIRCUMSTANCES if f"-{name}" in names]
+        names = [name for name in names if not (name.startswith("-") and name[1:] in excluded)]
+        space = space.with_rounds(select_rounds(names, known_rounds(world.round_file), promised), nodes, excluded)
     return space, world
 
 
@@ -218,6 +221,7 @@ def _file_and_names(rounds: str) -> tuple[str | None, list[str]]:
 def _explore(out: Console, search: Search, dask: str | None, limit_s: float, *, verbose: bool) -> None:
     """Run the search, show its progress, and announce each new kind of violation."""
     announced = set(search.result.kinds)
+    reported = set(announced)
     with (
         search.workers(dask, _print_progress) as workers,
         showing(out, _describe_progress(search), limit_s) as progress,
@@ -227,9 +231,13 @@ def _explore(out: Console, search: Search, dask: str | None, limit_s: float, *, 
             for result in results:
                 keep_report(result)
                 _print_case(out, search, result, verbose=verbose)
-            for kind in sorted(set(search.result.kinds) - announced):
+            for kind in sorted({*search.proven, *search.result.kinds} - announced):
                 announced.add(kind)
-                _announce(out, search, kind, time.monotonic() - progress.began_s)
+                print_lines(out, _announcement(search, kind, time.monotonic() - progress.began_s))
+            for kind in sorted(set(search.result.kinds) - reported):
+                reported.add(kind)
+                if not search.has_stopped:  # The search may go on for long.
+                    print_lines(out, _where_to_look(search, kind))
             progress.done = _describe_progress(search)
             playing = ", ".join(search.activities.describe())
             progress.detail = f"playing {playing}" if playing else ""
@@ -237,7 +245,7 @@ def _explore(out: Console, search: Search, dask: str | None, limit_s: float, *, 
 
 
 def _describe_progress(search: Search) -> str:
-    findings = counted(len(search.result.kinds), "finding")
+    findings = counted(len({*search.result.kinds, *search.proven}), "finding")
     if search.space.rounds:
         begun = search.activities.count_begun([spec.name for spec in search.space.rounds])
         return f"exploring: {counted(begun, 'round')}, {findings}"
@@ -253,18 +261,26 @@ def _print_case(out: Console, search: Search, result: CaseResult, *, verbose: bo
         print_case_result(out, result)
 
 
-def _announce(out: Console, search: Search, kind: str, after_s: float) -> None:
-    """Name a new kind of violation. If the search may go on for long, also say where its evidence is."""
-    failure = search.result.failures[kind]
-    finding = failure.finding
-    name = kind if failure.is_live else terminal.kind_of(finding)
-    line = f"{finding.verdict:8}found after {after_s:.0f} s by seed {failure.case.seed}: {name}"
-    if search.has_stopped:
-        print_lines(out, line)
-    elif failure.run:
-        print_lines(out, f"{line}; going on\nreport: {terminal.relative_path(failure.run.stored.report)}")
+def _announcement(search: Search, kind: str, after_s: float) -> str:
+    """Name a new kind of violation, whose case may still be running."""
+    if failure := search.result.failures.get(kind):
+        verdict = failure.finding.verdict
+        seed = failure.case.seed
+        name = kind if failure.is_live else terminal.kind_of(failure.finding)
     else:
-        print_lines(out, f"{line}; going on\nreplay: {replay_command(search.result, kind, search.world.round_file)}")
+        verdict = Verdict(search.proven[kind].verdict)
+        seed = search.proven[kind].seed
+        name = kind
+    line = f"{verdict:8}found after {after_s:.0f} s by seed {seed}: {name}"
+    return line if verdict is Verdict.INVALID and not search.keep_going else f"{line}; going on"
+
+
+def _where_to_look(search: Search, kind: str) -> str:
+    run = search.result.failures[kind].run
+    if run is None:
+        return f"replay: {replay_command(search.result, kind, search.world.round_file)}"
+    label = f"report of {kind}" if kind in search.proven else "report"
+    return f"{label}: {terminal.relative_path(run.stored.report)}"
 
 
 def _shrink(out: Console, search: Search, kind: str, *, shrinks: bool) -> None:

@@ -15,6 +15,7 @@ from bench.commands.output import console, print_lines, write_report
 from bench.commands.progress import showing
 from bench.commands.replay import find_case, follow, prepare_world, print_run, round_file_option
 from bench.core.case import Case
+from bench.core.expected import limits_outages
 from bench.core.schedule import Schedule
 from bench.core.steps import Steps
 from bench.core.verdict import Verdict
@@ -115,8 +116,7 @@ def _with_ending_for(failed: CaseResult, world: World) -> World:
     if not (isinstance(world, Live) and failed.finding.verdict is Verdict.OUTAGE):
         return world
     expected = SystemSpec.parse(failed.case.system).definition.expected
-    has_limits = any(entry.outage not in (None, "any") for entry in expected)
-    return world if has_limits else replace(world, ending=EndingMode.QUICK)
+    return world if limits_outages(expected) else replace(world, ending=EndingMode.QUICK)
 
 
 def _shrink(out: Console, world: World, failed: CaseResult, file: Path, limit_s: float) -> ShrinkProgress:

@@ -137,6 +137,7 @@ def write_summary_page(search: Search, seconds: float) -> Path:
 def summary_as_json(search: Search, seconds: float) -> dict[str, object]:
     coverage = total_coverage(search)
     points_tried, points_seen = crash_points(search)
+    pairs_tried, pairs = search.result.count_pairs()
     faults = [
         {"fault": fault, "played": played, "hit": coverage.hit[fault]}
         for fault, played in coverage.played.most_common()
@@ -156,6 +157,8 @@ def summary_as_json(search: Search, seconds: float) -> dict[str, object]:
         "notes": coverage.notes,
         "points_tried": points_tried,
         "points_seen": points_seen,
+        "pairs_tried": pairs_tried,
+        "pairs": pairs,
         "longest_outage": coverage.longest_outage,
         "time_shares": _time_shares(coverage),
         "rounds": [row._asdict() for row in round_rows(search)],
@@ -288,6 +291,9 @@ def _covered(search: Search) -> str:
     points_tried, points_seen = crash_points(search)
     if points_seen:
         covered += f"; {points_tried} of {counted(points_seen, 'crash point')} tried"
+    pairs_tried, pairs = result.count_pairs()
+    if pairs:
+        covered += f"; {pairs_tried} of {pairs} pairs with a circumstance"
     return covered
 
 
@@ -316,7 +322,7 @@ def _cases_and_rounds(search: Search, seconds: float) -> str:
 def _table_of_rounds(search: Search) -> Iterator[str]:
     rows = round_rows(search)
     if rows:
-        yield f"{'round':36}played completed reached  time write gap  {'found':8} public bugs of this kind"
+        yield f"{'round':36}played completed reached  time write gap  {'found':8} public bugs"
     for row in rows:
         counts = f"{row.played:6}{row.completed:10}{row.reached:8}{row.seconds:4.0f} s{row.longest_gap_s:8.1f} s"
         yield f"{row.round:36}{counts}  {' '.join(row.found):8} {row.remark}".rstrip()

@@ -227,12 +227,19 @@ class PlannedRound(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit
     seed: int = 0
     point: str = ""
     """For a round with a crash point, a wildcard for its call. By default the round chooses one."""
+    circumstance: str = ""
+    """What else happens before, during or after the round, such as ``"then_restart"`` (docs/reference/rounds.md)."""
 
     def __post_init__(self) -> None:
         convert_fields(self)
 
+    @property
+    def pair(self) -> str:
+        """The name with its circumstance, if it has one, as in "power_loss + after_compaction"."""
+        return f"{self.name} + {self.circumstance}" if self.circumstance else self.name
+
     def __str__(self) -> str:
-        return f"{self.name} at `{self.point}`" if self.point else self.name
+        return f"{self.pair} at `{self.point}`" if self.point else self.pair
 
 
 class LoadSize(msgspec.Struct, frozen=True, forbid_unknown_fields=True):

@@ -5,6 +5,7 @@ docs/reference/results.md has examples.
 
 import json
 import re
+from collections.abc import Iterable
 from typing import Annotated, Literal
 
 import msgspec
@@ -43,6 +44,11 @@ class Expected(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
         fields = msgspec.to_builtins(self).items()
         assignments = [f"{key} = {json.dumps(value, ensure_ascii=False)}" for key, value in fields]
         return "{ " + ", ".join(assignments) + " }"
+
+
+def limits_outages(entries: Iterable[Expected]) -> bool:
+    """Return whether an outage is expected up to some length, so that only its end shows whether it is a finding."""
+    return any(entry.outage not in (None, "any") for entry in entries)
 
 
 def require_pattern(pattern: str) -> None:

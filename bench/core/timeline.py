@@ -89,6 +89,8 @@ class RoundsStopped(Record, frozen=True):
     """Whether a round has raised an error, which is then the run's outcome."""
     by_proof: bool = False
     """Whether the run is already INVALID, so that the ending skips its restart of all nodes."""
+    is_set_aside: bool = False
+    """Whether the search has set the run's violation aside. A cluster that does not serve then gets no ending."""
 
     @property
     def phrase(self) -> str:

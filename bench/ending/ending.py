@@ -3,7 +3,7 @@
 The ending decides nothing. It records the outcome of a stall, and `bench.checkers.liveness` turns that into a finding.
 """
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from enum import Enum, auto
 
 from bench.backend.injector import Injector
@@ -49,9 +49,19 @@ class EndingMode(Enum):
 
 
 class Ending:
-    """The ending of one cluster. `workload` supplies the requests; by default, it is the system's first."""
+    """The ending of one cluster. `workload` supplies the requests; by default, it is the system's first.
 
-    def __init__(self, backend: Backend, injector: Injector, workload: Workload | None = None) -> None:
+    At a stall, `needs_remedies` gets the record with which a quick ending would finish, and may make it finish so.
+    """
+
+    def __init__(
+        self,
+        backend: Backend,
+        injector: Injector,
+        workload: Workload | None = None,
+        needs_remedies: Callable[[EndingFinished], bool] = lambda _: True,
+    ) -> None:
+        self._needs_remedies = needs_remedies
         self._backend = backend
         self._processes = backend.processes
         self._injector = injector
@@ -102,7 +112,7 @@ class Ending:
             backend.timeline.record(self._began)
             stall = self._attempt(dumps_stall=True)
             try:
-                outcome = self._escalate(mode) if stall else None
+                outcome = self._escalate(mode, stall) if stall else None
             except TimeLimitError:
                 if not backend.roster().damaged:  # A damaged node may stay out. The time limit makes the run UNKNOWN.
                     finished = EndingFinished(backend.now_s, self._began.at_s, stall, StallOutcome.TIME_LIMIT)
@@ -141,7 +151,7 @@ class Ending:
             return error.stall
         return None
 
-    def _escalate(self, mode: EndingMode) -> StallOutcome:
+    def _escalate(self, mode: EndingMode, first_stall: Stall) -> StallOutcome:
         """Try one step after the other against a stall, until one helps."""
         backend = self._backend
         if damaged := sorted(filter(self._processes.is_running, backend.roster().damaged)):
@@ -150,7 +160,8 @@ class Ending:
                 self._injector.begin(Crash(node))
             if not self._attempt():
                 return StallOutcome.SERVED_WITHOUT_DAMAGED_NODES
-        if mode is EndingMode.QUICK:
+        given_up = EndingFinished(backend.now_s, self._began.at_s, first_stall, StallOutcome.GAVE_UP_WITHOUT_RESTART)
+        if mode is EndingMode.QUICK or not self._needs_remedies(given_up):
             return StallOutcome.GAVE_UP_WITHOUT_RESTART
         since_s = backend.now_s
         backend.timeline.record(Remark(since_s, "waited longer, because the cluster had stalled"))

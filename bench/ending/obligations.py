@@ -398,6 +398,8 @@ def _cause_of_early_end(evidence: Evidence) -> str:
             return "the error of a round"
         if stopped.by_proof:
             return "an INVALID"
+        if stopped.is_set_aside:
+            return "a finding that is set aside"
     return ""
 
 

@@ -1,21 +1,33 @@
 """The `Cluster` that rounds get."""
 
-from collections.abc import Callable
-from typing import TypeVar
+import itertools
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, ExitStack, contextmanager
+from typing import NamedTuple, TypeVar
 
 from bench.analysis.periods import after_awake
 from bench.checkers.liveness import liveness_deadline_s
+from bench.cluster.client import Client
 from bench.cluster.cluster import Cluster
 from bench.core.errors import WaitTimeoutError
+from bench.core.operations import Operation, Request
 from bench.core.timeline import Logged, select
 from bench.round_engine.load import BackgroundClients
 from faults.arguments import converts_method_arguments
+from faults.kinds import AnyFault, ClockJump, DamagedFile, NodeFault, Target
 from faults.kinds.base import Seconds
+from faults.links import peer_links
 
 T = TypeVar("T")
 
 ANNOUNCED_OUTAGE_S = 4.0
 """The rest of a wait once a node has logged an expected outage. The state may still come with the next election."""
+
+
+class _Absence(NamedTuple):
+    node: str
+    end: Callable[[], None]
+    longest_wait_s: float
 
 
 @converts_method_arguments
@@ -33,6 +45,7 @@ class RoundCluster(Cluster):
         self._clients = clients
         expected = self.backend.expected
         self._outage_logs = {entry.log for entry in expected if entry.outage == "any" and not entry.fault}
+        self._absence: _Absence | None = None
 
     def play_ending(self) -> None:
         super().play_ending()
@@ -40,8 +53,10 @@ class RoundCluster(Cluster):
 
     def wait_until(self, condition: Callable[[], T | None], what: str, timeout_s: Seconds | None = None) -> T:
         first_record = len(self.timeline)
+        since_s = self.now_s
 
         def poll() -> T | None:
+            self._end_absence_if_needed(waited_s=self.now_s - since_s)
             result = condition()
             if not result and self._outage_logs and self._has_announced_outage(first_record):
                 raise WaitTimeoutError(f"gave up at an expected outage, waiting until: {what}")
@@ -53,3 +68,73 @@ class RoundCluster(Cluster):
         lines = select(self.timeline[first_record:], Logged)
         overdue = (line for line in lines if after_awake(self.timeline, line.at_s, ANNOUNCED_OUTAGE_S) < self.now_s)
         return any(self._outage_logs.intersection(line.matches) for line in overdue)
+
+    def end_faults(self) -> None:
+        """Heal all faults without waiting. A node with a damaged file stays down."""
+        targets: list[Target] = [*self.nodes, *self.backend.links.faults.states]
+        self.injector.heal(targets, lambda fault: not isinstance(fault, DamagedFile))
+
+    def has_majority(self, without: str = "") -> bool:
+        """Return whether a majority of the nodes runs, and has no fault on its nodes or on the links between them."""
+        injections = (injection for injection in self.injector.active() if not isinstance(injection.fault, ClockJump))
+        faulty = {target for injection in injections for target in injection.targets}
+        healthy = [node for node in self.nodes if node != without and node not in faulty and self.is_running(node)]
+        majorities = itertools.combinations(healthy, len(self.nodes) // 2 + 1)
+        return any(faulty.isdisjoint(peer_links(nodes)) for nodes in majorities)
+
+    # A node that is away for as long as the round does not need it
+
+    @contextmanager
+    def absence(self, node: str, fault: AnyFault, longest_wait_s: float) -> Iterator[None]:
+        """Keep a node away with `fault` during the block, but only until the round needs that node.
+
+        It does when the others have no majority, when it sends the node a request or gives it a fault, and when one of
+        its waits takes longer than `longest_wait_s`.
+        """
+        with ExitStack() as injected:
+            injected.enter_context(self.inject(fault))
+            self._absence = _Absence(node, injected.close, longest_wait_s)
+            try:
+                yield
+            finally:
+                self._absence = None
+
+    @property
+    def absent_node(self) -> str:
+        """The node that `absence` is still keeping away, or ""."""
+        return self._absence.node if self._absence else ""
+
+    def _end_absence_if_needed(self, *addressed: str, waited_s: float = 0.0) -> None:
+        absence = self._absence
+        if absence is None:
+            return
+        if absence.node in addressed or waited_s > absence.longest_wait_s or not self.has_majority(absence.node):
+            self._absence = None
+            absence.end()
+
+    def wait(self, seconds: float, until: Callable[[], T | None] | None = None) -> T | None:
+        self._end_absence_if_needed()
+        return super().wait(seconds, until)
+
+    def inject(self, fault: AnyFault) -> AbstractContextManager[tuple[Target, ...]]:
+        if isinstance(fault, NodeFault):
+            self._end_absence_if_needed(*fault.named())
+        return super().inject(fault)
+
+    def begin(self, fault: AnyFault) -> tuple[Target, ...]:
+        if isinstance(fault, NodeFault):
+            self._end_absence_if_needed(*fault.named())
+        return super().begin(fault)
+
+    def send(self, node: str, request: Request) -> Callable[[], Operation | None]:
+        self._end_absence_if_needed(node)
+        return super().send(node, request)
+
+    def client(self, node: str, *, follow_redirects: bool = False) -> Client:
+        client = super().client(node, follow_redirects=follow_redirects)
+
+        def send(request: Request) -> Operation:
+            self._end_absence_if_needed(node)
+            return client.call(request)
+
+        return Client(send)

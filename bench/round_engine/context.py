@@ -14,6 +14,7 @@ from bench.cluster.cluster import Cluster
 from bench.cluster.nemesis import Nemesis
 from bench.core.case import Case, PlannedRound
 from bench.core.schedule import AnyAction, Schedule
+from bench.round_engine.cluster import RoundCluster
 from bench.round_engine.load import Load
 from faults import cuts
 from faults.arguments import converts_method_arguments
@@ -104,7 +105,7 @@ class RoundContext:
     """
 
     def __init__(
-        self, cluster: Cluster, load: Load, planned: PlannedRound, needs: Collection[str], experience: Experience
+        self, cluster: RoundCluster, load: Load, planned: PlannedRound, needs: Collection[str], experience: Experience
     ) -> None:
         self._cluster = cluster
         self._seed = planned.seed
@@ -187,7 +188,7 @@ class RoundContext:
         """Wait until one of these nodes (default: any) claims to lead, and return it.
 
         In a system without leaders, return one of them at random, so that the round can be played there too. The
-        summary then says so, and lists the round's public bugs as not tested.
+        summary then says so, and counts no public bug as tested.
         """
         cluster = self._cluster
         nodes = cluster.backend.with_clients(map(cluster.resolve, among or cluster.nodes))
@@ -219,6 +220,9 @@ class RoundContext:
         followers = self.rng.sample(followers, len(followers))
         followers.sort(key=lambda node: node != shared)
         shared_end = 1 + len(followers) % 2
+        if self._cluster.absent_node in set(followers) - {shared}:  # Most rounds need the far side last.
+            followers.remove(self._cluster.absent_node)
+            followers.insert(shared_end, self._cluster.absent_node)
         far_end = shared_end + len(followers) // 2
         near = [leader, *followers[far_end:]]
         return Sides(leader, near, shared=followers[:shared_end], far=followers[shared_end:far_end])

@@ -4,7 +4,7 @@ import inspect
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, Literal, overload
+from typing import Any, overload
 
 from bench.checkers.fault_coverage import some_fault_hit
 from bench.cluster.cluster import Cluster
@@ -12,6 +12,7 @@ from bench.cluster.scenario import SCENARIOS_ATTRIBUTE, Body, Scenario, scenario
 from bench.core.capabilities import STOPS
 from bench.core.case import NodeSettings, Settings
 from bench.core.timeline import FaultArmed, FaultBegan
+from bench.round_engine.circumstances import Place
 from bench.round_engine.context import RoundContext
 from bench.round_engine.runner import RoundFunction, play_alone
 from faults.arguments import converts_arguments
@@ -21,7 +22,6 @@ SETTINGS = Settings(
     client_timeout_s=2.0, node=NodeSettings(snapshot_threshold=100, trailing_logs=20, snapshot_interval_s=0.3)
 )
 """The settings of a round that `run` plays alone. Compactions come soon, and clients give up soon."""
-Place = Literal["first", "any", "last"]
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -77,7 +77,7 @@ def fault_round(
 
     Args:
         needs: Its kinds of faults, which must hit, and other capabilities. Without them a search leaves it out.
-        sources: The public bugs of this kind, for the summary.
+        sources: The public bugs that it is modelled on, for the summary.
         weight: Its share of a search. At 0 it plays only on request.
         nodes: The smallest cluster on which it makes sense.
         place: "first" if it needs nodes that have never restarted, "last" if it may harm the cluster for good.

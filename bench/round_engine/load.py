@@ -28,6 +28,8 @@ SLOW_RATE = Rate(0.6, retry_s=2.5)
 """The slow clients need only keep a request open during each fault."""
 WORKLOAD_RATE = Rate(0.15, retry_s=1)
 """The workload's own clients replace the fast readers if it cannot read a single key."""
+FLOOD_RATE = Rate(retry_s=0.1)
+"""Full speed, except that a writer does not spin on a node that is down."""
 MIN_TIMEOUT_S = 0.25
 """A busy machine alone delays a response by up to this."""
 TIMEOUT_LATENCIES = 8
@@ -140,10 +142,10 @@ class Load:
                         cluster.send(node, TakeSnapshot())
 
     @contextlib.contextmanager
-    def flooded(self, writers: int, value_bytes: int = 0) -> Iterator[None]:
-        """Run more writers at full speed during the block, on the node that has acknowledged the last write."""
-        node = self._cluster.history.writes[-1].node
-        group = self._clients.start([self._clients.writer(value_bytes) for _ in range(writers)], [node], FULL_SPEED)
+    def flooded(self, writers: int, value_bytes: int = 0, on: Collection[str] = ()) -> Iterator[None]:
+        """Run more writers at full speed during the block, `on` these nodes or else on that of the last write."""
+        nodes = list(map(self._cluster.resolve, on)) or [self._cluster.history.writes[-1].node]
+        group = self._clients.start([self._clients.writer(value_bytes) for _ in range(writers)], nodes, FLOOD_RATE)
         try:
             yield
         finally:

@@ -3,7 +3,7 @@
     start the load -> for each round: play, heal, wait for service and views, compare
                    -> ending -> restart all nodes -> ending
 
-The checks also run between rounds, but only to end the case early. The run's verdict comes from its stored evidence.
+The checks also run between rounds (`bench.round_engine.checks`).
 """
 
 import contextlib
@@ -19,28 +19,28 @@ from bench.cluster.cluster import Cluster
 from bench.core.case import LoadSize, PlannedRound, Rounds
 from bench.core.errors import NoSuchNodeError, UnknownNodeError, UnsupportedError, ViolationError, WaitTimeoutError
 from bench.core.operations import Access
-from bench.core.timeline import Occasion, RoundEnded, RoundsPlanned, RoundsStopped
-from bench.core.verdict import Finding, Verdict
+from bench.core.timeline import EndingFinished, Occasion, RoundEnded, RoundsPlanned, RoundsStopped
+from bench.core.verdict import Verdict
 from bench.core.workload import Workload
 from bench.ending.convergence import differing_views
 from bench.ending.ending import Ending, EndingMode
 from bench.ending.obligations import RESTART_OF_ALL
+from bench.round_engine.checks import FindViolations, RunningChecks
+from bench.round_engine.circumstances import in_circumstance
 from bench.round_engine.cluster import RoundCluster
 from bench.round_engine.context import Experience, RoundContext, usual_election_s
 from bench.round_engine.load import BackgroundClients, Load
-from bench.round_engine.search_context import CaseEvent, SearchContext
+from bench.round_engine.search_context import SearchContext
 from bench.user_code.tracebacks import without_pytest
 from bench.workloads import default_workload
 from faults.disk.file_calls import FileCall
 from faults.errors import UserError
-from faults.kinds import Crash, DamagedFile, Target
+from faults.kinds import Crash
 from faults.phrases import listed
 from faults.unpatched import time
 
 OVERHEAD_SHARE = 0.2
 """The share of a case's time for its start and ending. Longer cases would try fewer sizes and settings."""
-CHECK_SHARE = 0.05
-"""The share of the time for the checks between rounds. They only save time, so they must take little."""
 MAX_WRITES = 20_000
 """A longer history takes too long to check."""
 MIN_ROUNDS = 14
@@ -55,9 +55,8 @@ WARM_UP_WRITES = 3
 """The writes per node before the first round. They give the latency, and show whether followers serve."""
 VIEWS_MARGIN_S = 1.0
 """A wait rounds the time that nodes and links need to return, which the check does not."""
-
-CheckSoFar = Callable[[], Finding | None]
-"""Returns the worst violation so far."""
+ELECTIONS_IF_SET_ASIDE = 3
+"""The time that a healed cluster gets to serve, after a finding that is set aside."""
 
 
 class RoundFunction(NamedTuple):
@@ -82,7 +81,6 @@ class RoundRunner:
         self._experience = Experience()
         self._start_s = cluster.now_s
         """The time that the cluster took to start."""
-        self._next_check_s = 0.0
         self.why_not_serving = ""
         """Why the cluster can play no further round, or ""."""
         self.unsupported: UnsupportedError | None = None
@@ -130,51 +128,54 @@ class RoundRunner:
         self,
         body: Rounds,
         rounds: Mapping[str, RoundFunction],
-        check: CheckSoFar,
+        find: FindViolations,
         search: SearchContext | None,
         mode: EndingMode,
     ) -> None:
         """Play the case's rounds and its ending."""
-        timeline = self._backend.timeline
-        timeline.record(RoundsPlanned(self._cluster.now_s, 1 if search else len(body.rounds)))
-        to_play = self._within(search, body) if search else body.rounds * body.repeat
+        checks = RunningChecks(self._backend, find, search)
+        self._backend.timeline.record(RoundsPlanned(self._cluster.now_s, 1 if search else len(body.rounds)))
         why_stop = ""
         why_skipped = ""
-        worst = None
-        for planned in to_play:
+        for planned in self._within(search, body) if search else body.rounds * body.repeat:
             if why_stop:
                 why_skipped = why_stop
                 break
-            self._report(search, planned.name, worst)
+            checks.report(planned.name, pair=planned.pair if planned.circumstance else "")
             since_s = self._cluster.now_s
-            missed = self.play(planned, rounds[planned.name])
-            self._report(search, planned.name, worst, self._cluster.now_s - since_s)
+            missed = self.play(planned, rounds[planned.name], checks if search else None)
+            checks.report(planned.name, self._cluster.now_s - since_s)
             self._backend.lookout.look()
-            found = check() if missed else self._check_if_due(check)
-            worst = found or worst
+            if missed or self.why_not_serving:
+                checks.run()
+            else:
+                checks.run_if_due()
             why_stop = self.why_not_serving
-            # An outage that made this round time out would do the same to the next ones, and delay its own report.
-            is_blocked = bool(search and missed and found and found.verdict is Verdict.OUTAGE)
-            if found and (found.verdict is Verdict.INVALID or is_blocked or body.repeat > 1):
-                why_stop = f"the run was already {found.verdict}"
+            # An outage that made this round time out would do the same to the next ones.
+            is_blocked = bool(search and missed and checks.verdict is Verdict.OUTAGE)
+            is_decided = checks.verdict is Verdict.INVALID or is_blocked or checks.is_set_aside
+            if checks.verdict and (is_decided or body.repeat > 1):
+                why_stop = f"the run was already {checks.verdict}"
         if not why_stop:  # The ending reads a node's own copy only if statuses show that the node has caught up.
             self._clients.compare_replicas(0.0, LAST_COMPARISON)
-        found = check()
-        self._report(search, "the ending", found)
-        if found and found.verdict is Verdict.INVALID:
-            timeline.record(RoundsStopped(self._cluster.now_s, f"the run was already {found.verdict}", by_proof=True))
+        checks.run()
+        checks.report("the ending")
+        self._end_case(checks, why_skipped, mode)
+
+    def _end_case(self, checks: RunningChecks, why_skipped: str, mode: EndingMode) -> None:
+        """Play the whole ending, or only its reads if the verdict is known and needs no explanation."""
+        timeline = self._backend.timeline
+        is_proof = checks.verdict is Verdict.INVALID
+        if is_proof or checks.is_set_aside:
+            why = f"the run was already {checks.verdict}"
+            timeline.record(RoundsStopped(self._cluster.now_s, why, by_proof=is_proof, is_set_aside=not is_proof))
             # The reads tell a stale read from a lost write. A diverged cluster would stall every further step.
-            Ending(self._backend, self._cluster.injector, self._workload).run(EndingMode.QUICK)
+            if is_proof or not self.why_not_serving:
+                Ending(self._backend, self._cluster.injector, self._workload).run(EndingMode.QUICK)
             return
         if why_skipped:
             timeline.record(RoundsStopped(self._cluster.now_s, why_skipped))
-        self.end(mode)
-
-    def _report(
-        self, search: SearchContext | None, activity: str, found: Finding | None, seconds: float | None = None
-    ) -> None:
-        if search:
-            search.report(CaseEvent(self._cluster.plan.seed, activity, found.verdict.value if found else "", seconds))
+        self.end(mode, checks.needs_remedies)
 
     def _within(self, search: SearchContext, body: Rounds) -> Iterator[PlannedRound]:
         """Yield rounds until the start and the ending have become a small share of the time, and then the last one.
@@ -201,17 +202,11 @@ class RoundRunner:
             if time.time() >= search.ends_at:
                 return
 
-    def _check_if_due(self, check: CheckSoFar) -> Finding | None:
-        since_s = self._cluster.now_s
-        if since_s < self._next_check_s:
-            return None
-        found = check()
-        self._next_check_s = since_s + (self._cluster.now_s - since_s) / CHECK_SHARE
-        return found
-
-    def end(self, mode: EndingMode = EndingMode.FULL) -> None:
+    def end(
+        self, mode: EndingMode = EndingMode.FULL, needs_remedies: Callable[[EndingFinished], bool] = lambda _: True
+    ) -> None:
         """Play the ending. Repeat it after a restart of all nodes, because damage on a disk shows only then."""
-        ending = Ending(self._backend, self._cluster.injector, self._workload)
+        ending = Ending(self._backend, self._cluster.injector, self._workload, needs_remedies)
         is_allowed = set(RESTART_OF_ALL).isdisjoint(self._backend.left_out)
         can_restart = is_allowed and all(map(self._backend.supports, RESTART_OF_ALL))
         is_in_service = ending.run(mode, precedes_restart=can_restart)
@@ -223,18 +218,19 @@ class RoundRunner:
 
     # One round
 
-    def play(self, planned: PlannedRound, function: RoundFunction) -> str:
+    def play(self, planned: PlannedRound, function: RoundFunction, checks: RunningChecks | None = None) -> str:
         """Play one round and heal its faults. Return why it did not complete, or "".
 
         Any error of the round ends the case, unless it only shows that the cluster was not in the round's state.
+        After a wait that has timed out, `checks` run before the heal, because that wait may have proven an outage.
         """
         cluster = self._cluster
         context = RoundContext(cluster, Load(cluster, self._clients), planned, function.needs, self._experience)
-        cluster.annotate(f"the round {planned.name} begins")
+        cluster.annotate(f"the round {planned.pair} begins")
         missed = ""
         with self._backend.processes.supervised():
             try:
-                with self._collecting_file_calls(context):
+                with self._collecting_file_calls(context), in_circumstance(planned.circumstance, cluster, context):
                     function.call(cluster, context)
             except BaseException as raised:
                 error = without_pytest(raised)
@@ -247,8 +243,10 @@ class RoundRunner:
                 if not missed:
                     self._record_failure(planned, context, error)
                     raise
-            self._settle(planned.name, context.began_s)
-        self._record_end(planned, context, missed)
+            if missed and checks:
+                checks.run(self._end_of(planned, context, missed))
+            self._settle(planned.name, context.began_s, is_set_aside=bool(checks and checks.is_set_aside))
+        self._backend.timeline.record(self._end_of(planned, context, missed))
         return missed
 
     def _why_missed(self, error: Exception) -> str:
@@ -263,7 +261,7 @@ class RoundRunner:
 
     def _record_failure(self, planned: PlannedRound, context: RoundContext, error: Exception) -> None:
         why = "its assertion failed" if isinstance(error, AssertionError) else f"it raised {type(error).__name__}"
-        self._record_end(planned, context, why)
+        self._backend.timeline.record(self._end_of(planned, context, why))
         self._backend.timeline.record(RoundsStopped(self._cluster.now_s, f"in {planned.name}, {why}", by_error=True))
 
     def _collecting_file_calls(self, context: RoundContext) -> contextlib.AbstractContextManager[None]:
@@ -275,8 +273,8 @@ class RoundRunner:
             return contextlib.nullcontext()
         return self._cluster.watch_files(collect)
 
-    def _record_end(self, planned: PlannedRound, context: RoundContext, missed: str) -> None:
-        ended = RoundEnded(
+    def _end_of(self, planned: PlannedRound, context: RoundContext, missed: str) -> RoundEnded:
+        return RoundEnded(
             self._cluster.now_s,
             since_s=context.began_s,
             round=replace(planned, point=context.crash_points.chosen),
@@ -286,24 +284,23 @@ class RoundRunner:
             needs=tuple(sorted(context.needs)),
             has_stand_in=context.has_stand_in,
         )
-        self._backend.timeline.record(ended)
 
-    def _settle(self, name: str, since_s: float) -> None:
+    def _settle(self, name: str, since_s: float, *, is_set_aside: bool) -> None:
         """Heal all faults, wait until every node is back, and read. A cluster that does not return ends the case."""
         backend = self._backend
         backend.check_clients()
         self._cluster.injector.finish_applications()
         while self._cluster.background_clients:  # Those that the round has started.
             self._cluster.background_clients.pop().stop()
-        targets: list[Target] = [*backend.nodes, *backend.links.faults.states]
-        self._cluster.injector.heal(targets, lambda fault: not isinstance(fault, DamagedFile))
+        self._cluster.end_faults()
         roster = backend.roster()
         members = [node for node in roster.members if not roster.was_asked_to_leave(node, backend.now_s)]
+        timeout_s = ELECTIONS_IF_SET_ASIDE * self._election_s if is_set_aside else None
         try:
             has_written = self._cluster.writes_condition(1)
-            self._wait_until_back(backend.with_clients(members))
+            self._wait_until_back(backend.with_clients(members), timeout_s)
             if backend.supports("workload"):
-                self._cluster.wait_until(has_written, "the healed cluster serves")
+                self._cluster.wait_until(has_written, "the healed cluster serves", timeout_s)
             self._wait_until_views_agree()
         except WaitTimeoutError as error:
             self.why_not_serving = f"after {name}, the bench {error.problem}"
@@ -324,7 +321,7 @@ class RoundRunner:
             timeout_s = (recovery_deadline_s(settings) + VIEWS_MARGIN_S) / settings.wait_factor
             self._cluster.wait_until(lambda: not differing_views(backend), "the nodes' views agree", timeout_s)
 
-    def _wait_until_back(self, nodes: Sequence[str]) -> None:
+    def _wait_until_back(self, nodes: Sequence[str], timeout_s: float | None) -> None:
         """Wait until each node serves, or follows a leader if only leaders serve, or has exited for good."""
         cluster = self._cluster
         has_written = {node: cluster.writes_condition(1, node) for node in nodes}
@@ -338,7 +335,7 @@ class RoundRunner:
             return status is not None and (bool(status.leader) or not cluster.supports("leader"))
 
         for node in nodes:
-            cluster.wait_until(partial(is_back, node), f"{node} is back")
+            cluster.wait_until(partial(is_back, node), f"{node} is back", timeout_s)
         if not self._clients.all_serve:  # A follower names its leader before it has caught up.
             cluster.wait(self._election_s / 2, until=cluster.writes_condition(10))
 

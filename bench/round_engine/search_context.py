@@ -18,10 +18,14 @@ class CaseEvent(NamedTuple):
     """The verdict of the case's violation so far, if it has one."""
     seconds: float | None = None
     """The length of a round that has ended. With None, the activity begins."""
+    pair: str = ""
+    """The round with its circumstance, if it has one."""
+    finding: str = ""
+    """The name of a violation that the case has just proven."""
 
 
 Plays = Mapping[str, tuple[int, float]]
-"""The number of plays of each activity, and their seconds."""
+"""The number of plays of each activity, and their seconds. A pair of a round and a circumstance has no seconds."""
 
 
 def with_events(earlier: Plays, events: Iterable[CaseEvent]) -> Plays:
@@ -30,6 +34,8 @@ def with_events(earlier: Plays, events: Iterable[CaseEvent]) -> Plays:
     for event in events:
         number, seconds = plays.get(event.activity, (0, 0.0))
         plays[event.activity] = (number + 1, seconds) if event.seconds is None else (number, seconds + event.seconds)
+        if event.pair and event.seconds is None:
+            plays[event.pair] = (plays.get(event.pair, (0, 0.0))[0] + 1, 0.0)
     return plays
 
 
@@ -57,9 +63,15 @@ class SearchContext:
     position: int = 0
     earlier: Plays = field(default_factory=dict)
     """The plays before `position` in the queue, and those before --resume."""
+    found: frozenset[str] = frozenset()
+    """The names of the violations before `position`."""
+    set_aside: tuple[str, ...] = ()
 
     def report(self, event: CaseEvent) -> None:
         self.events.append(event)
+
+    def has_found(self, name: str) -> bool:
+        return name in self.found or any(event.finding == name for event in self.events[self.position :])
 
     def plays(self) -> Plays:
         return with_events(self.earlier, self.events[self.position :])

@@ -63,22 +63,6 @@ def forgotten_connections(cluster: Cluster, context: RoundContext) -> None:
     cluster.begin(Reset(sources=(node,)))  # A silent connection in a pool would disturb the next round.
 
 
-@fault_round(needs=["strand", "leader"])
-def late_connections(cluster: Cluster, context: RoundContext) -> None:
-    """Silence the leader's open connections until writes succeed without them, and then let them deliver.
-
-    This finds a node that acts on old messages, which arrive after newer ones.
-    """
-    leader = context.choose_leader()
-    cluster.begin(Strand(sources=(leader,)))
-    context.load.burst(leader, 8)
-    has_written = cluster.wait(4 * context.election_s, until=cluster.writes_condition(10))
-    context.observe("writes are acknowledged while the old connections are silent", bool(has_written))
-    cluster.network.heal(only=Strand)
-    cluster.wait(cluster.now_s - context.began_s)  # TCP's backoff can last as long again.
-    cluster.wait_for_writes(10)
-
-
 @fault_round(needs=["reset", "delay"], sources="rqlite#1624", weight=2, nodes=2)
 def reset_connections(cluster: Cluster, context: RoundContext) -> None:
     """Reset the leader's connections twice, while requests and responses are on their way.

@@ -34,25 +34,6 @@ def conflicting_tails(cluster: Cluster, context: RoundContext) -> None:
     context.let_lead(old)
 
 
-@fault_round(needs=["cut"], sources="scylladb#9551, PySyncObj's stale entry", weight=2)
-def tail_meets_snapshot(cluster: Cluster, context: RoundContext) -> None:
-    """Let an old leader return with uncommitted entries, after the others have compacted their logs.
-
-    This finds a node that keeps such entries when it installs a snapshot.
-    """
-    sides = leave_tail(cluster, context)
-    majority = sides.shared + sides.far
-    compaction = Compaction(cluster, context, majority)
-    context.load.compact(context.rng.choice((0.3, 1.3, 2.3)))
-    if context.chance(0.5, "snapshot"):
-        for node in majority:
-            cluster.client(node).snapshot()
-    compaction.observe()
-    context.partition()
-    cluster.wait_for_writes(10)
-    context.let_lead(sides.leader)
-
-
 @fault_round(needs=["cut", "leader"], sources="hashicorp/raft#94, etcd#8243, etcd#8501, canonical/raft#279", weight=3)
 def longer_log(cluster: Cluster, context: RoundContext) -> None:
     """Hold an election between an old leader with a long log and nodes with a shorter log of a later term.

@@ -1,5 +1,8 @@
 """Rounds in which an operator changes, restarts or upgrades the members."""
 
+import itertools
+from collections.abc import Callable
+
 from bench.api import (
     Cluster,
     Crash,
@@ -16,18 +19,28 @@ from bench.api import (
 from bench.rounds.connections import wait_until_it_takes_part
 from bench.rounds.observations import Compaction, unrefused_requests
 
+IDLE_WAITS = 1.75
+"""The usual wait proves an outage of writes with a margin, and an operator's request has twice that deadline."""
+
+
+def insist(cluster: Cluster, context: RoundContext, succeeds: Callable[[], bool], what: str) -> None:
+    """Repeat an operator's request under load, and then in an idle cluster for long enough to prove an outage."""
+
+    def try_once() -> bool:
+        return succeeds() or bool(cluster.wait(context.load.timeout_s))
+
+    if not cluster.wait(3 * context.election_s, until=try_once):
+        with context.load.paused():
+            cluster.wait_until(try_once, what, IDLE_WAITS * cluster.default_timeout_s)
+
 
 def request_until_done(cluster: Cluster, context: RoundContext, request: Join | Leave, away: str) -> None:
     """Send the request to the leader among the nodes other than `away`, until one accepts it."""
 
     def succeeds() -> bool:
-        leader = context.choose_leader(cluster.others(away))
-        if cluster.client(leader).call(request).ok:
-            return True
-        cluster.wait(context.load.timeout_s)
-        return False
+        return cluster.client(context.choose_leader(cluster.others(away))).call(request).ok
 
-    cluster.wait_until(succeeds, f"a leader accepts the request to {request.function}")
+    insist(cluster, context, succeeds, f"a leader accepts the request to {request.function}")
 
 
 @fault_round(needs=["cut", "leave"], sources="redisraft#17, NuRaft#67, canonical/raft#250", place="last", weight=2)
@@ -123,8 +136,16 @@ def leadership_transfer(cluster: Cluster, context: RoundContext, target: str) ->
         cluster.wait(context.election_s, until=response)
         context.observe("the leader takes the transfer", bool(unrefused_requests(cluster, old, context.began_s)))
     else:
-        has_taken_over = cluster.wait(3 * context.election_s, until=lambda: cluster.leads(new))
-        context.observe("the target takes over", bool(has_taken_over))
+        cluster.wait(3 * context.election_s, until=lambda: cluster.leads(new))
+        followers = itertools.cycle(sides.followers)  # One may be configured never to lead.
+
+        def has_handed_over() -> bool:
+            if cluster.leads(old):
+                cluster.client(old).transfer(next(followers))
+            return bool(cluster.wait(context.election_s, until=lambda: not cluster.leads(old)))
+
+        insist(cluster, context, has_handed_over, "the leader hands over")
+        context.observe("the target takes over", context.choose_leader() == new)
     context.load.read_on(old)
     cluster.wait_for_writes(10)
 

@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable
 from enum import Enum, auto
 from typing import NamedTuple
 
-from bench.checkers import availability, client_errors, crashes, fault_coverage, liveness, statuses, views
+from bench.checkers import availability, client_errors, crashes, fault_coverage, liveness, operators, statuses, views
 from bench.checkers.traces import elections, transitions
 from bench.core.evidence import Evidence
 from bench.core.verdict import Check, Finding, Visibility
@@ -45,6 +45,7 @@ def table(of_workload: Iterable[Check], of_test: Iterable[Check]) -> list[CheckR
         CheckRow(liveness.service_recovers),
         CheckRow(liveness.healthy_majority_is_available),
         CheckRow(views.views_converge),
+        CheckRow(operators.operator_requests_succeed),
         *map(CheckRow, of_test),
         CheckRow(fault_coverage.some_fault_hit, Use.ON_REQUEST),
         CheckRow(fault_coverage.faults_hit),

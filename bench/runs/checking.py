@@ -5,18 +5,20 @@ only the names of its checks. User checks are looked up only in a file that the 
 cause code to be executed.
 """
 
+import itertools
 import math
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 
 from bench.analysis.periods import fault_periods
 from bench.checkers.client_errors import unless_client_error
 from bench.checkers.fault_coverage import faults_hit, some_fault_hit
-from bench.checkers.liveness import healthy_majority_is_available, is_without_data
+from bench.checkers.liveness import healthy_majority_is_available, is_without_data, recovery_deadline_s
 from bench.checkers.notes import with_clues, with_consequences, with_notes
 from bench.checkers.unrecorded import UnrecordedWrites, unless_explained, with_note_on_blocks
 from bench.core.evidence import Evidence
+from bench.core.operations import Access, Operation
 from bench.core.verdict import Check, Finding, Verdict, Visibility, amiss, combined
 from bench.core.workload import Workload
 from bench.runs.check_table import BUILT_IN_CHECKS, OF_WORKLOADS, AnyCheck, Use, table
@@ -97,6 +99,28 @@ def check_all(checks: Iterable[AnyCheck], evidence: Evidence, run: RunCheck | No
     linked = with_consequences(findings, evidence)
     noted = [unless_client_error(with_notes(finding, evidence), evidence) for finding in linked]
     return tuple(with_clues(noted))
+
+
+def is_suspicious_since(checks: Iterable[AnyCheck], evidence: Evidence, since_s: float) -> bool:
+    """Return whether a check fails on the part of the history that is new since then. Only `check_all` proves it.
+
+    The checks of data get all operations on the objects in use, and the others get the most recent operations.
+    """
+    deadline_s = recovery_deadline_s(evidence.settings)
+    recent = replace(evidence, history=tuple(op for op in evidence.history if op.completed_s >= since_s - deadline_s))
+    in_use = replace(evidence, history=_on_objects_in_use(evidence.history, since_s))
+    findings = (run_unguarded(check, in_use if check in OF_WORKLOADS else recent) for check in checks)
+    return any(finding.verdict.is_violation for finding in itertools.chain.from_iterable(findings))
+
+
+def _on_objects_in_use(history: Sequence[Operation], since_s: float) -> tuple[Operation, ...]:
+    """Return the operations on the objects that were used since then, or that share a write with one of those."""
+    objects = {name for op in history if op.completed_s >= since_s for name in op.request.objects}
+    writes = (op.request.objects for op in history if op.request.access is Access.WRITE)
+    batches = [names for names in writes if len(names) > 1]
+    while shared := {name for names in batches if not objects.isdisjoint(names) for name in names} - objects:
+        objects |= shared
+    return tuple(op for op in history if objects.issuperset(op.request.objects))
 
 
 def _findings_of(checks: Iterable[AnyCheck], evidence: Evidence, run: RunCheck) -> Iterator[Finding]:

@@ -12,6 +12,7 @@ from bench.core.steps import Administer, Send, Spawn, Step, Steps
 from bench.core.timeline import UnrecordedRequest
 from bench.core.verdict import Finding, Verdict, first_violation
 from bench.core.violation import KeptViolation
+from bench.round_engine.circumstances import CIRCUMSTANCES
 from bench.rounds import ROUNDS
 from bench.runs import by_hand, case_file, checking, store
 from bench.runs.manifest import Manifest, RunKind
@@ -104,6 +105,8 @@ def _test_of_finding(case: Case, violation: KeptViolation, manifest: Manifest) -
         raise UserError(f"a schedule has no steps; copy {store.SMALLEST} into your tests as NAME.case.json")
     names = dict.fromkeys(planned.name for planned in body.rounds)
     played = [f"{name}: {ROUNDS[name].description}" if name in ROUNDS else name for name in names]
+    circumstances = dict.fromkeys(planned.circumstance for planned in body.rounds)
+    played += [f"{name}: {CIRCUMSTANCES[name].description}" for name in circumstances if name in CIRCUMSTANCES]
     statements = write_rounds(body, violation, tries, manifest.file and str(_relative(Path(manifest.file))))
     marker["workload"] = None if case.workload == OWN else case.workload
     about = [found, RACE, *played, rate, *warnings]

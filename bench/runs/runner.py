@@ -22,7 +22,7 @@ from bench.core.case import Case
 from bench.core.coverage import Coverage
 from bench.core.errors import UnsupportedError, WaitTimeoutError
 from bench.core.evidence import Evidence
-from bench.core.timeline import Occasion, Record, Remark
+from bench.core.timeline import Occasion, Record, Remark, RoundsStopped, select
 from bench.core.verdict import (
     Finding,
     Verdict,
@@ -56,6 +56,7 @@ from faults.processes.signals import preserving_interrupt
 LIMITS_S = {Phase.START: 120.0, Phase.ENDING: LIMIT_S, Phase.STOP: 120.0}
 """The time limit of each phase around the test, at a patience of 1."""
 UNFINISHED_ENDING = amiss(OUTCOME, "the ending did not finish; please report this bug")
+SKIPPED_ENDING = Finding(OUTCOME, Verdict.UNKNOWN, "the search skipped the ending, at a finding that is set aside")
 
 OnFailure = Callable[[Cluster, Finding], None]
 
@@ -331,7 +332,7 @@ class Session:
         has_failed = outcome.verdict.exit_status != 0
         has_run = backend.lifecycle.has_been_ready and (not has_failed or bool(backend.roster()))
         is_broken = backend.violation is not None or outcome.rule in (TIME_LIMIT, NEVER_SERVED)
-        if not has_run or is_broken or (has_failed and self._keeps_faults):
+        if not has_run or is_broken or (has_failed and self._keeps_faults) or _is_set_aside(backend.timeline):
             return None
         with self._phase(Phase.ENDING):
             ending = Ending(backend, self._cluster.injector, self._spec.workload)
@@ -425,8 +426,12 @@ class Session:
             return [checking.DID_NOT_END]
         outcome = min(self._outcomes, key=lambda outcome: outcome.verdict.rank)
         if outcome.verdict is Verdict.VALID and self._spec.ending and not finished_ending(evidence):
-            return [UNFINISHED_ENDING]
+            return [SKIPPED_ENDING if _is_set_aside(evidence.timeline) else UNFINISHED_ENDING]
         return [outcome]
+
+
+def _is_set_aside(timeline: Iterable[Record]) -> bool:
+    return any(stopped.is_set_aside for stopped in select(timeline, RoundsStopped))
 
 
 def _is_disk_full(error: BaseException) -> bool:

@@ -7,6 +7,7 @@ from pathlib import Path
 from bench import PROGRAM
 from bench.cluster.scenario import Scenario, find, gather
 from bench.core.capabilities import CAPABILITIES
+from bench.round_engine.circumstances import CIRCUMSTANCES
 from bench.rounds import ROUNDS, Round
 from bench.scenarios import built_in
 from bench.systems.protocol import SystemDefinition
@@ -64,6 +65,6 @@ def known_rounds(file: Path | None) -> dict[str, Round]:
 
 
 def check_unsupported(system: SystemDefinition) -> None:
-    """Raise UserError if the description's `unsupported` has a name that is neither a capability nor a round."""
+    """Raise UserError if the description's `unsupported` has a name that is no capability, round or circumstance."""
     families = (round_.family for round_ in ROUNDS.values())
-    system.check_unsupported(dict.fromkeys((*CAPABILITIES, *FUNCTIONS, *families, *ROUNDS)))
+    system.check_unsupported(dict.fromkeys((*CAPABILITIES, *FUNCTIONS, *families, *ROUNDS, *CIRCUMSTANCES)))

@@ -15,12 +15,14 @@ from bench.cluster.nemesis import Nemesis
 from bench.cluster.scenario import LIMIT_S, Requirements
 from bench.core.body import NodeNames
 from bench.core.case import Case, Plan, Rounds, Settings
+from bench.core.evidence import Evidence
 from bench.core.schedule import Admin, Schedule
 from bench.core.steps import Steps, Wait
-from bench.core.verdict import Check, Finding, Verdict, Visibility, first_violation
+from bench.core.verdict import Check, Finding, Verdict, Visibility, by_precedence
 from bench.core.workload import Workload
 from bench.ending.ending import EndingMode
 from bench.live.capabilities import why_unsupported_here
+from bench.round_engine.circumstances import CIRCUMSTANCES
 from bench.round_engine.runner import RoundRunner
 from bench.round_engine.search_context import SearchContext
 from bench.rounds import Round
@@ -34,7 +36,7 @@ from bench.systems.protocol import SystemDefinition
 from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
 from bench.workloads import default_workload, find_workload, needs_of
 from faults.disk.data_loss import DiskModel
-from faults.errors import UserError
+from faults.errors import UserError, require_known
 from faults.kinds import Fault
 
 SCHEDULE_SLACK = 3
@@ -212,6 +214,9 @@ def _for_rounds(spec: RunSpec, body: Rounds, of_load: Sequence[str], known: Mapp
         if planned.name not in known:
             raise UserError(f"there is no round {planned.name!r}; see `list --all`, or pass its file with --rounds")
         needs |= dict.fromkeys(known[planned.name].needs)
+        if planned.circumstance:
+            require_known("circumstance", planned.circumstance, CIRCUMSTANCES)
+            needs |= dict.fromkeys(CIRCUMSTANCES[planned.circumstance].needs)
     return replace(
         spec,
         needs=tuple(needs),
@@ -265,10 +270,12 @@ def _play_rounds(
 ) -> None:
     between_rounds = [check for check in checks if not checking.needs_traces(check)]
 
-    def find_violation() -> Finding | None:
-        evidence = cluster.backend.evidence()
-        return first_violation(checking.check_all(between_rounds, evidence, checking.run_unguarded))
+    def find_violations(evidence: Evidence, since_s: float) -> list[Finding]:
+        if not checking.is_suspicious_since(between_rounds, evidence, since_s):
+            return []
+        findings = by_precedence(checking.check_all(between_rounds, evidence, checking.run_unguarded))
+        return [finding for finding in findings if finding.verdict.is_violation]
 
     runner = RoundRunner(cluster, workload, body.load)
     bodies = {name: known_round.function for name, known_round in known.items()}
-    runner.play_case(body, bodies, find_violation, search, ending)
+    runner.play_case(body, bodies, find_violations, search, ending)

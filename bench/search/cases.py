@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Iterable
+from collections.abc import Collection, Iterable
 from typing import Any, NamedTuple
 
 import msgspec
@@ -11,6 +11,7 @@ import msgspec
 from bench.core.case import Case, LoadSize, NodeSettings, Rounds, Settings
 from bench.core.verdict import Visibility
 from bench.live.capabilities import unsupported_here
+from bench.round_engine.circumstances import CIRCUMSTANCES
 from bench.rounds import Round
 from bench.runs.scenario_files import check_unsupported
 from bench.scenarios.random_schedules import generate
@@ -64,6 +65,7 @@ class SearchSpace(NamedTuple):
     left_out: frozenset[str] = frozenset()
     """The faults that the user has excluded."""
     rounds: tuple[RoundSpec, ...] = ()
+    circumstances: tuple[str, ...] = ()
     sizes: tuple[int, ...] = SIZES
     workloads: tuple[str, ...] = ()
     """The workloads that have the checks of the system's default one."""
@@ -74,8 +76,13 @@ class SearchSpace(NamedTuple):
     def world(self) -> str:
         return "live" if self.rounds else "simulated"
 
-    def with_rounds(self, rounds: Iterable[Round], nodes: int | None = None) -> SearchSpace:
-        """Return the live cases with those of the rounds that the system supports here. Raises UserError."""
+    def with_rounds(
+        self, rounds: Iterable[Round], nodes: int | None = None, excluded: Collection[str] = ()
+    ) -> SearchSpace:
+        """Return the live cases with the rounds and circumstances that the system supports here. Raises UserError.
+
+        The circumstances that are `excluded` are left out too.
+        """
         system = self.system.definition
         without = unsupported_here(self.system)
         if self.flaw and "flaws" in without:
@@ -104,6 +111,12 @@ class SearchSpace(NamedTuple):
         return self._replace(
             without=without,
             rounds=tuple(playable),
+            circumstances=tuple(
+                name
+                for name, circumstance in CIRCUMSTANCES.items()
+                if (without | self.left_out).isdisjoint(circumstance.needs)
+                and not (name in excluded or system.why_unsupported(name))
+            ),
             sizes=tuple(size for size in sizes if fitting(playable, size)),
             workloads=tuple(workload.name for workload in workloads if workload.checks == default.checks),
             settings=tuple(filter(system.follows, NodeSettings.__struct_fields__)),

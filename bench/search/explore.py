@@ -79,6 +79,8 @@ class Search:
         self.to_run = () if self.has_stopped else difference(self.result.seeds, self.done_earlier)
         self.activities = Activities(dict(self.result.rounds_played))
         self.totals = Totals()
+        self.proven: dict[str, CaseEvent] = {}
+        """The violations that running cases have reported, by name. Their results may come minutes later."""
         self.replay_commands: dict[str, str] = {}
         """The command for each kind of violation whose smallest case is saved beside a run."""
 
@@ -174,6 +176,9 @@ class Search:
             for event in self.activities.read(workers.events, [chunk[0] for chunk in running.values()]):
                 if event.verdict:
                     self.result.violated = union(self.result.violated, ranges_of([event.seed]))
+                if event.finding:
+                    self.proven.setdefault(event.finding, event)
+                    self.totals.note_found(event.finding)
             yield results
             left_s = deadline_s - time.monotonic()
             if left_s < self.totals.overhead_s():  # A new case would play hardly a round, and keep the search waiting.
@@ -204,7 +209,14 @@ class Search:
             return self.world.run
         rounds = [ended.round for run in self.totals.runs(decided=True) for ended in run.coverage.rounds]
         points = tuple((planned.name, planned.point) for planned in rounds if planned.point)
-        context = SearchContext(Order(self.space.rounds), ends_at, points, earlier=self.activities.plays)
+        context = SearchContext(
+            Order(self.space.rounds, self.space.circumstances),
+            ends_at,
+            points,
+            earlier=self.activities.plays,
+            found=frozenset((*self.result.failures, *self.proven)),
+            set_aside=self.result.set_aside,
+        )
         if workers.remote is None:
             context = replace(context, events=workers.events, position=self.activities.position)
             return replace(self.world, search=context).run

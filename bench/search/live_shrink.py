@@ -1,6 +1,6 @@
 """Shrinking of rounds and steps on real processes, where each try takes seconds and a failure recurs only sometimes.
 
-    many rounds ──> one round ──┬──> plain steps ──> fewer steps
+    many rounds ──> one round ──┬──> no circumstance, or plain steps ──> fewer steps
                                 └──> the load alone, a smaller load, or fewer kinds of faults
 
 Tries run side by side, and each new one is derived from the smallest case so far.
@@ -82,7 +82,9 @@ def _size(case: Case) -> tuple[float, ...]:
         return (0, len(body.steps), case.settings != _usual(case.settings), waits_s)
     assert isinstance(body, Rounds)
     has_faults = body.rounds != LOAD_ALONE
-    return (1, len(body.rounds), has_faults, body.nodes, -len(body.left_out), body.load.writers, body.load.value_bytes)
+    circumstances = sum(bool(planned.circumstance) for planned in body.rounds)
+    load = (body.load.writers, body.load.value_bytes)
+    return (1, len(body.rounds), has_faults, circumstances, body.nodes, -len(body.left_out), *load)
 
 
 def _candidates(failed: CaseResult) -> Iterator[Case]:
@@ -96,9 +98,12 @@ def _candidates(failed: CaseResult) -> Iterator[Case]:
     assert isinstance(body, Rounds)
     if len(body.rounds) > 1:
         yield from _fewer_rounds(failed, case)
+        yield from _without_circumstances(case, body)
         return
+    repeated = case.repeated(max(body.repeat, ROUNDS_PER_TRY))
+    yield from _without_circumstances(repeated, body)
     yield from _as_steps(failed, case, body)
-    yield from _lighter_round(failed, case.repeated(max(body.repeat, ROUNDS_PER_TRY)))
+    yield from _lighter_round(failed, repeated)
 
 
 def _usual(settings: Settings) -> Settings:
@@ -126,6 +131,14 @@ def _fewer_rounds(failed: CaseResult, case: Case) -> Iterator[Case]:
     yield from cases_of(*alone[:3], three_up_to_it)
     yield from cases_of(alone[0], factor=RARE)
     yield from cases_of(*alone[3:], six_up_to_the_next)
+
+
+def _without_circumstances(case: Case, body: Rounds) -> Iterator[Case]:
+    """Yield the case with each of its rounds in turn played plainly."""
+    for place, planned in enumerate(body.rounds):
+        if planned.circumstance:
+            plain = replace(planned, circumstance="")
+            yield case.with_body(rounds=(*body.rounds[:place], plain, *body.rounds[place + 1 :]))
 
 
 def _as_steps(failed: CaseResult, case: Case, body: Rounds) -> Iterator[Case]:

@@ -16,6 +16,8 @@ IDLE = 0.7
 """The share of the cores' time below which a cluster is added."""
 BUSY = 0.93
 """The share of the cores' time above which a cluster is dropped."""
+MAX_LOAD_PER_CORE = 2.5
+"""A load average that counts as fully busy, because at 4 a run doubts its outages. Bursts cause it before the CPU."""
 SPARE_BYTES = 3 << 30
 """The free memory that another cluster needs: five JVMs take most of this."""
 QUOTA = Path("/sys/fs/cgroup/cpu.max")
@@ -36,9 +38,13 @@ def most_clusters() -> int:
 
 
 def busy_share() -> float:
-    """Return the share of the usable cores that all programs have used since the last call, or 1 if memory is short."""
+    """Return the share of the usable cores that all programs have used since the last call.
+
+    A high load average counts as busy too, and so does a lack of memory.
+    """
     all_cores = os.cpu_count() or 1
     busy = psutil.cpu_percent() / 100 * all_cores / usable_cores()
+    busy = max(busy, os.getloadavg()[0] / all_cores / MAX_LOAD_PER_CORE)
     return busy if psutil.virtual_memory().available > SPARE_BYTES else 1.0
 
 

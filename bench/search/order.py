@@ -1,5 +1,7 @@
 """The order in which a live search plays its rounds: breadth first, and then each for its share of the time.
 
+Every family of rounds plays plainly first. After that most plays get a circumstance that the round has not had yet.
+
 A case begins with a list of the rounds that it can play, and chooses the next one when the last has ended. The choice
 depends on what all cases have played so far, so the run stores the rounds that it has played, and those replay.
 """
@@ -10,8 +12,9 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 
 from bench.core.case import PlannedRound, Rounds
+from bench.round_engine.circumstances import CIRCUMSTANCES
 from bench.round_engine.search_context import Plays
-from bench.search.selection import FAULT_NAMES, RoundSpec
+from bench.search.selection import FAULT_NAMES, RoundSpec, circumstances_of
 
 USUAL_S = 3.0
 """About the mean length of a round. Each play counts as this much besides its time, or short rounds would dominate."""
@@ -22,6 +25,10 @@ EARLY_PLAYS = 2
 """The most plays of a round while another family has had none."""
 JITTER = 0.5
 """The share by which chance may postpone a round, so that searches from different seeds differ."""
+MIN_NODES = 3
+"""A smaller cluster has no node to spare for a circumstance."""
+PLAIN_SHARE = 0.25
+"""The share of the plays that stay plain, because a circumstance can spoil the race that a round aims at."""
 
 
 def plan_rounds(seed: int, rounds: Sequence[RoundSpec]) -> tuple[PlannedRound, ...]:
@@ -37,6 +44,7 @@ class Order:
     """A `RoundOrder` for the `rounds` of one search. Workers receive it as a pickle."""
 
     rounds: tuple[RoundSpec, ...]
+    circumstances: tuple[str, ...] = ()
 
     def __call__(
         self, body: Rounds, seed: int, has_time: Callable[[], bool], plays: Callable[[], Plays]
@@ -48,8 +56,10 @@ class Order:
         def play_best(place: str) -> Iterator[PlannedRound]:
             nonlocal played
             candidates = [spec for spec in self.rounds if spec.place == place and spec.name in seeds]
-            if name := self._choose(candidates, plays(), rng):
-                yield PlannedRound(name, seeds[name] + played)
+            so_far = plays()
+            if spec := self._choose(candidates, so_far, rng):
+                circumstance = self._choose_circumstance(spec, body, so_far, rng)
+                yield PlannedRound(spec.name, seeds[spec.name] + played, circumstance=circumstance)
                 played += 1
 
         yield from play_best("first")
@@ -58,8 +68,8 @@ class Order:
             yield from play_best("any")
         yield from play_best("last")
 
-    def _choose(self, candidates: Sequence[RoundSpec], so_far: Plays, rng: random.Random) -> str:
-        """Return the round that is furthest behind its share of the time, or "" if there is no candidate."""
+    def _choose(self, candidates: Sequence[RoundSpec], so_far: Plays, rng: random.Random) -> RoundSpec | None:
+        """Return the round that is furthest behind its share of the time, if there is a candidate."""
         plays = Counter({name: number for name, (number, _) in so_far.items()})
         played = [spec for spec in self.rounds if plays[spec.name]]
         families = {spec.family for spec in played}
@@ -77,4 +87,19 @@ class Order:
             spent_s = seconds + USUAL_S * (1 + number)
             return spent_s / weight * (1 + JITTER * rng.random())
 
-        return min(candidates, key=cost).name if candidates else ""
+        return min(candidates, key=cost, default=None)
+
+    def _choose_circumstance(self, spec: RoundSpec, body: Rounds, so_far: Plays, rng: random.Random) -> str:
+        """Return one of those that the round has had least often, or "" while it or a family of the case is new."""
+        families = {other.family for other in self.rounds if other.name in so_far}
+        in_case = {planned.name for planned in body.rounds}
+        is_early = any(
+            other.family not in families for other in self.rounds if other.place == "any" and other.name in in_case
+        )
+        fitting = circumstances_of(spec, self.circumstances) if body.nodes >= MIN_NODES else []
+        if not fitting or is_early or spec.name not in so_far or rng.random() < PLAIN_SHARE:
+            return ""
+        plays = {name: so_far.get(PlannedRound(spec.name, circumstance=name).pair, (0,))[0] for name in fitting}
+        rarest = [name for name in fitting if plays[name] == min(plays.values())]
+        (chosen,) = rng.choices(rarest, [CIRCUMSTANCES[name].weight for name in rarest])
+        return chosen

@@ -43,7 +43,9 @@ class Activities:
     def describe(self) -> Iterator[str]:
         """Yield what each running case plays, such as "the ending after OUTAGE (for 58 s)"."""
         for event, since_s in self._present.values():
-            playing = f"{event.activity} after {event.verdict}" if event.verdict else event.activity
+            playing = event.pair or event.activity
+            if event.verdict:
+                playing += f" after {event.verdict}"
             spent_s = time.monotonic() - since_s
             yield f"{playing} (for {spent_s:.0f} s)" if spent_s > LONG_PLAY_S else playing
 
@@ -73,7 +75,10 @@ class Totals:
             self.played.append(result)
             for failure in result.by_kind():
                 self.failed.append(failure)
-                self.found_s.setdefault(failure.kind, time.monotonic() - self._began_s)
+                self.note_found(failure.kind)
+
+    def note_found(self, kind: str) -> None:
+        self.found_s.setdefault(kind, time.monotonic() - self._began_s)
 
     @property
     def interrupted(self) -> Ranges:

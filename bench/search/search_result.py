@@ -20,12 +20,14 @@ from pathlib import Path
 import msgspec
 
 from bench import PROGRAM
+from bench.core.case import PlannedRound
 from bench.core.verdict import Verdict, worst
 from bench.runs import store
 from bench.search.case_result import CaseResult
 from bench.search.cases import SearchSpace
 from bench.search.reductions import size
 from bench.search.seeds import Ranges, count, difference, ranges_of, union
+from bench.search.selection import circumstances_of
 from bench.systems.spec import DEFAULT_SYSTEM
 from faults.errors import UserError
 from faults.kinds import KINDS
@@ -136,11 +138,21 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
 
     def _minutes_for_the_rest(self) -> int:
         """Return the time for one play of each round that has had none, at the pace so far, in tens of minutes."""
-        plays = sum(plays for plays, _ in self.rounds_played.values())
+        plays = sum(self.rounds_played.get(spec.name, (0,))[0] for spec in self.space.rounds)
         spent_s = sum(seconds for _, seconds in self.rounds_played.values())
         unplayed = sum(spec.name not in self.rounds_played for spec in self.space.rounds)
         minutes = unplayed * spent_s / max(plays, 1) / 60
         return 10 * max(1, math.ceil(minutes / 10))
+
+    def count_pairs(self) -> tuple[int, int]:
+        """Return the numbers of the pairs of a round and a circumstance that were played, and that are possible."""
+        space = self.space
+        pairs = [
+            PlannedRound(spec.name, circumstance=name).pair
+            for spec in space.rounds
+            for name in circumstances_of(spec, space.circumstances)
+        ]
+        return sum(pair in self.rounds_played for pair in pairs), len(pairs)
 
     @property
     def not_run(self) -> Ranges:
@@ -179,6 +191,9 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
             for ended in coverage.rounds:
                 plays, seconds = self.rounds_played.get(ended.round.name, (0, 0.0))
                 self.rounds_played[ended.round.name] = (plays + 1, seconds + ended.at_s - ended.since_s)
+                if ended.round.circumstance:
+                    plays, _ = self.rounds_played.get(ended.round.pair, (0, 0.0))
+                    self.rounds_played[ended.round.pair] = (plays + 1, 0.0)
         self._add_seeds(done=seed, unknown=())  # Last, so that Ctrl-C cannot leave a seed done without its violation.
 
     def merge(self, other: SearchResult) -> None:

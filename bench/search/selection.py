@@ -6,6 +6,7 @@ from typing import NamedTuple
 from bench import PROGRAM
 from bench.cluster.scenario import find
 from bench.core.capabilities import NOT_LIVE, NOT_SIMULATED, OPERATOR_ACTIONS
+from bench.round_engine.circumstances import CIRCUMSTANCES
 from bench.rounds import Round
 from bench.rounds.random_faults import draw_schedule, random_schedule
 from bench.scenarios.random_schedules import generate, needs_drawn_by
@@ -80,6 +81,11 @@ def _matching(patterns: Iterable[str], known: Mapping[str, Round]) -> set[str]:
     """Return the names of the rounds that match. Raises UserError for a pattern that matches none."""
     listing = f"{PROGRAM} list, or add your own file: --rounds FILE.py"
     return {round_.name for pattern in patterns for round_ in find(pattern, among=known, kind="round", listing=listing)}
+
+
+def circumstances_of(spec: RoundSpec, names: Iterable[str]) -> list[str]:
+    """Return those of the named circumstances that fit the round."""
+    return [name for name in names if spec.place in CIRCUMSTANCES[name].places]
 
 
 def fitting(rounds: Iterable[RoundSpec], size: int, without: Collection[str] = ()) -> list[RoundSpec]:

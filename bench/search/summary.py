@@ -1,14 +1,18 @@
 """What a live search has tested, and what it has not."""
 
 from collections.abc import Iterator
+from functools import cache
 from typing import NamedTuple
 
 from bench.analysis.periods import round_of, shows_in_ending
 from bench.checkers.fault_coverage import NOT_REACHED
+from bench.core.case import Rounds
 from bench.core.coverage import Coverage, never_reached
 from bench.core.verdict import Finding, Verdict
 from bench.rounds.random_faults import random_schedule
+from bench.runs import case_file
 from bench.runs.scenario_files import known_rounds
+from bench.scenarios.known_bugs import THIRD_PARTY_BUGS
 from bench.search.case_result import CaseResult
 from bench.search.cases import SIZES, SearchSpace
 from bench.search.changes import (
@@ -47,7 +51,9 @@ class RoundRow(NamedTuple):
     """The longest time without an acknowledged write. It has no verdict: many rounds leave no majority."""
     found: tuple[str, ...]
     sources: str
-    """The public bugs of this kind."""
+    """The public bugs that the round is modelled on. It may miss them."""
+    shows: tuple[str, ...]
+    """The entries of `bugs` whose case is this round alone."""
     has_stand_in: bool
     """Whether a random node stood in for the leader."""
 
@@ -55,9 +61,11 @@ class RoundRow(NamedTuple):
     def remark(self) -> str:
         """The public bugs, with what the round has left untested."""
         parts = [STAND_IN] if self.has_stand_in else []
-        if self.sources:
+        if self.shows:
             is_tested = self.reached and not self.has_stand_in
-            parts.append(self.sources if is_tested else f"not tested: {self.sources}")
+            parts.append(f"{'tested' if is_tested else 'not tested'}: {', '.join(self.shows)}")
+        if self.sources:
+            parts.append(f"modelled on {self.sources}")
         return "; ".join(parts)
 
 
@@ -94,10 +102,22 @@ def round_rows(search: Search) -> list[RoundRow]:
             longest_gap_s=coverage.write_gaps_ms[name] / 1000,
             found=tuple(verdict for verdict in Verdict if (name, verdict) in found),
             sources=known.sources,
+            shows=tuple(_bugs_by_round().get(name, ())),
             has_stand_in=any(ended.has_stand_in for ended in played),
         )
         rows.append(row)
     return rows
+
+
+@cache
+def _bugs_by_round() -> dict[str, list[str]]:
+    """Return the names of the third-party bugs that each round has shown without any other, or a circumstance."""
+    bugs: dict[str, list[str]] = {}
+    for name, bug in THIRD_PARTY_BUGS.items():
+        body = case_file.read(bug.file).body if bug.file.suffix == ".json" else None
+        if isinstance(body, Rounds) and len(body.rounds) == 1:
+            bugs.setdefault(body.rounds[0].pair, []).append(name)
+    return bugs
 
 
 def where_it_showed(failure: CaseResult) -> str:

@@ -6,6 +6,7 @@ from types import ModuleType
 
 from bench.cluster.scenario import gather
 from bench.core.capabilities import CAPABILITIES
+from bench.round_engine.circumstances import CIRCUMSTANCES, Circumstance
 from bench.rounds import MODULES, ROUNDS, Round
 from tools.references import markdown
 
@@ -24,8 +25,8 @@ Each round on this page has these facts:
 - **Variants** are versions of the round that differ in one choice. `half_dead[deaf]` names one, and `half_dead` all.
 - **Needs** are the [capabilities](#capabilities) that the system must have. Otherwise a search leaves the round out.
 - **Weight** is the round's share of a search's time, relative to the other rounds.
-- **Published bugs** are the reports that the round is modelled on, by project and issue number. Those without a
-  number are mostly among [the bench's own findings](../../findings/README.md).
+- **Published bugs** are the reports that the round is modelled on, by project and issue number. The round may
+  miss them. Those without a number are mostly among [the bench's own findings](../../findings/README.md).
 
 A *bare majority* is the smallest possible one, such as two of three nodes. Many rounds *make the majority depend on*
 a node: they form a bare majority in which only that node has the newest writes. If the node has lost one, no other
@@ -41,11 +42,20 @@ def page() -> str:
     blocks = [INTRODUCTION]
     for module in MODULES:
         blocks.extend(_topic(module))
-    needs = sorted({need for declared in ROUNDS.values() for need in declared.needs} - {NEEDED_BY_ALL})
+    blocks.extend(_circumstances())
+    all_declared: list[Round | Circumstance] = [*ROUNDS.values(), *CIRCUMSTANCES.values()]
+    needs = sorted({need for declared in all_declared for need in declared.needs} - {NEEDED_BY_ALL})
     blocks.append("## Capabilities")
     blocks.append("Some capabilities come from the machine, and others from keys of [the description](description.md).")
     blocks.append(markdown.table(("capability", "meaning"), [(f"`{need}`", CAPABILITIES[need]) for need in needs]))
     return markdown.join(blocks)
+
+
+def _circumstances() -> Iterator[str]:
+    yield "## Circumstances"
+    yield "A search adds one of these to [a round that it has played before](../guides/rounds.md#circumstances)."
+    rows = [(f"`{name}`", declared.description, _needs(declared)) for name, declared in CIRCUMSTANCES.items()]
+    yield markdown.table(("circumstance", "what happens", "needs"), rows)
 
 
 def _topic(module: ModuleType) -> Iterator[str]:
@@ -84,7 +94,7 @@ def _facts(variants: Sequence[Round]) -> Iterator[str]:
     yield markdown.bullets(facts)
 
 
-def _needs(declared: Round) -> str:
+def _needs(declared: Round | Circumstance) -> str:
     needs = [f"`{need}`" for need in dict.fromkeys(declared.needs) if need != NEEDED_BY_ALL]
     return ", ".join(needs) or "nothing"
 

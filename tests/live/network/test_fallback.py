@@ -71,14 +71,14 @@ def test_a_cluster_of_up_takes_every_fault_but_strand(terminal: Terminal) -> Non
 
 def test_the_three_scenarios_are_valid_and_a_strand_is_skipped(terminal: Terminal) -> None:
     scenarios = "three_nodes kill_leader split_brain[leader_alone-both_ways-blackhole]"
-    output = restricted(terminal, f"bench run {scenarios} late_connections")
+    output = restricted(terminal, f"bench run {scenarios} forgotten_connections")
     assert "3 of 4 VALID, 1 SKIPPED" in output
     assert NOTE in output
     for name in ("three_nodes", "kill_leader", "split_brain"):
         (folder,) = terminal.folder.glob(f"runs/{name}*/*")
         assert NOTE in output_of(terminal.run("show", str(folder)))
         assert NOTE in output_of(terminal.run("check", str(folder)))
-    (skipped,) = terminal.folder.glob("runs/late_connections/*")
+    (skipped,) = terminal.folder.glob("runs/forgotten_connections/*")
     assert REASON in output_of(terminal.run("show", str(skipped)))
 
 

@@ -5,15 +5,15 @@ from typing import NamedTuple
 
 import pytest
 
-from bench.core.case import Case, NodeSettings, PlannedRound, Rounds, Settings
+from bench.core.case import Case, NodeSettings, Rounds, Settings
 from bench.core.verdict import Verdict
 from bench.ending.ending import EndingMode
 from bench.report.terminal import explain
-from bench.rounds import ROUNDS
 from bench.runs.runner import Run, run_case
 from tests.live.clusters import TOYS
 from tests.live.toys.quorum import BUGS
 from tests.marks import long_except
+from tests.round_orders import planned_round
 from tests.unit.bench.rounds.test_controls import IDLE
 
 SETTINGS = Settings(
@@ -35,7 +35,7 @@ CONTROLS = {
     "long_cut": Control("blocking_connect"),
     "power_cycle": Control("one_connection"),
     "forgotten_connections": Control("no_deadline"),
-    "late_connections": Control("late_close", served_by="leader"),
+    "weakest_majority[cut] + late_connection": Control("late_close", served_by="leader"),
     "reset_connections": Control("reset_is_failure", Verdict.INVALID, served_by="leader", turns=6),
     "one_port_dies": Control("trusts_heartbeats", Verdict.INVALID),
 }
@@ -51,10 +51,10 @@ def play(name: str, control: Control, seed: int, runs: Path) -> Run:
         workload="keys",
         body=Rounds(
             left_out=("full_restart",),
-            rounds=tuple(PlannedRound(name, control.turns * seed + number) for number in range(control.turns)),
+            rounds=tuple(planned_round(name, control.turns * seed + number) for number in range(control.turns)),
         ),
     )
-    return run_case(case, runs=runs, world="live", round_file=None if name in ROUNDS else IDLE, ending=EndingMode.QUICK)
+    return run_case(case, runs=runs, world="live", round_file=IDLE if name == "idle" else None, ending=EndingMode.QUICK)
 
 
 @live

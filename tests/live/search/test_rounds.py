@@ -18,7 +18,7 @@ from tests.live.search import test_connection_rounds as connections
 from tests.live.systems import test_views as views
 from tests.live.toys.raft import BUGS
 from tests.marks import long_except
-from tests.round_orders import as_listed
+from tests.round_orders import as_listed, planned_round
 from tests.unit.bench.rounds import test_controls as simulated
 
 TOY = TOYS / "raft.toml"
@@ -52,7 +52,7 @@ CONTROLS = {
     "lost_response": Control("hidden_retry"),
     "lost_forwarded_response": Control("forwards_again", forwards="yes"),
     "clock_jumps": Control("orders_by_wall_clock", Verdict.OUTAGE),
-    "tail_meets_snapshot": Control("tail_outlives_snapshot"),
+    "old_leader_reads[cut] + then_snapshot": Control("tail_outlives_snapshot"),
     "staggered_return": Control("catch_up_leaves_hole", nodes=5),
     "overtaking_snapshots": Control("old_snapshot_installed", pre_votes="yes"),
     "broken_snapshot": Control("snapshot_sent_once", Verdict.OUTAGE, pre_votes="yes"),
@@ -84,16 +84,17 @@ NAMES = long_except({"old_leader_reads[cut]"}, CONTROLS)
 def play(name: str, bug: str, seed: int, runs: Path) -> Run:
     control = CONTROLS[name]
     system = f"{TOY}@bug={bug}@pre_votes={control.pre_votes}@forwards={control.forwards}"
-    count = control.turns if ROUNDS[name].place == "any" and control.verdict is not Verdict.OUTAGE else 1
+    declared = ROUNDS[planned_round(name).name]
+    count = control.turns if declared.place == "any" and control.verdict is not Verdict.OUTAGE else 1
     case = Case(
-        system=f"{system},{system}@format=2" if "upgrades" in ROUNDS[name].needs else system,
+        system=f"{system},{system}@format=2" if "upgrades" in declared.needs else system,
         seed=seed,
         settings=SETTINGS,
         workload=control.workload,
         body=Rounds(
             nodes=control.nodes,
             left_out=("full_restart",),
-            rounds=tuple(PlannedRound(name, control.turns * seed + number) for number in range(count)),
+            rounds=tuple(planned_round(name, control.turns * seed + number) for number in range(count)),
         ),
     )
     return run_case(case, runs=runs, world="live")
@@ -137,7 +138,7 @@ def test_a_search_ends_a_case_at_the_outage_that_makes_a_round_time_out(tmp_path
 
 def test_every_family_of_rounds_has_a_control() -> None:
     controlled = (*CONTROLS, *connections.CONTROLS, *simulated.CONTROLS, *views.CONTROLS)
-    assert {ROUNDS[name].family for name in controlled} == {ROUNDS[name].family for name in ROUNDS}
+    assert {ROUNDS[planned_round(name).name].family for name in controlled} == {ROUNDS[name].family for name in ROUNDS}
 
 
 def test_every_bug_of_the_toy_is_a_control() -> None:

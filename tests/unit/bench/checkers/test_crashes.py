@@ -66,6 +66,7 @@ CRASH_AND_TWIN: dict[str, tuple[list[Record], list[Record]]] = {
     "another node's fault": ([*active(NoMemory("n2"), 18), EXIT], [*active(NoMemory("n1"), 18), EXIT]),
     "a later fault": ([*active(FailedFsync("n1"), 21), EXIT], [*active(FailedFsync("n1"), 18), EXIT]),
     "long after a full disk": ([*FULL, EXIT, Started(21, "n1"), Exited(60, "n1", 1)], [*FULL, EXIT]),
+    "a slow exit": ([*FULL, Exited(25.2, "n1", 2)], [*FULL, PANIC, Exited(25.2, "n1", 2)]),
     "a restart after a full disk": ([*FULL, Started(19.5, "n1"), EXIT], [*FULL, EXIT]),
     "a fault that missed": ([*active(FullDisk("n1"), 18, 19, Hits(0, "write")), EXIT], [*FULL, EXIT]),
     "another node's damage": ([*active(DamagedFile("n3"), 1, 2), EXIT], [*active(DamagedFile("n1"), 1, 2), EXIT]),

@@ -18,6 +18,7 @@ from bench.runs.runner import Run, run_case
 from node.rounds import Delivery, RoundOutput
 from node.server import Server
 from tests.marks import long_except
+from tests.round_orders import planned_round
 
 SETTINGS = Settings(
     client_timeout_s=2,
@@ -73,15 +74,14 @@ SAMPLE = {"weakest_majority[cut]", "power_loss", "conflicting_tails", "late_appe
 
 
 def play(name: str, control: Control, seed: int, runs: Path) -> Run:
+    planned = planned_round(name, seed)
     case = Case(
         seed=seed,
         flaw=control.flaw,
         settings=control.settings,
-        body=Rounds(
-            nodes=control.nodes, left_out=("full_restart",) if control.flaw else (), rounds=(PlannedRound(name, seed),)
-        ),
+        body=Rounds(nodes=control.nodes, left_out=("full_restart",) if control.flaw else (), rounds=(planned,)),
     )
-    file = None if name in ROUNDS else IDLE
+    file = None if planned.name in ROUNDS else IDLE
     return run_case(case, runs=runs, world="simulated", visibility=control.visibility, round_file=file)
 
 
@@ -102,9 +102,9 @@ def test_the_round_reaches_its_state_on_the_correct_node(name: str, nodes: int, 
 
 def test_no_snapshot_is_observed_on_a_node_that_takes_none(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("bench.round_engine.load.Load.compact", lambda *_: None)
-    case = Case(settings=SETTINGS, body=Rounds(left_out=("snapshot",), rounds=(PlannedRound("tail_meets_snapshot"),)))
+    case = Case(settings=SETTINGS, body=Rounds(left_out=("snapshot",), rounds=(PlannedRound("broken_snapshot"),)))
     (result,) = run_case(case, runs=tmp_path, world="simulated").coverage.results
-    assert result.why_not_reached == "completed, but it was not observed that the log is compacted"
+    assert result.why_not_reached.startswith("completed, but it was not observed that the log is compacted")
 
 
 @pytest.mark.parametrize("name", long_except(SAMPLE, CONTROLS))

@@ -38,28 +38,41 @@ def simulated(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_the_summary_has_a_row_for_each_chosen_round_and_names_the_others(tmp_path: Path) -> None:
-    result = bench(tmp_path, f"{EXPLORE} --seeds 1 --rounds rounds.py,h*less,longer_log --faults -cut,-crash -v")
+    result = bench(
+        tmp_path, f"{EXPLORE} --seeds 1 --rounds rounds.py,h*less,longer_log --faults -cut,-crash,-delay,-snapshot -v"
+    )
     summary = json.loads(result.stdout)["summary"]
-    rows = {row["round"]: (row["reached"] / row["played"], row["sources"]) for row in summary["rounds"]}
-    assert (result.exit_code, rows) == (0, {"harmless": (1, "mydb#1"), "hopeless": (0, "")}), result.output
+    rows = {row["round"]: (row["reached"] > 0, row["sources"]) for row in summary["rounds"]}
+    assert (result.exit_code, rows) == (0, {"harmless": (True, "mydb#1"), "hopeless": (False, "")}), result.output
     assert [row["fault"] for row in summary["faults"]] == ["pause"]
     gaps = {name: why for names, why in summary["not_tested"].items() for name in names.split(", ")}
     assert gaps["longer_log"] == gaps["crash"] == "left out by --faults"
     assert gaps["hopeless"] == "timed out after 0.1 s waiting until: two nodes lead"
     assert "not chosen" in gaps["all other rounds"]
     assert summary["time_shares"].keys() == {"starts", "rounds", "endings"}
-    assert re.search(r"harmless +(\d+) +\1 .* mydb#1", result.stderr)
+    assert re.search(r"harmless +\d+ .* modelled on mydb#1", result.stderr)
     assert "mydb#1" in next(tmp_path.rglob("summary-*.html")).read_text()
 
 
-def test_rounds_that_only_complete_earn_no_valid_and_their_bugs_are_not_tested(tmp_path: Path) -> None:
+def test_rounds_that_only_complete_earn_no_valid(tmp_path: Path) -> None:
     result = bench(tmp_path, f"{EXPLORE} --seeds 1 --rounds rounds.py,unseen --for 1ms --verbose")
     summary = json.loads(result.stdout)["summary"]
     assert summary["verdict"] == "UNKNOWN"
     assert [(row["completed"], row["reached"]) for row in summary["rounds"]] == [(1, 0)]
     for shown in (result.stderr, next(tmp_path.rglob("summary-*.html")).read_text()):
-        assert "not tested: mydb#2" in shown
+        assert "modelled on mydb#2" in shown
         assert f"{summary['rounds'][0]['longest_gap_s']:.1f} s" in shown
+
+
+def test_a_round_of_your_own_plays_plainly_first_and_then_in_new_circumstances(tmp_path: Path) -> None:
+    result = bench(tmp_path, f"{EXPLORE} --seeds 1 --keep-all --rounds rounds.py,harmless,-after_calm --faults -crash")
+    (file,) = tmp_path.rglob("case.json")
+    first, *later = (planned.circumstance for planned in rounds_of(case_file.read(file)).rounds)
+    tried = set(later) - {""}
+    assert (result.exit_code, first) == (0, ""), result.output
+    assert len(tried) > len(later) / 3
+    assert tried.isdisjoint({"after_calm", "after_restart", "then_restart"})
+    assert f"{len(tried)} of {len(tried)} pairs with a circumstance" in result.stderr
 
 
 def test_a_shard_keeps_its_verdict_only_while_its_rounds_are_the_same(tmp_path: Path) -> None:

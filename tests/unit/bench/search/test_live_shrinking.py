@@ -78,6 +78,16 @@ def test_an_intermittent_failure_keeps_the_round_it_needs(shrink: Shrink) -> Non
     assert (smallest.case.body.entries, smallest.minimal) == ((PLANNED[1],), True)
 
 
+@pytest.mark.parametrize("needed", ["", "then_restart"])
+def test_a_circumstance_stays_only_if_it_is_needed(needed: str, shrink: Shrink) -> None:
+    def fails(case: Case) -> bool:
+        return any(turn.name == "c" and needed in turn.circumstance for turn in rounds_of(case).rounds)
+
+    rounds = tuple(PlannedRound(name, circumstance="then_restart") for name in "abc")
+    smallest = shrink(Case(body=Rounds(rounds=rounds)), fails)
+    assert rounds_of(smallest.case).rounds == (PlannedRound("c", circumstance=needed),)
+
+
 def test_a_failure_that_needs_two_rounds_keeps_both(shrink: Shrink) -> None:
     smallest = shrink(Case(body=Rounds(rounds=PLANNED)), lambda case: {*case.body.entries} >= {*PLANNED[-2:]})
     assert {*PLANNED[-2:]} <= {*smallest.case.body.entries} < {*PLANNED}

@@ -144,7 +144,7 @@ def test_a_case_has_only_the_settings_that_the_system_follows(setting: str, tmp_
     ("names", "expected"),
     [
         ("two_votes empty_voter", {"two_votes", "empty_voter"}),
-        ("late_* -late_append", {"late_connections", "late_vote", "late_heartbeats"}),
+        ("late_* -late_append", {"late_vote", "late_heartbeats"}),
         ("slow_disk -slow_disk[leader]", {"slow_disk[follower]"}),
         ("-two_votes", DEFAULT - {"two_votes"}),
     ],

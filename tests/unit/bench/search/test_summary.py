@@ -94,14 +94,14 @@ def test_the_last_round_is_not_blamed_for_the_ending_or_for_other_rounds(
 
 @pytest.mark.parametrize("has_stand_in", [False, True])
 def test_a_round_with_a_stand_in_counts_but_not_for_its_public_bugs(search: Search, has_stand_in: bool) -> None:
-    name = "old_leader_reads[cut]"
+    name = "power_loss"
     ended = RoundEnded(2, 0, PlannedRound(name), observations=(("it read", True),), has_stand_in=has_stand_in)
     summary = play(search, [[PASSED]], Coverage(rounds=(ended,), results=(RoundResult(ended),)))
     assert search.result.rounds_reached == {name}
     assert ("a random node stood in for the leader in 1 kind of round" in summary) == has_stand_in
     for text in summary_text(search, seconds=1, verbose=True), write_summary_page(search, seconds=1).read_text():
-        assert "consul#54" in text
-        assert ("for the leader; not tested: consul#54" in text) == has_stand_in
+        assert "tested: nats_7564, zookeeper_2003; modelled on nats-server#7564" in text
+        assert ("for the leader; not tested: nats_7564" in text) == has_stand_in
 
 
 def test_the_longest_outage_names_its_round(search: Search) -> None:

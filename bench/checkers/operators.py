@@ -1,0 +1,71 @@
+"""OUTAGE: an operator's request kept failing, although the cluster was idle and had no fault.
+
+Under load or during a fault, a system may refuse a transfer or a change of members for as long as that lasts. The check
+covers only the requests of rounds, because a test may send one that the system must refuse.
+"""
+
+import itertools
+import math
+from collections.abc import Iterator, Sequence
+
+from bench.checkers.liveness import Outage, first_unexpected, recovery_deadline_s
+from bench.checkers.views import calm_periods
+from bench.core.evidence import Evidence
+from bench.core.operations import Access, Join, Leave, Operation, Transfer
+from bench.core.timeline import RoundEnded, Status
+from bench.core.verdict import Finding, Verdict, cite
+from bench.core.violation import Situation
+from faults.phrases import counted
+
+CHECK = "operator_requests_succeed"
+MIN_TRIES = 3
+"""A system may need a request or two to prepare, as when it first lets the target catch up."""
+
+
+def operator_requests_succeed(evidence: Evidence) -> list[Finding]:
+    """Check that a transfer, a join or a leave that a round repeats in an idle cluster succeeds within the deadline."""
+    requests = [op for op in evidence.history if isinstance(op.request, Transfer | Join | Leave)]
+    if len(requests) < MIN_TRIES:
+        return []
+    outages = list(_outages(requests, evidence))
+    by_design = Finding(CHECK, Verdict.SKIPPED, "the requests failed by design")
+    return [first_unexpected(outages, evidence, by_design)] if outages else []
+
+
+def _outages(requests: Sequence[Operation], evidence: Evidence) -> Iterator[Outage]:
+    writes = [(op.invoked_s, op.invoked_s) for op in evidence.history if op.request.access is Access.WRITE]
+    for (idle_s, busy_s), ended in itertools.product(calm_periods(evidence, 0.0, writes), evidence.records(RoundEnded)):
+        tries = [op for op in requests if max(idle_s, ended.since_s) <= op.invoked_s <= min(busy_s, ended.at_s)]
+        if len(tries) < MIN_TRIES or len({op.request.function for op in tries}) > 1:
+            continue
+        since_s = tries[0].invoked_s
+        last = tries[-1]
+        lasted_s = min(last.completed_s, busy_s) - since_s
+        if lasted_s < recovery_deadline_s(evidence.settings) or _has_succeeded(tries, evidence):
+            continue
+        function = last.request.function
+        result = "was accepted, but the leader stayed" if last.ok else f"ended with: {last.reason}"
+        reason = f"in an idle cluster without faults, {counted(len(tries), 'request')} to {function} had no effect"
+        reason += f" for {lasted_s:.1f} s; the last, to {last.node}, {result}"
+        finding = Finding(
+            CHECK,
+            Verdict.OUTAGE,
+            reason,
+            since_s + lasted_s,
+            rule=f"no {function}",
+            nodes=(last.node,),
+            since_s=since_s,
+            operations=cite([tries[0], last]),
+            situation=Situation(f"no {function}", "in an idle cluster"),
+            advice=(f'if the system or its description cannot do that, add unsupported = ["{function}"]',),
+        )
+        yield Outage(finding, math.inf)
+
+
+def _has_succeeded(tries: Sequence[Operation], evidence: Evidence) -> bool:
+    """Return whether one was acknowledged. Many systems accept any transfer, so that needs a second leader instead."""
+    first = tries[0]
+    if not isinstance(first.request, Transfer):
+        return any(op.ok for op in tries)
+    during = (status for status in evidence.records(Status) if first.invoked_s <= status.at_s <= tries[-1].completed_s)
+    return any(status.role == "Leader" and status.node != first.node for status in during)

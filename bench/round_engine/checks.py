@@ -1,0 +1,81 @@
+"""The checks of a case that is still running. They end it early, and report to its search what they have proven."""
+
+from collections.abc import Callable
+from dataclasses import replace
+
+from bench.backend.protocol import Backend
+from bench.core.evidence import Evidence
+from bench.core.expected import limits_outages
+from bench.core.timeline import EndingFinished, Record
+from bench.core.verdict import Anomaly, Finding, Verdict
+from bench.round_engine.search_context import CaseEvent, SearchContext
+
+CHECK_SHARE = 0.05
+"""The share of the time for the checks between rounds. They only save time, so they must take little."""
+
+FindViolations = Callable[[Evidence, float], list[Finding]]
+"""Returns the violations, the worst first. It may assume that there was none before the given time."""
+
+
+class RunningChecks:
+    """The violations of one case so far. The run's verdict comes later, from its stored evidence."""
+
+    def __init__(self, backend: Backend, find: FindViolations, search: SearchContext | None) -> None:
+        self._backend = backend
+        self._find = find
+        self._search = search
+        self._clean_until_s = 0.0
+        self._due_s = 0.0
+        self._violations: list[Finding] = []
+        self._first_of_search: set[str] = set()
+        """The names of the violations that no other case had found."""
+
+    @property
+    def verdict(self) -> Verdict | None:
+        """The verdict of the worst violation, if there is one."""
+        return self._violations[0].verdict if self._violations else None
+
+    @property
+    def is_set_aside(self) -> bool:
+        """Whether there are violations, and the search has set all of them aside."""
+        set_aside = self._search.set_aside if self._search else ()
+        return bool(self._violations) and all(str(found.situation) in set_aside for found in self._violations)
+
+    def run_if_due(self) -> None:
+        if self._backend.now_s >= self._due_s:
+            self.run()
+
+    def run(self, *pending: Record) -> None:
+        """Check the evidence, as if the timeline already had the `pending` records."""
+        since_s = self._backend.now_s
+        evidence = self._backend.evidence()
+        violations = self._find(replace(evidence, timeline=(*evidence.timeline, *pending)), self._clean_until_s)
+        self._violations = [found for found in violations if not found.is_secondary] or violations[:1]
+        if not violations:
+            self._clean_until_s = since_s
+        self._due_s = since_s + (self._backend.now_s - since_s) / CHECK_SHARE
+        for found in self._violations[:1] if self.verdict is Verdict.INVALID else self._violations:
+            self._report_violation(found)
+
+    def needs_remedies(self, given_up: EndingFinished) -> bool:
+        """Return whether to find out what ends a stall. A search does so only for the first violation of each name."""
+        if self._search is None or limits_outages(self._backend.expected):
+            return True
+        self.run(given_up)
+        names = {str(found.situation) for found in self._violations}
+        return not names or not names.isdisjoint(self._first_of_search)
+
+    def report(self, activity: str, seconds: float | None = None, pair: str = "") -> None:
+        """Report to the search that an activity begins, or has taken `seconds`."""
+        if self._search:
+            self._search.report(CaseEvent(self._backend.plan.seed, activity, self.verdict or "", seconds, pair))
+
+    def _report_violation(self, found: Finding) -> None:
+        search = self._search
+        name = str(found.situation)
+        if search is None or name in search.set_aside or search.has_found(name):
+            return
+        self._first_of_search.add(name)
+        may_be_expected = found.verdict is Verdict.OUTAGE and limits_outages(self._backend.expected)
+        if not may_be_expected and found.anomaly is not Anomaly.LOST_OR_STALE:  # The ending's reads give that its name.
+            search.report(CaseEvent(self._backend.plan.seed, "the checks", found.verdict, 0.0, finding=name))

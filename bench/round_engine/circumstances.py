@@ -1,0 +1,215 @@
+"""Circumstances: what else happens before, during or after a round.
+
+Many bugs need an ordinary round and one more thing, such as a restart before a snapshot has repaired the node. A search
+draws the circumstance independently of the round, so each function here multiplies all rounds, also your own.
+
+Each function yields once, and the round plays there. None takes away a majority that the round counts on.
+"""
+
+from collections import Counter
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, contextmanager, nullcontext
+from typing import Literal, NamedTuple
+
+from bench.checkers.liveness import liveness_deadline_s
+from bench.core.timeline import FaultBegan, select
+from bench.round_engine.cluster import RoundCluster
+from bench.round_engine.context import RoundContext
+from faults.kinds import Delay, Pause, Strand
+from faults.links import Link
+
+ELECTIONS_UNTIL_NEEDED = 3
+"""A round that has waited this long needs the node that is away, whatever the faults suggest."""
+SPARES_A_NODE = ("identical_nodes", "one_leader")
+"""With roles or shards, a majority of all nodes does not show that the others can serve."""
+
+Place = Literal["first", "any", "last"]
+"""Where in a case a round plays."""
+Around = Callable[[RoundCluster, RoundContext], Iterator[None]]
+
+
+class Circumstance(NamedTuple):
+    function: Around
+    needs: tuple[str, ...]
+    weight: int
+    places: tuple[Place, ...]
+    """The places of the rounds that it fits."""
+
+    @property
+    def description(self) -> str:
+        """The first line of its docstring."""
+        return (self.function.__doc__ or "").partition("\n")[0]
+
+
+CIRCUMSTANCES: dict[str, Circumstance] = {}
+
+
+def circumstance(
+    *needs: str, weight: int = 1, places: tuple[Place, ...] = ("first", "any", "last")
+) -> Callable[[Around], Around]:
+    """Declare a circumstance that needs these capabilities."""
+
+    def declare(function: Around) -> Around:
+        CIRCUMSTANCES[function.__name__] = Circumstance(function, needs, weight, places)
+        return function
+
+    return declare
+
+
+def in_circumstance(name: str, cluster: RoundCluster, context: RoundContext) -> AbstractContextManager[None]:
+    """Return the block in which a round has the named circumstance, or none for ""."""
+    return contextmanager(CIRCUMSTANCES[name].function)(cluster, context) if name else nullcontext()
+
+
+# Before the round
+
+
+@circumstance("workload")
+def after_calm(cluster: RoundCluster, context: RoundContext) -> Iterator[None]:
+    """No client has sent a request for ten election timeouts, so the timers of an idle cluster have fired."""
+    with context.load.paused():
+        cluster.wait(liveness_deadline_s(cluster.plan.settings))
+    yield
+
+
+@circumstance("cut", "leader")
+def after_election(_cluster: RoundCluster, context: RoundContext) -> Iterator[None]:
+    """The leader has just been elected, and its predecessor is only now returning."""
+    old = context.choose_leader()
+    context.partition(old)
+    context.wait_for_failover(old)
+    context.partition()
+    yield
+
+
+@circumstance("crash", "restart", places=("any", "last"))
+def after_restart(cluster: RoundCluster, context: RoundContext) -> Iterator[None]:
+    """All followers have just restarted, so they have only what was on their disks."""
+    followers = context.divide().followers
+    context.crash(followers)
+    cluster.start(followers)
+    context.wait_for_service()
+    yield
+
+
+@circumstance("workload")
+def after_compaction(_cluster: RoundCluster, context: RoundContext) -> Iterator[None]:
+    """The nodes have just compacted their logs."""
+    context.load.compact()
+    yield
+
+
+# During the round
+
+
+@circumstance("pause", *SPARES_A_NODE, weight=2)
+def node_away(cluster: RoundCluster, context: RoundContext) -> Iterator[None]:
+    """A follower is paused until the round needs it. If the round never does, it often returns to a compacted log."""
+    node = context.divide().followers[0]
+    with cluster.absence(node, Pause(node), ELECTIONS_UNTIL_NEEDED * context.election_s):
+        yield
+        if cluster.absent_node and cluster.has_majority(node) and context.chance(0.5, "workload"):
+            context.load.compact()
+
+
+@circumstance("delay")
+def late_link(cluster: RoundCluster, context: RoundContext) -> Iterator[None]:
+    """One link to or from the leader delivers everything late, by an eighth of the time of an election."""
+    sides = context.divide()
+    source, target = context.rng.sample([sides.leader, sides.followers[0]], 2)
+    latency_ms = round(1000 * context.election_s / 8)
+    with cluster.inject(Delay(sources=(source,), targets=(target,), both_ways=False, latency_ms=latency_ms)):
+        cluster.wait(context.election_s, until=lambda: cluster.has_hit([Link(source, target)]))
+        yield
+
+
+@circumstance("strand", *SPARES_A_NODE)
+def late_connection(cluster: RoundCluster, context: RoundContext) -> Iterator[None]:
+    """A follower's open connections are silent until the round needs it. Then they deliver, after newer ones."""
+    node = context.divide().followers[0]
+    with cluster.absence(node, Strand(sources=(node,)), ELECTIONS_UNTIL_NEEDED * context.election_s):
+        cluster.wait(context.election_s)  # The time to give those connections up, and to open new ones.
+        yield
+
+
+@circumstance("workload", weight=2)
+def few_writes(_cluster: RoundCluster, context: RoundContext) -> Iterator[None]:
+    """Only the slow clients run, so no compaction hides what the round does to the logs."""
+    with context.load.slowed():
+        yield
+
+
+@circumstance("workload")
+def many_writes(_cluster: RoundCluster, context: RoundContext) -> Iterator[None]:
+    """Every node has a writer at full speed, so the logs are compacted all the time.
+
+    Like all writers, these would notice a write that is applied twice.
+    """
+    nodes = context.load.nodes
+    with context.load.flooded(len(nodes), on=nodes):
+        yield
+
+
+# After the round
+
+
+@circumstance("crash", "restart", weight=4, places=("first", "any"))
+def then_restart(cluster: RoundCluster, context: RoundContext) -> Iterator[None]:
+    """The followers restart as soon as they have caught up, before a compaction can repair their files.
+
+    They include each node that has just voted, repaired its log or installed a snapshot.
+    """
+    yield
+    with context.load.slowed():
+        _heal_and_catch_up(cluster, context)
+        context.crash(context.divide().followers, restart=True)
+        context.wait_for_service(writes=1)
+        _heal_and_catch_up(cluster, context)
+        context.load.compare_replicas()
+
+
+@circumstance("cut", "workload", weight=2, places=("first", "any"))
+def then_lead(cluster: RoundCluster, context: RoundContext) -> Iterator[None]:
+    """The node that had the most faults becomes the leader, as soon as they are healed."""
+    yield
+    node = _most_disturbed(cluster, context)
+    cluster.end_faults()
+    context.let_lead(node)
+
+
+@circumstance("cut", "workload", weight=2, places=("first", "any"))
+def then_snapshot(cluster: RoundCluster, context: RoundContext) -> Iterator[None]:
+    """The majority compacts its logs before the faults are healed, so the other nodes get a snapshot. One then leads.
+
+    This finds a node that keeps uncommitted entries when it installs a snapshot, as in scylladb#9551.
+    """
+    yield
+    node = _most_disturbed(cluster, context)
+    if not cluster.has_majority(node):
+        cluster.end_faults()
+        context.partition(node)
+    cluster.wait_for_writes(on=cluster.others(node))
+    context.load.compact(context.rng.choice((1.3, 2.3)))
+    cluster.end_faults()
+    cluster.wait_for_writes(10)
+    context.let_lead(node)
+
+
+def _heal_and_catch_up(cluster: RoundCluster, context: RoundContext) -> None:
+    """Heal all faults, and give the nodes the time of a few elections to get the leader's log."""
+    cluster.end_faults()
+
+    def have_caught_up() -> bool:
+        return all(map(cluster.caught_up, cluster.nodes))
+
+    cluster.wait(ELECTIONS_UNTIL_NEEDED * context.election_s, have_caught_up if cluster.supports("leader") else None)
+
+
+def _most_disturbed(cluster: RoundCluster, context: RoundContext) -> str:
+    """Return the node that the most active faults touch, or else the most faults of the round, or else any."""
+    active = [target for injection in cluster.injector.active() for target in injection.targets]
+    began = (record for record in select(cluster.timeline, FaultBegan) if record.at_s >= context.began_s)
+    targets = active or [target for record in began for target in record.targets]
+    counts = Counter(node for target in targets for node in ([target] if isinstance(target, str) else target))
+    nodes = context.load.nodes
+    return max(context.rng.sample(nodes, len(nodes)), key=lambda node: counts[node])

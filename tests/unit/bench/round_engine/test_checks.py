@@ -1,0 +1,82 @@
+"""A running case reports a finding once it is proven, and spends time only on one that is new to its search."""
+
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from bench.cluster import Cluster
+from bench.core.timeline import EndingBegan, EndingFinished, StallOutcome
+from bench.core.verdict import Verdict, Visibility
+from bench.round_engine.search_context import SearchContext
+from bench.runs.runner import Run, run_case
+from node.raft import Raft
+from node.raft.errors import TransferError
+from tests.round_orders import as_listed
+from tests.unit.bench.round_engine.test_runner import case_of
+
+NAME = "no leader after cut"
+
+
+def play(search: SearchContext, runs: Path, *names: str) -> Run:
+    return run_case(case_of(*names), runs=runs, world="simulated", visibility=Visibility.BLACK_BOX, search=search)
+
+
+@pytest.fixture
+def play_stuck(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[..., tuple[Run, SearchContext]]:
+    """A function that plays a case in which the nodes ignore all messages from the first round on."""
+
+    def go_deaf(*_: object) -> None:
+        monkeypatch.setattr(Raft, "receive", lambda *_: None)
+
+    def play_in(**options: Any) -> tuple[Run, SearchContext]:
+        search = SearchContext(as_listed, **options)
+        return play(search, tmp_path, "longer_log", "longer_log"), search
+
+    monkeypatch.setattr(Cluster, "annotate", go_deaf)
+    return play_in
+
+
+def outcomes(run: Run) -> list[StallOutcome | None]:
+    return [ended.outcome for ended in run.stored.evidence().records(EndingFinished)]
+
+
+def test_a_new_outage_is_reported_before_its_round_has_ended_and_gets_all_remedies(
+    play_stuck: Callable[..., tuple[Run, SearchContext]],
+) -> None:
+    run, search = play_stuck()
+    assert [event.finding or event.activity for event in search.events[:3]] == ["longer_log", NAME, "longer_log"]
+    assert (str(run.decisive.situation), outcomes(run)) == (NAME, [StallOutcome.RESTART_DID_NOT_HELP])
+
+
+def test_a_known_outage_gets_no_remedies(play_stuck: Callable[..., tuple[Run, SearchContext]]) -> None:
+    run, search = play_stuck(found=frozenset({NAME}))
+    assert (run.verdict, outcomes(run)) == (Verdict.OUTAGE, [StallOutcome.GAVE_UP_WITHOUT_RESTART])
+    assert not any(event.finding for event in search.events)
+
+
+def test_an_outage_that_is_set_aside_ends_its_case_at_once(
+    play_stuck: Callable[..., tuple[Run, SearchContext]],
+) -> None:
+    run, _ = play_stuck(set_aside=(NAME,))
+    assert (str(run.decisive.situation), len(run.coverage.rounds)) == (NAME, 1)
+    assert not list(run.stored.evidence().records(EndingBegan))
+
+
+@pytest.mark.parametrize("refusals", [4, 1000])
+def test_a_transfer_that_never_succeeds_in_an_idle_cluster_is_an_outage(
+    refusals: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    transfer = Raft.transfer_leadership
+    remaining = iter(range(refusals))
+
+    def refuse_at_first(raft: Raft, to: str | None, now: float) -> str:
+        if next(remaining, None) is None:
+            return transfer(raft, to, now)
+        raise TransferError("the target is not ready")
+
+    monkeypatch.setattr(Raft, "transfer_leadership", refuse_at_first)
+    run = play(SearchContext(as_listed), tmp_path, "leadership_transfer[healthy]")
+    violations = [str(finding.situation) for finding in run.findings if finding.verdict.is_violation]
+    assert violations == (["no transfer in an idle cluster"] if refusals > 4 else [])

@@ -1,0 +1,75 @@
+"""Circumstances in the simulator: each has its effect, harms no correct node, and leaves the round its majority."""
+
+from pathlib import Path
+
+import pytest
+
+from bench.analysis.periods import fault_periods
+from bench.core.capabilities import NOT_SIMULATED
+from bench.core.case import Case
+from bench.core.verdict import Verdict, Visibility
+from bench.report.terminal import explain
+from bench.round_engine.circumstances import CIRCUMSTANCES
+from bench.rounds import ROUNDS
+from bench.runs.runner import Run
+from faults.errors import UserError
+from faults.kinds import Pause
+from tests.marks import long_except
+from tests.round_orders import planned_round
+from tests.unit.bench.round_engine import test_runner
+from tests.unit.bench.rounds.test_controls import COMPACTING, SIMULATED, Control, play
+
+NAMES = [name for name, declared in CIRCUMSTANCES.items() if NOT_SIMULATED.keys().isdisjoint(declared.needs)]
+PAIRS = [
+    f"{round_name} + {name}"
+    for round_name in SIMULATED
+    for name in NAMES
+    if ROUNDS[round_name].weight and ROUNDS[round_name].place in CIRCUMSTANCES[name].places
+]
+SAMPLE = {f"weakest_majority[cut] + {name}" for name in NAMES}
+
+
+def play_correct(pair: str, nodes: int, runs: Path) -> Run:
+    return play(pair, Control(None, nodes, COMPACTING, Visibility.WHITE_BOX), 0, runs)
+
+
+@pytest.mark.parametrize("pair", long_except(SAMPLE, PAIRS))
+def test_the_correct_node_passes(pair: str, tmp_path: Path) -> None:
+    run = play_correct(pair, max(3, ROUNDS[planned_round(pair).name].minimum), tmp_path)
+    assert not run.verdict.is_violation, explain(run.stored)
+    assert [ended.round.pair for ended in run.coverage.rounds] == [pair]
+    if pair in SAMPLE:  # This round needs every node in turn.
+        assert (run.verdict, len(run.coverage.reached)) == (Verdict.VALID, 1)
+
+
+@pytest.mark.parametrize(("nodes", "stays_away"), [(3, False), (5, True)])
+def test_a_node_stays_away_only_while_the_others_have_a_majority(nodes: int, stays_away: bool, tmp_path: Path) -> None:
+    run = play_correct("old_leader_reads[cut] + node_away", nodes, tmp_path)
+    evidence = run.stored.evidence()
+    pause, cut, *_ = fault_periods(evidence.timeline)
+    writes = [op for op in evidence.history if op.ok and cut.since_s < op.invoked_s < op.completed_s < pause.until_s]
+    assert isinstance(pause.fault, Pause)
+    assert (bool(writes), len(run.coverage.reached)) == (stays_away, 1)
+
+
+@pytest.mark.parametrize("pair", ["idle + after_restart", "idle + then_restart"])
+def test_a_circumstance_shows_a_bug_that_its_round_alone_misses(pair: str, tmp_path: Path) -> None:
+    control = Control("applied_index_split", settings=COMPACTING)
+
+    def fails(name: str, seed: int) -> bool:
+        return play(name, control, seed, tmp_path).verdict.is_violation
+
+    assert any(fails(pair, seed) and not fails(planned_round(pair).name, seed) for seed in range(10))
+
+
+def test_a_case_keeps_its_circumstance_and_replays_it(tmp_path: Path) -> None:
+    case = test_runner.case_of("harmless").with_body(rounds=(planned_round("harmless + then_lead"),))
+    first, second = (test_runner.play(Case.from_json(case.to_json()), tmp_path) for _ in range(2))
+    assert first.digest == second.digest
+    assert first.coverage.hit["cut"] > 0
+
+
+def test_an_unknown_circumstance_is_named(tmp_path: Path) -> None:
+    case = test_runner.case_of("harmless").with_body(rounds=(planned_round("harmless + then_leads"),))
+    with pytest.raises(UserError, match=r"then_leads.*then_lead"):
+        test_runner.play(case, tmp_path)
