@@ -44,7 +44,8 @@ def busy_share() -> float:
     """
     all_cores = os.cpu_count() or 1
     busy = psutil.cpu_percent() / 100 * all_cores / usable_cores()
-    busy = max(busy, os.getloadavg()[0] / all_cores / MAX_LOAD_PER_CORE)
+    if busy > IDLE:  # The load average lags by a minute, so it says nothing once the cores are idle.
+        busy = max(busy, min(1.0, os.getloadavg()[0] / all_cores / MAX_LOAD_PER_CORE))
     return busy if psutil.virtual_memory().available > SPARE_BYTES else 1.0
 
 
