@@ -10,12 +10,18 @@ RUN pip install --no-cache-dir --root-user-action ignore -r /tmp/requirements-de
 
 # On a Linux host, only your own user ID can write to the mounted sources.
 ARG UID=1000
-RUN useradd --create-home --shell /bin/bash --uid "$UID" bench
+RUN useradd --non-unique --create-home --shell /bin/bash --uid "$UID" bench
 USER bench
+
+# Otherwise each new container would download Toxiproxy. A new volume takes the owner of the runs folder.
+COPY faults /tmp/install/faults
+RUN mkdir /home/bench/runs && cd /tmp/install \
+    && HOME=/home/bench python -c "from faults.install.download import find_server; find_server(print)"
+ENV HOME=/home/bench
 WORKDIR /work
 
 # Nodes need a local disk, and /work is usually a shared folder.
 ENV BENCH_RUNS=/home/bench/runs
-# Without this, etcd 3.4 does not start on Apple's processors.
+# Without this, etcd 3.4 warns about Apple's processors.
 ENV ETCD_UNSUPPORTED_ARCH=arm64
 CMD ["bash"]

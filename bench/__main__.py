@@ -8,6 +8,12 @@ from bench import PROGRAM
 
 
 def main() -> None:
+    if sys.version_info < (3, 11):  # noqa: UP036
+        found = ".".join(map(str, sys.version_info[:2]))
+        print(
+            f"bench: needs Python 3.11 or newer, and this is {found}; see README.md for how to get it", file=sys.stderr
+        )
+        sys.exit(2)
     if os.name == "nt":
         print("bench: cannot run on Windows itself; use WSL 2 (see docs/guides/install.md)", file=sys.stderr)
         sys.exit(2)

@@ -11,6 +11,7 @@ Modules
   `cuts` computes the links of a partition. `keep_on_failure` leaves faults active after an exception.
 * The mechanisms, a package each: `network` (proxies and packet drops), `processes` (signals and wall clocks),
   `syscalls` (the interceptor) and `disk` (power loss and damage). `bench.live` implements the interfaces with them.
+* `host`: the few things that differ between Linux and other systems, such as macOS.
 * Support: `install`, `arguments`, `errors`, `phrases`, `stalls`, `unpatched`.
 
 Effects on TCP

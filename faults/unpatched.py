@@ -17,6 +17,8 @@ from importlib.util import find_spec, module_from_spec
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from faults.host import host
+
 LOOPBACK = "127.0.0.1,localhost,127.0.0.0/8"
 _from_timestamp = datetime.fromtimestamp
 _LIBC = ctypes.PyDLL(None)
@@ -46,7 +48,7 @@ if TYPE_CHECKING:
 else:
     time = _private_copy("time")
     # time-machine replaces the C code behind these two, which the copy shares.
-    time.monotonic = partial(time.clock_gettime, time.CLOCK_MONOTONIC)
+    time.monotonic = partial(time.clock_gettime, host.MONOTONIC_CLOCK)
     time.time = _wall_clock_s
 
 

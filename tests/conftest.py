@@ -16,8 +16,8 @@ import pytest
 
 from bench.systems import forkserver
 from faults.errors import UserError
+from faults.host import host
 from faults.install.download import find_server
-from faults.processes.linux import why_not_linux
 
 MAX_WORKERS = 8
 WORKERS_PER_CORE = {"tests/unit": 1, "tests/integration": 2, "": 3}
@@ -78,7 +78,7 @@ def pytest_collection_finish(session: pytest.Session) -> None:
 
 
 def pytest_runtest_setup(item: pytest.Item) -> None:
-    if needs_real_processes(item) and (reason := why_not_linux()):
+    if item.path.is_relative_to(TESTS / "live") and (reason := host.LACKS.get("interceptor")):
         pytest.skip(reason)
 
 

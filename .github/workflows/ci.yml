@@ -2,6 +2,7 @@ name: CI
 
 on:
   push:
+    branches: [main]
   pull_request:
   schedule:
     - cron: "17 3 * * *"
@@ -59,7 +60,7 @@ jobs:
       - run: rustup toolchain install 1.95.0 --profile minimal && rustup default 1.95.0
       - run: .ci/examples
 
-  macos: # No live clusters: the simulator, the checkers, and the advice to get Linux.
+  macos:
     runs-on: macos-15
     timeout-minutes: 30
     steps:
@@ -70,7 +71,9 @@ jobs:
         with:
           python-version: "3.11"
       - run: python -m venv .venv && .venv/bin/pip install -q -r requirements-dev.txt
-      - run: .venv/bin/pytest tests/unit/test_mac.py tests/unit/bench/checkers tests/unit/bench/simulated
+      - run: .venv/bin/python -m bench up 3 --detach && .venv/bin/python -m bench down
+      - run: .venv/bin/pytest tests/integration
+      - run: .venv/bin/pytest tests/unit/bench/checkers tests/unit/bench/simulated
 
   arm64: # With only the runtime's packages, so this also tests that tests/live skips what needs more.
     runs-on: ubuntu-24.04-arm

@@ -22,7 +22,6 @@ from faults.install.download import installed_server
 from faults.install.go_build import UnavailableError
 from faults.network.borrowed import why_no_packet_drops
 from faults.processes import syscall_probe, wall_clock
-from faults.processes.linux import why_not_linux
 
 
 class Prerequisite(NamedTuple):
@@ -69,9 +68,6 @@ def doctor_command(system: SystemSpec | None, no_start: bool, patience: float | 
 def _rows(system: SystemSpec | None) -> tuple[list[Prerequisite], list[Prerequisite]]:
     """Return the rows that must be ok for a cluster to start, and the others."""
     required = _environment()
-    if reason := why_not_linux():
-        simulator = Prerequisite("simulator", True, "use --world simulated; `check`, `show` and `list` work too")
-        return [*required, Prerequisite("live clusters", False, reason)], [simulator]
     required.append(_probe("toxiproxy-server", _toxiproxy))
     optional = []
     if system:

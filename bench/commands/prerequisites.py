@@ -9,12 +9,10 @@ from bench.commands.output import console, print_lines
 from bench.systems.spec import SystemSpec
 from faults.install.download import find_server
 from faults.install.go_build import InstallStep
-from faults.processes.linux import require_linux
 
 
 def fetch_programs(system: SystemSpec, *, spinner: bool = True) -> Path:
     """Fetch the system's program and toxiproxy-server if needed. Return toxiproxy-server's path. Raises UserError."""
-    require_linux()
     out = console(stderr=True)
 
     def show(step: InstallStep) -> None:

@@ -54,7 +54,6 @@ from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
 from faults.disk.data_loss import DiskModel
 from faults.errors import UserError, printable
 from faults.links import LOCALHOST, Address
-from faults.processes.linux import require_linux
 from faults.processes.managed import redirect_output
 
 if TYPE_CHECKING:
@@ -149,7 +148,6 @@ def up_command(
     Ctrl-C and SIGTERM are the normal end of a running cluster, so the exit status is then 0. The run is checked,
     and `show last --as-test` writes your commands as a test.
     """
-    require_linux()
     if command is not None:
         if system is not None:
             raise click.UsageError("--command and --system both choose the system; use one of them")
@@ -195,6 +193,7 @@ def _listen(address: Address) -> socket.socket:
         raise UserError(f"cannot listen on {address}: {reason}; choose another port for --listen") from error
     if address.host == ALL_INTERFACES:
         warning = f"other machines may reach port {address.port}; it needs the token, but does not encrypt it"
+        warning += ". The nodes' own addresses work only on this machine, or inside this container"
         click.echo(f"bench: warning: {warning}", err=True)
     return listener
 

@@ -13,7 +13,6 @@ from bench.control.registry import RegistryEntry
 from faults.errors import UserError
 from faults.links import Address
 from faults.network.http_client import HttpClient, HttpResponse
-from faults.processes.linux import require_linux
 
 TIMEOUT_S = 30
 """The wait for a sign of life. A command may take longer, and the bench enforces its deadline."""
@@ -23,7 +22,6 @@ def find(cluster: str) -> RegistryEntry:
     """Return the registry entry of a running cluster. Raises UserError."""
     entry = registry.look_up(cluster)
     if entry is None:
-        require_linux()
         others = ", ".join(registry.running())
         hint = f"running: {others}; choose with --name" if others else f"start one with: {PROGRAM} up 3"
         raise UserError(f"no cluster named {cluster} is running ({hint})")

@@ -70,6 +70,7 @@ from bench.live.watchdog import Watchdog
 from bench.systems.protocol import Connection, NodePlan
 from bench.systems.spec import SystemSpec
 from faults import stalls
+from faults.host import host
 from faults.kinds.mechanisms import Launch, Mechanisms
 from faults.links import Address, Link
 from faults.network.toxiproxy import ToxiproxyServer, servers_by_source
@@ -455,7 +456,8 @@ class LiveBackend(Backend):
         if self.lifecycle.has_been_ready:
             return
         for node in self._nodes.values():
-            node.synced.assume_synced()
+            if "interceptor" not in host.LACKS:
+                node.synced.assume_synced()
             if incarnation := node.incarnation:
                 incarnation.printed()  # Reads the lines of the start, which a fault could otherwise overtake.
         began_s = next((start.at_s for start in select(self.timeline, Started)), self.now_s)

@@ -8,8 +8,9 @@ from collections import defaultdict
 from collections.abc import Collection, Iterator, Mapping
 from typing import NamedTuple
 
+from faults.host import host
 from faults.links import CLIENT, LOCALHOST, Link, Route
-from faults.network.sockets import FIRST_EPHEMERAL_PORT, Endpoint, open_sockets
+from faults.network.sockets import FIRST_EPHEMERAL_PORT, Endpoint
 
 FIXED_PORT = "; if its number cannot change, add it to fixed_ports"
 GOSSIPED_PROXY = "make the nodes pass on only the addresses that they are configured with, not those of connections"
@@ -61,7 +62,7 @@ class Bypasses:
                 protocols.add("TCP")
             receivers: dict[Endpoint, set[str]] = defaultdict(set)
             if protocols:
-                for pid, local, remote in open_sockets(owners, protocols):
+                for pid, local, remote in host.open_sockets(owners, protocols):
                     if remote:
                         sent.add((owners[pid], remote))
                     else:

@@ -5,6 +5,7 @@ from bench.live.monitoring.prometheus import find_prometheus
 from bench.systems.spec import SystemSpec
 from bench.workloads import FUNCTIONS
 from faults.errors import UserError
+from faults.host import host
 from faults.network.borrowed import why_no_packet_drops
 from faults.processes import syscall_probe, wall_clock
 from faults.syscalls import seccomp
@@ -20,14 +21,14 @@ def why_unsupported_here(need: str, system: SystemSpec) -> str | None:
         return wall_clock.why_unavailable()
     if need == "prometheus":
         return why_no_prometheus()
-    return NOT_LIVE.get(need) or why_no_interceptor(need)
+    return NOT_LIVE.get(need) or host.LACKS.get(need) or why_no_interceptor(need)
 
 
 def unsupported_here(system: SystemSpec) -> frozenset[str]:
     """Return the capabilities that live clusters of `system` lack on this machine. Raises UserError."""
     definition = system.definition
     lacking = {need for need in (*CAPABILITIES, *FUNCTIONS) if definition.why_unsupported(need)}
-    candidates = (*NOT_LIVE, *NEEDS_INTERCEPTOR, "clock_jump", "upgrades", "packet_drops", "strand")
+    candidates = (*NOT_LIVE, *NEEDS_INTERCEPTOR, "clock_jump", "upgrades", "packet_drops", "strand", "memory_limit")
     return frozenset(lacking | {need for need in candidates if why_unsupported_here(need, system)})
 
 

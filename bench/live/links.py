@@ -25,6 +25,7 @@ from bench.live.program import LiveProgram
 from bench.systems.protocol import System
 from faults import stalls
 from faults.active import ActiveFaults
+from faults.host import host
 from faults.kinds.mechanisms import Hits, Links
 from faults.links import CLIENT, UP, Address, Link, LinkState, Mode, Route
 from faults.network.borrowed import why_no_packet_drops
@@ -210,6 +211,8 @@ class LiveLinks(Links):
         port = next((name for name, _ in effect.port_cuts), "")
         units = _units_of(effect.on_port(port))
         before = {unit: self._traffic(links, unit, port) for unit in units}
+        is_uncounted = "byte" in units and "byte_counts" in host.LACKS
+        open_before = self.proxies.count_connections(links) if is_uncounted else Counter[Link]()
         self._have_been_faulty.update(links)
         has_clients = any(CLIENT in link for link in links)
         if has_clients:
@@ -223,6 +226,9 @@ class LiveLinks(Links):
                 amount = sum(growth[link] for link in some)
                 if amount:
                     return Hits(amount, unit)
+            if is_uncounted:  # Toxiproxy's own metrics count the bytes of a connection only once it has closed.
+                affected = open_before | self.proxies.count_connections(links)
+                return Hits(sum(affected[link] for link in some), "connection")
             return Hits(0, units[0])
 
         return hits

@@ -1,23 +1,14 @@
-"""Port reservations that last for the lifetime of a cluster.
-
-Two sockets hold each port until they are closed or the process exits:
-
-* A lock socket (the *claim*) keeps other benches from choosing the port.
-* A TCP socket, bound but not listening, keeps out programs that do not set SO_REUSEADDR. Nodes set it, so they can
-  listen on the port, and connections are refused while they are down. Any other program that sets it can take the port.
-"""
+"""Port reservations that last for the lifetime of a cluster."""
 
 import contextlib
-import socket
-from collections.abc import Iterator
 
 import psutil
 
 from bench import PROGRAM
 from faults import stalls
 from faults.errors import UserError
+from faults.host import host
 from faults.links import Address
-from faults.network.listening import is_listening
 from faults.unpatched import time
 
 HOST = "127.0.0.1"
@@ -39,7 +30,7 @@ class Ports:
         reason: str | None = None
         for port in range(base, base + SPAN):
             try:
-                self._held.enter_context(_reserve(port))
+                self._held.enter_context(host.reserve(Address(HOST, port)))
             except OSError as error:
                 reason = error.strerror
             else:
@@ -52,20 +43,10 @@ class Ports:
         self._held.close()
 
 
-@contextlib.contextmanager
-def _reserve(port: int) -> Iterator[None]:
-    """Hold the port until the block ends. Raises OSError if it is taken."""
-    with socket.socket(socket.AF_UNIX) as claim, socket.socket() as bound:
-        claim.bind(f"\0raft-bench-port-{port}")  # An abstract name is scoped to the network namespace, like a port.
-        bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        bound.bind((HOST, port))
-        yield
-
-
 def listening_program(address: Address) -> str | None:
     """Wait up to `CLOSING_S` for a reserved port to become free. Return the program that still listens, or None."""
     deadline_s = stalls.awake_s() + CLOSING_S
-    while is_listening(address):
+    while host.is_listening(address):
         if stalls.awake_s() > deadline_s:
             return _name_of_listener(address.port)
         time.sleep(POLL_S)

@@ -192,6 +192,19 @@ def _marked(
 # Verdicts
 
 
+def pytest_sessionfinish(session: pytest.Session) -> None:
+    """Fail a session in which no test ran, because this host lacks what they need."""
+    from faults.host import host
+
+    reporter = session.config.pluginmanager.get_plugin("terminalreporter")
+    if not host.LACKS or reporter is None or session.exitstatus or reporter.stats.get("passed"):
+        return
+    skips = [str(report.longrepr) for report in reporter.stats.get("skipped", ())]
+    if reason := next((reason for reason in host.LACKS.values() if any(reason in skip for skip in skips)), None):
+        reporter.write_line(f"\nno test ran: {reason}")
+        session.exitstatus = pytest.ExitCode.NO_TESTS_COLLECTED
+
+
 def _fixtures_of(item: pytest.Item) -> list[str]:
     # Unlike the item, its request also lists the fixtures from `getfixturevalue`.
     request = getattr(item, "_request", item)

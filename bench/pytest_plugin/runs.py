@@ -30,7 +30,6 @@ from bench.systems.described.threads import mute_drivers
 from bench.systems.spec import SystemSpec
 from faults.arguments import convert
 from faults.errors import UserError, require_known
-from faults.processes.linux import require_linux
 from faults.processes.syscall_probe import why_unavailable
 from faults.unpatched import existing_folder
 
@@ -242,7 +241,6 @@ def fetch(config: pytest.Config, system: SystemSpec, world: str) -> None:
     if world == "simulated" and system.why_not_simulated:
         raise UnsupportedError(system.why_not_simulated)
     if world == "live":
-        require_linux()
         forkserver.preload()
         if system.is_third_party:
             mute_drivers()

@@ -57,7 +57,7 @@ def export(run: StoredRun, folder: Path) -> list[str]:
     view = replace(view_of(run), with_applications=False)
     finding = first_violation(view.findings)
     if finding is None:
-        raise UserError(f"cannot export {run.id}: it has no violation; choose another from: {PROGRAM} runs")
+        return _export_evidence(view, folder)
     if not _is_case_or_scenario(manifest):
         raise UserError(f"cannot export {run.id}: it is not a case or a scenario; send the test and its report.html")
     source = manifest.system.absolute().description_file
@@ -77,6 +77,14 @@ def export(run: StoredRun, folder: Path) -> list[str]:
     texts = _texts(view, _issue(view, finding, description, own, command=command, builds=builds), command)
     store.unpack(folder, {file: redact(text, names).encode() for file, text in texts.items()})
     return [*texts, *copies]
+
+
+def _export_evidence(view: RunView, folder: Path) -> list[str]:
+    """Write only the report and the logs, of a run that has no violation to describe or replay."""
+    names = {view.run.folder.absolute(): "RUN"}
+    texts = _evidence_texts(_with_redacted_log(replace(view, case=None), names))
+    store.unpack(folder, {file: redact(text, names).encode() for file, text in texts.items()})
+    return list(texts)
 
 
 def _is_case_or_scenario(manifest: Manifest) -> bool:
@@ -106,11 +114,12 @@ def _with_redacted_log(view: RunView, names: Mapping[Path, str]) -> RunView:
 
 def _texts(view: RunView, issue: str, command: str) -> dict[str, str]:
     """Return the export's own files by name, before their redaction."""
-    texts = {
-        "ISSUE.md": issue,
-        SCRIPT: f'{USE_CLONE}\ncd "$(dirname "$0")" && exec {command} "$@"\n',
-        store.REPORT: page.page(view),
-    }
+    script = f'{USE_CLONE}\ncd "$(dirname "$0")" && exec {command} "$@"\n'
+    return {"ISSUE.md": issue, SCRIPT: script, **_evidence_texts(view)}
+
+
+def _evidence_texts(view: RunView) -> dict[str, str]:
+    texts = {store.REPORT: page.page(view)}
     if view.case:
         texts[store.CASE] = view.case.to_json().decode()
     for file in (store.LOG, store.HISTORY, store.TIMELINE):

@@ -8,6 +8,8 @@ from pathlib import Path
 
 import psutil
 
+from faults.host import host
+
 MAX_PER_CORE = 4
 """The most clusters for each core. A search begins with one, and adds more because they mostly wait for timeouts."""
 WINDOW_S = 5.0
@@ -26,7 +28,7 @@ QUOTA = Path("/sys/fs/cgroup/cpu.max")
 
 def usable_cores() -> float:
     """Return the cores that this process may use. A container's quota can make that a fraction."""
-    cores = float(len(os.sched_getaffinity(0)) if hasattr(os, "sched_getaffinity") else os.cpu_count() or 1)
+    cores = float(host.cores())
     with contextlib.suppress(OSError, ValueError):  # Without a limit, the quota is "max".
         quota, period = QUOTA.read_text().split()
         cores = min(cores, int(quota) / int(period))

@@ -22,9 +22,9 @@ from weakref import WeakSet
 
 import psutil
 
+from faults.host import host
 from faults.links import LOCALHOST, Address
-from faults.network.listening import is_listening
-from faults.network.sockets import connections, socket_owners
+from faults.network.sockets import socket_owners
 from faults.processes.managed import was_launched
 
 THIS_PROCESS = "the test's own process"
@@ -74,7 +74,7 @@ class DirectTraffic:
             used = {connection: self._clients[connection] for connection in self._excess if self._is_used(connection)}
             self._nodes = nodes
             self._is_relay = is_relay
-            self._carried = {TcpConnection(*ends): count for ends, count in connections(nodes)} if nodes else {}
+            self._carried = {TcpConnection(*ends): count for ends, count in host.connections(nodes)} if nodes else {}
             self._excess.clear()
             dialled, self._dialled = self._dialled, set()
         if nodes and self._marks_actions:
@@ -82,10 +82,10 @@ class DirectTraffic:
         sampled = {connection.address: client for connection, client in used.items() if not is_relay(connection.inode)}
         return dict.fromkeys(dialled, THIS_PROCESS) | sampled
 
-    def note_connect(self, host: str, port: int) -> None:
+    def note_connect(self, host_name: str, port: int) -> None:
         """Note a connection that this process is just opening, if the test's own code does so."""
         address = Address(LOCALHOST, port)
-        if address in self._nodes and host in LOCAL_NAMES and _is_in_test_code() and is_listening(address):
+        if address in self._nodes and host_name in LOCAL_NAMES and _is_in_test_code() and host.is_listening(address):
             self._dialled.add(address)
 
     def sample(self) -> None:
@@ -118,7 +118,7 @@ class DirectTraffic:
         if not self._nodes:
             return
         unidentified = []
-        for ends, carried in connections(self._nodes):
+        for ends, carried in host.connections(self._nodes):
             connection = TcpConnection(*ends)
             new_bytes = carried - self._carried.get(connection, 0)
             if not self._actions[self._nodes[connection.address]]:

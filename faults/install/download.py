@@ -16,7 +16,6 @@ from pathlib import Path
 from faults.errors import UserError
 from faults.install import go_build
 from faults.install.go_build import Recipe, ReportProgress, ReportStep, UnavailableError
-from faults.processes.linux import require_linux
 from faults.unpatched import new_session
 
 VERSION = "2.13.0"
@@ -51,7 +50,6 @@ def cached_server() -> Path:
 
 def find_server(progress: ReportStep) -> Path:
     """Return the path of toxiproxy-server, installing it if necessary. Raises UserError."""
-    require_linux()
     target = cached_server()
     try:
         return installed_server()
@@ -109,7 +107,7 @@ def _numbers(version: str) -> list[int]:
 
 def _download(target: Path, report: ReportProgress) -> None:
     machine = platform.machine().lower()
-    asset = f"{NAME}-linux-{GO_ARCHITECTURES.get(machine, machine)}"
+    asset = f"{NAME}-{platform.system().lower()}-{GO_ARCHITECTURES.get(machine, machine)}"
     try:
         checksums = _get(f"{RELEASE}/checksums.txt").decode()
         checksum = _checksum_of(asset, checksums)

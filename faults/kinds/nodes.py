@@ -440,7 +440,7 @@ class ClockJump(NodeFault, frozen=True):
 
     A negative offset moves the clock into the past. The fault outlasts a restart, and overlapping offsets add up. The
     monotonic clock and the kernel's timers do not jump, which can stall a correct node
-    meanwhile. Needs ``clock_jump``, which takes real processes on x86-64.
+    meanwhile. Needs ``clock_jump``, which takes real processes on Linux.
 
     Example: ``with cluster.inject(ClockJump("leader", offset_s=-3600)):``
     """

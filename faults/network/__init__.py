@@ -5,6 +5,7 @@
   `backlogs` decides when it is safe to change them.
 * `datagrams` carries the UDP of connected sockets, which Toxiproxy cannot.
 * `toxiproxy` runs the servers, and `batched_http` sends them several calls at once.
-* `listening`, `sockets` and `traffic` show which ports are open, and what has been sent. `relay` shows the bytes.
+* `sockets` and `traffic` show which ports are open, and what has been sent. `relay` shows the bytes.
+* `listening` has the server that stands in for a dead node.
 * `http_client` sends the frequent requests to nodes.
 """

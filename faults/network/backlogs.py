@@ -9,8 +9,9 @@ from collections import defaultdict
 from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
 
+from faults.host import host
 from faults.links import LinkState, Route
-from faults.network.sockets import ConnectionEnd, open_connections, socket_inodes
+from faults.network.sockets import ConnectionEnd, socket_inodes
 from faults.network.toxics import Streams, defer_while_cut, has_delay, is_refused
 from faults.network.toxiproxy import ToxiproxyServer
 from faults.unpatched import time
@@ -73,7 +74,7 @@ class Backlogs:
         """Return those of the streams that have a backlog."""
         if not streams:
             return {}
-        ends = list(open_connections((socket.AF_INET, socket.AF_INET6)))
+        ends = list(host.open_connections((socket.AF_INET, socket.AF_INET6)))
         unread = {(end.remote_port(), end.local_port): end.bytes_unread() for end in ends}
         backlogs: dict[Stream, _Backlog] = defaultdict(_Backlog)
         for source in {route.link.source for route, _ in streams}:

@@ -15,8 +15,8 @@ from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
 from typing import NamedTuple
 
+from faults.host import host
 from faults.links import LOCALHOST, Address
-from faults.processes.linux import why_not_linux
 from faults.processes.managed import launch
 from faults.unpatched import time
 
@@ -196,13 +196,15 @@ def reset_on_exit(pids: Iterable[int]) -> None:
 @functools.cache
 def why_no_packet_drops() -> str | None:
     """Return why sockets of other processes cannot be made deaf here, or None. Probes once, with a real process."""
-    if reason := why_not_linux():
+    if reason := host.LACKS.get("packet_drops"):
         return reason
+    if "pidfd_open" not in vars(os):
+        return "pidfd_getfd is not available, because this Python was built for an old kernel; use a newer build"
     child = launch(signal.pause, (), name="probe")
     try:
         for borrowed in borrow_sockets(child.pid):
             borrowed.close()
-    except (OSError, AttributeError) as error:  # A Python that was built for an old kernel lacks os.pidfd_open.
+    except OSError as error:
         advice = "in Docker, add --cap-add SYS_PTRACE; elsewhere, use Linux 5.6 with kernel.yama.ptrace_scope below 2"
         return f"pidfd_getfd is not available ({error}); {advice}"
     finally:

@@ -1,7 +1,6 @@
-"""A check for listening ports, and a discard server."""
+"""The end of a listener, and a discard server."""
 
 import contextlib
-import errno
 import socket
 import threading
 
@@ -11,21 +10,12 @@ BACKLOG = 1024
 RECV_BYTES = 1 << 16
 
 
-def is_listening(address: Address) -> bool:
-    """Return whether a program listens at `address`.
-
-    Binds instead of connecting, because many servers log aborted connections. The bench's port reservations are bound
-    but not listening, so they do not count.
-    """
-    with socket.socket() as probe:
-        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
-        try:
-            probe.bind(address)
-        except OSError as error:
-            if error.errno != errno.EADDRINUSE:
-                raise
-            return True
-    return False
+def stop_accepting(listener: socket.socket) -> None:
+    """Wake the thread that waits in `accept`. Linux does so for a shutdown, and BSD for a close."""
+    try:
+        listener.shutdown(socket.SHUT_RDWR)
+    except OSError:
+        listener.close()
 
 
 class DiscardServer:
@@ -37,8 +27,7 @@ class DiscardServer:
         threading.Thread(target=self._accept, name="discard", daemon=True).start()
 
     def close(self) -> None:
-        # Unlike close(), shutdown() wakes the thread blocked in accept().
-        self._listener.shutdown(socket.SHUT_RDWR)
+        stop_accepting(self._listener)
 
     def _accept(self) -> None:
         with self._listener, contextlib.suppress(OSError):

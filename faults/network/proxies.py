@@ -18,12 +18,12 @@ from dataclasses import replace
 from typing import TypeVar
 
 from faults.active import ActiveFaults
+from faults.host import host
 from faults.links import CLIENT, UP, Activity, Link, LinkState, Mode, Route
 from faults.network.backlogs import Backlogs
 from faults.network.borrowed import reset_on_exit
 from faults.network.firewall import SETTLE_POLL_S, Firewall, Rules
-from faults.network.listening import is_listening
-from faults.network.sockets import accept_queue, open_connections
+from faults.network.sockets import accept_queue
 from faults.network.toxics import REFUSING_STREAMS, Streams, Toxics, adds_cut, duplex_streams, is_held, is_refused
 from faults.network.toxiproxy import ToxiproxyError, ToxiproxyServer
 from faults.network.traffic import ActivityMeter, ByteCounter
@@ -195,6 +195,11 @@ class ToxiproxyNetwork:
                     counts[route.link] += self._connections[route]
         return counts
 
+    def count_connections(self, links: Collection[Link]) -> Counter[Link]:
+        """Return the number of connections that are open on each of the links, whichever end has opened them."""
+        routes = self._open_connections(self._routes_of([*links, *(link.reverse for link in links)]))
+        return Counter(route.link if route.link in links else route.link.reverse for route in routes.elements())
+
     def activity(self) -> list[Activity]:
         """Return the use of the links since the last call, except for those of `CLIENT`. Call this from one thread."""
         return self._meter.read([route for route in self.routes if route.link.source != CLIENT])
@@ -229,7 +234,7 @@ class ToxiproxyNetwork:
         if not routes:
             return Counter()
         by_port = {route.listen.port: route for route in routes}
-        ports = [connection.local_port for connection in open_connections()]
+        ports = host.connected_ports([server.pid for server in self._servers.values() if server.pid])
         return Counter(by_port[port] for port in ports if port in by_port)
 
     # Following the nodes
@@ -271,9 +276,9 @@ class ToxiproxyNetwork:
         self._meter.note_attempt(route.link)
         if self._firewall.rules.get(route):
             return True
-        if not is_listening(route.upstream):
-            return is_held(self._toxics.applied[route]) or not is_listening(route.listen)
-        is_shut = route in self._firewall.rules or not is_listening(route.listen)
+        if not host.is_listening(route.upstream):
+            return is_held(self._toxics.applied[route]) or not host.is_listening(route.listen)
+        is_shut = route in self._firewall.rules or not host.is_listening(route.listen)
         with contextlib.suppress(ToxiproxyError, OSError):  # The next poll reports it.
             if is_shut and self._state_of(route).cut is not Mode.REFUSE:
                 self.sync_with_nodes()
@@ -320,7 +325,7 @@ class ToxiproxyNetwork:
         self._closed = frozenset(
             route
             for route in self.routes
-            if route.link.target in self._down or (route in self._closed and not is_listening(route.upstream))
+            if route.link.target in self._down or (route in self._closed and not host.is_listening(route.upstream))
         )
         self._booting = frozenset(
             route for route in self._booting & self._closed if route.link.target not in self._down

@@ -10,7 +10,7 @@ from typing import Protocol
 
 from faults.links import LOCALHOST, Address
 from faults.network.borrowed import TcpSocket
-from faults.network.listening import BACKLOG
+from faults.network.listening import BACKLOG, stop_accepting
 
 CHUNK_BYTES = 1 << 16
 MAX_CLOSED = 1024
@@ -44,7 +44,7 @@ class Relay:
 
     def close(self) -> None:
         """Stop accepting connections. An open one ends as soon as either of its ends closes."""
-        self._listener.shutdown(socket.SHUT_RDWR)  # Unlike close(), this wakes the thread in accept().
+        stop_accepting(self._listener)
         self._acceptor.join()
         self._listener.close()
 

@@ -19,11 +19,12 @@ from toxiproxy.api import APIConsumer
 
 from faults import stalls
 from faults.errors import UserError
+from faults.host import host
 from faults.links import Address, Route
 from faults.network.batched_http import HTTP_ERRORS, Requests
 from faults.network.borrowed import LISTEN, SYN_SENT, borrow_sockets, why_no_packet_drops
-from faults.network.listening import DiscardServer, is_listening
-from faults.network.sockets import dialled_ports, open_sockets
+from faults.network.listening import DiscardServer
+from faults.network.sockets import dialled_ports
 from faults.processes import proc
 from faults.processes.managed import ManagedProcess, launch_program
 from faults.processes.private_api import replace
@@ -166,10 +167,12 @@ class ToxiproxyServer:
 
     def abort_dials(self, routes: Collection[Route]) -> None:
         """Prepare these proxies for being disabled or deleted, which waits while one dials a full accept queue."""
-        ports = dialled_ports() if routes else set()
+        if not routes or why_no_packet_drops():
+            return
+        ports = dialled_ports()
         stuck = [route for route in routes if (route.via or route.upstream).port in ports]
         pid = self.pid
-        if not stuck or pid is None or why_no_packet_drops():
+        if not stuck or pid is None:
             return
         with contextlib.ExitStack() as end:
             sockets = [end.enter_context(borrowed) for borrowed in borrow_sockets(pid)]
@@ -196,7 +199,7 @@ class ToxiproxyServer:
     def is_busy(self) -> bool:
         """Return whether a thread of the process runs, or waits for a core."""
         pid = self.pid
-        return pid is not None and any(proc.state(thread) == proc.RUNNABLE for thread in proc.threads(pid))
+        return pid is not None and any(proc.state(thread) == proc.RUNNABLE for thread in host.threads(pid))
 
     def is_suspended(self) -> bool:
         """Return whether a signal such as SIGSTOP has suspended the process."""
@@ -209,7 +212,7 @@ class ToxiproxyServer:
         """
         deadline = stalls.awake_s() + self.start_deadline_s
         while process.alive and stalls.awake_s() < deadline:
-            if is_listening(self.api) and self._listens(process):  # The second test is slow.
+            if host.is_listening(self.api) and self._listens(process):  # The second test is slow.
                 return
             time.sleep(START_POLL_S)
         process.kill()
@@ -221,7 +224,7 @@ class ToxiproxyServer:
         return lines[-1] if lines else ""
 
     def _listens(self, process: ManagedProcess) -> bool:
-        listeners = (local for _, local, remote in open_sockets([process.pid], ["TCP"]) if remote is None)
+        listeners = (local for _, local, remote in host.open_sockets([process.pid], ["TCP"]) if remote is None)
         return any(Address(listener.host, listener.port) == self.api for listener in listeners)
 
 

@@ -4,8 +4,9 @@ from collections import Counter
 from collections.abc import Collection, Mapping
 from typing import NamedTuple
 
+from faults.host import host
 from faults.links import Activity, Link, Route
-from faults.network.sockets import open_connections, socket_inodes
+from faults.network.sockets import socket_inodes
 from faults.network.toxiproxy import ToxiproxyServer
 from faults.unpatched import time
 
@@ -31,7 +32,7 @@ class ByteCounter:
 
     def count(self, routes: Collection[Route]) -> None:
         """Bring the totals of these routes up to date."""
-        connections = {connection.inode: connection for connection in open_connections()}
+        connections = {connection.inode: connection for connection in host.open_connections()}
         self._counted = {inode: counted for inode, counted in self._counted.items() if inode in connections}
         for source in {route.link.source for route in routes}:
             server = self._servers[source]
@@ -86,7 +87,7 @@ class ActivityMeter:
         links = {route.listen.port: route.link for route in routes}
         readings = {
             (end.local_port, end.remote_port()): _Reading(link, end.bytes_received(), end.bytes_delivered())
-            for end in open_connections()
+            for end in host.open_connections()
             if (link := links.get(end.local_port))
         }
         sent = Counter[Link]()

@@ -4,5 +4,5 @@
 ends it with the bench. `supervisor` runs several programs as one node. `signals` handles those sent to the bench,
 and `senders` recognizes those that a user sends to a node.
 `tracing` lets a debugger attach, and `registers` shows where a stopped process is.
-`syscall_probe` tests whether a process's system calls can be intercepted here, and `linux` whether this is Linux.
+`syscall_probe` tests whether a process's system calls can be intercepted here.
 """

@@ -15,15 +15,12 @@ import select
 import signal
 import socket
 from collections.abc import Iterable
-from pathlib import Path
 from typing import NoReturn
 
-import psutil
-
-from faults.processes import lifeline, proc, tracing
+from faults.host import host
+from faults.processes import lifeline
 from faults.processes.shared_memory import SharedMemory
 
-PR_SET_CHILD_SUBREAPER = 36
 FIRST_POLL_S = 0.1
 """The first pause between looks at shared memory."""
 POLL_GROWTH = 1.1
@@ -38,27 +35,13 @@ EXITED = b"x"
 DRAIN = b"d"
 """The bench's message that a graceful stop begins: the other processes may now outlive the program."""
 CATCHABLE = signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP}
-LISTS_CHILDREN = Path("/proc/thread-self/children").exists()
-"""Whether the kernel has CONFIG_PROC_CHILDREN. Without it, finding children reads every process of the machine."""
-
-
-def children(pid: int) -> list[int]:
-    """Return the children of all threads of a process, or nothing if it has exited."""
-    if LISTS_CHILDREN:
-        found: list[int] = []
-        for thread in proc.threads(pid):
-            found += map(int, proc.read(f"{thread}/children").split())
-        return found
-    with contextlib.suppress(FileNotFoundError, ProcessLookupError, psutil.NoSuchProcess):
-        return [child.pid for child in psutil.Process(pid).children()]
-    return []
 
 
 def descendants(pid: int) -> list[int]:
     """Return the descendants of a process, parents before their children."""
-    found = children(pid)
+    found = host.children(pid)
     for parent in found:  # The list grows meanwhile.
-        found += children(parent)
+        found += host.children(parent)
     return list(dict.fromkeys(found))
 
 
@@ -77,15 +60,16 @@ def fork_program(bench: socket.socket) -> None:
     lifeline.release_forkserver()
     os.setpgid(0, 0)
     signal.pthread_sigmask(signal.SIG_SETMASK, CATCHABLE)
-    lifeline.prctl(PR_SET_CHILD_SUBREAPER, 1)
+    host.adopt_orphans()
     memory = SharedMemory()
     program = os.fork()
     if program:
         exit_code = _Keeper(program, bench, memory).run()
         _exit_with(exit_code)
     bench.close()
-    lifeline.die_with_parent()
-    tracing.allow_for_this_process()
+    os.setpgid(0, 0)
+    host.die_with_parent()
+    host.allow_tracing()
     for number in CATCHABLE - {signal.SIGPIPE, signal.SIGXFSZ}:
         signal.signal(number, signal.SIG_DFL)
     signal.pthread_sigmask(signal.SIG_SETMASK, ())
@@ -97,6 +81,8 @@ class _Keeper:
         self._bench = bench
         self._memory = memory
         self._exit_code: int | None = None
+        self._child_exited, self._wakeup = os.pipe()
+        os.set_blocking(self._wakeup, False)
 
     def run(self) -> int:
         """Return the program's exit code, once no process and no shared memory is left."""
@@ -105,18 +91,19 @@ class _Keeper:
             self._wait()
             self._memory.claim(_own_descendants, again=True)
         finally:
-            signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGCHLD})
             while self._reap():
                 send_signal(_own_descendants(), signal.SIGKILL)
-                signal.sigtimedwait({signal.SIGCHLD}, KILL_POLL_S)
+                ready, _, _ = select.select([self._child_exited], [], [], KILL_POLL_S)
+                if ready:
+                    os.read(self._child_exited, select.PIPE_BUF)
         self._memory.remove()
         assert self._exit_code is not None
         return self._exit_code
 
     def _wait(self) -> None:
         """Wait until the remaining processes have to be killed, or none remains."""
-        child_exited, wakeup = os.pipe2(os.O_NONBLOCK)
-        signal.set_wakeup_fd(wakeup, warn_on_full_buffer=False)
+        child_exited = self._child_exited
+        signal.set_wakeup_fd(self._wakeup, warn_on_full_buffer=False)
         signal.signal(signal.SIGCHLD, lambda *_: None)
         signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGCHLD})
         is_draining = False
@@ -139,14 +126,16 @@ class _Keeper:
     def _reap(self) -> bool:
         """Reap the children that have exited, and return whether any child remains."""
         try:
-            while child := os.waitid(os.P_ALL, 0, os.WEXITED | os.WNOHANG):
-                self._memory.claim_created_by({child.si_pid})
-                if child.si_pid == self._program and self._exit_code is None:
-                    self._exit_code = child.si_status if child.si_code == os.CLD_EXITED else -child.si_status
+            while True:
+                pid, status = os.waitpid(-1, os.WNOHANG)
+                if not pid:
+                    return True
+                self._memory.claim_created_by({pid})
+                if pid == self._program and self._exit_code is None:
+                    self._exit_code = os.waitstatus_to_exitcode(status)
                     self._send(EXITED)
         except ChildProcessError:
             return False
-        return True
 
     def _send(self, message: bytes) -> None:
         with contextlib.suppress(ConnectionError):  # The next read reports the bench's death.

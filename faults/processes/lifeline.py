@@ -1,22 +1,12 @@
-"""The parent-death signal, by which Linux kills a child when its parent dies, even by kill -9."""
+"""The end of a child when its parent dies, even by kill -9."""
 
-import ctypes
 import os
-import signal
 import threading
 from multiprocessing import forkserver, parent_process
 from typing import Any
 
-from faults.processes.linux import why_not_linux
+from faults.host import host
 from faults.processes.private_api import written_for
-
-PR_SET_PDEATHSIG = 1
-
-
-def prctl(option: int, value: int) -> None:
-    """Set an attribute of this process. Raises OSError."""
-    if ctypes.CDLL(None, use_errno=True).prctl(option, ctypes.c_long(value), 0, 0, 0) != 0:
-        raise OSError(ctypes.get_errno(), f"prctl({option}) failed")
 
 
 def release_forkserver() -> None:
@@ -36,13 +26,8 @@ def die_with_parent() -> None:
     """
     os.setpgid(0, 0)
     release_forkserver()
-    if why_not_linux():  # The simulator's workers run there too.
+    if not host.die_with_parent():
         threading.Thread(target=_exit_after_parent, name="lifeline", daemon=True).start()
-        return
-    parent = os.getppid()
-    prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
-    if os.getppid() != parent:
-        os._exit(1)
 
 
 def _exit_after_parent() -> None:

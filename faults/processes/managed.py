@@ -33,8 +33,8 @@ from typing import Any
 import psutil
 
 from faults import stalls
+from faults.host import host
 from faults.processes import keeper, proc
-from faults.processes.linux import why_not_linux
 from faults.processes.private_api import replace
 from faults.processes.senders import Senders
 from faults.processes.signals import TERMINATION_SIGNALS, postponed
@@ -73,9 +73,7 @@ def allow_open_files(number: int) -> None:
 
 
 def preload(modules: Sequence[str]) -> None:
-    """Start the forkserver now, importing `modules`; does not wait for it. Without Linux, do nothing."""
-    if why_not_linux():
-        return
+    """Start the forkserver now, importing `modules`; does not wait for it."""
     # Children inherit the forkserver's limit.
     allow_open_files(DEFAULT_OPEN_FILES)
     CONTEXT.set_forkserver_preload(["faults.processes.managed", "faults.processes.syscall_probe", *modules])
@@ -187,7 +185,7 @@ class ManagedProcess:
     @property
     def paused(self) -> bool:
         """Whether the program is stopped: by `pause`, by a signal from elsewhere, or by the user's debugger."""
-        state = proc.state(self.pid) if self.alive else None
+        state = host.state(self.pid) if self.alive else None
         # A program that was paused during an fsync first finishes that call, and runs in the kernel to do so.
         on_its_way = (proc.DISK_SLEEP, proc.RUNNABLE, proc.STOPPED_BY_TRACER)
         return state == proc.STOPPED or (self._is_paused and state in on_its_way)
@@ -195,7 +193,7 @@ class ManagedProcess:
     @property
     def is_exiting(self) -> bool:
         """Whether the program has begun to exit, or this process has sent it a signal to that end."""
-        return proc.is_exiting(self.pid) or self._sent_from_here() is not None
+        return host.is_exiting(self.pid) or self._sent_from_here() is not None
 
     def _sent_from_here(self) -> signal.Signals | None:
         return self._senders.sent_from_here((self.pid, self._keeper.pid))
@@ -215,18 +213,18 @@ class ManagedProcess:
         """Return SIGSTOP or SIGCONT if the program's state differs from the one in which the bench has left it."""
         if self._is_paused:
             # A thread that finishes an fsync runs in the kernel, while the others have stopped.
-            states = set(map(proc.state, proc.threads(self.pid)))
+            states = set(map(proc.state, host.threads(self.pid)))
             return signal.SIGCONT if proc.SLEEPING in states and states.isdisjoint(proc.HALTED) else None
         if self._is_at_breakpoint():
             return signal.SIGSTOP
         may_be_own = self.is_halted or self.interceptor is None or signal.SIGSTOP in self.interceptor.own_signals
-        return signal.SIGSTOP if not may_be_own and proc.state(self.pid) == proc.STOPPED else None
+        return signal.SIGSTOP if not may_be_own and host.state(self.pid) == proc.STOPPED else None
 
     def _is_at_breakpoint(self) -> bool:
         """Return whether a debugger holds all threads. A tracer of system calls stops each only for a moment."""
-        if proc.state(self.pid) != proc.STOPPED_BY_TRACER:
+        if host.state(self.pid) != proc.STOPPED_BY_TRACER:
             return False
-        return set(map(proc.state, proc.threads(self.pid))) == {proc.STOPPED_BY_TRACER}
+        return set(map(proc.state, host.threads(self.pid))) == {proc.STOPPED_BY_TRACER}
 
     def pids(self) -> list[int]:
         """Return the program and all its descendants, parents first."""
@@ -348,16 +346,16 @@ def _hang_up(control: socket.socket) -> None:
 
 
 def is_alive(pid: int) -> bool:
-    return proc.state(pid) not in proc.DEAD
+    return host.state(pid) not in proc.DEAD
 
 
 def _is_halted(pid: int) -> bool:
     """Return whether a process that has got SIGSTOP runs no more of its code."""
-    state = proc.state(pid)
+    state = host.state(pid)
     if state != proc.DISK_SLEEP:
         return state in proc.HALTED
     # The main thread waits for a slow fsync, or for its stopped child after vfork. It may hold the signal meanwhile.
-    for thread in proc.threads(pid):
+    for thread in host.threads(pid):
         seccomp.stop_thread(int(Path(thread).name))
     return True
 

@@ -14,8 +14,9 @@ from collections.abc import Callable, Collection
 from pathlib import Path
 from typing import NamedTuple
 
+from faults.processes import proc
+
 FOLDER = Path("/dev/shm")
-SEGMENTS = Path("/proc/sysvipc/shm")
 IPC_RMID = 0
 
 
@@ -84,10 +85,8 @@ def _exists(pid: int) -> bool:
 
 def _segments() -> dict[int, Segment]:
     """Return the machine's System V segments by ID."""
-    if not SEGMENTS.exists():
-        return {}
     segments = {}
-    for line in SEGMENTS.read_text().splitlines()[1:]:
+    for line in proc.read("sysvipc/shm").splitlines()[1:]:
         _, number, _, _, creator, _, attachments, *_ = line.split()
         segments[int(number)] = Segment(int(creator), int(attachments))
     return segments

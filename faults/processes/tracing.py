@@ -12,7 +12,7 @@ import platform
 import signal
 from pathlib import Path
 
-from faults.processes import lifeline, proc
+from faults.processes import proc
 
 PR_SET_PTRACER = 0x59616D61
 ANY = -1
@@ -35,14 +35,8 @@ PRCTL = 157
 SYSCALL = b"\x0f\x05"
 
 
-def allow_for_this_process() -> None:
-    """Let any process of the same user trace this one, as on a kernel without Yama."""
-    with contextlib.suppress(OSError):  # The kernel has no Yama.
-        lifeline.prctl(PR_SET_PTRACER, ANY)
-
-
 def allow(pid: int) -> None:
-    """Do the same for a descendant, if Yama requires that. If it fails, the debugger reports the refusal."""
+    """Let any process of the same user trace a descendant. If that fails, the debugger reports the refusal."""
     is_restricted = proc.read("sys/kernel/yama/ptrace_scope").strip() == b"1" and os.geteuid() != 0
     if is_restricted and platform.machine() == "x86_64":
         with contextlib.suppress(OSError):

@@ -1,7 +1,7 @@
-"""Jumps of one process's wall clock, for any program and without root (Linux on x86-64).
+"""Jumps of one process's wall clock, for any program and without root (Linux on x86-64 and arm64).
 
 Programs read the time by calling the vDSO, a small library that the kernel maps into each process. A parent can write
-to its child's copy through /proc/PID/mem. This module puts replacements for the three time functions into the padding
+to its child's copy through /proc/PID/mem. This module puts replacements for the time functions into the padding
 at the end of that copy, and a jump at the start of each original. They make the system call and add an offset.
 
 The monotonic clock, file timestamps and direct system calls keep the true time. So do the kernel's timers: a wait until
@@ -13,40 +13,84 @@ import platform
 import struct
 import subprocess
 import sys
-from collections.abc import Iterable, Iterator
-from functools import cache
+from collections.abc import Callable, Iterator, Mapping
+from functools import cache, partial
 from pathlib import Path
+from typing import NamedTuple
 
 import psutil
 
+from faults.host import host
 from faults.processes import proc
 from faults.processes.registers import stopped
 from faults.unpatched import time
 
-REPLACEMENTS = {
-    # Each is entered with the offset in r8.
-    "__vdso_clock_gettime": bytes.fromhex(
-        "b8e4000000 0f05"  # syscall 228
-        "85c0 7512 83ff0b 770d"  # return if it failed, or if the clock's number is above 11
-        "b921090000 0fa3f9 7303"  # or unless it is REALTIME (0), REALTIME_COARSE (5), REALTIME_ALARM (8) or TAI (11)
-        "4c0106 c3"  # add [rsi], r8; ret
-    ),
-    "__vdso_gettimeofday": bytes.fromhex(
-        "b860000000 0f05"  # syscall 96
-        "4885ff 7403 4c0107 c3"  # if rdi: add [rdi], r8; ret
-    ),
-    "__vdso_time": bytes.fromhex(
-        "b8c9000000 0f05 4c01c0"  # syscall 201; add rax, r8
-        "4885ff 7403 488907 c3"  # if rdi: mov [rdi], rax; ret
-    ),
-}
-LOAD_R8 = bytes.fromhex("4c8b05")
-"""The opcode of ``mov r8, [rip + distance]``."""
-JUMP = bytes.fromhex("e9")
-"""The opcode of ``jmp distance``."""
-DISTANCE = struct.Struct("<i")
-"""The operand of both."""
-JUMP_BYTES = len(JUMP) + DISTANCE.size
+
+class Processor(NamedTuple):
+    """The machine code for one kind of processor. Its functions take a position and a target in the vDSO."""
+
+    replacements: Mapping[str, bytes]
+    """The code for each time function, which is entered with the offset in a register."""
+    load_offset: Callable[[int, int], bytes]
+    jump: Callable[[int, int], bytes]
+
+
+def _x86_relative(opcode: bytes, position: int, target: int) -> bytes:
+    """Return an instruction whose operand is the distance from its own end to `target`."""
+    end = position + len(opcode) + 4
+    return opcode + struct.pack("<i", target - end)
+
+
+def _arm_words(*words: int) -> bytes:
+    return struct.pack(f"<{len(words)}I", *words)
+
+
+def _arm_load_x11(position: int, target: int) -> bytes:
+    return _arm_words(0x5800000B | ((target - position) // 4 & 0x7FFFF) << 5)  # ldr x11, target
+
+
+def _arm_jump(position: int, target: int) -> bytes:
+    """Return a branch behind `bti c`, which a processor with branch target identification expects at a function."""
+    return _arm_words(0xD503245F, 0x14000000 | (target - position - 4) // 4)
+
+
+X86_64 = Processor(
+    {
+        "__vdso_clock_gettime": bytes.fromhex(
+            "b8e4000000 0f05"  # syscall 228
+            "85c0 7512 83ff0b 770d"  # return if it failed, or if the clock's number is above 11
+            "b921090000 0fa3f9 7303"  # or unless it is REALTIME (0), its COARSE (5) or ALARM (8) form, or TAI (11)
+            "4c0106 c3"  # add [rsi], r8; ret
+        ),
+        "__vdso_gettimeofday": bytes.fromhex(
+            "b860000000 0f05"  # syscall 96
+            "4885ff 7403 4c0107 c3"  # if rdi: add [rdi], r8; ret
+        ),
+        "__vdso_time": bytes.fromhex(
+            "b8c9000000 0f05 4c01c0"  # syscall 201; add rax, r8
+            "4885ff 7403 488907 c3"  # if rdi: mov [rdi], rax; ret
+        ),
+    },
+    load_offset=partial(_x86_relative, bytes.fromhex("4c8b05")),  # mov r8, [rip + distance]
+    jump=partial(_x86_relative, bytes.fromhex("e9")),
+)
+ARM64 = Processor(
+    {
+        "__kernel_clock_gettime": (
+            _arm_words(0xAA0003E9, 0xD2800E28, 0xD4000001)  # mov x9, x0; syscall 113
+            + _arm_words(0xB5000120, 0x71002D3F, 0x540000E8)  # return if it failed, or if the clock is above 11
+            + _arm_words(0x5281242A, 0x1AC9254A, 0x3600008A)  # or unless it is one of the same four clocks
+            + _arm_words(0xF940002A, 0x8B0B014A, 0xF900002A, 0xD65F03C0)  # add x11 to [x1]; ret
+        ),
+        "__kernel_gettimeofday": (
+            _arm_words(0xAA0003E9, 0xD2801528, 0xD4000001)  # mov x9, x0; syscall 169
+            + _arm_words(0xB4000089, 0xF940012A, 0x8B0B014A, 0xF900012A, 0xD65F03C0)  # if x9: add x11 to [x9]; ret
+        ),
+    },
+    load_offset=_arm_load_x11,
+    jump=_arm_jump,
+)
+PROCESSORS = {"x86_64": X86_64, "aarch64": ARM64}
 OFFSET = struct.Struct("<q")
 """The clock's offset in seconds, which precedes the replacements."""
 PADDING_BYTES = 112
@@ -87,16 +131,18 @@ def set_offset(process: psutil.Process, offset_s: int) -> bool:
     return True
 
 
-def _is_within_jump(position: int, entries: Iterable[int]) -> bool:
+def _is_within_jump(position: int, jumps: Mapping[int, bytes]) -> bool:
     """Return whether a thread at this position in the vDSO would resume in the middle of a new jump instruction."""
-    return any(entry < position < entry + JUMP_BYTES for entry in entries)
+    return any(entry < position < entry + len(jump) for entry, jump in jumps.items())
 
 
 @cache
 def why_unavailable() -> str | None:
     """Try a jump on a child, and return why it does not work, or None."""
-    if (sys.platform, platform.machine()) != ("linux", "x86_64"):
-        return f"clock jumps use x86-64 machine code for Linux, and this is {platform.machine()} {sys.platform}"
+    if reason := host.LACKS.get("clock_jump"):
+        return reason
+    if platform.machine() not in PROCESSORS:
+        return f"clock jumps use machine code for x86-64 or arm64, and this is {platform.machine()}"
     argv = [sys.executable, "-ISuc", "import sys, time; print(); sys.stdin.read(); print(time.time())"]
     with subprocess.Popen(argv, stdin=subprocess.PIPE, stdout=subprocess.PIPE) as child:
         assert child.stdout is not None
@@ -114,26 +160,21 @@ def why_unavailable() -> str | None:
 @cache
 def _patch() -> tuple[dict[int, bytes], int, bytes]:
     """Return the jumps by position in the vDSO, the position of the offset, and the code that follows the offset."""
+    processor = PROCESSORS[platform.machine()]
     vdso = proc.vdso(os.getpid())
     with Path("/proc/self/mem").open("rb", buffering=0) as memory:
         image = os.pread(memory.fileno(), len(vdso), vdso.start)
     padding = len(image) - PADDING_BYTES
     symbols = dict(_symbols(image))
-    if any(image[padding:]) or not REPLACEMENTS.keys() <= symbols.keys():
+    if any(image[padding:]) or not processor.replacements.keys() <= symbols.keys():
         raise OSError("this kernel's vDSO has an unknown layout")
     jumps = {}
     code = b""
-    for name, replacement in REPLACEMENTS.items():
+    for name, replacement in processor.replacements.items():
         start = padding + OFFSET.size + len(code)
-        jumps[symbols[name]] = _relative(JUMP, symbols[name], start)
-        code += _relative(LOAD_R8, start, padding) + replacement
+        jumps[symbols[name]] = processor.jump(symbols[name], start)
+        code += processor.load_offset(start, padding) + replacement
     return jumps, padding, code
-
-
-def _relative(opcode: bytes, position: int, target: int) -> bytes:
-    """Return an instruction whose operand is the distance from its own end to `target`."""
-    end = position + len(opcode) + DISTANCE.size
-    return opcode + DISTANCE.pack(target - end)
 
 
 def _symbols(image: bytes) -> Iterator[tuple[str, int]]:

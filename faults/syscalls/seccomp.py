@@ -15,6 +15,8 @@ import struct
 from collections.abc import Mapping, Sequence
 from typing import NamedTuple
 
+from faults.host import host
+
 CALLS: Mapping[str, tuple[int, int | None]] = {
     "connect": (42, 203),
     "sendto": (44, 206),
@@ -98,8 +100,8 @@ ARCHITECTURES: Mapping[str, Architecture] = {
 }
 
 # Flags and commands that make data durable
-O_DIRECT = getattr(os, "O_DIRECT", 0)
-"""Its value depends on the architecture. Other systems than Linux lack it, and import this module without using it."""
+O_DIRECT = host.O_DIRECT
+"""Its value depends on the architecture."""
 O_DSYNC = 0o10000
 """O_SYNC includes O_DSYNC."""
 MS_SYNC = 4

@@ -18,9 +18,9 @@ from bench.systems.described.http import templates_of
 from bench.systems.described.node import DescribedNode
 from bench.systems.described.tls import HANDSHAKE_ERROR, Tls, TlsFileError, lacks_source_address
 from faults import stalls
+from faults.host import host
 from faults.links import LOCALHOST, Address
 from faults.network.http_client import HttpClient
-from faults.network.listening import is_listening
 
 INTERVAL_S = 2.0
 """The time before the first examination, and between two. Most clusters start without any."""
@@ -101,7 +101,7 @@ class Diagnosis:
     def _wrong_addresses(self, node: DescribedNode, *, is_busy: bool) -> Iterator[Symptom]:
         listeners = node.listeners()
         ports = node.plan.ports
-        silent = {name: address for name, address in ports.items() if not is_listening(address)}
+        silent = {name: address for name, address in ports.items() if not host.is_listening(address)}
         for name, address in silent.items():
             if other_hosts := [listener for listener in listeners if listener.port == address.port]:
                 yield Symptom((node.name, name), self._listens_elsewhere(node, name, other_hosts), PROOF_S)
@@ -135,7 +135,7 @@ class Diagnosis:
     # Handshakes
 
     def _failed_probe(self, node: DescribedNode, address: Address, tls: Tls | None) -> Iterator[Symptom]:
-        if (address, tls) in self._working or not is_listening(address):
+        if (address, tls) in self._working or not host.is_listening(address):
             return
         where = f"{node.name} at {address}"
         subject = (node.name, str(address))

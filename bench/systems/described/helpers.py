@@ -10,7 +10,7 @@ from bench.systems.described.templates import fill_command
 from bench.systems.protocol import NodePlan
 from faults import stalls
 from faults.errors import UserError
-from faults.network.listening import is_listening
+from faults.host import host
 from faults.processes.managed import launch_program
 from faults.unpatched import time
 
@@ -46,7 +46,7 @@ def running(
             ]
 
         deadline_s = stalls.awake_s() + LISTEN_DEADLINE_S
-        while silent := [name for name, address in node.helper_ports.items() if not is_listening(address)]:
+        while silent := [name for name, address in node.helper_ports.items() if not host.is_listening(address)]:
             if exited := exits():
                 raise UserError(exited[0])
             if stalls.awake_s() > deadline_s:

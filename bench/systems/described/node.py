@@ -27,9 +27,9 @@ from bench.systems.protocol import NodePlan
 from bench.systems.sessions import ThreadLocalSession
 from bench.systems.stacks.hook_files import with_hooks
 from faults.errors import UserError
+from faults.host import host
 from faults.links import Address
 from faults.network.http_client import HttpResponse
-from faults.network.sockets import open_sockets
 from faults.processes import supervisor
 from faults.processes.managed import run_program, wipe
 from faults.unpatched import time
@@ -358,7 +358,7 @@ class DescribedNode(ProgramProcess):
 
     def listeners(self) -> list[Address]:
         """Return the addresses at which the node's processes listen for TCP."""
-        sockets = open_sockets(self.process.pids(), ["TCP"])
+        sockets = host.open_sockets(self.process.pids(), ["TCP"])
         return sorted(Address(local.host or "0.0.0.0", local.port) for _, local, remote in sockets if remote is None)
 
     def is_given(self, port: str) -> bool:

@@ -34,6 +34,7 @@ from faults.kinds import (
     Shutdown,
     SlowDisk,
 )
+from faults.processes import wall_clock
 from tests.live.clusters import TOYS
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
@@ -190,6 +191,8 @@ def run_store(folder: Path, play: Callable[[Cluster], None], arguments: str, key
         put = {{ path = "/{{key}}", body = "{{value}}" }}
         get = {{ path = "/{{key}}" }}
         {keys}""")
+    if play is clock_jump and (reason := wall_clock.why_unavailable()):
+        pytest.skip(reason)
     scenario = Scenario(name="control", family="control", description="", play=play, nodes=nodes)
     return run_scenario(scenario, runs=folder / "runs", world="live", system=str(system))
 

@@ -19,6 +19,7 @@ pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
 
 
 @pytest.mark.parametrize(("after", "files"), [(False, {"log", "new"}), (True, {"log"})])
+@pytest.mark.usefixtures("after_file_calls")
 def test_a_crash_falls_right_before_or_after_its_call(after: bool, files: set[str], tmp_path: Path) -> None:
     def play(cluster: Cluster) -> None:
         write(cluster, "a")
@@ -31,6 +32,7 @@ def test_a_crash_falls_right_before_or_after_its_call(after: bool, files: set[st
     assert run.verdict is Verdict.VALID, explain(run.stored)
 
 
+@pytest.mark.usefixtures("after_file_calls")
 def test_a_call_runs_once_if_its_process_survives_the_fault(tmp_path: Path) -> None:
     def play(cluster: Cluster) -> None:
         with cluster.run_clients(clients=1) as load:
@@ -78,6 +80,7 @@ def search(folder: Path, arguments: str, *points: str) -> Run:
     return run_case(case, runs=folder / "runs", world="live")
 
 
+@pytest.mark.usefixtures("after_file_calls")
 def test_crash_points_find_a_file_that_is_replaced_in_two_steps(tmp_path: Path) -> None:
     run = search(tmp_path, "--layout Renamed --bug removes_first", "remove *")
     assert run.verdict is Verdict.INVALID, explain(run.stored)

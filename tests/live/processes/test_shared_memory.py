@@ -15,7 +15,7 @@ import pytest
 
 from bench.live.waiting import wait_until
 from faults.processes.managed import ManagedProcess, launch_program
-from faults.processes.shared_memory import FOLDER, IPC_RMID, SEGMENTS
+from faults.processes.shared_memory import FOLDER, IPC_RMID
 from tests.docs import ROOT
 
 LIBC = ctypes.CDLL(None)
@@ -63,7 +63,7 @@ class Memory:
         wait_until(lambda: "ready" in self.output.read_text(), "the node is ready", seen=self.output.read_text)
 
     def left(self) -> int:
-        keys = [line.split()[0] for line in SEGMENTS.read_text().splitlines()]
+        keys = [line.split()[0] for line in Path("/proc/sysvipc/shm").read_text().splitlines()]
         return keys.count(str(self.key)) + len(list(FOLDER.glob(f"*{self.name}")))
 
 

@@ -13,6 +13,7 @@ from bench.report.terminal import explain
 from bench.round_engine.search_context import SearchContext
 from bench.rounds import ROUNDS
 from bench.runs.runner import Run, run_case
+from faults.processes import wall_clock
 from tests.live.clusters import TOYS
 from tests.live.search import test_connection_rounds as connections
 from tests.live.systems import test_views as views
@@ -85,6 +86,8 @@ def play(name: str, bug: str, seed: int, runs: Path) -> Run:
     control = CONTROLS[name]
     system = f"{TOY}@bug={bug}@pre_votes={control.pre_votes}@forwards={control.forwards}"
     declared = ROUNDS[planned_round(name).name]
+    if "clock_jump" in declared.needs and (reason := wall_clock.why_unavailable()):
+        pytest.skip(reason)
     count = control.turns if declared.place == "any" and control.verdict is not Verdict.OUTAGE else 1
     case = Case(
         system=f"{system},{system}@format=2" if "upgrades" in declared.needs else system,

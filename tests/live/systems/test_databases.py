@@ -20,7 +20,7 @@ from bench.scenarios.known_bugs import THIRD_PARTY_BUGS
 from bench.search.worlds import REPRODUCTION_TRIES
 from bench.systems.spec import SHIPPED, SystemSpec
 from faults.errors import UserError
-from tests.marks import long_except
+from tests.marks import long_except, skip_unless_ci_installs_it
 
 pytestmark = pytest.mark.usefixtures("toxiproxy")
 
@@ -40,6 +40,8 @@ def require(system: str) -> None:
     try:
         SystemSpec.parse(system).definition.installation(print)
     except UserError as error:
+        if system in IN_CI:
+            skip_unless_ci_installs_it(str(error))
         pytest.skip(str(error))
 
 

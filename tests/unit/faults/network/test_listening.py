@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import socket
 
+from faults.host import host
 from faults.links import Address
-from faults.network.listening import DiscardServer, is_listening
+from faults.network.listening import DiscardServer
 
 
 def test_bound_port_is_not_listening() -> None:
@@ -13,9 +14,9 @@ def test_bound_port_is_not_listening() -> None:
         holder.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
         holder.bind(("127.0.0.1", 0))
         address = Address(*holder.getsockname())
-        assert not is_listening(address)
+        assert not host.is_listening(address)
         with socket.create_server(address) as server:
-            assert is_listening(address)
+            assert host.is_listening(address)
             server.settimeout(0.0)
             try:
                 server.accept()
@@ -32,4 +33,4 @@ def test_discard_server_sends_nothing_and_closes() -> None:
         connection.settimeout(10)
         assert connection.recv(1) == b""
     server.close()
-    assert not is_listening(server.address)
+    assert not host.is_listening(server.address)

@@ -1,0 +1,20 @@
+"""What a live cluster needs from the operating system, as far as that differs between systems.
+
+`linux` and `portable` have the same names, and this is the only place that chooses between them. `portable` runs the
+bundled node on any POSIX system, such as macOS. ``BENCH_HOST=portable`` selects it on Linux too.
+
+`host.LACKS` has the reason for each mechanism that is missing. The capabilities of a cluster follow from it.
+"""
+
+import os
+import platform
+from typing import TYPE_CHECKING
+
+VARIABLE = "BENCH_HOST"
+
+if TYPE_CHECKING or (platform.system() == "Linux" and os.environ.get(VARIABLE) != "portable"):
+    from faults.host import linux as host
+else:
+    from faults.host import portable as host
+
+__all__ = ["VARIABLE", "host"]

@@ -1,0 +1,127 @@
+"""The host on Linux."""
+
+import contextlib
+import ctypes
+import errno
+import os
+import signal
+import socket
+import time  # noqa: TID251
+from collections.abc import Collection, Iterator, Mapping
+from pathlib import Path
+
+from faults.host import portable
+from faults.links import Address
+from faults.network.sockets import connections, open_connections, open_sockets
+from faults.processes import proc
+from faults.processes.proc import is_exiting, state, threads
+
+__all__ = [
+    "BOOT_CLOCK",
+    "LACKS",
+    "MONOTONIC_CLOCK",
+    "O_DIRECT",
+    "adopt_orphans",
+    "allow_tracing",
+    "children",
+    "connected_ports",
+    "connections",
+    "cores",
+    "die_with_parent",
+    "is_exiting",
+    "is_listening",
+    "open_connections",
+    "open_sockets",
+    "reserve",
+    "state",
+    "threads",
+]
+
+LACKS: Mapping[str, str] = {}
+MONOTONIC_CLOCK = time.CLOCK_MONOTONIC
+"""The clock behind `time.monotonic`."""
+BOOT_CLOCK = time.CLOCK_BOOTTIME
+"""A clock that also advances while the machine is suspended."""
+O_DIRECT = os.O_DIRECT
+
+PR_SET_PDEATHSIG = 1
+PR_SET_CHILD_SUBREAPER = 36
+PR_SET_PTRACER = 0x59616D61
+ANY_TRACER = -1
+LISTS_CHILDREN = Path("/proc/thread-self/children").exists()
+"""Whether the kernel has CONFIG_PROC_CHILDREN. Without it, finding children reads every process of the machine."""
+
+
+def cores() -> int:
+    """Return the number of cores on which this process may run."""
+    return len(os.sched_getaffinity(0))
+
+
+def children(pid: int) -> list[int]:
+    """Return the children of all threads of a process, or nothing if it has exited."""
+    if not LISTS_CHILDREN:
+        return portable.children(pid)
+    found: list[int] = []
+    for thread in threads(pid):
+        found += map(int, proc.read(f"{thread}/children").split())
+    return found
+
+
+def adopt_orphans() -> None:
+    """Become the parent of each descendant whose own parent exits."""
+    _prctl(PR_SET_CHILD_SUBREAPER, 1)
+
+
+def die_with_parent() -> bool:
+    """Make the kernel kill this process when its parent dies, even by kill -9. Return whether it can."""
+    parent = os.getppid()
+    _prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
+    if os.getppid() != parent:
+        os._exit(1)
+    return True
+
+
+def allow_tracing() -> None:
+    """Let any process of the same user trace this one, as on a kernel without Yama."""
+    with contextlib.suppress(OSError):  # The kernel has no Yama.
+        _prctl(PR_SET_PTRACER, ANY_TRACER)
+
+
+def _prctl(option: int, value: int) -> None:
+    if ctypes.CDLL(None, use_errno=True).prctl(option, ctypes.c_long(value), 0, 0, 0) != 0:
+        raise OSError(ctypes.get_errno(), f"prctl({option}) failed")
+
+
+def connected_ports(_pids: Collection[int]) -> list[int]:
+    """Return the local port of each open TCP connection, of at least these processes."""
+    return [connection.local_port for connection in open_connections()]
+
+
+@contextlib.contextmanager
+def reserve(address: Address) -> Iterator[None]:
+    """Hold the port until the block ends. Raises OSError if it is taken.
+
+    A lock socket keeps other benches from choosing the port. A TCP socket, bound but not listening, keeps out programs
+    that do not set SO_REUSEADDR. Nodes set it, so they can listen, and connections are refused while they are down.
+    """
+    with portable.claimed_name(address.port), socket.socket() as bound:
+        bound.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        bound.bind(address)
+        yield
+
+
+def is_listening(address: Address) -> bool:
+    """Return whether a program listens at `address`.
+
+    Binds instead of connecting, because many servers log aborted connections. A port from `reserve` is bound but not
+    listening, so it does not count.
+    """
+    with socket.socket() as probe:
+        probe.setsockopt(socket.SOL_SOCKET, socket.SO_REUSEADDR, 1)
+        try:
+            probe.bind(address)
+        except OSError as error:
+            if error.errno != errno.EADDRINUSE:
+                raise
+            return True
+    return False

@@ -1,0 +1,148 @@
+"""The host on any POSIX system, through psutil. `faults.host.linux` documents the names."""
+
+import contextlib
+import errno
+import fcntl
+import os
+import socket
+import tempfile
+import time  # noqa: TID251
+from collections.abc import Collection, Iterable, Iterator, Mapping
+from pathlib import Path
+
+import psutil
+
+from faults.links import Address
+from faults.network.sockets import ConnectionEnd, Endpoint, OpenSocket
+from faults.processes import proc
+
+__all__ = [
+    "BOOT_CLOCK",
+    "LACKS",
+    "MONOTONIC_CLOCK",
+    "O_DIRECT",
+    "adopt_orphans",
+    "allow_tracing",
+    "children",
+    "connected_ports",
+    "connections",
+    "cores",
+    "die_with_parent",
+    "is_exiting",
+    "is_listening",
+    "open_connections",
+    "open_sockets",
+    "reserve",
+    "state",
+    "threads",
+]
+
+NEEDS_LINUX = "that needs Linux; use the container (see docs/guides/install.md)"
+LACKS: Mapping[str, str] = {
+    **dict.fromkeys(("interceptor", "clock_jump", "memory_limit", "byte_counts"), NEEDS_LINUX),
+    "packet_drops": f"{NEEDS_LINUX}. No bytes were counted either, so a fault has hit if its link had a connection",
+}
+MONOTONIC_CLOCK: int = vars(time).get("CLOCK_UPTIME_RAW", time.CLOCK_MONOTONIC)
+"""On macOS, `time.monotonic` stands still while the machine sleeps, but CLOCK_MONOTONIC does not."""
+BOOT_CLOCK = time.CLOCK_MONOTONIC
+O_DIRECT = 0
+
+STATES = {psutil.STATUS_STOPPED: proc.STOPPED, psutil.STATUS_ZOMBIE: proc.ZOMBIE}
+CONNECT_TIMEOUT_S = 1.0
+
+
+def cores() -> int:
+    return os.cpu_count() or 1
+
+
+def state(pid: int) -> str:
+    try:
+        return STATES.get(psutil.Process(pid).status(), proc.SLEEPING)
+    except psutil.NoSuchProcess:
+        return proc.GONE
+
+
+def threads(_pid: int) -> list[str]:
+    return []
+
+
+def is_exiting(pid: int) -> bool:
+    return state(pid) in proc.DEAD
+
+
+def children(pid: int) -> list[int]:
+    with contextlib.suppress(FileNotFoundError, ProcessLookupError, psutil.NoSuchProcess):
+        return [child.pid for child in psutil.Process(pid).children()]
+    return []
+
+
+def adopt_orphans() -> None:
+    """Do nothing. Neither the bundled node nor Toxiproxy starts other processes."""
+
+
+def die_with_parent() -> bool:
+    return False
+
+
+def allow_tracing() -> None:
+    """Do nothing, because only Linux has Yama."""
+
+
+def open_sockets(pids: Iterable[int], protocols: Collection[str]) -> Iterator[OpenSocket]:
+    for pid in pids if "TCP" in protocols else ():
+        with contextlib.suppress(psutil.Error, ProcessLookupError):  # It has exited.
+            for tcp in psutil.Process(pid).net_connections("tcp4"):
+                if tcp.laddr:
+                    remote = Endpoint("TCP", *tcp.raddr) if tcp.raddr else None
+                    yield OpenSocket(pid, Endpoint("TCP", *tcp.laddr), remote)
+
+
+def connected_ports(pids: Collection[int]) -> list[int]:
+    return [local.port for _, local, remote in open_sockets(pids, ["TCP"]) if remote]
+
+
+def open_connections(_families: Iterable[int] = ()) -> Iterator[ConnectionEnd]:
+    """Yield nothing, because there are no byte counts."""
+    return iter(())
+
+
+def connections(_to: Collection[Address]) -> Iterator[tuple[tuple[Address, int], int]]:
+    """Yield nothing, because there are no byte counts."""
+    return iter(())
+
+
+@contextlib.contextmanager
+def reserve(address: Address) -> Iterator[None]:
+    """Only lock a file. BSD lets no second socket bind to an address, so a bound one would keep out the node."""
+    folder = Path(tempfile.gettempdir(), f"raft-bench-ports-{os.getuid()}")
+    folder.mkdir(mode=0o700, exist_ok=True)
+    claim = os.open(folder / str(address.port), os.O_CREAT | os.O_NOFOLLOW, 0o600)
+    try:
+        fcntl.flock(claim, fcntl.LOCK_EX | fcntl.LOCK_NB)
+        with claimed_name(address.port):
+            socket.create_server(address).close()
+            yield
+    finally:
+        os.close(claim)
+
+
+@contextlib.contextmanager
+def claimed_name(port: int) -> Iterator[None]:
+    """Hold the port's abstract name, if the kernel has such names. Raises OSError if another bench holds it.
+
+    The name is scoped to the network namespace, like a port. Both hosts take it, so they can run side by side.
+    """
+    with socket.socket(socket.AF_UNIX) as claim:
+        try:
+            claim.bind(f"\0raft-bench-port-{port}")
+        except OSError as error:
+            if error.errno == errno.EADDRINUSE:
+                raise
+        yield
+
+
+def is_listening(address: Address) -> bool:
+    """Connect. A probe that binds would make a server fail if that binds at the same moment."""
+    with socket.socket() as probe:
+        probe.settimeout(CONNECT_TIMEOUT_S)
+        return probe.connect_ex(address) == 0

@@ -1,0 +1,111 @@
+"""Under an imitation of macOS, the bundled node works live, and whatever needs Linux points to the container."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+
+from faults.host import VARIABLE
+from tests.conftest import FIRST_FILES
+from tests.docs import ROOT
+
+ADVICE = "that needs Linux; use the container"
+IMPORT_ALL_COMMANDS = "from bench.commands.main import *; [cli.get_command(None, name) for name in COMMANDS]"
+TEST = "def test_put(cluster):\n    cluster.put('price', '12')\n"
+
+Python = Callable[..., subprocess.CompletedProcess[str]]
+
+
+@pytest.fixture(scope="module")
+def python(tmp_path_factory: pytest.TempPathFactory, toxiproxy: Path) -> Python:
+    """A function that runs Python as on a Mac, in a folder that has test_put.py."""
+    folder = tmp_path_factory.mktemp("mac")
+    (folder / "test_put.py").write_text(TEST)
+    shutil.copy(Path(__file__).with_name("like_mac.py"), folder / "sitecustomize.py")
+    environment = {
+        **os.environ,
+        "PYTHONPATH": os.pathsep.join((str(folder), str(ROOT))),
+        "BENCH_RUNS": str(folder / "runs"),
+        "BENCH_STATE_DIR": str(folder / "state"),
+        "TOXIPROXY_SERVER": str(toxiproxy),
+        "COLUMNS": "200",
+        "PYTEST_ADDOPTS": "-p no:hypothesispytest",  # It imports trio, which chooses epoll by `sys.platform`.
+    }
+
+    def run(*arguments: str) -> subprocess.CompletedProcess[str]:
+        argv = [sys.executable, *arguments]
+        return subprocess.run(argv, cwd=folder, env=environment, capture_output=True, text=True, check=False)
+
+    return run
+
+
+def bench(python: Python, command: str) -> subprocess.CompletedProcess[str]:
+    return python("-m", "bench", *command.split())
+
+
+def test_every_command_can_be_imported(python: Python) -> None:
+    assert python("-c", IMPORT_ALL_COMMANDS).stderr == ""
+
+
+def test_a_simulated_run_can_be_listed_checked_and_shown(python: Python) -> None:
+    for command in ("list", "run kill_leader --world simulated", "check last", "show last"):
+        done = bench(python, command)
+        assert done.returncode == 0, done.stderr
+        assert ("kill_leader" if command == "list" else "VALID") in done.stdout
+
+
+def test_a_simulated_search_has_worker_processes(python: Python) -> None:
+    done = bench(python, "explore --world simulated --nodes 2 --seeds 0-1 --jobs 2")
+    assert (done.returncode, "Traceback" in done.stderr) == (0, False), done.stderr
+
+
+def test_doctor_passes_and_names_what_needs_linux(python: Python) -> None:
+    done = bench(python, "doctor --system konsul")
+    assert (done.returncode, done.stderr) == (0, "")
+    assert ADVICE in done.stdout
+
+
+def test_a_third_party_system_is_refused_in_one_line(python: Python) -> None:
+    done = bench(python, "explore --system etcd")
+    (line,) = done.stderr.splitlines()
+    assert (done.returncode, ADVICE in line) == (2, True)
+
+
+def test_a_cluster_by_hand_takes_the_faults_of_links_and_processes_and_refuses_the_others(python: Python) -> None:
+    try:
+        for command in ("up 3 --detach --profile low-latency", "isolate leader", "put x 1", "heal", "pause n1"):
+            done = bench(python, command)
+            assert done.returncode == 0, done.stderr
+        for command in ("power-off n2", "clock n2 +1h", "spawn app -- true"):
+            done = bench(python, command)
+            assert (done.returncode, ADVICE in done.stderr, done.stderr.count("\n")) == (2, True, 1), done.stderr
+    finally:
+        result = bench(python, "down")
+    assert "VALID" in result.stdout
+    assert " ".join(result.stdout.split()).count("No bytes were counted") == 1
+
+
+def test_a_run_whose_tests_all_need_linux_is_no_success(python: Python) -> None:
+    done = python("-m", "pytest", "-p", "bench.pytest_plugin", "test_put.py", "--cluster-system", "etcd")
+    assert done.returncode == pytest.ExitCode.NO_TESTS_COLLECTED, done.stdout
+    assert ADVICE in done.stdout
+
+
+@pytest.mark.timeout(600)
+@pytest.mark.parametrize("imitates", [True, pytest.param(False, marks=pytest.mark.long)])
+def test_the_four_main_files_pass_on_the_portable_host(
+    imitates: bool, python: Python, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    arguments = ("-m", "pytest", "-n0", "-p", "no:cacheprovider", *map(str, FIRST_FILES))
+    if imitates:
+        done = python(*arguments)
+    else:
+        monkeypatch.setenv(VARIABLE, "portable")
+        done = subprocess.run([sys.executable, *arguments], cwd=ROOT, capture_output=True, text=True, check=False)
+    assert (done.returncode, " skipped" in done.stdout) == (0, False), done.stdout
