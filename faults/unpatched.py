@@ -17,8 +17,6 @@ from importlib.util import find_spec, module_from_spec
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from faults.host import host
-
 LOOPBACK = "127.0.0.1,localhost,127.0.0.0/8"
 _from_timestamp = datetime.fromtimestamp
 _LIBC = ctypes.PyDLL(None)
@@ -48,7 +46,8 @@ if TYPE_CHECKING:
 else:
     time = _private_copy("time")
     # time-machine replaces the C code behind these two, which the copy shares.
-    time.monotonic = partial(time.clock_gettime, host.MONOTONIC_CLOCK)
+    # On macOS, `time.monotonic` is CLOCK_UPTIME_RAW. Even --help imports this module, so it cannot load `faults.host`.
+    time.monotonic = partial(time.clock_gettime, getattr(time, "CLOCK_UPTIME_RAW", time.CLOCK_MONOTONIC))
     time.time = _wall_clock_s
 
 

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import re
+import sys
 from collections.abc import Callable, Generator, Iterator
 from contextlib import ExitStack, suppress
 from functools import partial
@@ -194,6 +195,8 @@ def _marked(
 
 def pytest_sessionfinish(session: pytest.Session) -> None:
     """Fail a session in which no test ran, because this host lacks what they need."""
+    if "faults.host" not in sys.modules:  # No test has used the bench, and `faults` may be the user's own module.
+        return
     from faults.host import host
 
     reporter = session.config.pluginmanager.get_plugin("terminalreporter")

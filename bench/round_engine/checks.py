@@ -17,7 +17,7 @@ FindViolations = Callable[[Evidence, float], list[Finding]]
 """Returns the violations, the worst first. It may assume that there was none before the given time."""
 
 
-class RunningChecks:
+class CaseChecks:
     """The violations of one case so far. The run's verdict comes later, from its stored evidence."""
 
     def __init__(self, backend: Backend, find: FindViolations, search: SearchContext | None) -> None:

@@ -25,7 +25,7 @@ from bench.core.workload import Workload
 from bench.ending.convergence import differing_views
 from bench.ending.ending import Ending, EndingMode
 from bench.ending.obligations import RESTART_OF_ALL
-from bench.round_engine.checks import FindViolations, RunningChecks
+from bench.round_engine.checks import CaseChecks, FindViolations
 from bench.round_engine.circumstances import in_circumstance
 from bench.round_engine.cluster import RoundCluster
 from bench.round_engine.context import Experience, RoundContext, usual_election_s
@@ -133,7 +133,7 @@ class RoundRunner:
         mode: EndingMode,
     ) -> None:
         """Play the case's rounds and its ending."""
-        checks = RunningChecks(self._backend, find, search)
+        checks = CaseChecks(self._backend, find, search)
         self._backend.timeline.record(RoundsPlanned(self._cluster.now_s, 1 if search else len(body.rounds)))
         why_stop = ""
         why_skipped = ""
@@ -162,7 +162,7 @@ class RoundRunner:
         checks.report("the ending")
         self._end_case(checks, why_skipped, mode)
 
-    def _end_case(self, checks: RunningChecks, why_skipped: str, mode: EndingMode) -> None:
+    def _end_case(self, checks: CaseChecks, why_skipped: str, mode: EndingMode) -> None:
         """Play the whole ending, or only its reads if the verdict is known and needs no explanation."""
         timeline = self._backend.timeline
         is_proof = checks.verdict is Verdict.INVALID
@@ -218,7 +218,7 @@ class RoundRunner:
 
     # One round
 
-    def play(self, planned: PlannedRound, function: RoundFunction, checks: RunningChecks | None = None) -> str:
+    def play(self, planned: PlannedRound, function: RoundFunction, checks: CaseChecks | None = None) -> str:
         """Play one round and heal its faults. Return why it did not complete, or "".
 
         Any error of the round ends the case, unless it only shows that the cluster was not in the round's state.

@@ -6,7 +6,6 @@ import errno
 import os
 import signal
 import socket
-import time  # noqa: TID251
 from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 
@@ -17,9 +16,7 @@ from faults.processes import proc
 from faults.processes.proc import is_exiting, state, threads
 
 __all__ = [
-    "BOOT_CLOCK",
     "LACKS",
-    "MONOTONIC_CLOCK",
     "O_DIRECT",
     "adopt_orphans",
     "allow_tracing",
@@ -38,10 +35,6 @@ __all__ = [
 ]
 
 LACKS: Mapping[str, str] = {}
-MONOTONIC_CLOCK = time.CLOCK_MONOTONIC
-"""The clock behind `time.monotonic`."""
-BOOT_CLOCK = time.CLOCK_BOOTTIME
-"""A clock that also advances while the machine is suspended."""
 O_DIRECT = os.O_DIRECT
 
 PR_SET_PDEATHSIG = 1

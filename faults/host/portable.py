@@ -6,7 +6,6 @@ import fcntl
 import os
 import socket
 import tempfile
-import time  # noqa: TID251
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from pathlib import Path
 
@@ -17,9 +16,7 @@ from faults.network.sockets import ConnectionEnd, Endpoint, OpenSocket
 from faults.processes import proc
 
 __all__ = [
-    "BOOT_CLOCK",
     "LACKS",
-    "MONOTONIC_CLOCK",
     "O_DIRECT",
     "adopt_orphans",
     "allow_tracing",
@@ -42,9 +39,6 @@ LACKS: Mapping[str, str] = {
     **dict.fromkeys(("interceptor", "clock_jump", "memory_limit", "byte_counts"), NEEDS_LINUX),
     "packet_drops": f"{NEEDS_LINUX}. No bytes were counted either, so a fault has hit if its link had a connection",
 }
-MONOTONIC_CLOCK: int = vars(time).get("CLOCK_UPTIME_RAW", time.CLOCK_MONOTONIC)
-"""On macOS, `time.monotonic` stands still while the machine sleeps, but CLOCK_MONOTONIC does not."""
-BOOT_CLOCK = time.CLOCK_MONOTONIC
 O_DIRECT = 0
 
 STATES = {psutil.STATUS_STOPPED: proc.STOPPED, psutil.STATUS_ZOMBIE: proc.ZOMBIE}
