@@ -35,7 +35,7 @@ CONTROLS = {
     "long_cut": Control("blocking_connect"),
     "power_cycle": Control("one_connection"),
     "forgotten_connections": Control("no_deadline"),
-    "weakest_majority[cut] + late_connection": Control("late_close", served_by="leader"),
+    "lagging_follower[bandwidth] + late_connection": Control("late_close", served_by="leader"),
     "reset_connections": Control("reset_is_failure", Verdict.INVALID, served_by="leader", turns=6),
     "one_port_dies": Control("trusts_heartbeats", Verdict.INVALID),
 }
