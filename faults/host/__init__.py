@@ -1,4 +1,4 @@
-"""What a live cluster needs from the operating system, as far as that differs between systems.
+"""The services of the operating system that differ between Linux and other systems.
 
 `linux` and `portable` have the same names, and this is the only place that chooses between them. `portable` runs the
 bundled node on any POSIX system, such as macOS. ``BENCH_HOST=portable`` selects it on Linux too.

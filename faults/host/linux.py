@@ -11,38 +11,23 @@ from pathlib import Path
 
 from faults.host import portable
 from faults.links import Address
-from faults.network.sockets import connections, open_connections, open_sockets
-from faults.processes import proc
-from faults.processes.proc import is_exiting, state, threads
-
-__all__ = [
-    "LACKS",
-    "O_DIRECT",
-    "adopt_orphans",
-    "allow_tracing",
-    "children",
-    "connected_ports",
-    "connections",
-    "cores",
-    "die_with_parent",
-    "is_exiting",
-    "is_listening",
-    "open_connections",
-    "open_sockets",
-    "reserve",
-    "state",
-    "threads",
-]
+from faults.network import sockets
+from faults.processes import proc, tracing
 
 LACKS: Mapping[str, str] = {}
 O_DIRECT = os.O_DIRECT
 
 PR_SET_PDEATHSIG = 1
 PR_SET_CHILD_SUBREAPER = 36
-PR_SET_PTRACER = 0x59616D61
-ANY_TRACER = -1
 LISTS_CHILDREN = Path("/proc/thread-self/children").exists()
 """Whether the kernel has CONFIG_PROC_CHILDREN. Without it, finding children reads every process of the machine."""
+
+state = proc.state
+threads = proc.threads
+is_exiting = proc.is_exiting
+open_sockets = sockets.open_sockets
+open_connections = sockets.open_connections
+connections = sockets.connections
 
 
 def cores() -> int:
@@ -77,7 +62,7 @@ def die_with_parent() -> bool:
 def allow_tracing() -> None:
     """Let any process of the same user trace this one, as on a kernel without Yama."""
     with contextlib.suppress(OSError):  # The kernel has no Yama.
-        _prctl(PR_SET_PTRACER, ANY_TRACER)
+        _prctl(tracing.PR_SET_PTRACER, tracing.ANY)
 
 
 def _prctl(option: int, value: int) -> None:

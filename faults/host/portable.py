@@ -15,25 +15,6 @@ from faults.links import Address
 from faults.network.sockets import ConnectionEnd, Endpoint, OpenSocket
 from faults.processes import proc
 
-__all__ = [
-    "LACKS",
-    "O_DIRECT",
-    "adopt_orphans",
-    "allow_tracing",
-    "children",
-    "connected_ports",
-    "connections",
-    "cores",
-    "die_with_parent",
-    "is_exiting",
-    "is_listening",
-    "open_connections",
-    "open_sockets",
-    "reserve",
-    "state",
-    "threads",
-]
-
 NEEDS_LINUX = "that needs Linux; use the container (see docs/guides/install.md)"
 LACKS: Mapping[str, str] = {
     **dict.fromkeys(("interceptor", "clock_jump", "memory_limit", "byte_counts"), NEEDS_LINUX),
