@@ -98,7 +98,7 @@ def test_a_run_whose_tests_all_need_linux_is_no_success(python: Python) -> None:
 
 
 @pytest.mark.timeout(600)
-@pytest.mark.parametrize("imitates", [True, pytest.param(False, marks=pytest.mark.long)])
+@pytest.mark.parametrize("imitates", [True, False])
 def test_the_four_main_files_pass_on_the_portable_host(
     imitates: bool, python: Python, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -62,6 +62,13 @@ def test_a_private_key_that_the_description_names_is_left_out(run: Run, tmp_path
     assert "hunter2" not in all_text(tmp_path / "sent")
 
 
+def test_a_run_without_a_violation_gives_its_report_and_logs(tmp_path: Path) -> None:
+    passed = run_case(case_of("longer_log"), runs=tmp_path / "runs", world="simulated")
+    assert export(passed, tmp_path / "out").exit_code == 0
+    assert {file.name for file in (tmp_path / "out").iterdir()} == {"report.html", "logs"}
+    assert str(tmp_path) not in all_text(tmp_path / "out")
+
+
 def test_a_folder_with_files_is_refused(run: Run, tmp_path: Path) -> None:
     assert "not empty" in export(run, tmp_path).stderr
     assert not (tmp_path / "ISSUE.md").exists()
