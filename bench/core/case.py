@@ -228,7 +228,7 @@ class PlannedRound(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit
     point: str = ""
     """For a round with a crash point, a wildcard for its call. By default the round chooses one."""
     circumstance: str = ""
-    """What else happens before, during or after the round, such as ``"then_restart"`` (docs/reference/rounds.md)."""
+    """The name of an event before, during or after the round, such as ``"then_restart"``. The default is none."""
 
     def __post_init__(self) -> None:
         convert_fields(self)

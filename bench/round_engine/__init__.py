@@ -2,7 +2,7 @@
 
 * `fault_round`: the decorator that declares a round.
 * `runner`: the loop that plays one round after the other, and heals the cluster in between.
-* `circumstances`: what else can happen before, during or after any round.
+* `circumstances`: further events before, during or after any round.
 * `checks`: the checks between rounds.
 * `search_context`: what a search gives its running case, and the events that the case reports.
 * `cluster` and `context`: the `Cluster` and the `RoundContext` that a round gets.

@@ -1,4 +1,4 @@
-"""Circumstances: what else happens before, during or after a round.
+"""Circumstances: further events before, during or after a round.
 
 Many bugs need an ordinary round and one more thing, such as a restart before a snapshot has repaired the node. A search
 draws the circumstance independently of the round, so each function here multiplies all rounds, also your own.

@@ -27,7 +27,10 @@ def insist(cluster: Cluster, context: RoundContext, succeeds: Callable[[], bool]
     """Repeat an operator's request under load, and then in an idle cluster for long enough to prove an outage."""
 
     def try_once() -> bool:
-        return succeeds() or bool(cluster.wait(context.load.timeout_s))
+        if succeeds():
+            return True
+        cluster.wait(context.load.timeout_s)
+        return False
 
     if not cluster.wait(3 * context.election_s, until=try_once):
         with context.load.paused():
