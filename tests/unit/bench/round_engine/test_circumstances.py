@@ -49,6 +49,7 @@ def test_a_node_stays_away_only_while_the_others_have_a_majority(nodes: int, sta
     pause, cut, *_ = fault_periods(evidence.timeline)
     writes = [op for op in evidence.history if op.ok and cut.since_s < op.invoked_s < op.completed_s < pause.until_s]
     assert isinstance(pause.fault, Pause)
+    assert (pause.until_s - cut.since_s < COMPACTING.node.heartbeat_timeout_s) != stays_away  # In virtual time.
     assert (bool(writes), len(run.coverage.reached)) == (stays_away, 1)
 
 
