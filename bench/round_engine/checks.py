@@ -7,7 +7,7 @@ from bench.backend.protocol import Backend
 from bench.core.evidence import Evidence
 from bench.core.expected import limits_outages
 from bench.core.timeline import EndingFinished, Record
-from bench.core.verdict import Anomaly, Finding, Verdict
+from bench.core.verdict import Finding, Verdict
 from bench.round_engine.search_context import CaseEvent, SearchContext
 
 CHECK_SHARE = 0.05
@@ -54,8 +54,9 @@ class CaseChecks:
         if not violations:
             self._clean_until_s = since_s
         self._due_s = since_s + (self._backend.now_s - since_s) / CHECK_SHARE
-        for found in self._violations[:1] if self.verdict is Verdict.INVALID else self._violations:
-            self._report_violation(found)
+        if self.verdict is not Verdict.INVALID:  # That ends the case now, and the ending's reads can change its name.
+            for found in self._violations:
+                self._report_violation(found)
 
     def needs_remedies(self, given_up: EndingFinished) -> bool:
         """Return whether to find out what ends a stall. A search does so only for the first violation of each name."""
@@ -77,5 +78,5 @@ class CaseChecks:
             return
         self._first_of_search.add(name)
         may_be_expected = found.verdict is Verdict.OUTAGE and limits_outages(self._backend.expected)
-        if not may_be_expected and found.anomaly is not Anomaly.LOST_OR_STALE:  # The ending's reads give that its name.
+        if not may_be_expected:
             search.report(CaseEvent(self._backend.plan.seed, "the checks", found.verdict, 0.0, finding=name))
