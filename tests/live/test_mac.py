@@ -79,7 +79,8 @@ def test_a_third_party_system_is_refused_in_one_line(python: Python) -> None:
 
 def test_a_cluster_by_hand_takes_the_faults_of_links_and_processes_and_refuses_the_others(python: Python) -> None:
     try:
-        for command in ("up 3 --detach --profile low-latency", "isolate leader", "put x 1", "heal", "pause n1"):
+        # The write comes first, because one that meets an election may rightly stay unconfirmed.
+        for command in ("up 3 --detach", "put x 1", "isolate leader", "heal", "pause n1"):
             done = bench(python, command)
             assert done.returncode == 0, done.stderr
         for command in ("power-off n2", "clock n2 +1h", "spawn app -- true"):
