@@ -13,6 +13,7 @@ import threading
 from collections.abc import Callable, Iterator
 from typing import NamedTuple, TypeVar
 
+from faults.host import host
 from faults.unpatched import time
 
 T = TypeVar("T")
@@ -21,8 +22,6 @@ TICK_S = 0.05
 """The interval between two readings. This much of a stall still counts."""
 MIN_STALL_S = 1.0
 """Shorter gaps are common on a busy machine, and every deadline allows for them."""
-BOOT_CLOCK = getattr(time, "CLOCK_BOOTTIME", time.CLOCK_MONOTONIC)
-"""Unlike the monotonic clock, CLOCK_BOOTTIME also advances while the machine is suspended."""
 
 
 class StallPeriod(NamedTuple):
@@ -42,7 +41,7 @@ class Clock:
         self._stalled_s = 0.0
         self._watchers = 0
         self._last_s = (0.0, 0.0)
-        """The last readings of the monotonic clock and of `BOOT_CLOCK`."""
+        """The last readings of the monotonic clock and of `host.BOOT_CLOCK`."""
         self._lock = threading.RLock()  # A signal handler may read the clock.
 
     def read(self) -> tuple[float, float]:
@@ -50,7 +49,7 @@ class Clock:
         with self._lock:
             last_s, last_boot_s = self._last_s
             now_s = time.monotonic()
-            boot_s = time.clock_gettime(BOOT_CLOCK)
+            boot_s = time.clock_gettime(host.BOOT_CLOCK)
             self._last_s = (now_s, boot_s)
             lasted_s = max(now_s - last_s, boot_s - last_boot_s)
             if self._watchers and lasted_s > MIN_STALL_S:

@@ -12,7 +12,7 @@ import os
 import warnings
 from collections.abc import Iterator
 from datetime import UTC, datetime
-from functools import cache, partial
+from functools import cache
 from importlib.util import find_spec, module_from_spec
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -46,8 +46,7 @@ if TYPE_CHECKING:
 else:
     time = _private_copy("time")
     # time-machine replaces the C code behind these two, which the copy shares.
-    # On macOS, `time.monotonic` is CLOCK_UPTIME_RAW. Even --help imports this module, so it cannot load `faults.host`.
-    time.monotonic = partial(time.clock_gettime, getattr(time, "CLOCK_UPTIME_RAW", time.CLOCK_MONOTONIC))
+    time.monotonic = time.perf_counter  # On every POSIX system, both read the same clock.
     time.time = _wall_clock_s
 
 

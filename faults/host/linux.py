@@ -13,9 +13,12 @@ from faults.host import portable
 from faults.links import Address
 from faults.network import sockets
 from faults.processes import proc, tracing
+from faults.unpatched import time
 
 LACKS: Mapping[str, str] = {}
 O_DIRECT = os.O_DIRECT
+BOOT_CLOCK = time.CLOCK_BOOTTIME
+"""Unlike `time.monotonic`, this clock also advances while the machine is suspended."""
 
 PR_SET_PDEATHSIG = 1
 PR_SET_CHILD_SUBREAPER = 36

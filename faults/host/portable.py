@@ -14,6 +14,7 @@ import psutil
 from faults.links import Address
 from faults.network.sockets import ConnectionEnd, Endpoint, OpenSocket
 from faults.processes import proc
+from faults.unpatched import time
 
 NEEDS_LINUX = "that needs Linux; use the container (see docs/guides/install.md)"
 LACKS: Mapping[str, str] = {
@@ -21,6 +22,7 @@ LACKS: Mapping[str, str] = {
     "packet_drops": f"{NEEDS_LINUX}. No bytes were counted either, so a fault has hit if its link had a connection",
 }
 O_DIRECT = 0
+BOOT_CLOCK = time.CLOCK_MONOTONIC
 
 STATES = {psutil.STATUS_STOPPED: proc.STOPPED, psutil.STATUS_ZOMBIE: proc.ZOMBIE}
 CONNECT_TIMEOUT_S = 1.0

@@ -35,7 +35,6 @@ MISSING = {
 MISSING_IN_LIBC = ("fallocate", "prctl", "ptrace")
 OPEN_FILES = 256
 SLEPT_S = 5000.0
-CLOCK_UPTIME_RAW = 108
 REUSE_ADDRESS = (socket.SOL_SOCKET, socket.SO_REUSEADDR)
 
 
@@ -57,12 +56,10 @@ def let_clocks_sleep(module: Any) -> None:
     read = module.clock_gettime
 
     def clock_gettime(clock: int) -> float:
-        if clock == CLOCK_UPTIME_RAW:
-            return float(read(time.CLOCK_MONOTONIC))
         return float(read(clock)) + (SLEPT_S if clock == time.CLOCK_MONOTONIC else 0)
 
     vars(module).pop("CLOCK_BOOTTIME", None)
-    vars(module).update(CLOCK_UPTIME_RAW=CLOCK_UPTIME_RAW, clock_gettime=clock_gettime)
+    vars(module).update(clock_gettime=clock_gettime)
 
 
 def let_all_copies_of_time_sleep() -> None:
