@@ -18,7 +18,7 @@ from bench.report.redaction import redact, redact_source
 from bench.report.run_view import RunView, view_of
 from bench.rounds import ROUNDS
 from bench.runs import case_file, store
-from bench.runs.manifest import Manifest, RunKind
+from bench.runs.manifest import RunKind
 from bench.runs.scenario_files import SCENARIOS
 from bench.runs.store import StoredRun
 from bench.systems.bundle import Bundle, contents_of
@@ -46,20 +46,14 @@ def export(run: StoredRun, folder: Path) -> list[str]:
     """Write the folder, and return a line for each file. Raises UserError and OSError."""
     if folder.exists() and any(folder.iterdir()):
         raise UserError(f"cannot export to {folder}: it is not empty; name a new folder")
-    if run.manifest.kind is RunKind.UP and run.manifest.verdict is None:
-        advice = "`down` stores one" if run.state is store.RunState.RUNNING else f"see: {PROGRAM} replay {run.id}"
-        raise UserError(f"cannot export {run.id}: it has no result yet; {advice}")
     run, case = _smallest(run)
     manifest = run.manifest
-    if case and case.applications:
-        problem = f"a replay cannot start its application {case.applications[0]}"
-        raise UserError(f"cannot export {run.id}: {problem}; send the test from: {PROGRAM} show {run.id} --as-test")
     view = replace(view_of(run), with_applications=False)
     finding = first_violation(view.findings)
     if finding is None:
         return _export_evidence(view, folder)
-    if not _is_case_or_scenario(manifest):
-        raise UserError(f"cannot export {run.id}: it is not a case or a scenario; send the test and its report.html")
+    if reason := _why_no_replay(run, case):
+        return [*_export_evidence(view, folder), f"no {SCRIPT}, because {reason}"]
     source = manifest.system.absolute().description_file
     description = schema.read(source) if source else None
     own = Path(manifest.file) if manifest.file else None
@@ -80,18 +74,25 @@ def export(run: StoredRun, folder: Path) -> list[str]:
 
 
 def _export_evidence(view: RunView, folder: Path) -> list[str]:
-    """Write only the report and the logs, of a run that has no violation to describe or replay."""
+    """Write only the report and the logs, for a run that has no violation or cannot be replayed."""
     names = {view.run.folder.absolute(): "RUN"}
     texts = _evidence_texts(_with_redacted_log(replace(view, case=None), names))
     store.unpack(folder, {file: redact(text, names).encode() for file, text in texts.items()})
     return list(texts)
 
 
-def _is_case_or_scenario(manifest: Manifest) -> bool:
-    """Return whether the run is no pytest test or checkup, and its code is either built in or in a Python file."""
-    if manifest.kind in (RunKind.TEST, RunKind.CHECKUP):
-        return False
-    return not manifest.file or (manifest.file.endswith(".py") and "/" in manifest.file)
+def _why_no_replay(run: StoredRun, case: Case | None) -> str:
+    """Return why a script cannot repeat the run and what to send instead, or "" if it can."""
+    manifest = run.manifest
+    if manifest.kind is RunKind.UP and manifest.verdict is None:
+        return "the run has not ended; export it again after `down`"
+    if case and case.applications:
+        as_test = f"{PROGRAM} show {run.id} --as-test"
+        return f"a replay cannot start the application {case.applications[0]}; add the test from: {as_test}"
+    is_built_in_or_file = not manifest.file or (manifest.file.endswith(".py") and "/" in manifest.file)
+    if manifest.kind in (RunKind.TEST, RunKind.CHECKUP) or not is_built_in_or_file:
+        return "the run is not a case or a scenario; add your test or your command"
+    return ""
 
 
 def _portable_view(view: RunView, case: Case | None, system: str, own: Path | None) -> RunView:

@@ -8,13 +8,14 @@ import subprocess
 import sys
 from pathlib import Path
 
+import msgspec
 import pytest
 from click.testing import CliRunner, Result
 
 from bench.commands.main import cli
 from bench.core.case import Case, PlannedRound, Rounds
 from bench.runs import case_file, store
-from bench.runs.manifest import ROOT
+from bench.runs.manifest import ROOT, RunKind
 from bench.runs.runner import Run, run_case
 from bench.scenarios.known_bugs import BUGS
 from tests.live.results.test_results import DIGESTS, describe
@@ -69,6 +70,14 @@ def test_a_run_without_a_violation_gives_its_report_and_logs(tmp_path: Path) -> 
     assert str(tmp_path) not in all_text(tmp_path / "out")
 
 
+def test_a_failed_pytest_test_gives_its_report_and_logs_and_asks_for_the_test(run: Run, tmp_path: Path) -> None:
+    manifest = run.folder / store.MANIFEST
+    manifest.write_bytes(msgspec.json.encode(msgspec.structs.replace(run.stored.manifest, kind=RunKind.TEST)))
+    result = export(run, tmp_path / "out")
+    assert (result.exit_code, "add your test" in result.output) == (0, True)
+    assert {file.name for file in (tmp_path / "out").iterdir()} == {"report.html", "logs"}
+
+
 def test_a_folder_with_files_is_refused(run: Run, tmp_path: Path) -> None:
     assert "not empty" in export(run, tmp_path).stderr
     assert not (tmp_path / "ISSUE.md").exists()
@@ -76,9 +85,11 @@ def test_a_folder_with_files_is_refused(run: Run, tmp_path: Path) -> None:
 
 def test_a_forged_run_cannot_export_a_private_file(run: Run, tmp_path: Path) -> None:
     (private := tmp_path / "private.toml").write_text('key = "hunter2"')
-    for system, file in (str(private), None), ("konsul", private):
-        store.pack(run.folder, system, file)
-        assert (export(run, tmp_path / "sent").exit_code, (tmp_path / "sent").exists()) == (2, False)
+    store.pack(run.folder, str(private), None)
+    assert (export(run, tmp_path / "sent").exit_code, (tmp_path / "sent").exists()) == (2, False)
+    store.pack(run.folder, "konsul", private)
+    assert "no replay.sh" in export(run, tmp_path / "sent").output
+    assert "hunter2" not in all_text(tmp_path / "sent")
 
 
 def test_the_smallest_case_is_exported_with_its_own_evidence(run: Run, tmp_path: Path) -> None:
