@@ -283,6 +283,8 @@ def _literal(value: object) -> str:
     match value:
         case _Code():
             return value
+        case str() if len(value) > MAX_NAME_CHARS and len(set(value)) == 1:
+            return f"{_literal(value[0])} * {len(value)}"
         case str():
             quoted = repr(str(value))
             return quoted if '"' in value else f'"{quoted[1:-1]}"'

@@ -19,7 +19,7 @@ from bench.core.case import Case
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, AdminRequest, Invoke, Operation
 from bench.core.steps import Command, Step
-from bench.core.timeline import Commanded, FaultBegan, FaultEnded, RoundEnded, Status
+from bench.core.timeline import Commanded, FaultArmed, FaultBegan, FaultEnded, RoundEnded, Status, Triggered
 from bench.core.verdict import Anomaly, Finding, Verdict
 from bench.workloads.key_value.requests import Freshness, Get, Put
 from faults.kinds import AnyFault, NodeFault, Stop
@@ -36,11 +36,19 @@ MIN_RATE_PER_S = 10
 RACE_RATE_PER_S = 100
 RACE_S = 3.0
 """The rate of each client, and their time before the first fault, for a proof that needs requests close together."""
-SHOWN_BY_TWO_REQUESTS = (*LOSSES, *OLD_READS, Anomaly.DIVERGED_REPLICAS)
+SHOWN_BY_TWO_REQUESTS = (*LOSSES, *OLD_READS, Anomaly.DIVERGED_REPLICAS, Anomaly.FAILED_WRITE_APPLIED)
+TRIGGER_S = 1.0
+"""The time that a write gets to fire a trigger."""
+TIMEOUTS_OF_OUTAGE = 3
+"""Its proof needs a request to each node that begins after the deadline and fails. Clients wait for their last one
+before the deadline begins, and again when it ends."""
 
 
 def candidate_steps(finding: Finding, evidence: Evidence, case: Case) -> Iterator[tuple[Step, ...]]:
-    """Yield the faults before a violation with the requests that prove it, then under load, and under more load."""
+    """Yield the faults before a violation with the requests that prove it, then under load, and under more load.
+
+    If a trigger has begun a fault, the first steps end with that trigger and the write that has fired it.
+    """
     rounds = list(evidence.records(RoundEnded))
     if not rounds or finding.at_s is None:
         return
@@ -53,14 +61,17 @@ def candidate_steps(finding: Finding, evidence: Evidence, case: Case) -> Iterato
         return at_s <= until_s and (began_s <= at_s <= ended_s or at_s >= rounds[-1].at_s)
 
     faults = [record for record in (*_faults(evidence), *_operators(evidence)) if belongs(record.since_s)]
+    if fired := next((record for record in evidence.records(Triggered) if belongs(record.at_s)), None):
+        armed = [record for record in _armed(evidence) if belongs(record.since_s)]
+        yield _steps(_up_to_trigger([*faults, *armed], fired.at_s, evidence), fired.at_s + TRIGGER_S, evidence, case)
     if finding.anomaly in SHOWN_BY_TWO_REQUESTS or finding.verdict is Verdict.CRASH:
         requests = _requests(cited_operations(finding, evidence))
         yield _steps([*faults, *requests], until_s, evidence, case)
     if is_without_data(evidence):
         yield _steps(faults, until_s, evidence, case)
         return
-    if finding.verdict is Verdict.OUTAGE:  # Its proof needs a request to each node after the deadline.
-        until_s += 2 * evidence.settings.client_timeout_s
+    if finding.verdict is Verdict.OUTAGE:
+        until_s += TIMEOUTS_OF_OUTAGE * evidence.settings.client_timeout_s
     first_s = min((record.since_s for record in faults), default=began_s)
     clients = _clients(finding, evidence, case, began_s, ended_s)
     loads = {WARM_UP_S: clients}
@@ -85,6 +96,34 @@ def _faults(evidence: Evidence) -> Iterator[Commanded]:
             replaced = {period.target for period in lasting if type(period.fault) is type(fault)}
             if targets := [target for target in record.targets if target not in replaced]:
                 yield Commanded(record.at_s, record.at_s, _ends(fault, targets))
+
+
+def _armed(evidence: Evidence) -> Iterator[Commanded]:
+    for record in evidence.records(FaultArmed):
+        yield Commanded(record.at_s, record.at_s, (steps.Inject(record.fault),))
+
+
+def _up_to_trigger(commands: Sequence[Commanded], fired_s: float, evidence: Evidence) -> list[Commanded]:
+    """Return an ordinary write, the commands before a trigger has fired, and a `put` like the write that fired it."""
+
+    def size(write: Operation) -> int:
+        return len(str(write.request.arguments))
+
+    earlier = [record for record in commands if record.since_s < fired_s]
+    first_s = min((record.since_s for record in earlier), default=fired_s)
+    writes = [op for op in evidence.history if op.request.access is Access.WRITE]
+    # A node that has never synced loses everything in a power loss, so no write could be torn.
+    settled = [op for op in writes if op.ok and op.completed_s < first_s - WARM_UP_S / 2]
+    chosen = [*_requests(settled[-1:]), *earlier]
+    if largest := max((op for op in writes if op.invoked_s <= fired_s <= op.completed_s), key=size, default=None):
+        request = Put(KEY, "." * max(1, round(size(largest), -2)))
+        send = steps.Send(largest.node, _stored(request), how="in the background")
+        chosen.append(Commanded(fired_s, fired_s, (send,)))
+    return chosen
+
+
+def _stored(request: Get | Put) -> Invoke:
+    return Invoke(request.function, request.arguments, request.access)
 
 
 def _with_nodes(record: FaultBegan) -> AnyFault:
@@ -114,7 +153,7 @@ def _requests(cited: Sequence[Operation]) -> Iterator[Commanded]:
     for number, op in enumerate(cited, 1):
         freshness = op.request.freshness if isinstance(op.request, Get) else Freshness.STALE
         request = Put(KEY, str(number)) if op.request.access is Access.WRITE else Get(KEY, freshness)
-        send = steps.Send(op.node, Invoke(request.function, request.arguments, request.access), op.ok)
+        send = steps.Send(op.node, _stored(request), op.ok)
         yield Commanded(min(op.completed_s, op.invoked_s + LATE_PROOF_S), op.invoked_s, (send,))
 
 
@@ -129,19 +168,22 @@ def _clients(finding: Finding, evidence: Evidence, case: Case, since_s: float, u
 
 
 def _steps(commands: Sequence[Commanded], until_s: float, evidence: Evidence, case: Case) -> tuple[Step, ...]:
-    """Return the steps of the commands, and a wait until `until_s` unless the last one is a request or a heal."""
+    """Return the steps of the commands, and a wait until `until_s` unless the last one has got its response."""
     ordered = sorted(commands, key=lambda record: record.since_s)
     while ordered and all(isinstance(command, steps.Heal | steps.Restart) for command in ordered[-1].commands):
         until_s = ordered.pop().since_s  # The ending heals everything.
     statuses = list(evidence.records(Status))
     has_one_leader = any(status.role == "Leader" for status in statuses) and not any(status.key for status in statuses)
     records = [_with_leader(record, evidence) if has_one_leader else record for record in ordered]
-    if records:
-        is_request = isinstance(records[-1].commands[-1], steps.Send)
-        end_s = records[-1].at_s if is_request else max(until_s, records[-1].at_s)
-        records.append(Commanded(end_s, end_s, claimants=case.plan.nodes))
+    if not records:
+        return ()
+    last = records[-1]
     with_commands = replace(evidence, timeline=(*evidence.timeline, *records))
-    return derive_steps(with_commands, case.plan, typing_s=SHORTEST_PAUSE_S)
+    derived = derive_steps(with_commands, case.plan, last.at_s, typing_s=SHORTEST_PAUSE_S)
+    command = last.commands[-1]
+    has_response = isinstance(command, steps.Send) and command.how != "in the background"
+    wait_s = round(until_s - last.at_s, 1)
+    return derived if has_response or wait_s <= 0 else (*derived, steps.Wait(wait_s))
 
 
 def _with_leader(record: Commanded, evidence: Evidence) -> Commanded:

@@ -161,6 +161,7 @@ def _marker(case: Case, manifest: Manifest, settings: Settings) -> dict[str, obj
         "spare": len(case.plan.spares) or None,
         "system": None if manifest.system == DEFAULT_SYSTEM else case.system.replace(f"{Path.cwd()}/", "./"),
         "flaw": case.flaw,
+        "seed": case.seed or None,  # It decides, for example, whether a power loss tears a write.
         "profile": next((name for name, timings in PROFILES.items() if timings == case.settings.node.timings), None),
         "needs": ["full_disk"] if "full_disk" in case.body.needs else None,
         "settings": None if settings == Settings() else settings,

@@ -5,10 +5,10 @@ from bench.by_hand.from_rounds import candidate_steps
 from bench.core.case import Case, PlannedRound, Rounds
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome, Response
-from bench.core.timeline import Record, RoundEnded, Started, Status
+from bench.core.timeline import FaultArmed, Record, RoundEnded, Started, Status, Triggered
 from bench.core.verdict import Anomaly, Finding, Verdict
-from bench.workloads.key_value.requests import Cas, Freshness, Get
-from faults.kinds import Crash, Cut, Pause, SlowDisk
+from bench.workloads.key_value.requests import Cas, Freshness, Get, Put
+from faults.kinds import Crash, Cut, Pause, PowerLoss, SlowDisk, Trigger
 from tests.unit.bench.records import NODES, active, in_order
 
 CASE = Case(workload="register", body=Rounds(rounds=(PlannedRound("earlier"), PlannedRound("failing"))))
@@ -52,6 +52,21 @@ def test_a_proof_before_the_first_round_has_its_requests_and_then_two_loads() ->
     assert "rate_per_s=100)" in heavy[0]
 
 
+def test_a_triggered_fault_keeps_its_trigger_and_a_write_as_large_as_the_one_that_fired_it() -> None:
+    trigger = Trigger("sync")
+    large = Operation(2, "n1", Put("key-54", "5" * 9000), Response(Outcome.OK), 12.01, 12.3)
+    timeline = (FaultArmed(11.98, 7, PowerLoss("n1", on=trigger)), Triggered(12.05, "n1", trigger, "sync log"))
+    evidence = Evidence((WRITE, large), {}, in_order(*BEFORE, *timeline, *active(PowerLoss("n1"), 12.05, 13)))
+
+    first, *_ = candidate_steps(Finding("check", Verdict.CRASH, "", 14), evidence, CASE)
+
+    assert write_steps(first, 3)[-3:] == [
+        'cluster.begin(PowerLoss([leader], on=Trigger(call="sync")))',
+        'cluster.send(leader, Put(key="x", value="." * 9000))',
+        "cluster.wait(1)",
+    ]
+
+
 def test_an_outage_has_its_faults_under_load_for_long_enough_to_prove_it() -> None:
     finding = Finding("check", Verdict.OUTAGE, "", 23, since_s=13)
     faults = (*active(Crash("n2"), 10, 11), *active(SlowDisk("n2", 100), 13, 39))
@@ -66,6 +81,6 @@ def test_an_outage_has_its_faults_under_load_for_long_enough_to_prove_it() -> No
             "cluster.restart(follower)",
             "cluster.wait(2)",
             "cluster.begin(SlowDisk(follower, latency_ms=100))",
-            "cluster.wait(26)",
+            "cluster.wait(34)",
         ]
     ]
