@@ -1,7 +1,6 @@
 """The `shrink` command: reduces a failing case."""
 
 import time
-from collections.abc import Iterator
 from contextlib import closing, suppress
 from dataclasses import replace
 from pathlib import Path
@@ -17,7 +16,6 @@ from bench.commands.replay import find_case, follow, prepare_world, print_run, r
 from bench.core.case import Case
 from bench.core.expected import limits_outages
 from bench.core.schedule import Schedule
-from bench.core.steps import Steps
 from bench.core.verdict import Verdict
 from bench.ending.ending import EndingMode
 from bench.report import terminal
@@ -25,12 +23,16 @@ from bench.runs import store
 from bench.runs.recurrence import find_in, with_rate
 from bench.search import worlds
 from bench.search.case_result import CaseResult
+from bench.search.live_shrink import fallbacks
 from bench.search.reductions import size
 from bench.search.shrink import ShrinkProgress
 from bench.search.worlds import Live, World
 from bench.systems.spec import SystemSpec
 from faults.errors import UserError
 from faults.phrases import counted, listed
+
+RELIABLE = 0.5
+"""The share of its replays in which a smaller case must fail."""
 
 
 @click.command("shrink", epilog=f"Example: {PROGRAM} shrink last --for 5m")
@@ -112,8 +114,8 @@ def shrink_and_save(out: Console, world: World, failed: CaseResult, limit_ms: in
 
 
 def _with_ending_for(failed: CaseResult, world: World) -> World:
-    """Skip the steps that only find out what ends an outage, unless its length decides whether it is expected."""
-    if not (isinstance(world, Live) and failed.finding.verdict is Verdict.OUTAGE):
+    """Skip the steps that only find out what ends a stall, unless an outage's length decides whether it is expected."""
+    if not (isinstance(world, Live) and failed.finding.verdict in (Verdict.OUTAGE, Verdict.CRASH)):
         return world
     expected = SystemSpec.parse(failed.case.system).definition.expected
     return world if limits_outages(expected) else replace(world, ending=EndingMode.QUICK)
@@ -143,31 +145,35 @@ def _shrink(out: Console, world: World, failed: CaseResult, file: Path, limit_s:
 
 
 def _most_reliable(out: Console, world: Live, progress: ShrinkProgress, limit_s: float) -> CaseResult:
-    """Return the smallest case with its rate. Steps that mostly pass give way to earlier steps, or to their round."""
-    measured = progress.smallest
+    """Return the smallest case that fails in half of its replays, or else the one that fails most, with its rate."""
+    measured: list[CaseResult] = []
     with suppress(KeyboardInterrupt):
-        candidates = list(_fallbacks(progress))
-        last = candidates[-1]
+        candidates = fallbacks(progress)
         for candidate in candidates:
-            measured = _measured(out, world, candidate, limit_s, may_give_up=candidate is not last)
-            violation = measured.case.violation
-            assert violation is not None
-            rate = f"failed again in {violation.shown} of {counted(violation.tries, 'replay')}"
-            if 2 * violation.shown >= violation.tries or candidate is last:
-                faults = measured.wanted.situation.faults
-                needs = f"; its faults: {listed(faults)}" if faults else ""
-                print_lines(out, f"the smallest case, of {measured.case.body.size}, {rate}{needs}")
+            is_last = candidate is candidates[-1]
+            measured.append(_measured(out, world, candidate, limit_s, may_give_up=not is_last))
+            if is_last or _rate(measured[-1]) >= RELIABLE:
                 break
-            print_lines(out, f"the case of {candidate.case.body.size} {rate}; going back to a larger one")
-    return measured
+            print_lines(out, f"the case of {_describe_rate(measured[-1])}; going back to a larger one")
+    if not measured:
+        return progress.smallest
+    best = max(reversed(measured), key=_rate)
+    faults = best.wanted.situation.faults
+    needs = f"; its faults: {listed(faults)}" if faults else ""
+    print_lines(out, f"the smallest case, of {_describe_rate(best)}{needs}")
+    return best
 
 
-def _fallbacks(progress: ShrinkProgress) -> Iterator[CaseResult]:
-    """Yield the smallest case. If it has steps, also yield the first steps that failed, and the last rounds."""
-    yield progress.smallest
-    if isinstance(progress.case.body, Steps):
-        yield from [result for result in progress.larger if isinstance(result.case.body, Steps)][:1]
-        yield from [result for result in progress.larger if not isinstance(result.case.body, Steps)][-1:]
+def _rate(measured: CaseResult) -> float:
+    violation = measured.case.violation
+    assert violation is not None
+    return violation.shown / violation.tries
+
+
+def _describe_rate(measured: CaseResult) -> str:
+    violation = measured.case.violation
+    assert violation is not None
+    return f"{measured.case.body.size}, failed again in {violation.shown} of {counted(violation.tries, 'replay')}"
 
 
 def _measured(out: Console, world: Live, failed: CaseResult, limit_s: float, *, may_give_up: bool) -> CaseResult:
@@ -185,7 +191,7 @@ def _measured(out: Console, world: Live, failed: CaseResult, limit_s: float, *, 
                 shown += 1
             progress.done = f"replaying the smallest case: {shown} of {len(runs)} failed"
             progress.share = len(runs) / worlds.RATE_TRIES
-            is_hopeless = may_give_up and 2 * (len(runs) - shown) > worlds.RATE_TRIES
+            is_hopeless = may_give_up and len(runs) - shown > (1 - RELIABLE) * worlds.RATE_TRIES
             if is_hopeless or time.monotonic() > progress.deadline_s:
                 break
     return replace(failed, case=with_rate(case, runs))

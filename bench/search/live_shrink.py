@@ -42,11 +42,13 @@ def shrink_live(
     progress = ShrinkProgress(failed)
     waiting = list(_candidates(failed))
     tried: set[Case] = set()
+    running: set[Case] = set()
 
     def untried() -> Iterator[Case]:
         while waiting:
             if (case := waiting.pop(0)) not in tried:
                 tried.add(case)
+                running.add(case)
                 yield case
 
     while waiting:  # A late result can bring new candidates.
@@ -57,7 +59,31 @@ def shrink_live(
                 waiting[:] = _candidates(repeat)
             progress = dataclasses.replace(progress, tries=progress.tries + 1)
             yield progress
+            running.discard(result.case.kept_for(None))
+            if not waiting and all(_size(case) >= _size(progress.case) for case in running):
+                break  # The tries that still run can no longer win.
     yield dataclasses.replace(progress, minimal=True)
+
+
+def fallbacks(progress: ShrinkProgress) -> list[CaseResult]:
+    """Return the smallest case, and then those to use instead if it has failed only by luck.
+
+    These are the first steps that failed, the last rounds, and the first single round, which still has all its faults.
+    """
+    failed = (*progress.larger, progress.smallest)
+    with_steps = [result for result in failed if isinstance(result.case.body, Steps)]
+    with_rounds = [result for result in failed if isinstance(result.case.body, Rounds)]
+    single = [result for result in with_rounds if len(result.case.body.entries) == 1]
+    chosen = (progress.smallest, *with_steps[:1], *with_rounds[-1:], *single[:1])
+    return list({result.case: result for result in map(_with_enough_rounds, chosen)}.values())
+
+
+def _with_enough_rounds(failed: CaseResult) -> CaseResult:
+    """Repeat a single round as in a try. A case that a search has found plays it only once."""
+    body = failed.case.body
+    if not isinstance(body, Rounds) or len(body.rounds) > 1:
+        return failed
+    return dataclasses.replace(failed, case=failed.case.repeated(max(body.repeat, ROUNDS_PER_TRY)))
 
 
 def _is_sound(repeat: CaseResult) -> bool:
@@ -100,7 +126,7 @@ def _candidates(failed: CaseResult) -> Iterator[Case]:
         yield from _fewer_rounds(failed, case)
         yield from _without_circumstances(case, body)
         return
-    repeated = case.repeated(max(body.repeat, ROUNDS_PER_TRY))
+    repeated = _with_enough_rounds(failed).case.kept_for(None)
     yield from _without_circumstances(repeated, body)
     yield from _as_steps(failed, case, body)
     yield from _lighter_round(failed, repeated)

@@ -19,6 +19,7 @@ from bench.core.verdict import Anomaly, Finding, Verdict
 from bench.core.violation import Situation
 from bench.runs.runner import Run
 from bench.search.case_result import CaseResult
+from bench.search.live_shrink import fallbacks
 from bench.search.pool import WorkerPool, this_process
 from bench.search.shrink import ShrinkProgress
 from bench.search.worlds import Live
@@ -102,6 +103,19 @@ def test_a_round_loses_the_faults_and_the_load_that_it_does_not_need(shrink: Shr
 def test_a_failure_that_needs_no_fault_keeps_only_the_load(shrink: Shrink) -> None:
     smallest = shrink(Case(body=Rounds(rounds=PLANNED)), lambda _: True)
     assert [planned.name for planned in rounds_of(smallest.case).rounds] == ["contention"]
+
+
+def test_the_round_with_its_faults_stands_by_in_case_the_load_alone_has_failed_by_luck(shrink: Shrink) -> None:
+    smallest = shrink(Case(body=Rounds(rounds=PLANNED)), lambda _: True)
+    in_order = [rounds_of(result.case) for result in fallbacks(smallest)]
+    assert [(body.rounds[0].name, body.repeat) for body in in_order] == [("contention", 6), ("f", 6)]
+
+
+def test_the_waits_around_a_removed_fault_become_one(shrink: Shrink) -> None:
+    pause = steps.Inject(Pause("n1"))
+    found = (pause, steps.Wait(1), steps.Inject(FullDisk("n2")), steps.Wait(2))
+    smallest = shrink(Case(body=Steps(steps=found)), lambda case: pause in case.body.entries)
+    assert smallest.case.body.entries == (pause, steps.Wait(3))
 
 
 def test_steps_lose_a_fault_with_its_heal_and_keep_a_wait_as_long_as_it_is_needed(shrink: Shrink) -> None:
