@@ -52,7 +52,10 @@ def busy_share() -> float:
 
 
 class ClusterCount:
-    """A `WorkerPool.capacity` that follows the load: at most one more or one fewer cluster every `WINDOW_S`."""
+    """A `WorkerPool.capacity` that follows the load: at most one more or one fewer cluster every `WINDOW_S`.
+
+    A cluster beyond one for each core is added for one case only.
+    """
 
     def __init__(
         self, most: int, measure: Callable[[], float] = busy_share, clock: Callable[[], float] = time.monotonic
@@ -60,13 +63,16 @@ class ClusterCount:
         self._most = most
         self._measure = measure
         self._clock = clock
-        self._count = max(1, most // MAX_PER_CORE)
+        self._usual = max(1, most // MAX_PER_CORE)
+        self._count = self._usual
         self._measured_s = clock()
         self._busy = IDLE
         self._last_minute = 0.0
         measure()  # Starts the first window.
 
     def __call__(self, running: int) -> int:
+        # The cases that have ended may have been idle ones, and their successors need not be.
+        self._count = min(self._count, max(running, self._usual))
         if self._clock() >= self._measured_s + WINDOW_S:
             self._follow_load(running)
         return self._count

@@ -274,6 +274,15 @@ def test_an_overload_drops_one_cluster_and_waits_for_its_case_to_end() -> None:
     assert count == 2
 
 
+def test_the_successors_of_idle_cases_do_not_all_begin_at_once() -> None:
+    now_s, count = 0.0, 0
+    capacity = ClusterCount(8, lambda: 0.0, lambda: now_s)
+    while count < 6:
+        now_s += WINDOW_S
+        count = capacity(count)
+    assert capacity(0) == 2
+
+
 def test_a_short_lull_on_a_busy_machine_adds_no_cluster() -> None:
     now_s, share = 0.0, 0.0
     counts: list[int] = []
