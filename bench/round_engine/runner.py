@@ -29,7 +29,7 @@ from bench.round_engine.checks import CaseChecks, FindViolations
 from bench.round_engine.circumstances import in_circumstance
 from bench.round_engine.cluster import RoundCluster
 from bench.round_engine.context import Experience, RoundContext, usual_election_s
-from bench.round_engine.load import BackgroundClients, Load
+from bench.round_engine.load import BackgroundClients, Load, Mix
 from bench.round_engine.search_context import SearchContext
 from bench.user_code.tracebacks import without_pytest
 from bench.workloads import default_workload
@@ -157,7 +157,8 @@ class RoundRunner:
             if checks.verdict and (is_decided or body.repeat > 1):
                 why_stop = f"the run was already {checks.verdict}"
         if not why_stop:  # The ending reads a node's own copy only if statuses show that the node has caught up.
-            self._clients.compare_replicas(0.0, LAST_COMPARISON)
+            with self._clients.mixed(Mix(fast=False)):  # These many reads would each queue behind the fast clients.
+                self._clients.compare_replicas(0.0, LAST_COMPARISON)
         checks.run()
         checks.report("the ending")
         self._end_case(checks, why_skipped, mode)
