@@ -11,7 +11,7 @@ from dataclasses import replace
 from msgspec import structs
 
 from bench.analysis.periods import LATE_PROOF_S, fault_periods, likely_round
-from bench.by_hand.derivation import derive_steps, with_state
+from bench.by_hand.derivation import REPLICATION_S, derive_steps, with_state
 from bench.checkers.liveness import is_without_data
 from bench.checkers.suspects import LOSSES, OLD_READS, cited_operations
 from bench.core import steps
@@ -36,7 +36,7 @@ MIN_RATE_PER_S = 10
 RACE_RATE_PER_S = 100
 RACE_S = 3.0
 """The rate of each client, and their time before the first fault, for a proof that needs requests close together."""
-SHOWN_BY_TWO_REQUESTS = (*LOSSES, *OLD_READS, Anomaly.DIVERGED_REPLICAS, Anomaly.FAILED_WRITE_APPLIED)
+SHOWN_BY_TWO_REQUESTS = (*LOSSES, *OLD_READS, Anomaly.DIVERGED_REPLICAS)
 TRIGGER_S = 1.0
 """The time that a write gets to fire a trigger."""
 TIMEOUTS_OF_OUTAGE = 3
@@ -63,7 +63,7 @@ def candidate_steps(finding: Finding, evidence: Evidence, case: Case) -> Iterato
     faults = [record for record in (*_faults(evidence), *_operators(evidence)) if belongs(record.since_s)]
     if fired := next((record for record in evidence.records(Triggered) if belongs(record.at_s)), None):
         armed = [record for record in _armed(evidence) if belongs(record.since_s)]
-        yield _steps(_up_to_trigger([*faults, *armed], fired.at_s, evidence), fired.at_s + TRIGGER_S, evidence, case)
+        yield _up_to_trigger(faults, armed, fired, evidence, case)
     if finding.anomaly in SHOWN_BY_TWO_REQUESTS or finding.verdict is Verdict.CRASH:
         requests = _requests(cited_operations(finding, evidence))
         yield _steps([*faults, *requests], until_s, evidence, case)
@@ -103,23 +103,27 @@ def _armed(evidence: Evidence) -> Iterator[Commanded]:
         yield Commanded(record.at_s, record.at_s, (steps.Inject(record.fault),))
 
 
-def _up_to_trigger(commands: Sequence[Commanded], fired_s: float, evidence: Evidence) -> list[Commanded]:
-    """Return an ordinary write, the commands before a trigger has fired, and a `put` like the write that fired it."""
+def _up_to_trigger(
+    faults: Sequence[Commanded], armed: Sequence[Commanded], fired: Triggered, evidence: Evidence, case: Case
+) -> tuple[Step, ...]:
+    """Return the steps for the faults that were active or armed at a trigger, and for the write that fired it."""
 
     def size(write: Operation) -> int:
         return len(str(write.request.arguments))
 
-    earlier = [record for record in commands if record.since_s < fired_s]
-    first_s = min((record.since_s for record in earlier), default=fired_s)
-    writes = [op for op in evidence.history if op.request.access is Access.WRITE]
-    # A node that has never synced loses everything in a power loss, so no write could be torn.
-    settled = [op for op in writes if op.ok and op.completed_s < first_s - WARM_UP_S / 2]
-    chosen = [*_requests(settled[-1:]), *earlier]
-    if largest := max((op for op in writes if op.invoked_s <= fired_s <= op.completed_s), key=size, default=None):
-        request = Put(KEY, "." * max(1, round(size(largest), -2)))
-        send = steps.Send(largest.node, _stored(request), how="in the background")
-        chosen.append(Commanded(fired_s, fired_s, (send,)))
-    return chosen
+    at_s = fired.at_s
+    active_s = {period.since_s for period in fault_periods(evidence.timeline) if period.overlaps(at_s, at_s)}
+    active = [record for record in faults if record.since_s in active_s]
+    commands = [record for record in (*active, *armed) if record.since_s < at_s]
+    pending = (op for op in evidence.history if op.invoked_s <= at_s <= op.completed_s)
+    largest = max((op for op in pending if op.request.access is Access.WRITE), key=size, default=None)
+    if largest is None:
+        return _steps(commands, at_s + TRIGGER_S, evidence, case)
+    large = Put(KEY, "." * max(1, round(size(largest), -2)))
+    commands.append(Commanded(at_s, at_s, (steps.Send(largest.node, _stored(large), how="in the background"),)))
+    # A node that has never synced loses everything in a power loss, so its first write cannot be torn.
+    first = steps.Send(largest.node, _stored(Put(KEY, "1")), was_served=True, how="until a leader serves it")
+    return (first, steps.Wait(REPLICATION_S), *_steps(commands, at_s + TRIGGER_S, evidence, case))
 
 
 def _stored(request: Get | Put) -> Invoke:

@@ -60,7 +60,10 @@ def test_a_triggered_fault_keeps_its_trigger_and_a_write_as_large_as_the_one_tha
 
     first, *_ = candidate_steps(Finding("check", Verdict.CRASH, "", 14), evidence, CASE)
 
-    assert write_steps(first, 3)[-3:] == [
+    assert write_steps(first, 3) == [
+        'cluster.put("x", "1")',
+        "cluster.wait(1)",
+        "leader = cluster.wait_for_leader()",
         'cluster.begin(PowerLoss([leader], on=Trigger(call="sync")))',
         'cluster.send(leader, Put(key="x", value="." * 9000))',
         "cluster.wait(1)",
