@@ -14,6 +14,7 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 import msgspec
+import psutil
 
 from bench.analysis.backoff import backoff_end_s
 from bench.analysis.periods import awake_between
@@ -84,6 +85,8 @@ MAX_OPEN_FILES = 1 << 16
 """High because each client has a connection to each node."""
 MAX_LOAD_PER_CORE = 4.0
 """A higher load average is recorded, so that the finding for an outage can name it as a possible cause."""
+SATURATED_PERCENT = 95
+"""Cores that are less busy starve no node. The load average lags by a minute, and bursts of short threads raise it."""
 LOAD_INTERVAL_S = 5.0
 """The least time between two such records. Linux updates the load average every 5 s."""
 PROMETHEUS_BASE = 9090
@@ -337,11 +340,16 @@ class LiveBackend(Backend):
         self.processes.adopt_signals()
         self.disks.maintain()
         self.memory_limit.maintain()
-        load = os.getloadavg()[0] / (os.cpu_count() or 1)
-        if load > MAX_LOAD_PER_CORE and self.now_s > self._load_noted_s + LOAD_INTERVAL_S:
-            self._load_noted_s = self.now_s
-            self.timeline.record(Overloaded(self.now_s, load))
+        self._record_overload()
         return self.links.maintain()
+
+    def _record_overload(self) -> None:
+        if self.now_s < self._load_noted_s + LOAD_INTERVAL_S:
+            return
+        self._load_noted_s = self.now_s
+        load = os.getloadavg()[0] / (os.cpu_count() or 1)
+        if psutil.cpu_percent() > SATURATED_PERCENT and load > MAX_LOAD_PER_CORE:
+            self.timeline.record(Overloaded(self.now_s, load))
 
     def _on_log_line(self, record: logging.LogRecord) -> bool:
         """Look for errors and triggers. As a logging filter, this lets every line pass."""

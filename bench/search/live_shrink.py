@@ -7,6 +7,7 @@ Tries run side by side, and each new one is derived from the smallest case so fa
 """
 
 import dataclasses
+import math
 from collections.abc import Callable, Iterable, Iterator, Sequence
 
 from msgspec.structs import replace
@@ -94,7 +95,8 @@ def _is_sound(repeat: CaseResult) -> bool:
     """
     assert repeat.run is not None
     if repeat.finding.verdict is not Verdict.INVALID:
-        return not any(repeat.run.stored.evidence().records(Overloaded))
+        shown_s = repeat.finding.at_s or math.inf
+        return all(overload.at_s > shown_s for overload in repeat.run.stored.evidence().records(Overloaded))
     if isinstance(repeat.case.body, Rounds):
         return not all(ended.missed for ended in repeat.run.coverage.rounds)
     return all(finding.verdict is Verdict.VALID for finding in repeat.run.findings if finding.check == OUTCOME)
