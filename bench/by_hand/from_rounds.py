@@ -4,6 +4,7 @@ The faults, the operators' requests and the requests that prove the violation co
 `derivation` finds the waits and the parts between them. Whether the steps do repeat the violation, only a run shows.
 """
 
+import itertools
 import math
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
@@ -147,9 +148,13 @@ def _ends(fault: AnyFault, targets: Sequence[str | Link]) -> tuple[Command, ...]
 
 
 def _operators(evidence: Evidence) -> Iterator[Commanded]:
-    for op in evidence.history:
-        if isinstance(op.request, AdminRequest) and op.ok:
-            yield Commanded(op.completed_s, op.invoked_s, (steps.Administer(op.node, op.request, was_served=True),))
+    """Yield the operators' requests. One that has failed may have done harm too, but its retries are left out."""
+    requests = (op for op in evidence.history if isinstance(op.request, AdminRequest))
+    for _, same in itertools.groupby(requests, key=lambda op: (op.request, op.ok)):
+        first, *retries = same
+        for op in (first, *retries) if first.ok else (first,):
+            assert isinstance(op.request, AdminRequest)
+            yield Commanded(op.completed_s, op.invoked_s, (steps.Administer(op.node, op.request, op.ok),))
 
 
 def _requests(cited: Sequence[Operation]) -> Iterator[Commanded]:

@@ -4,7 +4,7 @@ from bench.by_hand.as_test import write_steps
 from bench.by_hand.from_rounds import candidate_steps
 from bench.core.case import Case, PlannedRound, Rounds
 from bench.core.evidence import Evidence
-from bench.core.operations import Operation, Outcome, Response
+from bench.core.operations import Operation, Outcome, Response, Transfer
 from bench.core.timeline import FaultArmed, Record, RoundEnded, Started, Status, Triggered
 from bench.core.verdict import Anomaly, Finding, Verdict
 from bench.workloads.key_value.requests import Cas, Freshness, Get, Put
@@ -68,6 +68,15 @@ def test_a_triggered_fault_keeps_its_trigger_and_a_write_as_large_as_the_one_tha
         'cluster.send(leader, Put(key="x", value="." * 9000))',
         "cluster.wait(1)",
     ]
+
+
+def test_an_operators_request_that_has_failed_is_a_step_without_its_retries() -> None:
+    tries = [Operation(2, "n1", Transfer("n2"), Response(Outcome.FAILED), at_s, at_s + 0.1) for at_s in (11, 12)]
+    evidence = Evidence(tuple(tries), {}, in_order(*BEFORE))
+
+    (found,) = candidate_steps(Finding("check", Verdict.OUTAGE, "", 23, since_s=13), evidence, CASE)
+
+    assert write_steps(found, 3).count("cluster.client(leader).transfer(follower)") == 1
 
 
 def test_an_outage_has_its_faults_under_load_for_long_enough_to_prove_it() -> None:
