@@ -88,6 +88,13 @@ def test_the_development_tools_are_pinned_with_the_same_runtime() -> None:
     assert names_of(pins) >= names_of(group("dev"))
 
 
+@pytest.mark.parametrize("file", ["requirements.txt", "requirements-dev.txt"])
+def test_pip_refuses_an_old_python_before_any_package(file: str) -> None:
+    guard = (ROOT / file).read_text().splitlines()[0]
+    oldest = PYPROJECT["project"]["requires-python"].removeprefix(">=")
+    assert guard.endswith(f'Python%20{oldest}%20or%20newer ; python_version < "{oldest}"')
+
+
 def test_the_generator_of_the_site_is_pinned_apart() -> None:
     generator = names_of(group("docs"))
     assert names_of(pins_in("requirements-docs.txt")) >= generator
