@@ -55,8 +55,8 @@ def test_a_proof_before_the_first_round_has_its_requests_and_then_two_loads() ->
 def test_a_triggered_fault_keeps_its_trigger_and_a_write_as_large_as_the_one_that_fired_it() -> None:
     trigger = Trigger("sync")
     large = Operation(2, "n1", Put("key-54", "5" * 9000), Response(Outcome.OK), 12.01, 12.3)
-    timeline = (FaultArmed(11.98, 7, PowerLoss("n1", on=trigger)), Triggered(12.05, "n1", trigger, "sync log"))
-    evidence = Evidence((WRITE, large), {}, in_order(*BEFORE, *timeline, *active(PowerLoss("n1"), 12.05, 13)))
+    timeline = (FaultArmed(11.98, 7, PowerLoss(("n1",), on=trigger)), Triggered(12.05, "n1", trigger, "sync log"))
+    evidence = Evidence((WRITE, large), {}, in_order(*BEFORE, *timeline, *active(PowerLoss(("n1",)), 12.05, 13)))
 
     first, *_ = candidate_steps(Finding("check", Verdict.CRASH, "", 14), evidence, CASE)
 
