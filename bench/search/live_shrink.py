@@ -31,6 +31,8 @@ RARE = 4
 LOAD_ALONE = (PlannedRound("contention"),)
 SMALL_LOAD = LoadSize(writers=3, value_bytes=0)
 USUAL_NODES = 3
+MANY_STEPS = 12
+"""With more steps, leaving out one at a time takes too long."""
 LONG_WAIT_S = 4.0
 """A wait of at least this length is tried at half of it."""
 
@@ -201,7 +203,9 @@ def _lighter_round(failed: CaseResult, case: Case) -> Iterator[Case]:
 
 
 def _fewer_steps(all_steps: Sequence[Step], verdict: Verdict) -> Iterator[tuple[Step, ...]]:
-    """Yield the steps without each kind of fault, without each command, and with each long wait halved."""
+    """Yield the first of many steps, the steps without each kind of fault or command, and with a long wait halved."""
+    if len(all_steps) > MANY_STEPS:  # The ending may find the harm of the first ones, without the later ones.
+        yield from (_tidied(all_steps[: len(all_steps) // parts]) for parts in (4, 2))
     kinds = dict.fromkeys(type(step.fault) for step in all_steps if isinstance(step, steps.Inject))
     for kind in kinds:
         yield _tidied(step for step in all_steps if not (isinstance(step, steps.Inject) and type(step.fault) is kind))

@@ -111,6 +111,12 @@ def test_the_round_with_its_faults_stands_by_in_case_the_load_alone_has_failed_b
     assert [(body.rounds[0].name, body.repeat) for body in in_order] == [("contention", 6), ("f", 6)]
 
 
+def test_many_steps_lose_their_later_part_at_once(shrink: Shrink) -> None:
+    found = tuple(steps.Inject(Pause(f"n{number % 3 + 1}", for_s=number)) for number in range(32))
+    smallest = shrink(Case(body=Steps(steps=found)), lambda case: found[0] in case.body.entries)
+    assert (smallest.case.body.entries, smallest.tries < len(found)) == (found[:1], True)
+
+
 def test_the_waits_around_a_removed_fault_become_one(shrink: Shrink) -> None:
     pause = steps.Inject(Pause("n1"))
     found = (pause, steps.Wait(1), steps.Inject(FullDisk("n2")), steps.Wait(2))
