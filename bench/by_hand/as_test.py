@@ -32,6 +32,8 @@ from faults.links import CLIENT, Link
 WIDTH = 120
 INDENT = "    "
 MAX_NAME_CHARS = 60
+MAX_FILLER_CHARS = 60
+"""A longer value of one repeated character is written as a product, such as ``"." * 5000``."""
 
 
 def write_test(
@@ -283,7 +285,7 @@ def _literal(value: object) -> str:
     match value:
         case _Code():
             return value
-        case str() if len(value) > MAX_NAME_CHARS and len(set(value)) == 1:
+        case str() if len(value) > MAX_FILLER_CHARS and len(set(value)) == 1:
             return f"{_literal(value[0])} * {len(value)}"
         case str():
             quoted = repr(str(value))
