@@ -130,7 +130,7 @@ class LiveBackend(Backend):
         """The `awake_s` at which that time ends for the node that has started last."""
         self._backoff_until_s = 0.0
         """The time until which TCP may stay silent after the last heal."""
-        self._load_noted_s = 0.0
+        self._load_noted_s = -LOAD_INTERVAL_S  # A first measurement at once only begins psutil's window.
         self._stalls_noted = len(stalls.periods())
         self._stalls_lock = threading.Lock()
         self._nodes: dict[str, LiveNode] = {}
