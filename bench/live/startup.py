@@ -10,6 +10,8 @@ from faults.nodes import HEALTHY
 
 REMARK_EVERY_S = 5.0
 """The interval between remarks on a slow start, which a search shows in its progress line."""
+QUIET_S = 2.5
+"""A pause between those remarks. A node whose requests reset its election timer elects a leader only without them."""
 
 
 def form_cluster(
@@ -28,10 +30,12 @@ def form_cluster(
 
     def is_formed() -> bool:
         nonlocal why, remark_s
-        if backend.now_s > remark_s:
-            remark_s = backend.now_s + REMARK_EVERY_S
-            backend.timeline.record(Remark(backend.now_s, f"the cluster has not started yet: {why}"))
         responding = [backend.processes.responds(node) for node in backend.nodes]
+        if backend.now_s > remark_s:
+            backend.timeline.record(Remark(backend.now_s, f"the cluster has not started yet: {why}"))
+            if all(responding):
+                backend.pass_time(backend.now_s + QUIET_S)
+            remark_s = backend.now_s + REMARK_EVERY_S
         if not all(responding):
             return False
         why = next(reasons, "")

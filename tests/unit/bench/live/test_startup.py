@@ -1,5 +1,6 @@
 """The waits at the first start."""
 
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -15,3 +16,15 @@ def test_a_cluster_that_never_forms_gives_its_last_reason() -> None:
         form_cluster(cluster.backend, iter(["no leader yet"]), str, Path("log"))
         with pytest.raises(WaitTimeoutError, match="not ready after 60 s: no leader; see log"):
             form_cluster(cluster.backend, iter(lambda: "no leader", ""), str, Path("log"))
+
+
+def test_a_cluster_whose_requests_postpone_its_election_gets_the_time_for_one() -> None:
+    with SimulatedCluster(plan(1)) as cluster:
+
+        def reasons() -> Iterator[str]:
+            requested_s = cluster.now_s
+            while cluster.now_s < requested_s + 2:
+                requested_s = cluster.now_s
+                yield "no leader"
+
+        form_cluster(cluster.backend, reasons(), str, Path("log"))
