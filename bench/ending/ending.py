@@ -110,7 +110,7 @@ class Ending:
             self._heal()
             self._began = new_ending(backend, self._workload, precedes_restart=precedes_restart)
             backend.timeline.record(self._began)
-            stall = self._attempt(dumps_stall=True)
+            stall = self._work_off()
             try:
                 outcome = self._escalate(mode, stall) if stall else None
             except TimeLimitError:
@@ -136,32 +136,42 @@ class Ending:
         if has_committed:
             injector.heal(nodes, lambda _: True)
 
-    def _attempt(self, factor: int = 1, *, dumps_stall: bool = False) -> Stall | None:
+    def _work_off(self, factor: int = 1) -> Stall | None:
+        """Work off the obligations, and return the stall if the cluster makes no progress for `factor` deadlines."""
         backend = self._backend
         delays_s = sum(began.fault.delay_s for began in select(backend.timeline, FaultBegan))
         timeout_s = factor * recovery_deadline_s(backend.plan.settings) + delays_s
-        attempt = Attempt(backend, self._workload, self._began, timeout_s)
+        self._last_attempt = Attempt(backend, self._workload, self._began, timeout_s)
         self._served_s = None
         try:
-            self._served_s = attempt.run()
+            self._served_s = self._last_attempt.run()
         except StallError as error:
-            if dumps_stall:
-                backend.stacks.dump(Occasion.OUTAGE)
-            attempt.read_what_is_served()  # Each further step can erase the evidence of a wrong value.
             return error.stall
         return None
+
+    def _attempt(self, factor: int = 1) -> Stall | None:
+        """Work off the obligations. After a stall, read: each further step can erase the evidence of a wrong value."""
+        stall = self._work_off(factor)
+        if stall:
+            self._last_attempt.read_what_is_served()
+        return stall
 
     def _escalate(self, mode: EndingMode, first_stall: Stall) -> StallOutcome:
         """Try one step after the other against a stall, until one helps."""
         backend = self._backend
+        backend.stacks.dump(Occasion.OUTAGE)
         if damaged := sorted(filter(self._processes.is_running, backend.roster().damaged)):
+            self._last_attempt.read_what_is_served()
             self._await_write()  # A damaged node may stay out, but the history must show if it blocks the others.
             for node in damaged:
                 self._injector.begin(Crash(node))
             if not self._attempt():
                 return StallOutcome.SERVED_WITHOUT_DAMAGED_NODES
         given_up = EndingFinished(backend.now_s, self._began.at_s, first_stall, StallOutcome.GAVE_UP_WITHOUT_RESTART)
-        if mode is EndingMode.QUICK or not self._needs_remedies(given_up):
+        # This comes before the reads, which may wait long for a stalled node, because a search reports the outage here.
+        needs_remedies = mode is EndingMode.FULL and self._needs_remedies(given_up)
+        self._last_attempt.read_what_is_served()
+        if not needs_remedies:
             return StallOutcome.GAVE_UP_WITHOUT_RESTART
         since_s = backend.now_s
         backend.timeline.record(Remark(since_s, "waited longer, because the cluster had stalled"))

@@ -55,8 +55,8 @@ WARM_UP_WRITES = 3
 """The writes per node before the first round. They give the latency, and show whether followers serve."""
 VIEWS_MARGIN_S = 1.0
 """A wait rounds the time that nodes and links need to return, which the check does not."""
-ELECTIONS_IF_SET_ASIDE = 3
-"""The time that a healed cluster gets to serve, after a finding that is set aside."""
+SHORT_SETTLING_ELECTIONS = 3
+"""The time that a healed cluster gets to serve, if a longer wait would prove nothing new."""
 
 
 class RoundFunction(NamedTuple):
@@ -246,7 +246,9 @@ class RoundRunner:
                     raise
             if missed and checks:
                 checks.run(self._end_of(planned, context, missed))
-            self._settle(planned.name, context.began_s, is_set_aside=bool(checks and checks.is_set_aside))
+            # If the round has already waited in vain without any fault, the ending proves that outage sooner.
+            is_stuck = bool(missed) and not cluster.injector.active()
+            self._settle(planned.name, context.began_s, is_short=bool(checks and (checks.is_set_aside or is_stuck)))
         self._backend.timeline.record(self._end_of(planned, context, missed))
         return missed
 
@@ -286,7 +288,7 @@ class RoundRunner:
             has_stand_in=context.has_stand_in,
         )
 
-    def _settle(self, name: str, since_s: float, *, is_set_aside: bool) -> None:
+    def _settle(self, name: str, since_s: float, *, is_short: bool) -> None:
         """Heal all faults, wait until every node is back, and read. A cluster that does not return ends the case."""
         backend = self._backend
         backend.check_clients()
@@ -296,7 +298,7 @@ class RoundRunner:
         self._cluster.end_faults()
         roster = backend.roster()
         members = [node for node in roster.members if not roster.was_asked_to_leave(node, backend.now_s)]
-        timeout_s = ELECTIONS_IF_SET_ASIDE * self._election_s if is_set_aside else None
+        timeout_s = SHORT_SETTLING_ELECTIONS * self._election_s if is_short else None
         try:
             has_written = self._cluster.writes_condition(1)
             self._wait_until_back(backend.with_clients(members), timeout_s)
