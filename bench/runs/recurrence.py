@@ -153,16 +153,24 @@ class Recurrence:
         for run in self.runs:
             if run not in self.failed:
                 violations = [str(situation(finding)) for finding in distinct_situations(run.findings, self._set_aside)]
-                names.update(violations or {f"UNKNOWN {finding.check}" for finding in run.findings if finding.is_amiss})
+                names.update(violations)
+                if set(violations) <= set(self._set_aside):
+                    names.update({f"UNKNOWN {finding.check}" for finding in run.findings if finding.is_amiss})
         return names
 
     def _why_no_test(self, run: Run) -> str:
-        """Return why a run cannot have shown the violation, or "". A run ends at its first proof."""
+        """Return why a run cannot have shown the violation, or "".
+
+        A run ends at its first proof, a crash takes a node out of it, and an outage can cover another one.
+        """
         kept = self._violation
         if find_in(run, kept):
             return ""
         if run.verdict is Verdict.INVALID:
             return f"it ended at another violation, {situation(run.decisive)}"
+        for other in distinct_situations(run.findings):
+            if other.verdict is Verdict.CRASH or other.verdict == kept.verdict:
+                return f"another violation may have hidden it, {situation(other)}"
         return why_not_tested(run, kept.round, needs_state=kept.needs_state)
 
     @property

@@ -18,6 +18,8 @@ from bench.runs.specs import LEFT_OUT
 STUCK = Finding("check", Verdict.OUTAGE, "", 0.5, situation=Situation("no writes", faults=("pause", "cut")))
 STUCK_EARLIER = replace(STUCK, situation=Situation("no writes", faults=("cut",)))
 LOST = Finding("check", Verdict.INVALID, "", situation=Situation("lost write"))
+CRASHED = Finding("check", Verdict.CRASH, "", situation=Situation("crash"))
+KEPT_LOSS = KeptViolation(verdict="INVALID", situation=Situation("lost write", faults=("pause",)), shown=6, tries=6)
 KEPT = KeptViolation(verdict="OUTAGE", situation=Situation("no writes", faults=("pause",)), round="r", shown=6, tries=6)
 
 
@@ -52,7 +54,8 @@ def test_a_rarer_violation_needs_more_tries(shown: int, tries: int, needed: int 
         ([run(Finding("without pause", Verdict.SKIPPED, "", rule=LEFT_OUT))] * 9, Answer.UNTESTED, 4, SKIP),
         ([run(amiss("faults_hit", "")), *[run()] * 9], Answer.GONE, 3, SKIP),
         ([run(LOST)] * 9, Answer.UNTESTED, 4, SKIP),
-        ([run(STUCK_EARLIER)] * 9, Answer.GONE, 2, SKIP),
+        ([run(STUCK_EARLIER)] * 9, Answer.UNTESTED, 4, SKIP),
+        ([run(CRASHED)] * 9, Answer.UNTESTED, 4, SKIP),
     ],
 )
 def test_it_is_gone_only_after_enough_tries_that_reached_its_state(
@@ -67,13 +70,13 @@ def test_the_next_bug_is_reported_apart() -> None:
         "no writes after pause is untested: it showed in 0 of 4 tries, and 0 reached its state",
         "  when the case was kept, it showed in 6 of 6",
         "  2 tries must reach its state",
-        "  the last one that did not: r: it timed out",
+        "  the last one that did not: another violation may have hidden it, no writes after cut",
         "another finding, in 4 of 4 tries: no writes after cut",
     ]
 
 
 def test_a_violation_that_is_set_aside_is_counted_but_does_not_change_the_status() -> None:
-    recurrence = replayed([run(STUCK_EARLIER)] * 9, KEPT, "no writes after cut")
+    recurrence = replayed([run(STUCK_EARLIER)] * 9, KEPT_LOSS, "no writes after cut")
     assert (recurrence.exit_status, recurrence.lines()[-1]) == (0, "set aside, in 2 of 2 tries: no writes after cut")
 
 
