@@ -40,6 +40,8 @@ class KeptViolation(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
     """The round whose state a try must reach, if the case has rounds."""
     needs_state: bool = True
     """False if the violation also showed when that round had merely completed."""
+    set_aside: tuple[str, ...] = ()
+    """The names that its search had set aside. They are other violations, however similar."""
     shown: Annotated[int, msgspec.Meta(ge=0, le=1000)] = 0
     tries: Annotated[int, msgspec.Meta(ge=0, le=1000)] = 0
     """The replays of the case with the bug, of which `shown` have shown it. The run that has found it is none."""

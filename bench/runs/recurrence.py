@@ -38,28 +38,44 @@ def situation(finding: Finding) -> Situation:
     return finding.situation or Situation(str(finding.anomaly or finding.fingerprint))
 
 
-def kept_violation(finding: Finding, coverage: Coverage) -> KeptViolation:
+def kept_violation(finding: Finding, coverage: Coverage, set_aside: Collection[str] = ()) -> KeptViolation:
     """Return what a case stores about a violation that has shown in a run with this coverage."""
     likely = likely_round(finding, coverage.rounds)
-    name = likely.round.name if likely else ""
     verdict: Any = finding.verdict.value
-    return KeptViolation(verdict=verdict, situation=situation(finding), reason=finding.reason, round=name)
+    return KeptViolation(
+        verdict=verdict,
+        situation=situation(finding),
+        reason=finding.reason,
+        round=likely.round.name if likely else "",
+        set_aside=tuple(set_aside),
+    )
 
 
-def is_like(finding: Finding, wanted: KeptViolation) -> bool:
-    """Return whether a violation has the wanted one's verdict, symptom and place, whatever its faults."""
-    found = situation(finding)
+def similar_findings(run: Run, wanted: KeptViolation) -> list[Finding]:
+    """Return the run's violations with the wanted one's verdict, symptom and place, those of its name first.
+
+    A secondary one counts only if no better one of its verdict explains it.
+    """
+    name = str(wanted.situation)
+    violations = [finding for finding in by_precedence(run.findings) if finding.verdict == wanted.verdict]
+    primary = [finding for finding in violations if not finding.is_secondary] or violations
+    other_names = set(wanted.set_aside) - {name}
+    similar = [found for found in primary if _is_like(found, wanted) and str(situation(found)) not in other_names]
+    return sorted(similar, key=lambda finding: str(situation(finding)) != name)
+
+
+def _is_like(finding: Finding, wanted: KeptViolation) -> bool:
     if wanted.situation.symptom == Anomaly.LOST_OR_STALE:
         return finding.anomaly in (Anomaly.LOST_OR_STALE, Anomaly.LOST_WRITE, Anomaly.STALE_READ)
-    is_same_symptom = finding.verdict == wanted.verdict and found.symptom == wanted.situation.symptom
-    return is_same_symptom and found.place == wanted.situation.place
+    found = situation(finding)
+    return (found.symptom, found.place) == (wanted.situation.symptom, wanted.situation.place)
 
 
 def find_in(run: Run, wanted: KeptViolation) -> Finding | None:
     """Return the run's finding that repeats a violation. An outage before the fault that had caused it is another."""
-    for finding in run.findings:
+    for finding in similar_findings(run, wanted):
         has_cause = set(wanted.situation.faults[:1]) <= set(situation(finding).faults)
-        if is_like(finding, wanted) and (has_cause or finding.verdict is not Verdict.OUTAGE):
+        if has_cause or finding.verdict is not Verdict.OUTAGE:
             return finding
     return None
 
@@ -123,7 +139,7 @@ class Recurrence:
     """The tries of a case that was kept for `violation`. The findings that are `set_aside` do not change the status."""
 
     def __init__(self, violation: KeptViolation, set_aside: Collection[str] = ()) -> None:
-        self._violation = violation
+        self._violation = replace(violation, set_aside=(*violation.set_aside, *set_aside))
         self._set_aside = set_aside
         self.runs: list[Run] = []
 

@@ -13,7 +13,7 @@ from bench.core.coverage import Coverage
 from bench.core.verdict import Finding, Fingerprint, Verdict, Visibility, by_precedence, distinct_violations
 from bench.core.violation import KeptViolation
 from bench.runs.checking import CRASHED
-from bench.runs.recurrence import distinct_situations, is_like, kept_violation, situation
+from bench.runs.recurrence import distinct_situations, kept_violation, similar_findings, situation
 from bench.runs.runner import Run, open_run
 from bench.runs.specs import prepare_case
 from bench.runs.store import StoredRun
@@ -33,6 +33,8 @@ class CaseResult:
 
     # Only for a stored run
     run: Run | None = None
+    set_aside: tuple[str, ...] = ()
+    """The names of the violations that its search has set aside."""
     files: Mapping[str, bytes] = field(default_factory=dict)
     """The files of `run`, on their way from another machine."""
 
@@ -85,7 +87,7 @@ class CaseResult:
         if not (self.run and self.is_live and self.violation):
             return self
         first, *others = distinct_situations(self.run.findings, set_aside)
-        return replace(self, finding=first, other_violations=tuple(others))
+        return replace(self, finding=first, other_violations=tuple(others), set_aside=tuple(set_aside))
 
     def by_kind(self) -> list[CaseResult]:
         """Return this result once for each kind of violation in it, so that a frequent crash hides no other."""
@@ -95,21 +97,22 @@ class CaseResult:
         """Return the result with this violation alone. A live case is then kept for that."""
         case = self.case
         if self.run and self.is_live:
-            case = case.kept_for(kept_violation(violation, self.run.coverage))
+            case = case.kept_for(kept_violation(violation, self.run.coverage, self.set_aside))
         return replace(self, case=case, finding=violation, other_violations=())
 
     def find_repeat_of(self, wanted: KeptViolation) -> CaseResult | None:
         """Return this result with the wanted violation alone, if its run shows that, perhaps under fewer faults."""
-        for finding in self.run.findings if self.run else ():
+        for finding in similar_findings(self.run, wanted) if self.run else ():
             is_other_cause = not set(situation(finding).faults[:1]) <= set(wanted.situation.faults)
-            if is_like(finding, wanted) and not (finding.verdict is Verdict.OUTAGE and is_other_cause):
-                return self._only(finding)
+            if not (finding.verdict is Verdict.OUTAGE and is_other_cause):
+                (repeat,) = replace(self, finding=finding, other_violations=(), set_aside=wanted.set_aside).by_kind()
+                return repeat
         return None
 
     @property
     def wanted(self) -> KeptViolation:
         """The violation of this failure, as further live runs look for it."""
-        return kept_violation(self.finding, self.run.coverage if self.run else Coverage())
+        return kept_violation(self.finding, self.run.coverage if self.run else Coverage(), self.set_aside)
 
 
 RunCase = Callable[[Case], CaseResult]

@@ -80,6 +80,18 @@ def test_a_violation_that_is_set_aside_is_counted_but_does_not_change_the_status
     assert (recurrence.exit_status, recurrence.lines()[-1]) == (0, "set aside, in 2 of 2 tries: no writes after cut")
 
 
+def test_a_similar_violation_that_is_set_aside_is_another_one() -> None:
+    assert replayed([run(LOST)] * 9, KEPT_LOSS).answer is Answer.PRESENT
+    assert replayed([run(LOST)] * 9, KEPT_LOSS, "lost write").answer is Answer.UNTESTED
+
+
+def test_a_symptom_that_another_proof_explains_is_no_repeat() -> None:
+    symptom = replace(LOST, is_secondary=True)
+    cause = replace(LOST, situation=Situation("replicas differ"))
+    assert replayed([run(symptom)], KEPT_LOSS).answer is Answer.PRESENT
+    assert replayed([run(symptom, cause)] * 9, KEPT_LOSS).answer is Answer.UNTESTED
+
+
 def test_without_a_rate_nothing_is_called_gone() -> None:
     unmeasured = KeptViolation(verdict="OUTAGE", situation=KEPT.situation, round="r")
     assert replayed([run()] * 9, unmeasured).answer is Answer.UNMEASURED

@@ -170,3 +170,14 @@ STUCK = finding(Verdict.OUTAGE, "no writes", "", "pause", "cut")
 def test_shrinking_keeps_to_its_finding(found: Finding, shrunk: Finding, repeats: bool) -> None:
     result = CaseResult.of(CASE, Run("try", Path(), (shrunk,), 0, None))
     assert bool(result.find_repeat_of(CaseResult(CASE, found).wanted)) == repeats
+
+
+def test_shrinking_prefers_the_name_of_its_finding_and_never_turns_to_one_that_is_set_aside() -> None:
+    known = finding(Verdict.INVALID, Anomaly.LOST_WRITE, "", "crash")
+    both = CaseResult.of(CASE, Run("try", Path(), (known, LOST), 0, None))
+    repeat = both.find_repeat_of(CaseResult(CASE, LOST).wanted)
+    assert repeat is not None
+    assert repeat.kind == "lost write after power_loss"
+
+    (_, new) = both.beside(["lost write after crash"]).by_kind()
+    assert CaseResult.of(CASE, Run("try", Path(), (known,), 0, None)).find_repeat_of(new.wanted) is None
