@@ -29,7 +29,10 @@ RUNS = pytest.StashKey[list["ClusterRun"]]()
 """The runs of a test, or the shared run of a module."""
 IS_RUNNING = pytest.StashKey[bool]()
 """Present in a test's stash while its body runs."""
-MARKER = "cluster(nodes=3, system=, workload=, checks=, needs=, spare=, settings=, profile=, flaw=): the test's cluster"
+MARKER = (
+    "cluster(nodes=3, system=, workload=, checks=, needs=, spare=, settings=, profile=, flaw=, skip_untested=): "
+    "the test's cluster"
+)
 HELP = {
     "system": "the system under test, such as etcd or mydb.toml (default: the bundled node); on the command line, it "
     "replaces the version and options of the same system in a marker, and skips the tests that name another system",

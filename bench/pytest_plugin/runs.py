@@ -22,6 +22,7 @@ from bench.pytest_plugin.options import NO_FLAW, OPTIONS
 from bench.report.writer import try_write_report
 from bench.runs import store
 from bench.runs.manifest import RunKind
+from bench.runs.recurrence import why_not_tested
 from bench.runs.runner import Run, open_run
 from bench.runs.specs import spec_of
 from bench.scenarios.known_bugs import BUGS
@@ -64,6 +65,7 @@ class ClusterRun:
         settings: Settings | None = None,
         profile: str = "low-latency",
         flaw: str | None = None,
+        skip_untested: bool = False,
         **unknown: object,
     ) -> None:
         if unknown:
@@ -71,6 +73,7 @@ class ClusterRun:
         self._config = owner.config
         self._options = owner.config.stash[OPTIONS]
         self._is_shared = isinstance(owner, pytest.Module)
+        self._skips_untested = skip_untested
         self._life = contextlib.ExitStack()
         self._result: Run | None = None
         self._is_in_test = True
@@ -159,7 +162,10 @@ class ClusterRun:
             elif self._is_shared and not self._session.play_ending() and self._can_go_on(outcome, error):
                 reporting.attach(item, self._session.folder, outcome, outcome.verdict, outcome.reason)
             else:
-                report(item, self._finish(), may_fail=may_fail)
+                run = self._finish()
+                report(item, run, may_fail=may_fail)
+                if self._skips_untested and error is None and (why := why_not_tested(run, "")):
+                    error = UnsupportedError(f"untested: {why}")
         if isinstance(error, UnsupportedError):
             with as_test_outcome():
                 raise error

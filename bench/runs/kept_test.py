@@ -98,6 +98,7 @@ def _test_of_finding(case: Case, violation: KeptViolation, manifest: Manifest) -
     marker = _marker(case, manifest, case.settings)
     if isinstance(body, Steps):
         about = [found, f"{rate} {CHECKED}", *warnings]
+        marker["skip_untested"] = True
         return KeptTest(
             write_test(_statements(body, manifest), name=name, about=about, marker=marker, attempts=tries), warnings
         )

@@ -23,6 +23,9 @@ from bench.api import *
 from bench.core.timeline import BenchFailed
 from bench.workloads.key_value import CLIENTS
 
+def undecided(evidence):
+    return Finding("undecided", Verdict.UNKNOWN, "too few reads")
+
 def no_bad_key(evidence):
     bad = any(getattr(op.request, "key", "") == "bad" for op in evidence.history)
     return Finding("no_bad_key", Verdict.INVALID if bad else Verdict.VALID, "a | key is bad")
@@ -69,6 +72,8 @@ def test_a_violation_fails_the_test_with_evidence_and_a_command_that_repeats_it(
         ("cluster(needs=['prometheus'])", "pass", "skipped", "needs wall-clock time"),
         ("cluster()", "cluster.begin(NoMemory('n1'))", "skipped", "share the memory"),
         ("cluster(system='etcd')", "pass", "skipped", "only the bundled node"),
+        ("cluster(skip_untested=True)", "cluster.put('a', '1')", "passed", ""),
+        ("cluster(skip_untested=True, checks=[undecided])", "cluster.put('a', '1')", "skipped", "untested: undecided"),
         ("cluster(needs=['magic'])", "pass", "errors", "unknown capability magic"),
         ("cluster(checks=[CLIENTS])", "pass", "errors", "each item to be a function"),
         ("cluster(checks=[lambda _: 1 / 0])", "pass", "failed", "ZeroDivisionError"),
