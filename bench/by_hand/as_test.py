@@ -136,6 +136,8 @@ class _Writer:
         call = call_of(step, self._party)
         if isinstance(step, steps.Send):
             self._add_request(step, self._code_of(call))
+        elif isinstance(step, steps.Spawn) and step.status is not None:
+            self._add(f"assert {self._code_of(call)} == {step.status}")
         else:
             self._add(self._code_of(call), call.variable, comment)
 

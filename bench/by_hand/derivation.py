@@ -14,7 +14,16 @@ from bench.core.case import Plan
 from bench.core.evidence import Evidence
 from bench.core.operations import Access
 from bench.core.steps import Command, Step
-from bench.core.timeline import Commanded, FaultArmed, FaultEnded, Signalled, Started, Status, Stopped
+from bench.core.timeline import (
+    ApplicationStopped,
+    Commanded,
+    FaultArmed,
+    FaultEnded,
+    Signalled,
+    Started,
+    Status,
+    Stopped,
+)
 from faults import cuts
 from faults.kinds import Cut, Pause, Shutdown, Stop, Target
 from faults.kinds.links import OnLinks
@@ -134,6 +143,7 @@ class _Derivation:
         self._typing_s = typing_s
         self._periods = disturbances(evidence)
         self._stops = list(evidence.records(Stopped))
+        self._exits = list(evidence.records(ApplicationStopped))
         self._statuses = list(evidence.records(Status))
         self._reports_progress = any(status.applied_index for status in self._statuses)
         self._steps: list[Step] = []
@@ -284,6 +294,9 @@ class _Derivation:
                         return steps.Heal(node, only=only)
             case steps.Restart(node=nodes):
                 self._singled_out.update([nodes] if isinstance(nodes, str) else nodes)
+            case steps.Spawn(name=name, waits=True):
+                exits = (end for end in self._exits if end.node == name and end.at_s >= record.since_s)
+                return replace(command, status=next((end.exit_code for end in exits if end.by_itself), None))
             case steps.Send(node=node, request=request, how="once", was_served=True) if node == record.leader:
                 if faults.is_unaffected(node) and (
                     request.function == "put" or "linearizable" in request.arguments[1:]

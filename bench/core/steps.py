@@ -46,6 +46,8 @@ class Heal(_Step, frozen=True):
     def __post_init__(self) -> None:
         if self.only is not None:
             require_known("fault", self.only, FAULT_CLASSES)
+        if any(link.source == link.target for link in self.links):
+            raise ValueError("no link leads from a node to itself")
 
 
 class Restart(_Step, frozen=True):
@@ -101,6 +103,8 @@ class Spawn(_Step, frozen=True):
     folder: str = "."
     waits: bool = False
     """Whether the next step waits for its exit, as for an operator's command."""
+    status: int | None = None
+    """The status with which it then exited, which the test asserts."""
 
 
 Command = Inject | Heal | Restart | SetVersion | CopyDisk | Send | Administer | StartClients | StopClients | Spawn

@@ -72,7 +72,7 @@ def test_an_operators_command_is_awaited_and_becomes_a_step(terminal: Terminal) 
         assert bench(terminal, f"spawn --wait admin -- sh -c 'echo {word}; exit 7' {address}", 7) == word
     assert "fails a test" not in bench(terminal, "down")
     test = bench(terminal, "show last --as-test")
-    assert """'echo second; exit 7', f"{{client:{leader}}}"]).wait_for_exit()""".replace("'", '"') in test
+    assert """'echo second; exit 7', f"{{client:{leader}}}"]).wait_for_exit() == 7""".replace("'", '"') in test
 
 
 def test_commands_take_an_application_and_become_a_test(terminal: Terminal) -> None:
