@@ -18,6 +18,7 @@ from bench.core.evidence import Evidence
 from bench.core.steps import Steps, Wait
 from bench.core.timeline import Killed
 from bench.core.verdict import Finding, Verdict
+from bench.core.violation import KeptViolation, Situation
 from bench.runs import store
 from bench.runs.check_table import BUILT_IN_CHECKS, CheckRow
 from bench.runs.manifest import Manifest, RunKind
@@ -208,6 +209,16 @@ def test_a_generated_test_names_the_bundled_node(runs: Path) -> None:
     with start_up_run(runs) as recording:
         (recording.folder / store.CASE).write_bytes(Case(body=Steps(steps=(Wait(1),))).to_json())
         assert "Recorded by hand on the bundled node, on " in bench("show", "last", "--as-test").output
+
+
+def test_the_test_of_a_finding_has_its_seed_and_the_tries_that_its_rate_needs(runs: Path) -> None:
+    kept = KeptViolation(verdict="OUTAGE", situation=Situation("no writes"), shown=3, tries=6)
+    with start_up_run(runs) as recording:
+        case = Case(seed=7, violation=kept, body=Steps(steps=(Wait(1),)))
+        (recording.folder / store.CASE).write_bytes(case.to_json())
+        test = bench("show", "last", "--as-test").output
+    assert 'seed=7, profile="default", skip_untested=True)' in test
+    assert "range(6))\ndef test_against_no_writes(cluster, attempt):" in test
 
 
 def test_check_uses_partial_evidence_of_aborted_run(runs: Path) -> None:
