@@ -34,7 +34,7 @@ from bench.report import terminal
 from bench.report.brief import brief, notable
 from bench.report.run_view import view_of
 from bench.runs import case_file
-from bench.runs.recurrence import Recurrence
+from bench.runs.recurrence import Answer, Recurrence, with_repeat
 from bench.runs.runner import Run, run_scenario
 from bench.runs.scenario_files import select_scenarios
 from bench.runs.store import require_local_disk
@@ -81,7 +81,7 @@ def replay_command(options: CaseOptions, source: str, wants_json: bool, junit: P
     replay = _Replay(console(stderr=wants_json), source, **choices)
     if replay.keep:
         options = with_real_processes(options)
-        refuse("conflicts with --keep, which is interactive; leave it out", "--jobs", "--json")
+        refuse("conflicts with --keep, which is interactive; leave it out", "--jobs", "--json", "--set-aside")
     elif (replay.tries or 1) == 1:
         refuse("is for several runs; add --tries", "--jobs")
     bug = THIRD_PARTY_BUGS.get(source)
@@ -90,7 +90,7 @@ def replay_command(options: CaseOptions, source: str, wants_json: bool, junit: P
         versions = [SystemSpec.parse(name) for name in (bug.affected, None if replay.keep else bug.fixed) if name]
     done: dict[SystemSpec | None, list[Run]] = {version: [] for version in versions}
     is_answered = False
-    with writing_junit(junit, "replay", lambda: _junit_cases(done)):
+    with writing_junit(junit, "replay", lambda: _junit_cases(done, replay.recurrence)):
         try:
             for version, runs in done.items():
                 runs.extend(replay.play(options._replace(system=version)))
@@ -132,7 +132,7 @@ class _Replay:
             source = str(seeded.case_file)
         case, name, options = find_case(str(bug.file) if bug else source, options, self.round_file)
         if self.repeat:
-            case = case.repeated(self.repeat)
+            case = with_repeat(case, self.repeat)
         world = replace(prepare_world(options, source if bug else name, self.round_file), keep_all=self.keep_all)
         if self.keep:
             return keep_case(self.out, world, case, tries)
@@ -231,7 +231,9 @@ def _print_counts(out: Console, done: dict[SystemSpec | None, list[Run]], *, nam
             print_lines(out, f"{count} of {len(runs)} {verdict}{where}")
 
 
-def _junit_cases(done: dict[SystemSpec | None, list[Run]]) -> Iterator[JunitCase]:
+def _junit_cases(done: dict[SystemSpec | None, list[Run]], recurrence: Recurrence | None) -> Iterator[JunitCase]:
+    if recurrence and recurrence.answer is Answer.UNTESTED:  # Each of its tries may have passed.
+        yield JunitCase("replay", "answer", Verdict.UNKNOWN, message="\n".join(recurrence.lines()))
     for version, runs in done.items():
         for number, run in enumerate(runs, 1):
             yield JunitCase(str(version or "replay"), f"{run.name}, try {number}", run.verdict, run)

@@ -92,6 +92,13 @@ def with_rate(case: Case, runs: Sequence[Run]) -> Case:
     return case.kept_for(replace(wanted, needs_state=needs_state, shown=len(failed), tries=len(runs)))
 
 
+def with_repeat(case: Case, times: int) -> Case:
+    """Return a case that is repeated this often. With fewer repetitions than before, its rate is no longer known."""
+    if case.violation and isinstance(case.body, Rounds) and times < case.body.repeat:
+        case = case.kept_for(replace(case.violation, shown=0, tries=0))
+    return case.repeated(times)
+
+
 def _plays(run: Run, round_name: str) -> list[RoundResult]:
     return [result for result in run.coverage.results if result.ended.round.name == round_name]
 

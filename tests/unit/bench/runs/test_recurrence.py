@@ -11,7 +11,7 @@ from bench.core.coverage import Coverage, RoundResult
 from bench.core.timeline import RoundEnded
 from bench.core.verdict import Finding, Verdict, amiss
 from bench.core.violation import KeptViolation, Situation
-from bench.runs.recurrence import SKIP, Answer, Recurrence, distinct_situations, with_rate
+from bench.runs.recurrence import SKIP, Answer, Recurrence, distinct_situations, with_rate, with_repeat
 from bench.runs.runner import Run
 from bench.runs.specs import LEFT_OUT
 
@@ -112,3 +112,10 @@ def test_a_case_keeps_its_rate_and_only_the_repetitions_that_it_needs() -> None:
     stored = Case.from_json(measured.to_json())
     assert stored.violation is not None
     assert (stored.body, stored.violation.shown, stored.violation.tries) == (case.body.repeated(2), 2, 3)
+
+
+@pytest.mark.parametrize(("times", "needed"), [(1, None), (9, 2)])
+def test_the_rate_does_not_hold_for_fewer_repetitions(times: int, needed: int | None) -> None:
+    case = with_repeat(Case(body=Rounds(rounds=(PlannedRound("r"),), repeat=6), violation=KEPT), times)
+    assert case.violation is not None
+    assert case.violation.tries_needed == needed
