@@ -212,6 +212,8 @@ class Commands:
         applications = self._backend.processes.applications
         application = applications[require_known("application", name, applications)]
         exit_code = application.exit_code  # First, so that no line can follow.
+        if exit_code is not None:  # The caller exits with that status, so it is no failure of the run.
+            application.accept_exit()
         return {"exit_code": exit_code, "lines": list(application.lines()[first_line:])}
 
     def workload(

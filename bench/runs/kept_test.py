@@ -37,7 +37,7 @@ MAY_FAIL = (
 )
 WITH_APPLICATIONS = (
     "An application gets the environment of pytest; pass what else it needs as `env`. "
-    "Requests of other clients, such as curl, are missing here."
+    "Requests of clients that `spawn` did not start are missing here."
 )
 RACE = "Plain steps did not repeat that reliably, so this test plays rounds of the search:"
 UNTRIED_TRIES = 10

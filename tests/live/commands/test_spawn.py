@@ -70,7 +70,9 @@ def test_an_operators_command_is_awaited_and_becomes_a_step(terminal: Terminal) 
     address = next(row["http"] for row in terminal.status()["nodes"] if row["node"] == leader).removeprefix("http://")
     for word in ("first", "second"):
         assert bench(terminal, f"spawn --wait admin -- sh -c 'echo {word}; exit 7' {address}", 7) == word
-    assert "fails a test" not in bench(terminal, "down")
+    result = bench(terminal, "down")
+    assert "fails a test" not in result
+    assert "exited with status 7" not in result
     test = bench(terminal, "show last --as-test")
     assert """'echo second; exit 7', f"{{client:{leader}}}"]).wait_for_exit() == 7""".replace("'", '"') in test
 
