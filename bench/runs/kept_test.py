@@ -8,7 +8,7 @@ from msgspec.structs import replace
 
 from bench.by_hand.as_test import write_rounds, write_steps, write_test
 from bench.core.case import PROFILES, Case, Rounds, Settings
-from bench.core.steps import Administer, Send, Spawn, Step, Steps
+from bench.core.steps import Administer, Inject, Restart, Send, Spawn, Step, Steps
 from bench.core.timeline import UnrecordedRequest
 from bench.core.verdict import Finding, Verdict, first_violation
 from bench.core.violation import KeptViolation
@@ -39,6 +39,7 @@ WITH_APPLICATIONS = (
     "An application gets the environment of pytest; pass what else it needs as `env`. "
     "Requests of clients that `spawn` did not start are missing here."
 )
+NEEDS_NO_FAULT = "The bug needs no fault, and the requests of that ending, to keys such as end-1, may show it."
 RACE = "Plain steps did not repeat that reliably, so this test plays rounds of the search:"
 UNTRIED_TRIES = 10
 """The tries in the test of a case that has never failed again."""
@@ -98,6 +99,8 @@ def _test_of_finding(case: Case, violation: KeptViolation, manifest: Manifest) -
     marker = _marker(case, manifest, case.settings)
     if isinstance(body, Steps):
         about = [found, f"{rate} {CHECKED}", *warnings]
+        if not any(isinstance(step, Inject | Restart | Administer) for step in body.steps):
+            about.append(NEEDS_NO_FAULT)
         marker["skip_untested"] = True
         return KeptTest(
             write_test(_statements(body, manifest), name=name, about=about, marker=marker, attempts=tries), warnings
