@@ -139,6 +139,8 @@ class _Replay:
         if bug or world.IS_DETERMINISTIC or case.violation is None:
             refuse("is for a live case that stores its violation; leave it out", "--set-aside")
             return _try_case(self.out, world, case, tries)
+        if str(case.violation.situation) in self.set_aside:
+            raise UserError(f"cannot set {case.violation.situation} aside: the case was kept for it; name only others")
         self.recurrence = Recurrence(case.violation, self.set_aside)
         if self.tries:
             return map(self.recurrence.add, _try_case(self.out, world, case, tries))
