@@ -118,9 +118,7 @@ def _print_test(run: StoredRun) -> None:
     case = run.case()
     is_found = case and isinstance(case.body, Rounds) and run.manifest.verdict and run.manifest.verdict.is_violation
     if is_found and not kept_test.tried_case(run):
-        manifest = run.manifest
-        if manifest.file or not manifest.system.is_shipped:  # A run is data, and must not choose the code that runs.
-            shrink = terminal.repeat_command(run).replace(" replay ", " shrink ", 1)
+        if shrink := terminal.own_shrink_command(run):
             raise UserError(f"the case of {run.id} has not been tried yet; if you trust it, first run: {shrink}")
         options = CaseOptions(*[None] * len(CaseOptions._fields))._replace(world="live")
         shrink_source(errors, options, str(run.folder))

@@ -327,7 +327,17 @@ def as_test_lines(run: StoredRun, case: Case) -> list[str]:
         return []
     if case.violation and own.violation and case.violation.situation != own.violation.situation:
         return []
+    is_tried = case.violation is not None and case.violation.tries > 0
+    if not is_tried and (shrink := own_shrink_command(run)):
+        return [f"as a test: {shrink}"]
     return [f"as a test: {PROGRAM} show {run.id} --as-test > test_finding.py"]
+
+
+def own_shrink_command(run: StoredRun) -> str:
+    """Return the command that shrinks a run with the user's own code, or "". A run must not choose the code itself."""
+    if not run.manifest.file and run.manifest.system.is_shipped:
+        return ""
+    return repeat_command(run).replace(" replay ", " shrink ", 1)
 
 
 def relative_path(path: Path) -> Path:
