@@ -299,10 +299,12 @@ def _covered(search: Search) -> str:
 
 def _cases_and_rounds(search: Search, seconds: float) -> str:
     """Count the cases without the words for verdicts, since the search's own verdict may precede this line."""
-    verdicts = _cases_by_verdict(search)
+    failed = [played for played in search.totals.played if played.violation]
+    set_aside = sum(all(found.kind in search.result.set_aside for found in played.by_kind()) for played in failed)
     by_result = {
-        "passed": verdicts[Verdict.VALID],
-        "failed": verdicts.total() - verdicts[Verdict.VALID],
+        "passed": _cases_by_verdict(search)[Verdict.VALID],
+        "failed": len(failed) - set_aside,
+        "set aside": set_aside,
         "without a verdict": count(search.unknown),
         "interrupted": count(search.totals.interrupted),
     }
