@@ -14,7 +14,7 @@ from typing import Any
 import psutil
 import pytest
 
-from bench.core.timeline import FaultEnded, Killed, Overloaded, ScenarioEnded, Status, select
+from bench.core.timeline import FaultEnded, Killed, LinksUsed, Overloaded, ScenarioEnded, Status, ViewsPolled, select
 from bench.core.verdict import Verdict
 from bench.live.waiting import wait_until
 from bench.runs import store
@@ -150,7 +150,9 @@ def test_keep_leaves_failed_cluster_running_until_down(kept: Kept) -> None:
     timeline = kept.run().evidence().timeline
     assert not any(ended.targets for ended in select(timeline, FaultEnded)), "the heal is not recorded"
     assert not list(select(timeline, Killed))
-    assert isinstance([record for record in timeline if not isinstance(record, Status | Overloaded)][-1], ScenarioEnded)
+    observations = Status | ViewsPolled | LinksUsed | Overloaded
+    events = [record for record in timeline if not isinstance(record, observations)]
+    assert isinstance(events[-1], ScenarioEnded)
     assert recheck(kept.run()).agrees
     assert not list((kept.folder / "state" / "clusters").glob("*.json"))
 
