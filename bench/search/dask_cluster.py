@@ -9,6 +9,8 @@ from dataclasses import dataclass
 from typing import Any, TypeVar
 from urllib.parse import urlsplit
 
+import msgspec
+
 from bench.round_engine.search_context import CaseEvent
 from bench.runs.manifest import code_digest
 from bench.search.pool import WorkerPool
@@ -86,7 +88,7 @@ class _DaskWorker:
     def send(self, event: CaseEvent) -> None:
         from distributed import get_worker
 
-        get_worker().log_event(self.topic, list(event))
+        get_worker().log_event(self.topic, msgspec.to_builtins(event))  # Dask refuses a `Verdict`.
 
 
 @contextmanager
