@@ -6,6 +6,8 @@ FORGOTTEN_S = 35.0
 """Many systems keep contacting a peer for 30 s after they have dropped it from their list."""
 FIRST_CONTACT_S = 5.0
 """The time for a node that starts to try its peers, and to give up."""
+SLOW_START_S = 10.0
+"""The longest wait for a node's first response. Some respond only once they have reached a majority."""
 
 
 @fault_round(
@@ -48,7 +50,7 @@ def restart_in_partition(cluster: Cluster, context: RoundContext) -> None:
     minority = split(cluster, context)
     context.wait_until_given_up(minority)
     context.crash(context.rng.choice((minority[0], *cluster.nodes)), restart=True)
-    cluster.wait(FIRST_CONTACT_S)
+    wait_for_first_contact(cluster)
 
 
 @fault_round(needs=["drops_peers", "cut", "crash"], weight=4, nodes=2, needs_writes=False)
@@ -60,8 +62,14 @@ def start_in_partition(cluster: Cluster, context: RoundContext) -> None:
     cluster.begin(Crash(cluster.nodes))
     minority = split(cluster, context)
     cluster.start(cluster.nodes, wait=False)
-    cluster.wait(FIRST_CONTACT_S)
+    wait_for_first_contact(cluster)
     context.wait_until_given_up(minority)
+
+
+def wait_for_first_contact(cluster: Cluster) -> None:
+    """Wait until the nodes that are starting have tried their peers. On a busy machine, the start takes seconds."""
+    cluster.wait(SLOW_START_S, until=lambda: all(cluster.statuses().values()))
+    cluster.wait(FIRST_CONTACT_S)
 
 
 def split(cluster: Cluster, context: RoundContext) -> list[str]:
