@@ -83,8 +83,8 @@ class ClientFile:
 
     def describe(self, error: BaseException, function: str = "") -> str:
         """Return an exception as one line, with its position in the file."""
-        frames = traceback.extract_tb(error.__traceback__)
-        lines = [frame.lineno for frame in frames if frame.filename == str(self.file)]
+        frames = traceback.walk_tb(error.__traceback__)  # `extract_tb` would read the sources for each failed request.
+        lines = [line for frame, line in frames if frame.f_code.co_filename == str(self.file)]
         if lines:
             where = f"{self.file.name}:{lines[-1]}"
         elif function:
@@ -96,12 +96,13 @@ class ClientFile:
 
     def is_bug(self, error: BaseException) -> bool:
         """Return whether an exception comes from a mistake in the user's code, and not from a node."""
-        modules = (frame.f_globals.get("__name__", "") for frame, _ in traceback.walk_tb(error.__traceback__))
+        frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
+        modules = (frame.f_globals.get("__name__", "") for frame in frames)
         if any(f"{module}.".startswith(MOCKS) for module in modules):
             return True
         if "NoneType" in str(error):  # A node in a transient state may return no row or document.
             return False
-        raised_in = traceback.extract_tb(error.__traceback__)[-1].filename
+        raised_in = frames[-1].f_code.co_filename
         return isinstance(error, PROGRAMMING_ERRORS) and raised_in in (str(self.file), __file__)
 
     def may_be_bug(self, error: BaseException) -> bool:
