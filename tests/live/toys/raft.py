@@ -420,7 +420,8 @@ class Node:
         self.reset_timer()
         self.heard, end = self.now, after + len(entries)
         if not self.has(after, term):
-            self.send(peer, "ack", ok=False, index=self.commit, last=disk.last, read=message["read"])
+            index = min(self.commit, after - 1)  # After a bug, even committed entries may differ.
+            self.send(peer, "ack", ok=False, index=index, last=disk.last, read=message["read"])
             return
         while entries and self.has(after + 1, entries[0][0]):
             after, entries = after + 1, entries[1:]
