@@ -19,7 +19,7 @@ from bench.cluster.cluster import Cluster
 from bench.core.case import LoadSize, PlannedRound, Rounds
 from bench.core.errors import NoSuchNodeError, UnknownNodeError, UnsupportedError, ViolationError, WaitTimeoutError
 from bench.core.operations import Access
-from bench.core.timeline import EndingFinished, Occasion, RoundEnded, RoundsPlanned, RoundsStopped
+from bench.core.timeline import EndingFinished, Occasion, Overloaded, RoundEnded, RoundsPlanned, RoundsStopped, select
 from bench.core.verdict import Verdict
 from bench.core.workload import Workload
 from bench.ending.convergence import differing_views
@@ -55,6 +55,8 @@ WARM_UP_WRITES = 3
 """The writes per node before the first round. They give the latency, and show whether followers serve."""
 VIEWS_MARGIN_S = 1.0
 """A wait rounds the time that nodes and links need to return, which the check does not."""
+REST_S = 5.0
+"""The pause of a case on an overloaded machine, which is as long as one measurement of the load."""
 SHORT_SETTLING_ELECTIONS = 3
 """The time that a healed cluster gets to serve, if a longer wait would prove nothing new."""
 
@@ -202,6 +204,15 @@ class RoundRunner:
             played += 1
             if time.time() >= search.ends_at:
                 return
+            if search.has_other_case(self._cluster.plan.seed):
+                self._rest_if_overloaded()
+
+    def _rest_if_overloaded(self) -> None:
+        """Leave the cores to the other cases for a while, because an overload casts doubt on their outages."""
+        since_s = self._cluster.now_s - REST_S
+        if any(overload.at_s > since_s for overload in select(self._backend.timeline, Overloaded)):
+            with self._backend.processes.supervised(), self._clients.mixed(Mix(fast=False)):
+                self._cluster.wait(REST_S)
 
     def end(
         self, mode: EndingMode = EndingMode.FULL, needs_remedies: Callable[[EndingFinished], bool] = lambda _: True

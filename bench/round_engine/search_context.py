@@ -73,5 +73,9 @@ class SearchContext:
     def has_found(self, name: str) -> bool:
         return name in self.found or any(event.finding == name for event in self.events[self.position :])
 
+    def has_other_case(self, seed: int) -> bool:
+        """Return whether another case has run on this machine since that of `seed` began."""
+        return any(event.seed != seed and event.seconds is None for event in self.events[self.position :])
+
     def plays(self) -> Plays:
         return with_events(self.earlier, self.events[self.position :])

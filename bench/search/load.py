@@ -67,7 +67,7 @@ class ClusterCount:
         self._count = self._usual
         self._measured_s = clock()
         self._busy = IDLE
-        self._last_minute = 0.0
+        self._last_minute = BUSY  # The first clusters are idle while they start, and busy afterwards.
         measure()  # Starts the first window.
 
     def __call__(self, running: int) -> int:

@@ -7,9 +7,10 @@ from typing import Any
 import pytest
 
 from bench.cluster import Cluster
-from bench.core.timeline import EndingBegan, EndingFinished, StallOutcome
+from bench.core.timeline import EndingBegan, EndingFinished, Overloaded, StallOutcome
 from bench.core.verdict import Verdict, Visibility
-from bench.round_engine.search_context import SearchContext
+from bench.round_engine.runner import REST_S
+from bench.round_engine.search_context import CaseEvent, SearchContext
 from bench.runs.runner import Run, run_case
 from node.raft import Raft
 from node.raft.errors import TransferError
@@ -80,3 +81,16 @@ def test_a_transfer_that_never_succeeds_in_an_idle_cluster_is_an_outage(
     run = play(SearchContext(as_listed), tmp_path, "leadership_transfer[healthy]")
     violations = [str(finding.situation) for finding in run.findings if finding.verdict.is_violation]
     assert violations == (["no transfer in an idle cluster"] if refusals > 4 else [])
+
+
+@pytest.mark.parametrize("is_alone", [False, True])
+def test_a_case_rests_after_an_overload_unless_it_is_alone(
+    is_alone: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def overload(cluster: Cluster, *_: object) -> None:
+        cluster.timeline.record(Overloaded(cluster.now_s, 9))
+
+    monkeypatch.setattr(Cluster, "annotate", overload)
+    events = [] if is_alone else [CaseEvent(99, "power_loss")]
+    first, second = play(SearchContext(as_listed, events=events), tmp_path, "longer_log", "longer_log").coverage.rounds
+    assert (second.since_s - first.at_s < REST_S) == is_alone

@@ -260,7 +260,7 @@ def test_a_fault_that_the_system_cannot_have_is_not_required(tmp_path: Path) -> 
 def test_clusters_are_added_until_the_cores_are_nearly_busy(share_per_cluster: float, expected: int) -> None:
     now_s, count = 0.0, 0
     capacity = ClusterCount(8, lambda: min(1.0, count * share_per_cluster), lambda: now_s)
-    for _ in range(20):
+    for _ in range(40):
         count, now_s = capacity(count), now_s + WINDOW_S
     assert count == expected
 
