@@ -231,7 +231,7 @@ def _explore(out: Console, search: Search, dask: str | None, limit_s: float, *, 
             for result in results:
                 keep_report(result)
                 _print_case(out, search, result, verbose=verbose)
-            for kind in sorted({*search.proven, *search.result.kinds} - announced):
+            for kind in sorted(search.found - announced):
                 announced.add(kind)
                 print_lines(out, _announcement(search, kind, time.monotonic() - progress.began_s))
             for kind in sorted(set(search.result.kinds) - reported):
@@ -245,7 +245,7 @@ def _explore(out: Console, search: Search, dask: str | None, limit_s: float, *, 
 
 
 def _describe_progress(search: Search) -> str:
-    findings = counted(len({*search.result.kinds, *search.proven}), "finding")
+    findings = counted(len(search.found), "finding")
     if search.space.rounds:
         begun = search.activities.count_begun([spec.name for spec in search.space.rounds])
         return f"exploring: {counted(begun, 'round')}, {findings}"

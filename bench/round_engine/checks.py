@@ -7,11 +7,12 @@ from bench.backend.protocol import Backend
 from bench.core.evidence import Evidence
 from bench.core.expected import limits_outages
 from bench.core.timeline import EndingFinished, Record
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import Anomaly, Finding, Verdict
 from bench.round_engine.search_context import CaseEvent, SearchContext
+from faults.unpatched import time
 
 CHECK_SHARE = 0.05
-"""The share of the time for the checks between rounds. They only save time, so they must take little."""
+"""The share of a core for the checks between rounds. They only save time, so they must take little."""
 
 FindViolations = Callable[[Evidence, float], list[Finding]]
 """Returns the violations, the worst first. It may assume that there was none before the given time."""
@@ -46,17 +47,21 @@ class CaseChecks:
             self.run()
 
     def run(self, *pending: Record) -> None:
-        """Check the evidence, as if the timeline already had the `pending` records."""
+        """Check the evidence, as if the timeline already had the `pending` records. An INVALID needs no more checks."""
+        if self.verdict is Verdict.INVALID:
+            return
         since_s = self._backend.now_s
+        cpu_s = time.thread_time()
         evidence = self._backend.evidence()
         violations = self._find(replace(evidence, timeline=(*evidence.timeline, *pending)), self._clean_until_s)
         self._violations = [found for found in violations if not found.is_secondary] or violations[:1]
         if not violations:
             self._clean_until_s = since_s
-        self._due_s = since_s + (self._backend.now_s - since_s) / CHECK_SHARE
-        if self.verdict is not Verdict.INVALID:  # That ends the case now, and the ending's reads can change its name.
-            for found in self._violations:
-                self._report_violation(found)
+        # On busy cores a check mostly waits for its turn, which costs nothing. In the simulator it takes no time.
+        spent_s = min(time.thread_time() - cpu_s, self._backend.now_s - since_s)
+        self._due_s = since_s + spent_s / CHECK_SHARE
+        for found in self._violations[:1] if self.verdict is Verdict.INVALID else self._violations:
+            self._report_violation(found)
 
     def needs_remedies(self, given_up: EndingFinished) -> bool:
         """Return whether to find out what ends a stall. A search does so only for the first violation of each name."""
@@ -78,5 +83,8 @@ class CaseChecks:
             return
         self._first_of_search.add(name)
         may_be_expected = found.verdict is Verdict.OUTAGE and limits_outages(self._backend.expected)
-        if not may_be_expected:
+        may_be_set_aside = found.anomaly is Anomaly.LOST_OR_STALE and any(
+            other.startswith((Anomaly.LOST_WRITE, Anomaly.STALE_READ)) for other in search.set_aside
+        )
+        if not (may_be_expected or may_be_set_aside):  # Only the ending decides those.
             search.report(CaseEvent(self._backend.plan.seed, "the checks", found.verdict, 0.0, finding=name))

@@ -94,6 +94,13 @@ class Search:
         return self.result.verdict is Verdict.INVALID and not self.keep_going
 
     @property
+    def found(self) -> set[str]:
+        """The names of the violations so far. The INVALID that has ended the search keeps its first name here."""
+        if self.has_stopped and any(event.verdict == Verdict.INVALID for event in self.proven.values()):
+            return set(self.proven)
+        return {*self.proven, *self.result.kinds}
+
+    @property
     def has_only_earlier_cases(self) -> bool:
         """Whether an earlier command has run all cases of the result, and this one has begun none."""
         return bool(self.done_earlier) and not self.totals.submitted

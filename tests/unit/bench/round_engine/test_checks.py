@@ -15,7 +15,7 @@ from bench.runs.runner import Run, run_case
 from node.raft import Raft
 from node.raft.errors import TransferError
 from tests.round_orders import as_listed
-from tests.unit.bench.round_engine.test_runner import case_of
+from tests.unit.bench.round_engine.test_runner import FAILING, case_of
 
 NAME = "no leader after cut"
 
@@ -63,6 +63,15 @@ def test_an_outage_that_is_set_aside_ends_its_case_at_once(
     run, _ = play_stuck(set_aside=(NAME,))
     assert (str(run.decisive.situation), len(run.coverage.rounds)) == (NAME, 1)
     assert not list(run.stored.evidence().records(EndingBegan))
+
+
+def test_an_invalid_is_reported_before_the_ending_of_its_case(tmp_path: Path) -> None:
+    search = SearchContext(as_listed)
+    case = case_of(FAILING, flaw="ack_on_append")
+    run = run_case(case, runs=tmp_path, world="simulated", visibility=Visibility.BLACK_BOX, search=search)
+    proof, ending = search.events[-2:]
+    assert (run.verdict, proof.verdict, ending.activity) == (Verdict.INVALID, Verdict.INVALID, "the ending")
+    assert proof.finding
 
 
 @pytest.mark.parametrize("refusals", [4, 1000])

@@ -165,6 +165,12 @@ def test_a_search_that_is_interrupted_after_a_violation_says_so_and_is_not_valid
     assert "seed 0" in search.result.why_too_little
 
 
+def test_an_invalid_that_the_final_reads_rename_is_found_once(search: Search) -> None:
+    search.proven["lost write or stale read"] = CaseEvent(0, "the checks", Verdict.INVALID)
+    play(search, [[Finding("linearizable", Verdict.INVALID, "a lost write")]])
+    assert (search.has_stopped, search.found) == (True, {"lost write or stale read"})
+
+
 def test_a_slow_search_is_advised_to_go_on_for_longer(search: Search) -> None:
     search.result.rounds_played = {spec.name: (1, 120.0) for spec in search.space.rounds[:-12]}
     assert search.result.how_to_go_on == "go on with --resume --for 30m"
