@@ -23,6 +23,8 @@ VARYING = re.compile(r"\d{8}T\d{6}Z[\w-]*|\b[0-9a-f]{12,}\b|\d+|[-=_]{3,}|(?<![\
 """IDs of runs, digests, numbers, rules as wide as the terminal, and absolute paths."""
 PROGRESS = re.compile("(exploring|shrinking|replaying)[:, ]")
 EVENT_OR_NOTE = re.compile(r" +(\d+\.\d{4} |note: )")
+ADVICE = re.compile(r"(?<=^  \d\.) .*")
+"""The text of a search's numbered advice, which depends on what the machine can do."""
 
 
 def pages_with(marker: str) -> list[str]:
@@ -67,6 +69,6 @@ def outline(lines: list[str]) -> list[str]:
     beginnings = []
     for line in lines:
         if line.strip() and not PROGRESS.match(line) and not EVENT_OR_NOTE.match(line):
-            words = re.sub(r"\S+/\S+", "PATH", VARYING.sub("0", line)).split()
+            words = re.sub(r"\S+/\S+", "PATH", VARYING.sub("0", ADVICE.sub("", line))).split()
             beginnings.append(" ".join(word.removesuffix("s") for word in words[:4]))
     return beginnings

@@ -19,7 +19,12 @@ from tests.live.commands.test_commands import terminal_in, with_cluster
 
 
 @pytest.mark.parametrize("page", pages_with("live"))
-def test_examples_print_what_is_shown(page: str, tmp_path: Path, toxiproxy: Path) -> None:
+def test_examples_print_what_is_shown(
+    page: str, tmp_path: Path, toxiproxy: Path, request: pytest.FixtureRequest
+) -> None:
+    if any(arguments[0] == "clock" for arguments, _ in commands(page, "live")):
+        request.getfixturevalue("clock_jumps")
+
     def prints(arguments: list[str], shown: list[str]) -> bool:
         return not missing_lines(shown, terminal.run(*arguments).stdout)
 

@@ -77,6 +77,7 @@ def test_an_operators_command_is_awaited_and_becomes_a_step(terminal: Terminal) 
     assert """'echo second; exit 7', f"{{client:{leader}}}"]).wait_for_exit() == 7""".replace("'", '"') in test
 
 
+@pytest.mark.usefixtures("clock_jumps")
 def test_commands_take_an_application_and_become_a_test(terminal: Terminal) -> None:
     terminal.environment["OF_UP"] = "1"
     with_cluster(terminal)

@@ -14,7 +14,6 @@ from bench.cluster.scenario import Scenario
 from bench.runs.runner import run_scenario
 from faults.errors import UserError
 from faults.kinds import ClockJump, Shutdown
-from faults.processes import wall_clock
 from tests.live.clusters import unopened
 from tests.plans import plan
 
@@ -53,10 +52,8 @@ def hours_off(cluster: Cluster, node: str) -> set[int]:
     return {round((wall_s - time.time()) / 3600) for wall_s in clocks["wall"]}
 
 
+@pytest.mark.usefixtures("clock_jumps")
 def test_clock_offsets_add_up_survive_restarts_and_end(system: str, tmp_path: Path, toxiproxy: Path) -> None:
-    if reason := wall_clock.why_unavailable():
-        assert "no effect" not in reason
-        pytest.skip(reason)
     with unopened(plan(2, system=system), tmp_path / "runs", toxiproxy) as cluster, cluster:
         cluster.pause("n1")
         with cluster.inject(ClockJump("n1", 2 * 3600)):
@@ -82,9 +79,8 @@ open("unmapped", "wb").write(os.read(reader, 9))
 """
 
 
+@pytest.mark.usefixtures("clock_jumps")
 def test_a_clock_jump_that_misses_a_process_is_unknown(system: str, tmp_path: Path) -> None:
-    if reason := wall_clock.why_unavailable():
-        pytest.skip(reason)
     (tmp_path / "server.py").write_text(WITHOUT_VDSO + SERVER)
 
     def play(cluster: Cluster) -> None:
