@@ -17,7 +17,9 @@ WINDOW_S = 5.0
 IDLE = 0.7
 """The share of the cores' time below which a cluster is added."""
 BUSY = 0.93
-"""The share of the cores' time above which a cluster is dropped."""
+"""The share of the cores' time above which a cluster beyond one for each core is dropped."""
+OVERLOADED = 1.4
+"""The `busy_share` above which any cluster but the last is dropped. That is a load average of 3.5 per core."""
 MAX_LOAD_PER_CORE = 2.5
 """A load average that counts as fully busy, because at 4 a run doubts its outages. Bursts cause it before the CPU."""
 SPARE_BYTES = 3 << 30
@@ -42,13 +44,13 @@ def most_clusters() -> int:
 def busy_share() -> float:
     """Return the share of the usable cores that all programs have used since the last call.
 
-    A high load average counts as busy too, and so does a lack of memory.
+    A high load average counts as busy too, and so does a lack of memory. Both can give more than 1.
     """
     all_cores = os.cpu_count() or 1
     busy = psutil.cpu_percent() / 100 * all_cores / usable_cores()
     if busy > IDLE:  # The load average lags by a minute, so it says nothing once the cores are idle.
-        busy = max(busy, min(1.0, os.getloadavg()[0] / all_cores / MAX_LOAD_PER_CORE))
-    return busy if psutil.virtual_memory().available > SPARE_BYTES else 1.0
+        busy = max(busy, os.getloadavg()[0] / all_cores / MAX_LOAD_PER_CORE)
+    return busy if psutil.virtual_memory().available > SPARE_BYTES else 2 * OVERLOADED
 
 
 class ClusterCount:
@@ -83,9 +85,10 @@ class ClusterCount:
         self._measured_s = self._clock()
         # A cluster is idle while its round waits for a timeout, so a short lull leaves no room for another.
         self._last_minute += (self._busy - self._last_minute) * WINDOW_S / 60
-        if self._busy > BUSY:
+        has_room = self._count < self._usual or self._last_minute < IDLE
+        if self._busy > (BUSY if running > self._usual else OVERLOADED):
             self._count = max(1, running - 1)  # A dropped cluster runs on until its case ends, and counts until then.
-        elif max(self._busy, self._last_minute) < IDLE:
+        elif self._busy < IDLE and has_room:
             self._count = min(self._count + 1, self._most)
         else:
             return

@@ -256,10 +256,10 @@ def test_a_fault_that_the_system_cannot_have_is_not_required(tmp_path: Path) -> 
     assert result_of(space, ("crash", "pause", "cut"), REACHED).verdict is Verdict.VALID
 
 
-@pytest.mark.parametrize(("share_per_cluster", "expected"), [(0.01, 8), (0.18, 4), (0.4, 2), (2.0, 1)])
+@pytest.mark.parametrize(("share_per_cluster", "expected"), [(0.01, 8), (0.18, 4), (0.4, 2), (0.6, 2), (2.0, 1)])
 def test_clusters_are_added_until_the_cores_are_nearly_busy(share_per_cluster: float, expected: int) -> None:
     now_s, count = 0.0, 0
-    capacity = ClusterCount(8, lambda: min(1.0, count * share_per_cluster), lambda: now_s)
+    capacity = ClusterCount(8, lambda: count * share_per_cluster, lambda: now_s)
     for _ in range(40):
         count, now_s = capacity(count), now_s + WINDOW_S
     assert count == expected
@@ -291,6 +291,16 @@ def test_a_short_lull_on_a_busy_machine_adds_no_cluster() -> None:
         now_s, share = now_s + WINDOW_S, measured
         counts.append(capacity(counts[-1] if counts else 0))
     assert counts[0] == counts[44] < counts[-1]
+
+
+def test_a_search_returns_to_one_cluster_for_each_core_as_soon_as_an_overload_is_over() -> None:
+    now_s, share = 0.0, 0.0
+    counts = [2]
+    capacity = ClusterCount(8, lambda: share, lambda: now_s)
+    for measured in [2.0] * 20 + [0.5] * 2:
+        now_s, share = now_s + WINDOW_S, measured
+        counts.append(capacity(counts[-1]))
+    assert (counts[20], counts[-1]) == (1, 2)
 
 
 def test_files_are_damaged_only_if_the_system_promises_to_notice() -> None:
