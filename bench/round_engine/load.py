@@ -1,6 +1,6 @@
 """The clients that run through all rounds of a case.
 
-Each node has a fast writer and reader whose timeout follows the measured latency, so that they notice a change at once.
+Each node has a fast writer and fast readers. Their timeout follows the latency, so that they notice a change at once.
 A slow writer, reader and client of the workload have the full timeout, so that their requests outlast a short fault.
 `bench.round_engine.keys` says what the writers write.
 """
@@ -24,6 +24,8 @@ WRITES_PER_S = 40
 """About the rate of all fast writers together. Every write lengthens the checks, and the nodes share a few cores."""
 READS_PER_S = 160
 """The most for all fast readers together. A stale read is possible only briefly, so they outnumber the writers."""
+READERS = 2
+"""The fast readers of each node. Their reads overlap when it is slow, and many systems merge overlapping reads."""
 SLOW_RATE = Rate(0.6, retry_s=2.5)
 """The slow clients need only keep a request open during each fault."""
 WORKLOAD_RATE = Rate(0.15, retry_s=1)
@@ -311,9 +313,9 @@ class BackgroundClients:
             clients = [self.writer()]
             pause_s = 1.5 * node_count / writes_per_s
         else:
-            clients = [self._reader_on(*group.nodes)]
+            clients = [self._reader_on(*group.nodes) for _ in range(READERS)]
             # The readers pause for longer if the system is slow, but never for longer than the writers.
-            pause_s = max(node_count / READS_PER_S, min(node_count / WRITES_PER_S, 2 * self._latency_s))
+            pause_s = READERS * max(node_count / READS_PER_S, min(node_count / WRITES_PER_S, 2 * self._latency_s))
         return self.start(clients, group.nodes, Rate(pause_s), self.timeout_s)
 
     # Single requests
