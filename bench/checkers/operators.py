@@ -43,6 +43,8 @@ def _outages(requests: Sequence[Operation], evidence: Evidence) -> Iterator[Outa
         lasted_s = min(last.completed_s, busy_s) - since_s
         if lasted_s < recovery_deadline_s(evidence.settings) or _has_succeeded(tries, evidence):
             continue
+        if _has_missed_the_leader(tries, evidence):
+            continue
         function = last.request.function
         result = "was accepted, but the leader stayed" if last.ok else f"ended with: {last.reason}"
         reason = f"in an idle cluster without faults, {counted(len(tries), 'request')} to {function} had no effect"
@@ -60,6 +62,13 @@ def _outages(requests: Sequence[Operation], evidence: Evidence) -> Iterator[Outa
             advice=(f'if the system or its description cannot do that, add unsupported = ["{function}"]',),
         )
         yield Outage(finding, math.inf)
+
+
+def _has_missed_the_leader(tries: Sequence[Operation], evidence: Evidence) -> bool:
+    """Return whether all went to followers, which may refuse them."""
+    statuses = (status for status in evidence.records(Status) if status.at_s <= tries[-1].completed_s)
+    leaders = [status.node for status in statuses if status.role == "Leader"]
+    return all(op.response.redirect_to or (leaders and op.node != leaders[-1]) for op in tries)
 
 
 def _has_succeeded(tries: Sequence[Operation], evidence: Evidence) -> bool:

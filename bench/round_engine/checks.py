@@ -60,8 +60,10 @@ class CaseChecks:
         # On busy cores a check mostly waits for its turn, which costs nothing. In the simulator it takes no time.
         spent_s = min(time.thread_time() - cpu_s, self._backend.now_s - since_s)
         self._due_s = since_s + spent_s / CHECK_SHARE
-        for found in self._violations[:1] if self.verdict is Verdict.INVALID else self._violations:
+        for found in self._violations:
             self._report_violation(found)
+            if found.verdict is Verdict.INVALID:  # The others are likely to be its consequences.
+                break
 
     def needs_remedies(self, given_up: EndingFinished) -> bool:
         """Return whether to find out what ends a stall. A search does so only for the first violation of each name."""
@@ -83,8 +85,6 @@ class CaseChecks:
             return
         self._first_of_search.add(name)
         may_be_expected = found.verdict is Verdict.OUTAGE and limits_outages(self._backend.expected)
-        may_be_set_aside = found.anomaly is Anomaly.LOST_OR_STALE and any(
-            other.startswith((Anomaly.LOST_WRITE, Anomaly.STALE_READ)) for other in search.set_aside
-        )
-        if not (may_be_expected or may_be_set_aside):  # Only the ending decides those.
+        may_be_set_aside = found.anomaly and any(other.startswith(tuple(Anomaly)) for other in search.set_aside)
+        if not (may_be_expected or may_be_set_aside):  # Only the ending decides those, and it may rename an anomaly.
             search.report(CaseEvent(self._backend.plan.seed, "the checks", found.verdict, 0.0, finding=name))

@@ -15,7 +15,7 @@ from bench.runs.runner import Run, run_case
 from node.raft import Raft
 from node.raft.errors import TransferError
 from tests.round_orders import as_listed
-from tests.unit.bench.round_engine.test_runner import FAILING, case_of
+from tests.unit.bench.round_engine.test_runner import FAILING, case_of, write_rounds
 
 NAME = "no leader after cut"
 
@@ -90,6 +90,20 @@ def test_a_transfer_that_never_succeeds_in_an_idle_cluster_is_an_outage(
     run = play(SearchContext(as_listed), tmp_path, "leadership_transfer[healthy]")
     violations = [str(finding.situation) for finding in run.findings if finding.verdict.is_violation]
     assert violations == (["no transfer in an idle cluster"] if refusals > 4 else [])
+
+
+def test_a_follower_may_refuse_an_operators_request_for_ever(tmp_path: Path) -> None:
+    run = run_case(case_of("refused"), runs=tmp_path, world="simulated", round_file=write_rounds(tmp_path))
+    assert run.coverage.reached
+    assert run.verdict is Verdict.VALID
+
+
+def test_an_invalid_that_may_turn_out_to_be_set_aside_is_not_reported_early(tmp_path: Path) -> None:
+    search = SearchContext(as_listed, set_aside=("lost write after cut",))
+    case = case_of(FAILING, flaw="ack_on_append")
+    run = run_case(case, runs=tmp_path, world="simulated", visibility=Visibility.BLACK_BOX, search=search)
+    assert run.verdict is Verdict.INVALID
+    assert not any(event.finding for event in search.events)
 
 
 @pytest.mark.parametrize("is_alone", [False, True])

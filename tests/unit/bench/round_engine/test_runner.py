@@ -31,7 +31,7 @@ from tests.marks import long_except
 from tests.round_orders import as_listed
 
 OWN_ROUNDS = '''
-from bench.api import Pause, fault_round
+from bench.api import Leave, Pause, fault_round
 
 @fault_round(needs=["pause"], sources="mydb#1")
 def harmless(cluster, context):
@@ -66,6 +66,16 @@ def hopeless(cluster, context):
     """Wait for a state that never comes."""
     harmless(cluster, context)
     cluster.wait_until(bool, "two nodes lead", 0.1)
+
+@fault_round(needs=["leave", "leader"])
+def refused(cluster, context):
+    """Ask a follower again and again for what only the leader does."""
+    asked, leaving = context.divide().followers[:2]
+    with context.load.paused():
+        for _ in range(4):
+            assert not cluster.client(asked).call(Leave(leaving)).ok
+            cluster.wait(cluster.default_timeout_s)
+    context.observe("the follower refuses")
 
 @fault_round(needs=["pause"], place="last")
 def once(cluster, context):
