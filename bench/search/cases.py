@@ -43,7 +43,10 @@ SIMULATED_NODES = 5
 SIZES = (3, 3, 5, 3, 3, 4, 3)
 """The sizes of live clusters, which seeds take in turn."""
 FULL_DISK_EVERY = 4
-"""A disk that can fill up slows every write. So few clusters have one."""
+"""A disk that can fill up slows every write. So few clusters have one, and those have the smallest size.
+
+With five nodes that reconnect in a partition, the bench has served the writes so slowly that it caused an outage.
+"""
 WRITERS = (6, 6, 12, 32)
 """Choices for `LoadSize.writers`."""
 VALUE_BYTES = (0, 600, 5000)
@@ -133,11 +136,19 @@ class SearchSpace(NamedTuple):
             case = msgspec.structs.replace(case, body=schedule)
         return case.with_patience(self.patience).with_disk(self.disk)
 
+    def _size_of(self, seed: int) -> int:
+        return self.sizes[seed % len(self.sizes)]
+
+    def _can_fill_disk(self, seed: int) -> bool:
+        """Return whether the seed is the last one with the smallest size in its group of `FULL_DISK_EVERY`."""
+        rest = range(seed, seed - seed % FULL_DISK_EVERY + FULL_DISK_EVERY)
+        return [other for other in rest if self._size_of(other) == min(self.sizes)] == [seed]
+
     def _live_case(self, seed: int) -> Case:
         rng = random.Random(f"{seed}/life")  # Another text would give every seed another case.
-        size = self.sizes[seed % len(self.sizes)]
+        size = self._size_of(seed)
         rounds = fitting(self.rounds, size)
-        if seed % FULL_DISK_EVERY != FULL_DISK_EVERY - 1:
+        if not self._can_fill_disk(seed):
             rounds = fitting(rounds, size, ["full_disk"]) or rounds
         return Case(
             system=str(self.system),

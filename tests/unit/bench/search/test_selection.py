@@ -66,6 +66,12 @@ def test_the_seed_decides_the_rounds_and_their_order() -> None:
     )
 
 
+def test_only_the_smallest_clusters_have_a_disk_that_can_fill_up() -> None:
+    bodies = [rounds_of(space_of().case_of(seed)) for seed in range(28)]
+    can_fill = [body for body in bodies if any("full_disk" in ROUNDS[planned.name].needs for planned in body.rounds)]
+    assert ({body.nodes for body in can_fill}, {body.nodes for body in bodies}) == ({3}, {3, 4, 5})
+
+
 def searched(space: SearchSpace, first_seed: int, cases: int = 7) -> list[list[str]]:
     """Return the rounds that each case of a search plays, if it has time for fourteen and its last one."""
     search = SearchContext(order=Order(space.rounds))
