@@ -279,7 +279,7 @@ def _where_to_look(search: Search, kind: str) -> str:
     run = search.result.failures[kind].run
     if run is None:
         return f"replay: {replay_command(search.result, kind, search.world.round_file)}"
-    label = f"report of {kind}" if kind in search.proven else "report"
+    label = f"report of {kind}" if search.proven else "report"
     return f"{label}: {terminal.relative_path(run.stored.report)}"
 
 

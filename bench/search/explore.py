@@ -76,6 +76,7 @@ class Search:
         self.result.save(world.runs)
 
         self.done_earlier = self.result.done
+        self._violated_earlier = self.result.violated
         self.to_run = () if self.has_stopped else difference(self.result.seeds, self.done_earlier)
         self.activities = Activities(dict(self.result.rounds_played))
         self.totals = Totals()
@@ -95,10 +96,12 @@ class Search:
 
     @property
     def found(self) -> set[str]:
-        """The names of the violations so far. The INVALID that has ended the search keeps its first name here."""
-        if self.has_stopped and any(event.verdict == Verdict.INVALID for event in self.proven.values()):
-            return set(self.proven)
-        return {*self.proven, *self.result.kinds}
+        """The names of the violations so far. An INVALID keeps its first name, which the final reads may change."""
+        announced = {event.seed for event in self.proven.values() if event.verdict == Verdict.INVALID}
+        failures = self.result.failures
+        invalid = (kind for kind in self.result.kinds if failures[kind].finding.verdict is Verdict.INVALID)
+        renamed = {kind for kind in invalid if failures[kind].case.seed in announced}
+        return {*self.proven, *(set(self.result.kinds) - renamed)}
 
     @property
     def has_only_earlier_cases(self) -> bool:
@@ -132,6 +135,7 @@ class Search:
                 for result in results:
                     self.result.add(result)
                     self.totals.add(result)
+                    self._replace_proofs(result)
                     workers.events.extend(self._penalties(result))
                 if len(self.result.failures) > known_kinds or time.monotonic() > saved_s + SAVE_EVERY_S:
                     self.result.save(self.world.runs)
@@ -146,6 +150,13 @@ class Search:
             if self.result.done:
                 self.result.reported = self.result.seeds
             self.result.save(self.world.runs)
+
+    def _replace_proofs(self, result: CaseResult) -> None:
+        """Let the verdict of a case replace what it had reported. A pass does not undo an earlier command's proof."""
+        seed = ranges_of([result.case.seed])
+        if result.is_decided:
+            settled = seed if result.violation else difference(seed, self._violated_earlier)
+            self.result.violated = difference(self.result.violated, settled)
 
     def _penalties(self, result: CaseResult) -> list[CaseEvent]:
         """Charge time to the families of rounds that have given a finding, so that they make room for the others."""

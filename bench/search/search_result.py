@@ -64,7 +64,7 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     unknown: Ranges = ()
     """The seeds that ran without a verdict. A resumed search tries them again."""
     violated: Ranges = ()
-    """The seeds whose live case showed a violation while it ran. An interruption keeps it out of `failures`."""
+    """The seeds whose live case showed a violation while it ran, but was interrupted or ended without a verdict."""
     reported: Ranges = ()
     """The seeds of the shards that ended with at least one seed done."""
     failures: dict[str, CaseResult] = {}
@@ -103,12 +103,12 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
 
     @property
     def why_too_little(self) -> str:
-        """Why the system has been tested too little to be VALID, or "" if that is not so."""
+        """Why the system has been tested too little to be VALID, or which violation the result lacks, or ""."""
+        if self.violated:
+            seed, _ = self.violated[0]
+            return f"the case of seed {seed} had a violation, but got no verdict; find its run with: {PROGRAM} runs"
         if self.kinds:
             return ""
-        if cut_short := difference(self.violated, union(self.done, self.unknown)):
-            seed, _ = cut_short[0]
-            return f"the case of seed {seed} had a violation when it was interrupted; find its run with: {PROGRAM} runs"
         if self.lacks_verdicts:
             return "too little was tested: more than a quarter of the cases have no verdict"
         rounds = self.space.rounds
