@@ -77,8 +77,12 @@ def select_rounds(names: Sequence[str], known: Mapping[str, Round], promised: Co
     return [round_ for name, round_ in known.items() if name in wanted - excluded]
 
 
-def _matching(patterns: Iterable[str], known: Mapping[str, Round]) -> set[str]:
+def _matching(patterns: Sequence[str], known: Mapping[str, Round]) -> set[str]:
     """Return the names of the rounds that match. Raises UserError for a pattern that matches none."""
+    for pattern in patterns:
+        if pattern not in known and (name := pattern.rpartition("+")[2].strip()) in CIRCUMSTANCES:
+            advice = f"leave it out with -{name}, or replay a case that has it (docs/guides/rounds.md#circumstances)"
+            raise UserError(f"cannot select {name}: the search draws the circumstances; {advice}")
     listing = f"{PROGRAM} list, or add your own file: --rounds FILE.py"
     return {round_.name for pattern in patterns for round_ in find(pattern, among=known, kind="round", listing=listing)}
 

@@ -169,6 +169,7 @@ def test_the_summary_of_a_resumed_search_has_its_earlier_violations(tmp_path: Pa
         ("--rounds two_votes --faults -pause", "no round is left"),
         ("--faults cut,-cut", "leaves no fault"),
         ("--rounds -two_vote", "there is no round 'two_vote'; did you mean two_votes"),
+        ("--rounds two_votes+then_lead", "cannot select then_lead: the search draws the circumstances"),
         ("--rounds two_votes --world simulated", "--rounds is for real processes"),
     ],
 )
