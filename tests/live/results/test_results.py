@@ -299,7 +299,11 @@ def test_a_stall_is_an_outage_although_the_time_limit_ends_the_longer_wait(
         pass_time = cluster.backend.pass_time
         monkeypatch.setattr(cluster.backend, "pass_time", pass_time_until_stalled)
 
-    assert_outage(run_toy(tmp_path, play, keys=IMPATIENT), "late", "cut short")
+    # The final reads get only one try here, which a busy machine can fail. So their verdict may rightly be UNKNOWN.
+    run = run_toy(tmp_path, play, keys=IMPATIENT)
+    finding = finding_of(run, "service_recovers")
+    assert (run.verdict, finding.rule, finding.nodes) == (Verdict.OUTAGE, "late", ("n3",)), explain(run.stored)
+    assert "cut short" in finding.reason
 
 
 @pytest.mark.parametrize(("mode", "rule"), [("wedged", "only after a restart"), ("refuses", "never")])
