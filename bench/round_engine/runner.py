@@ -146,7 +146,9 @@ class RoundRunner:
             checks.report(planned.name, pair=planned.pair if planned.circumstance else "")
             since_s = self._cluster.now_s
             missed = self.play(planned, rounds[planned.name], checks if search else None)
-            checks.report(planned.name, self._cluster.now_s - since_s)
+            # The search charges a round for its finding. With the wait for an outage too, it would hardly play again.
+            has_stalled = bool(missed) and checks.verdict is Verdict.OUTAGE
+            checks.report(planned.name, 0.0 if has_stalled else self._cluster.now_s - since_s)
             self._backend.lookout.look()
             if missed or self.why_not_serving:
                 checks.run()

@@ -32,8 +32,11 @@ CHUNK_CPU_S = 2.0
 """The CPU time of a task of simulated seeds: long against the cost of sending it, and little to lose with a worker."""
 SAVE_EVERY_S = 5.0
 """The progress that a search loses at most if it is killed, apart from the cases in flight."""
-FINDING_S = 30.0
-"""The time for which each finding counts in the order of rounds, times their weight: that of five plays."""
+FINDING_S = 5.0
+"""The time for which each finding counts in the order of rounds, times their weight.
+
+On two cores, their family then rests for about four minutes. It must come back, because another bug may be behind.
+"""
 MAX_UNKNOWN_AT_START = 10
 """After this many cases without any verdict, the cause is the setup and not bad luck."""
 

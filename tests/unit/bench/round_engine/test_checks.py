@@ -49,6 +49,7 @@ def test_a_new_outage_is_reported_before_its_round_has_ended_and_gets_all_remedi
     run, search = play_stuck()
     assert [event.finding or event.activity for event in search.events[:3]] == ["longer_log", NAME, "longer_log"]
     assert (str(run.decisive.situation), outcomes(run)) == (NAME, [StallOutcome.RESTART_DID_NOT_HELP])
+    assert search.plays()["longer_log"] == (1, 0.0), "the wait for the outage is not the round's time"
 
 
 def test_a_known_outage_gets_no_remedies(play_stuck: Callable[..., tuple[Run, SearchContext]]) -> None:

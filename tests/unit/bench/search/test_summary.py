@@ -245,6 +245,32 @@ def test_a_resumed_search_goes_on_with_other_rounds(tmp_path: Path) -> None:
     assert len(set(played)) == len(played) >= 9
 
 
+class FirstRoundFails(Live):
+    """A world in which each case plays one round for 4 s, and that of seed 0 has an outage in `power_loss`."""
+
+    def run(self, case: Case) -> CaseResult:
+        assert self.search is not None
+        assert isinstance(case.body, Rounds)
+        order = self.search.order(case.body, case.seed, lambda: True, self.search.plays)
+        planned = next(planned for planned in order if ROUNDS[planned.name].place == "any")
+        finding = PASSED
+        if case.seed == 0:
+            planned = PlannedRound("power_loss", 0)
+            finding = Finding("liveness", Verdict.OUTAGE, "no writes", at_s=3, since_s=1)
+        self.search.report(CaseEvent(case.seed, planned.name))
+        self.search.report(CaseEvent(case.seed, planned.name, seconds=4))
+        coverage = Coverage(rounds=(RoundEnded(4, 0, planned),))
+        return CaseResult.of(case, Run("case", self.runs, (finding,), 4, None, coverage))
+
+
+def test_a_round_that_gave_a_finding_rests_and_then_plays_again(tmp_path: Path) -> None:
+    space = SearchSpace(system=SystemSpec.parse("etcd")).with_rounds(ROUNDS.values(), nodes=3)
+    workers = this_process()
+    list(Search(space, FirstRoundFails(tmp_path), ((0, 199),)).run(workers))
+    plays = [event.seed for event in workers.events if event.activity == "power_loss" and event.seconds is None]
+    assert 70 < plays[1] < 200  # Two cores play about 200 rounds in ten minutes.
+
+
 def test_caveats_stay_on_the_screen_and_only_verbose_lists_rounds_and_gaps(search: Search) -> None:
     coverage = replace(COVERAGE, writes=10, verified_writes=4, notes=("n1 leaks descriptors",))
     summary = play(search, [[PASSED], [Finding("outcome", Verdict.UNKNOWN, "n3 is stuck")]], coverage)
