@@ -24,7 +24,7 @@ from bench.core.history import History, HistoryRecord
 from bench.core.operations import Operation, Request
 from bench.core.status import UNKNOWN_ROLE, NodeStatus, leader_among
 from bench.core.timeline import Occasion, Record, StacksDumped, Timeline
-from bench.core.workload import FULL_SPEED, ClientState, OpGenerator, Rate, Workload, until_done
+from bench.core.workload import FULL_SPEED, ClientGenerator, ClientState, Rate, Workload, until_done
 from bench.text.phrases import Blockers, no_node_has_role
 from faults.disk.file_calls import FileCall
 from faults.kinds.base import ANY, ROLES, Trigger
@@ -375,7 +375,7 @@ class Backend(abc.ABC):
         """Send a request as `client` and wait for the outcome."""
 
     def client_group(
-        self, generators: Iterable[OpGenerator], nodes: Sequence[str], rate: Rate = FULL_SPEED, timeout_s: float = 0
+        self, generators: Iterable[ClientGenerator], nodes: Sequence[str], rate: Rate = FULL_SPEED, timeout_s: float = 0
     ) -> ClientGroup:
         """Create one background client per generator. Each runs until it is stopped or its generator ends.
 

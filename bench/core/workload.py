@@ -31,6 +31,8 @@ request, so other clients must not wait for it. Example::
             if read.ok:
                 yield Cas("counter", str(int(read.value or 0) + 1), read.modify_index or 0)
 """
+ClientGenerator = Generator[Request | Callable[[], Request], Operation, None]
+"""An `OpGenerator` that may also yield a function, which chooses the request after the client's pause."""
 NextRead = Callable[[Operation], Request | None]
 Unread = Callable[[Evidence, Collection[str], float], Sequence[Request]]
 """A pure function of the evidence, some nodes and a time: see `Workload.unread`."""
@@ -175,16 +177,20 @@ FULL_SPEED = Rate()
 class ClientState:
     """A client's number, generator and current node. The client moves to the next node after a retryable error."""
 
-    def __init__(self, number: int, generator: OpGenerator, nodes: Sequence[str], first: int = 0) -> None:
+    def __init__(self, number: int, generator: ClientGenerator, nodes: Sequence[str], first: int = 0) -> None:
         self.number = number
         self._generator = generator
         offset = first % len(nodes)
         self._nodes = itertools.cycle([*nodes[offset:], *nodes[:offset]])
         self.node = next(self._nodes)
-        self.next_request: Request | None = next(generator, None)
-        """None once the generator has ended."""
+        self._next = next(generator, None)
         self.acknowledged = 0
         """Number of acknowledged writes and admin requests."""
+
+    @property
+    def next_request(self) -> Request | None:
+        """The request to send now, or None once the generator has ended."""
+        return self._next() if callable(self._next) else self._next
 
     def on_response(self, operation: Operation) -> None:
         """Process the completed operation, and choose the next request and node."""
@@ -194,9 +200,9 @@ class ClientState:
         elif not operation.is_final:
             self.switch_node()
         try:
-            self.next_request = self._generator.send(operation)
+            self._next = self._generator.send(operation)
         except StopIteration:
-            self.next_request = None
+            self._next = None
 
     def switch_node(self) -> None:
         self.node = next(self._nodes)

@@ -16,7 +16,7 @@ from bench.backend.protocol import ClientGroup
 from bench.cluster.cluster import Cluster
 from bench.core.case import LoadSize
 from bench.core.operations import TakeSnapshot
-from bench.core.workload import FULL_SPEED, OpGenerator, Rate, Workload, until_done
+from bench.core.workload import FULL_SPEED, ClientGenerator, OpGenerator, Rate, Workload, until_done
 from bench.round_engine.keys import Keys
 from faults.arguments import converts_method_arguments
 
@@ -226,7 +226,9 @@ class BackgroundClients:
 
     # Starting and stopping
 
-    def start(self, clients: list[OpGenerator], nodes: Sequence[str], rate: Rate, timeout_s: float = 0) -> ClientGroup:
+    def start(
+        self, clients: Sequence[ClientGenerator], nodes: Sequence[str], rate: Rate, timeout_s: float = 0
+    ) -> ClientGroup:
         """Start clients on these nodes. With `timeout_s` they are fast ones, which begin at different times."""
         group = self._backend.client_group(clients, nodes, rate, timeout_s)
         group.start(at_once=not timeout_s)
@@ -306,6 +308,7 @@ class BackgroundClients:
         node_count = len(self.nodes)
         # A workload without a read of one key must read every write at the end, so it writes less.
         writes_per_s = WRITES_PER_S if self._workload.read else WRITES_PER_S / 2
+        clients: list[ClientGenerator]
         if group.is_roaming:
             clients = [self.writer() for _ in range(self._size.writers - node_count)]
             pause_s = 2 * len(clients) / writes_per_s
@@ -376,10 +379,12 @@ class BackgroundClients:
         """Return the requests of a writer of `Keys`, or the workload's own if it has no single write."""
         return self._keys.writer(value_bytes) if self._workload.write else self.workload_client()
 
-    def _reader_on(self, node: str) -> OpGenerator:
+    def _reader_on(self, node: str) -> ClientGenerator:
         """Yield reads of the newest write, and after each that succeeds one of the keys to review."""
-        while read := self._workload.read:
-            newest = yield read(self._keys.newest)
+        read = self._workload.read
+        while read:
+            # A key chosen before the reader's pause would be old enough for a node that lags only a little.
+            newest = yield lambda: read(self._keys.newest)
             if not newest.ok:
                 continue
             if key := next(self._to_review.get(node, iter(())), None):

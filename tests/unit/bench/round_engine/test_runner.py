@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import math
 import re
+from collections import defaultdict
 from pathlib import Path
 
 import pytest
@@ -142,6 +143,21 @@ def test_the_load_reaches_every_node_and_also_deletes_and_compares(tmp_path: Pat
     assert {type(op.request) for op in load if op.ok} == {Put, Get, Delete, Cas, GetAll}
     for kind in Put, Get:
         assert {op.node for op in load if isinstance(op.request, kind)} == {"n1", "n2", "n3"}
+
+
+def test_the_readers_choose_the_newest_write_at_the_moment_of_their_request(played: Run) -> None:
+    newest: tuple[str, ...] = ()
+    is_for_newest = defaultdict(list)
+    history = played.stored.evidence().history
+    reads = [(op.invoked_s, op) for op in history if isinstance(op.request, Get)]
+    writes = [(op.completed_s, op) for op in history if isinstance(op.request, Put | Cas | Delete) and op.ok]
+    for _, op in sorted([*writes, *reads], key=lambda event: event[0]):
+        if isinstance(op.request, Get):
+            is_for_newest[op.client].append(op.request.objects == newest)
+        else:
+            newest = op.request.objects
+    busiest = max(is_for_newest.values(), key=len)
+    assert sum(busiest) > 0.8 * len(busiest)  # The others review older keys.
 
 
 def test_the_ending_reads_unknown_writes_too_and_again_after_a_restart_of_all_nodes(played: Run) -> None:

@@ -27,7 +27,7 @@ from bench.core.evidence import Evidence
 from bench.core.operations import Access, Outcome
 from bench.core.schedule import AnyAction, Clients, Schedule
 from bench.core.verdict import Check, Finding, Verdict, Visibility
-from bench.core.workload import FULL_SPEED, OpGenerator, Rate
+from bench.core.workload import FULL_SPEED, ClientGenerator, Rate
 from bench.report.page import page
 from bench.report.run_view import view_of
 from bench.report.terminal import explain
@@ -186,7 +186,7 @@ class FullDiskWorkers(SimulatedClientGroup):
 
 class FullDiskBackend(SimulatedBackend):
     def client_group(
-        self, generators: Iterable[OpGenerator], nodes: Sequence[str], rate: Rate = FULL_SPEED, timeout_s: float = 0
+        self, generators: Iterable[ClientGenerator], nodes: Sequence[str], rate: Rate = FULL_SPEED, timeout_s: float = 0
     ) -> SimulatedClientGroup:
         return FullDiskWorkers(self.world, [], rate=rate, resolve=self.resolve)
 
