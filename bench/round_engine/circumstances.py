@@ -114,10 +114,10 @@ def node_away(cluster: RoundCluster, context: RoundContext) -> Iterator[None]:
 
 @circumstance("delay")
 def late_link(cluster: RoundCluster, context: RoundContext) -> Iterator[None]:
-    """One link to or from the leader delivers everything late, by an eighth of the time of an election."""
+    """One link to or from the leader delivers everything late, but before an election or a fast client's timeout."""
     sides = context.divide()
     source, target = context.rng.sample([sides.leader, sides.followers[0]], 2)
-    latency_ms = round(1000 * context.election_s / 8)
+    latency_ms = round(1000 * min(context.election_s / 8, context.load.timeout_s / 3))
     with cluster.inject(Delay(sources=(source,), targets=(target,), both_ways=False, latency_ms=latency_ms)):
         cluster.wait(context.election_s, until=lambda: cluster.has_hit([Link(source, target)]))
         yield
