@@ -22,6 +22,8 @@ GO_TOOLCHAINS = {"go build": None, f"go build with {go_build.GO_TOOLCHAIN}": go_
 """The toolchain of each attempt. The second is for a release that needs a newer Go than the installed one."""
 VERSION_TIMEOUT_S = 10
 """The time limit of the command that prints the version. A run can do without the version."""
+TIME_OF_DAY = re.compile(r"\d\d:\d\d:\d\d\.\d+")
+"""Its seconds look like a version. On arm64, etcd logs a warning before it prints its version."""
 
 
 class Release:
@@ -82,7 +84,7 @@ class Release:
             output = self._run([program, *arguments], timeout_s=VERSION_TIMEOUT_S)
         except UnavailableError:
             return ""
-        found = re.search(RELEASE, output)
+        found = re.search(RELEASE, TIME_OF_DAY.sub("", output))
         return found[0] if found else ""
 
     def _run(self, argv: list[str], timeout_s: float | None = None) -> str:
