@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import time
+from email.utils import parsedate_to_datetime
 from pathlib import Path
 from typing import Any
 
@@ -64,6 +65,21 @@ def test_clock_offsets_add_up_survive_restarts_and_end(system: str, tmp_path: Pa
                 cluster.restart("n1")
                 assert hours_off(cluster, "n1") == {-22}
         assert hours_off(cluster, "n1") == {0}
+
+
+@pytest.mark.usefixtures("clock_jumps")
+def test_a_clock_jump_reaches_a_go_program(tmp_path: Path, toxiproxy: Path) -> None:
+    """Go calls the vDSO without the C library. Toxiproxy is written in Go, and dates each of its responses."""
+    (tmp_path / "system.toml").write_text(f"command = '\"{toxiproxy}\" -port {{client.port}}'\n")
+
+    def hours_ahead() -> int:
+        response = requests.get(f"http://{cluster.client_address('n1')}/version", timeout=30)
+        return round((parsedate_to_datetime(response.headers["Date"]).timestamp() - time.time()) / 3600)
+
+    with unopened(plan(1, system=str(tmp_path)), tmp_path / "runs", toxiproxy) as cluster, cluster:
+        with cluster.inject(ClockJump("n1", 2 * 3600)):
+            assert hours_ahead() == 2
+        assert hours_ahead() == 0
 
 
 WITHOUT_VDSO = """
