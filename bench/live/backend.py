@@ -14,7 +14,6 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 import msgspec
-import psutil
 
 from bench.analysis.backoff import backoff_end_s
 from bench.analysis.periods import awake_between
@@ -130,7 +129,7 @@ class LiveBackend(Backend):
         """The `awake_s` at which that time ends for the node that has started last."""
         self._backoff_until_s = 0.0
         """The time until which TCP may stay silent after the last heal."""
-        self._load_noted_s = -LOAD_INTERVAL_S  # A first measurement at once only begins psutil's window.
+        self._load_noted_s = -LOAD_INTERVAL_S  # A first measurement at once only begins the window of `cpu_percent`.
         self._stalls_noted = len(stalls.periods())
         self._stalls_lock = threading.Lock()
         self._nodes: dict[str, LiveNode] = {}
@@ -348,7 +347,7 @@ class LiveBackend(Backend):
             return
         self._load_noted_s = self.now_s
         load = os.getloadavg()[0] / (os.cpu_count() or 1)
-        if psutil.cpu_percent() > SATURATED_PERCENT and load > MAX_LOAD_PER_CORE:
+        if host.cpu_percent() > SATURATED_PERCENT and load > MAX_LOAD_PER_CORE:
             self.timeline.record(Overloaded(self.now_s, load))
 
     def _on_log_line(self, record: logging.LogRecord) -> bool:

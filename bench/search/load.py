@@ -47,7 +47,7 @@ def busy_share() -> float:
     A high load average counts as busy too, and so does a lack of memory. Both can give more than 1.
     """
     all_cores = os.cpu_count() or 1
-    busy = psutil.cpu_percent() / 100 * all_cores / usable_cores()
+    busy = host.cpu_percent() / 100 * all_cores / usable_cores()
     if busy > IDLE:  # The load average lags by a minute, so it says nothing once the cores are idle.
         busy = max(busy, os.getloadavg()[0] / all_cores / MAX_LOAD_PER_CORE)
     return busy if psutil.virtual_memory().available > SPARE_BYTES else 2 * OVERLOADED

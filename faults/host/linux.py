@@ -9,6 +9,8 @@ import socket
 from collections.abc import Collection, Iterator, Mapping
 from pathlib import Path
 
+import psutil
+
 from faults.host import portable
 from faults.links import Address
 from faults.network import sockets
@@ -36,6 +38,11 @@ connections = sockets.connections
 def cores() -> int:
     """Return the number of cores on which this process may run."""
     return len(os.sched_getaffinity(0))
+
+
+def cpu_percent() -> float:
+    """Return how busy all cores have been since this thread's last call, from 0 to 100."""
+    return psutil.cpu_percent()
 
 
 def children(pid: int) -> list[int]:

@@ -32,6 +32,11 @@ def cores() -> int:
     return os.cpu_count() or 1
 
 
+def cpu_percent() -> float:
+    """Estimate it from the load average, which needs no source that is special to a system."""
+    return 100 * min(1.0, os.getloadavg()[0] / cores())
+
+
 def state(pid: int) -> str:
     try:
         return STATES.get(psutil.Process(pid).status(), proc.SLEEPING)

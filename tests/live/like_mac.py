@@ -117,6 +117,7 @@ if __name__ == "sitecustomize":
     vars(platform).update(system=lambda: "Darwin", machine=lambda: "arm64")
     vars(tempfile).update(_O_TMPFILE_WORKS=False)
     vars(psutil).update(net_connections=deny)  # Only root may list the sockets of all processes.
+    vars(psutil).update(cpu_times=deny)  # This fails wherever psutil was imported without /proc.
     if not os.environ.get("HAS_MAC_LIMITS"):  # Children inherit what the bench has raised.
         os.environ["HAS_MAC_LIMITS"] = "1"
         resource.setrlimit(resource.RLIMIT_NOFILE, (OPEN_FILES, resource.getrlimit(resource.RLIMIT_NOFILE)[1]))
