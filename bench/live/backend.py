@@ -463,8 +463,7 @@ class LiveBackend(Backend):
         if self.lifecycle.has_been_ready:
             return
         for node in self._nodes.values():
-            if "interceptor" not in host.LACKS:
-                node.synced.assume_synced()
+            node.assume_synced()
             if incarnation := node.incarnation:
                 incarnation.printed()  # Reads the lines of the start, which a fault could otherwise overtake.
         began_s = next((start.at_s for start in select(self.timeline, Started)), self.now_s)

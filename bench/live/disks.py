@@ -148,7 +148,7 @@ class LiveDisks(Disks):
         if pattern == "*" and self._system.definition.checksummed_files:
             pattern = self._system.definition.checksummed_files
         damaged = damage_file(live.plan.data, damage, pattern, random.Random(f"{self._plan.seed}/damage/{number}"))
-        live.synced.assume_synced()  # Otherwise a later power loss would repair the damage.
+        live.assume_synced()  # Otherwise a later power loss would repair the damage.
         if damaged is None:
             return 0
         self._timeline.record(FileDamaged(self._timeline.clock(), node, *damaged))

@@ -19,6 +19,7 @@ from bench.live.versions import Footprint
 from bench.systems.protocol import NodePlan, RunningNode, System
 from faults.active import ActiveFaults
 from faults.disk.power_loss import SyncTracker
+from faults.host import host
 from faults.nodes import HEALTHY, NodeState
 from faults.processes.managed import STOP_DEADLINE_S
 from faults.syscalls.breakpoints import FileWatcher
@@ -242,6 +243,11 @@ class LiveNode(LiveProgram):
         return self._exited_s
 
     # Faults
+
+    def assume_synced(self) -> None:
+        """Count the node's files as synced. A host without the interceptor has no power loss, and tracks no files."""
+        if "interceptor" not in host.LACKS:
+            self.synced.assume_synced()
 
     def enforce_on_disk(self, previous: NodeState, state: NodeState) -> None:
         """Fill the disk, or make fsync stall or fail, as `state` requires."""

@@ -17,6 +17,8 @@ from tests.docs import ROOT
 
 ADVICE = "that needs Linux; use the container"
 IMPORT_ALL_COMMANDS = "from bench.commands.main import *; [cli.get_command(None, name) for name in COMMANDS]"
+CHANGES_FILES = "test_snapshots.py::test_a_node_whose_latest_snapshot_is_damaged_restarts_from_the_previous_one"
+"""The bench's own work on files needs more of the host than the four main files do."""
 TEST = "def test_put(cluster):\n    cluster.put('price', '12')\n"
 
 Python = Callable[..., subprocess.CompletedProcess[str]]
@@ -105,7 +107,7 @@ def test_the_four_main_files_pass_on_the_portable_host(
 ) -> None:
     arguments = ("-m", "pytest", "-n0", "-p", "no:cacheprovider", *map(str, FIRST_FILES))
     if imitates:
-        done = python(*arguments)
+        done = python(*arguments, f"{ROOT}/tests/integration/{CHANGES_FILES}")
     else:
         monkeypatch.setenv(VARIABLE, "portable")
         done = subprocess.run([sys.executable, *arguments], cwd=ROOT, capture_output=True, text=True, check=False)
