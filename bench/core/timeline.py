@@ -633,7 +633,7 @@ class NoPacketDrops(Record, frozen=True):
 
     @property
     def effect(self) -> str:
-        return f"a blackhole is only a stalled proxy here, and a power loss closes connections: {self.reason}"
+        return f"cuts work here by stalling the proxy, and no fault drops packets: {self.reason}"
 
 
 class Overloaded(Record, frozen=True):

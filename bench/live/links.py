@@ -98,6 +98,8 @@ class LiveLinks(Links):
     def opened(self, servers: Mapping[str, ToxiproxyServer]) -> Iterator[None]:
         """Use these servers until the block ends. The caller starts them, and closes `proxies`."""
         if reason := why_no_packet_drops():
+            if no_counts := host.LACKS.get("byte_counts"):
+                reason += f". {no_counts}"
             self._timeline.record(NoPacketDrops(self._timeline.clock(), reason))
         self._proxies = ToxiproxyNetwork(
             servers,

@@ -7,6 +7,7 @@ from pathlib import Path
 
 from faults.disk.chunk_file import CHUNK_BYTES
 from faults.disk.tracked_file import ZEROS, data_spans
+from faults.host import host
 
 # Flags of fallocate(2)
 KEEP_SIZE = 1
@@ -29,6 +30,8 @@ def copy_data(source: Path, target: Path, max_bytes: int) -> None:
 
 def punch_holes(folder: Path) -> None:
     """Deallocate all-zero blocks in the files under `folder`, where supported. Contents do not change."""
+    if "punched_holes" in host.LACKS:
+        return
     for path in folder.rglob("*"):
         if path.is_file() and not path.is_symlink() and path.stat().st_size > len(ZEROS):
             with contextlib.suppress(OSError), path.open("r+b", buffering=0) as file:

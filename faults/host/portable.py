@@ -16,10 +16,15 @@ from faults.network.sockets import ConnectionEnd, Endpoint, OpenSocket
 from faults.processes import proc
 from faults.unpatched import time
 
-NEEDS_LINUX = "that needs Linux; use the container (see docs/guides/install.md)"
+NEEDS_LINUX = "needs Linux; use the container (see docs/guides/install.md)"
 LACKS: Mapping[str, str] = {
-    **dict.fromkeys(("interceptor", "clock_jump", "memory_limit", "byte_counts"), NEEDS_LINUX),
-    "packet_drops": f"{NEEDS_LINUX}. No bytes were counted either, so a fault has hit if its link had a connection",
+    "interceptor": f"that {NEEDS_LINUX}",
+    "clock_jump": f"moving a clock {NEEDS_LINUX}",
+    "memory_limit": f"limiting memory {NEEDS_LINUX}",
+    "packet_drops": f"dropping packets {NEEDS_LINUX}",
+    "stacks": f"reading stacks {NEEDS_LINUX}",
+    "punched_holes": f"freeing a file's blocks of zeros {NEEDS_LINUX}",
+    "byte_counts": "No bytes are counted either, so even an idle connection counts as affected by a fault",
 }
 O_DIRECT = 0
 BOOT_CLOCK = time.CLOCK_MONOTONIC

@@ -15,7 +15,7 @@ from faults.host import VARIABLE
 from tests.conftest import FIRST_FILES
 from tests.docs import ROOT
 
-ADVICE = "that needs Linux; use the container"
+ADVICE = "needs Linux; use the container"
 IMPORT_ALL_COMMANDS = "from bench.commands.main import *; [cli.get_command(None, name) for name in COMMANDS]"
 CHANGES_FILES = "test_snapshots.py::test_a_node_whose_latest_snapshot_is_damaged_restarts_from_the_previous_one"
 """The bench's own work on files needs more of the host than the four main files do."""
@@ -91,7 +91,7 @@ def test_a_cluster_by_hand_takes_the_faults_of_links_and_processes_and_refuses_t
     finally:
         result = bench(python, "down")
     assert "VALID" in result.stdout
-    assert " ".join(result.stdout.split()).count("No bytes were counted") == 1
+    assert " ".join(result.stdout.split()).count("No bytes are counted") == 1
 
 
 def test_a_run_whose_tests_all_need_linux_is_no_success(python: Python) -> None:

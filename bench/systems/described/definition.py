@@ -215,7 +215,7 @@ class Definition(SystemDefinition):
         """Install the version, if one is named, and check that programs and libraries exist. Raises UserError."""
         reason = why_unavailable()
         if reason is not None:
-            raise UserError(f"cannot intercept the command's system calls: {reason}")
+            raise UserError(f"a third-party system runs only if its system calls can be intercepted: {reason}")
         _ = self.chosen_workload  # Loads the client file, which imports its libraries.
         if self.guarantees.get("member_lists") == "leader" and self.why_unsupported("leader"):
             raise self.error_at("member_lists", "no node reports the leader; add [leader], or remove this key")

@@ -12,6 +12,7 @@ import psutil
 
 from bench.systems.stacks import go, jvm, native, nodejs, python
 from bench.systems.stacks.threads import NoStacksError, Thread
+from faults.host import host
 from faults.processes import proc, supervisor, tracing
 
 WRAPPERS = re.compile(r"(ba|da|z)?sh|busybox|cat|env|sleep|tail|tee|timeout")
@@ -84,6 +85,8 @@ def attach_commands(pids: Iterable[int]) -> list[str]:
 
 def threads_of(pids: Iterable[int], *, may_stop: bool = True) -> list[Thread]:
     """Return the threads of a node's processes. Without `may_stop`, gdb is not used. Raises NoStacksError for none."""
+    if reason := host.LACKS.get("stacks"):
+        raise NoStacksError(reason)
     threads = []
     problems = []
     for pid in own_processes(pids):

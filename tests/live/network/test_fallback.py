@@ -15,7 +15,7 @@ from tests.live.network import without_pidfd_getfd
 pytestmark = pytest.mark.usefixtures("interceptor")  # It shows that this machine takes seccomp filters.
 
 REASON = "pidfd_getfd is not available"
-NOTE = f"a blackhole is only a stalled proxy here, and a power loss closes connections: {REASON}"
+NOTE = f"cuts work here by stalling the proxy, and no fault drops packets: {REASON}"
 USERS_TESTS = """
 from bench.api import peer_links
 

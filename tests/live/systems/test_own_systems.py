@@ -299,7 +299,7 @@ def test_nothing_starts_without_the_syscall_interceptor(
     planned = plan(2, system=str(SystemSpec.of_command("sh silent.sh")))
     with (
         unopened(planned, here, toxiproxy) as found,
-        pytest.raises(UserError, match="cannot intercept the command's system calls: a container forbids it"),
+        pytest.raises(UserError, match="system calls can be intercepted: a container forbids it"),
         found,
     ):
         pass
