@@ -675,7 +675,7 @@ class Cluster:
 
         Each call returns the same object, which remembers the last line that it has returned.
         """
-        self.backend.require("applications")
+        self.backend.require("log_lines")
         name = name if name in self._processes else self.resolve(name)
         return self._processes.setdefault(name, Process(name, self.backend, self))
 

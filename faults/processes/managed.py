@@ -21,7 +21,7 @@ import subprocess
 import sys
 import tempfile
 import threading
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from functools import cache
 from importlib.machinery import ModuleSpec
 from multiprocessing import connection, forkserver, resource_tracker
@@ -205,19 +205,24 @@ class ManagedProcess:
         sent = self._sent_from_here()
         if sent and (code == -sent or (code >= 0 and sent is not signal.SIGKILL)):
             return sent
-        if self.interceptor is None:
-            return None
-        return self._senders.infer(code, output, self.interceptor.own_signals)
+        return self._senders.infer(code, output, self._own_signals())
+
+    def _own_signals(self) -> Collection[int]:
+        """Return the signals that the program may have sent itself.
+
+        Only the bundled node runs without an interceptor, and it uses only SIGTERM, to stop after a failure.
+        """
+        return self.interceptor.own_signals if self.interceptor else {signal.SIGTERM}
 
     def pausing_signal(self) -> signal.Signals | None:
         """Return SIGSTOP or SIGCONT if the program's state differs from the one in which the bench has left it."""
         if self._is_paused:
             # A thread that finishes an fsync runs in the kernel, while the others have stopped.
-            states = set(map(proc.state, host.threads(self.pid)))
+            states = set(map(proc.state, host.threads(self.pid))) or {host.state(self.pid)}
             return signal.SIGCONT if proc.SLEEPING in states and states.isdisjoint(proc.HALTED) else None
         if self._is_at_breakpoint():
             return signal.SIGSTOP
-        may_be_own = self.is_halted or self.interceptor is None or signal.SIGSTOP in self.interceptor.own_signals
+        may_be_own = self.is_halted or signal.SIGSTOP in self._own_signals()
         return signal.SIGSTOP if not may_be_own and host.state(self.pid) == proc.STOPPED else None
 
     def _is_at_breakpoint(self) -> bool:

@@ -20,15 +20,31 @@ IMPORT_ALL_COMMANDS = "from bench.commands.main import *; [cli.get_command(None,
 CHANGES_FILES = "test_snapshots.py::test_a_node_whose_latest_snapshot_is_damaged_restarts_from_the_previous_one"
 """The bench's own work on files needs more of the host than the four main files do."""
 TEST = "def test_put(cluster):\n    cluster.put('price', '12')\n"
+OWN_SIGNALS_TEST = """
+import subprocess
+
+def test_signals(cluster):
+    def send(name):
+        subprocess.run(["sh", "-c", f"kill -{name} {cluster.process('n1').pid}"], check=True)
+
+    cluster.put("price", "12")
+    send("STOP")
+    cluster.wait_until(cluster.injector.active, "the pause is a fault")
+    send("CONT")
+    cluster.wait_until(lambda: not cluster.injector.active(), "the pause has ended")
+    send("KILL")
+    cluster.wait_until(cluster.injector.active, "the kill is a fault")
+"""
 
 Python = Callable[..., subprocess.CompletedProcess[str]]
 
 
 @pytest.fixture(scope="module")
 def python(tmp_path_factory: pytest.TempPathFactory, toxiproxy: Path) -> Python:
-    """A function that runs Python as on a Mac, in a folder that has test_put.py."""
+    """A function that runs Python as on a Mac, in a folder that has test_put.py and test_signals.py."""
     folder = tmp_path_factory.mktemp("mac")
     (folder / "test_put.py").write_text(TEST)
+    (folder / "test_signals.py").write_text(OWN_SIGNALS_TEST)
     shutil.copy(Path(__file__).with_name("like_mac.py"), folder / "sitecustomize.py")
     environment = {
         **os.environ,
@@ -92,6 +108,11 @@ def test_a_cluster_by_hand_takes_the_faults_of_links_and_processes_and_refuses_t
         result = bench(python, "down")
     assert "VALID" in result.stdout
     assert " ".join(result.stdout.split()).count("No bytes are counted") == 1
+
+
+def test_a_users_own_signals_are_faults_and_no_crash(python: Python) -> None:
+    done = python("-m", "pytest", "-p", "bench.pytest_plugin", "test_signals.py")
+    assert (done.returncode, "1 passed" in done.stdout) == (0, True), done.stdout
 
 
 def test_a_run_whose_tests_all_need_linux_is_no_success(python: Python) -> None:
