@@ -60,13 +60,12 @@ def adopt_orphans() -> None:
     _prctl(PR_SET_CHILD_SUBREAPER, 1)
 
 
-def die_with_parent() -> bool:
-    """Make the kernel kill this process when its parent dies, even by kill -9. Return whether it can."""
+def die_with_parent() -> None:
+    """Arrange that this process is killed when its parent dies, even by kill -9."""
     parent = os.getppid()
     _prctl(PR_SET_PDEATHSIG, signal.SIGKILL)
     if os.getppid() != parent:
         os._exit(1)
-    return True
 
 
 def allow_tracing() -> None:

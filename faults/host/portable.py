@@ -6,6 +6,7 @@ import fcntl
 import os
 import socket
 import tempfile
+import threading
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from pathlib import Path
 
@@ -31,6 +32,7 @@ BOOT_CLOCK = time.CLOCK_MONOTONIC
 
 STATES = {psutil.STATUS_STOPPED: proc.STOPPED, psutil.STATUS_ZOMBIE: proc.ZOMBIE}
 CONNECT_TIMEOUT_S = 1.0
+PARENT_POLL_S = 0.5
 
 
 def cores() -> int:
@@ -67,8 +69,16 @@ def adopt_orphans() -> None:
     """Do nothing. Neither the bundled node nor Toxiproxy starts other processes."""
 
 
-def die_with_parent() -> bool:
-    return False
+def die_with_parent() -> None:
+    """Poll the parent from a thread. An exec ends that thread, so this guards only Python code."""
+    parent = os.getppid()
+
+    def exit_once_orphaned() -> None:
+        while os.getppid() == parent:
+            time.sleep(PARENT_POLL_S)
+        os._exit(1)
+
+    threading.Thread(target=exit_once_orphaned, name="lifeline", daemon=True).start()
 
 
 def allow_tracing() -> None:

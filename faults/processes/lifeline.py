@@ -1,8 +1,7 @@
 """The end of a child when its parent dies, even by kill -9."""
 
 import os
-import threading
-from multiprocessing import forkserver, parent_process
+from multiprocessing import forkserver
 from typing import Any
 
 from faults.host import host
@@ -26,12 +25,4 @@ def die_with_parent() -> None:
     """
     os.setpgid(0, 0)
     release_forkserver()
-    if not host.die_with_parent():
-        threading.Thread(target=_exit_after_parent, name="lifeline", daemon=True).start()
-
-
-def _exit_after_parent() -> None:
-    parent = parent_process()
-    assert parent is not None
-    parent.join()
-    os._exit(1)
+    host.die_with_parent()

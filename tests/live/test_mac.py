@@ -35,6 +35,17 @@ def test_signals(cluster):
     send("KILL")
     cluster.wait_until(cluster.injector.active, "the kill is a fault")
 """
+KILL_A_KEEPER = """
+import psutil, signal
+from bench.live.waiting import wait_until
+from faults.host import host
+from faults.processes.managed import launch
+
+program = psutil.Process(launch(signal.pause, (), name="n1").pid)
+wait_until(lambda: program.num_threads() > 1, "the program watches its keeper")
+program.parent().kill()
+wait_until(lambda: host.is_exiting(program.pid), "the program has exited")
+"""
 
 Python = Callable[..., subprocess.CompletedProcess[str]]
 
@@ -113,6 +124,11 @@ def test_a_cluster_by_hand_takes_the_faults_of_links_and_processes_and_refuses_t
 def test_a_users_own_signals_are_faults_and_no_crash(python: Python) -> None:
     done = python("-m", "pytest", "-p", "bench.pytest_plugin", "test_signals.py")
     assert (done.returncode, "1 passed" in done.stdout) == (0, True), done.stdout
+
+
+def test_a_node_dies_with_its_keeper(python: Python) -> None:
+    done = python("-c", KILL_A_KEEPER)
+    assert done.returncode == 0, done.stderr
 
 
 def test_a_run_whose_tests_all_need_linux_is_no_success(python: Python) -> None:
