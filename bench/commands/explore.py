@@ -341,4 +341,4 @@ def _junit_cases(search: Search) -> Iterator[JunitCase]:
         failure = result.failures[kind]
         yield JunitCase("explore", kind, failure.finding.verdict, failure.run, failure.finding.reason)
     if not result.kinds:
-        yield JunitCase("explore", "search", result.verdict, message=result.why_too_little)
+        yield JunitCase("explore", "search", result.verdict, message=result.why_unknown)

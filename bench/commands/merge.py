@@ -56,8 +56,8 @@ def print_overview(out: Console, result: SearchResult, round_file: Path | None =
         lines.append(f"  not run: {format_ranges(result.not_run)}")
     if result.unknown:
         lines.append(f"  UNKNOWN, to run again: {format_ranges(result.unknown)}")
-    if result.why_too_little:
-        lines.append(f"  {result.why_too_little}")
+    if result.why_unknown:
+        lines.append(f"  {result.why_unknown}")
     for kind in result.kinds:
         failure = result.failures[kind]
         seeds = counted(count(result.failing_seeds[kind]), "seed")

@@ -92,8 +92,8 @@ def _simulated_totals(search: Search) -> str:
     lines += [INDENT + line for line in result.describe_set_aside()]
     if search.has_only_earlier_cases:
         lines.append(INDENT + _describe_earlier_result(search))
-    if result.why_too_little:
-        lines.append(INDENT + result.why_too_little)
+    if result.why_unknown:
+        lines.append(INDENT + result.why_unknown)
     if search.totals.cpu_s:
         speed = f"{times_real_time(search)} times real time on each core"
         lines.append(f"{INDENT}{search.totals.virtual_s:.0f} s of virtual time, {speed}")
@@ -145,7 +145,7 @@ def summary_as_json(search: Search, seconds: float) -> dict[str, object]:
     return {
         "system": str(search.space.system),
         "verdict": search.result.verdict,
-        "why_unknown": search.result.why_too_little,
+        "why_unknown": search.result.why_unknown,
         "seconds": round(seconds, 1),
         "cases": _cases_by_verdict(search),
         "undecided": count(search.unknown),
@@ -245,8 +245,8 @@ def _time_shares(coverage: Coverage) -> dict[str, float]:
 
 
 def _totals(search: Search, seconds: float, *, is_whole: bool) -> Iterator[str]:
-    if search.result.why_too_little:
-        yield search.result.why_too_little
+    if search.result.why_unknown:
+        yield search.result.why_unknown
     if search.has_only_earlier_cases:
         yield _describe_earlier_result(search)
         yield from search.result.describe_set_aside()

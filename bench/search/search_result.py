@@ -97,12 +97,12 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         """The worst violation. Without one, VALID if every shard has reported and enough was tested, else UNKNOWN."""
         if self.kinds:
             return worst(self.failures[kind].finding.verdict for kind in self.kinds)
-        if self.unreported or self.why_too_little:
+        if self.unreported or self.why_unknown:
             return Verdict.UNKNOWN
         return Verdict.VALID if self.done else Verdict.UNKNOWN
 
     @property
-    def why_too_little(self) -> str:
+    def why_unknown(self) -> str:
         """Why the system has been tested too little to be VALID, or which violation the result lacks, or ""."""
         if self.violated:
             seed, _ = self.violated[0]

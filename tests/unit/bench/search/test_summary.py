@@ -162,7 +162,7 @@ def test_a_search_that_is_interrupted_after_a_violation_says_so_and_is_not_valid
         next(batches)
     assert list(search.activities.describe()) == ["the ending after OUTAGE"]
     assert (search.result.verdict, search.result.violated) == (Verdict.UNKNOWN, ((0, 0),))
-    assert "seed 0" in search.result.why_too_little
+    assert "seed 0" in search.result.why_unknown
 
 
 def play_with_proof(search: Search, findings: list[Finding] | None) -> None:
