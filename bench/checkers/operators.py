@@ -27,41 +27,50 @@ def operator_requests_succeed(evidence: Evidence) -> list[Finding]:
     requests = [op for op in evidence.history if isinstance(op.request, Transfer | Join | Leave)]
     if len(requests) < MIN_TRIES:
         return []
-    outages = list(_outages(requests, evidence))
+    outages = []
+    skipped = []
+    for tries, lasted_s in _futile_tries(requests, evidence):
+        if _has_missed_the_leader(tries, evidence):
+            reason = f"the requests to {tries[0].request.function} went only to followers, which may refuse them"
+            skipped.append(Finding(CHECK, Verdict.SKIPPED, reason))
+        else:
+            outages.append(_outage(tries, lasted_s))
     by_design = Finding(CHECK, Verdict.SKIPPED, "the requests failed by design")
-    return [first_unexpected(outages, evidence, by_design)] if outages else []
+    return [first_unexpected(outages, evidence, by_design)] if outages else skipped[:1]
 
 
-def _outages(requests: Sequence[Operation], evidence: Evidence) -> Iterator[Outage]:
+def _futile_tries(requests: Sequence[Operation], evidence: Evidence) -> Iterator[tuple[list[Operation], float]]:
+    """Yield each series of tries that had no effect on an idle cluster within the deadline, with its seconds."""
     writes = [(op.invoked_s, op.invoked_s) for op in evidence.history if op.request.access is Access.WRITE]
     for (idle_s, busy_s), ended in itertools.product(calm_periods(evidence, 0.0, writes), evidence.records(RoundEnded)):
         tries = [op for op in requests if max(idle_s, ended.since_s) <= op.invoked_s <= min(busy_s, ended.at_s)]
         if len(tries) < MIN_TRIES or len({op.request.function for op in tries}) > 1:
             continue
-        since_s = tries[0].invoked_s
-        last = tries[-1]
-        lasted_s = min(last.completed_s, busy_s) - since_s
-        if lasted_s < recovery_deadline_s(evidence.settings) or _has_succeeded(tries, evidence):
-            continue
-        if _has_missed_the_leader(tries, evidence):
-            continue
-        function = last.request.function
-        result = "was accepted, but the leader stayed" if last.ok else f"ended with: {last.reason}"
-        reason = f"in an idle cluster without faults, {counted(len(tries), 'request')} to {function} had no effect"
-        reason += f" for {lasted_s:.1f} s; the last, to {last.node}, {result}"
-        finding = Finding(
-            CHECK,
-            Verdict.OUTAGE,
-            reason,
-            since_s + lasted_s,
-            rule=f"no {function}",
-            nodes=(last.node,),
-            since_s=since_s,
-            operations=cite([tries[0], last]),
-            situation=Situation(f"no {function}", "in an idle cluster"),
-            advice=(f'if the system or its description cannot do that, add unsupported = ["{function}"]',),
-        )
-        yield Outage(finding, math.inf)
+        lasted_s = min(tries[-1].completed_s, busy_s) - tries[0].invoked_s
+        if lasted_s >= recovery_deadline_s(evidence.settings) and not _has_succeeded(tries, evidence):
+            yield tries, lasted_s
+
+
+def _outage(tries: Sequence[Operation], lasted_s: float) -> Outage:
+    since_s = tries[0].invoked_s
+    last = tries[-1]
+    function = last.request.function
+    result = "was accepted, but the leader stayed" if last.ok else f"ended with: {last.reason}"
+    reason = f"in an idle cluster without faults, {counted(len(tries), 'request')} to {function} had no effect"
+    reason += f" for {lasted_s:.1f} s; the last, to {last.node}, {result}"
+    finding = Finding(
+        CHECK,
+        Verdict.OUTAGE,
+        reason,
+        since_s + lasted_s,
+        rule=f"no {function}",
+        nodes=(last.node,),
+        since_s=since_s,
+        operations=cite([tries[0], last]),
+        situation=Situation(f"no {function}", "in an idle cluster"),
+        advice=(f'if the system or its description cannot do that, add unsupported = ["{function}"]',),
+    )
+    return Outage(finding, math.inf)
 
 
 def _has_missed_the_leader(tries: Sequence[Operation], evidence: Evidence) -> bool:

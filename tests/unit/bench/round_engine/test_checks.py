@@ -97,6 +97,8 @@ def test_a_follower_may_refuse_an_operators_request_for_ever(tmp_path: Path) -> 
     run = run_case(case_of("refused"), runs=tmp_path, world="simulated", round_file=write_rounds(tmp_path))
     assert run.coverage.reached
     assert run.verdict is Verdict.VALID
+    skipped = [finding.reason for finding in run.findings if finding.verdict is Verdict.SKIPPED]
+    assert "the requests to leave went only to followers, which may refuse them" in skipped
 
 
 def test_an_invalid_that_may_turn_out_to_be_set_aside_is_not_reported_early(tmp_path: Path) -> None:
