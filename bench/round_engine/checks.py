@@ -1,9 +1,12 @@
 """The checks of a case that is still running. They end it early, and report to its search what they have proven."""
 
+import math
 from collections.abc import Callable
 from dataclasses import replace
 
+from bench.analysis.periods import down_periods
 from bench.backend.protocol import Backend
+from bench.core.errors import WaitTimeoutError
 from bench.core.evidence import Evidence
 from bench.core.expected import limits_outages
 from bench.core.timeline import EndingFinished, Record
@@ -46,7 +49,17 @@ class CaseChecks:
         if self._backend.now_s >= self._due_s:
             self.run()
 
-    def run(self, *pending: Record) -> None:
+    def run_in_wait(self, *pending: Record) -> None:
+        """Check while a round waits, because a crash or a diverged node often makes it wait until its timeout.
+
+        Raises WaitTimeoutError if the violations are set aside, so that their case ends at once.
+        """
+        if not self._violations and self._backend.now_s >= self._due_s:
+            self.run(*pending, only_final=True)
+            if self.is_set_aside:
+                raise WaitTimeoutError(f"gave up a wait, because the run was already {self.verdict}")
+
+    def run(self, *pending: Record, only_final: bool = False) -> None:
         """Check the evidence, as if the timeline already had the `pending` records. An INVALID needs no more checks."""
         if self.verdict is Verdict.INVALID:
             return
@@ -54,7 +67,8 @@ class CaseChecks:
         cpu_s = time.thread_time()
         evidence = self._backend.evidence()
         violations = self._find(replace(evidence, timeline=(*evidence.timeline, *pending)), self._clean_until_s)
-        self._violations = [found for found in violations if not found.is_secondary] or violations[:1]
+        primary = [found for found in violations if not found.is_secondary] or violations[:1]
+        self._violations = [found for found in primary if not only_final or self._is_final(found)]
         if not violations:
             self._clean_until_s = since_s
         # On busy cores a check mostly waits for its turn, which costs nothing. In the simulator it takes no time.
@@ -64,6 +78,18 @@ class CaseChecks:
             self._report_violation(found)
             if found.verdict is Verdict.INVALID:  # The others are likely to be its consequences.
                 break
+
+    def _is_final(self, found: Finding) -> bool:
+        """Return whether the violation stands, whatever happens in the rest of its round.
+
+        A request under way may still refute an outage, or remove a node that has exited. And a fault of the disk can
+        explain a panic only once its process has ended.
+        """
+        if found.verdict is not Verdict.CRASH:
+            return found.verdict is Verdict.INVALID
+        down = {period.target for period in down_periods(self._backend.evidence()) if math.isinf(period.until_s)}
+        roster = self._backend.roster()
+        return all(node in down and not roster.was_asked_to_leave(node, self._backend.now_s) for node in found.nodes)
 
     def needs_remedies(self, given_up: EndingFinished) -> bool:
         """Return whether to find out what ends a stall. A search does so only for the first violation of each name."""

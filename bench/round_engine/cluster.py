@@ -22,6 +22,8 @@ T = TypeVar("T")
 
 ANNOUNCED_OUTAGE_S = 4.0
 """The rest of a wait once a node has logged an expected outage. The state may still come with the next election."""
+LONG_WAIT_S = 3.0
+"""Most waits are shorter, and a check during those could spoil a race."""
 
 
 class _Absence(NamedTuple):
@@ -46,6 +48,8 @@ class RoundCluster(Cluster):
         expected = self.backend.expected
         self._outage_logs = {entry.log for entry in expected if entry.outage == "any" and not entry.fault}
         self._absence: _Absence | None = None
+        self.on_long_wait: Callable[[], None] | None = None
+        """Called after every `LONG_WAIT_S` of a `wait_until`."""
 
     def play_ending(self) -> None:
         super().play_ending()
@@ -54,8 +58,13 @@ class RoundCluster(Cluster):
     def wait_until(self, condition: Callable[[], T | None], what: str, timeout_s: Seconds | None = None) -> T:
         first_record = len(self.timeline)
         since_s = self.now_s
+        long_at_s = since_s + LONG_WAIT_S
 
         def poll() -> T | None:
+            nonlocal long_at_s
+            if self.on_long_wait and self.now_s >= long_at_s:
+                self.on_long_wait()
+                long_at_s = self.now_s + LONG_WAIT_S
             self._end_absence_if_needed(waited_s=self.now_s - since_s)
             result = condition()
             if not result and self._outage_logs and self._has_announced_outage(first_record):

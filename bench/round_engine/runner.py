@@ -236,11 +236,13 @@ class RoundRunner:
         """Play one round and heal its faults. Return why it did not complete, or "".
 
         Any error of the round ends the case, unless it only shows that the cluster was not in the round's state.
-        After a wait that has timed out, `checks` run before the heal, because that wait may have proven an outage.
+        `checks` run during long waits, and before the heal if a wait has timed out, which may have proven an outage.
         """
         cluster = self._cluster
         context = RoundContext(cluster, Load(cluster, self._clients), planned, function.needs, self._experience)
         cluster.annotate(f"the round {planned.pair} begins")
+        if checks:
+            cluster.on_long_wait = lambda: checks.run_in_wait(self._end_of(planned, context, ""))
         missed = ""
         with self._backend.processes.supervised():
             try:
@@ -262,6 +264,7 @@ class RoundRunner:
             # If the round has already waited in vain without any fault, the ending proves that outage sooner.
             is_stuck = bool(missed) and not cluster.injector.active()
             self._settle(planned.name, context.began_s, is_short=bool(checks and (checks.is_set_aside or is_stuck)))
+        cluster.on_long_wait = None
         self._backend.timeline.record(self._end_of(planned, context, missed))
         return missed
 

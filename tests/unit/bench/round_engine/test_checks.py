@@ -18,10 +18,13 @@ from tests.round_orders import as_listed
 from tests.unit.bench.round_engine.test_runner import FAILING, case_of, write_rounds
 
 NAME = "no leader after cut"
+CRASH = "crash (panic: no log)"
 
 
 def play(search: SearchContext, runs: Path, *names: str) -> Run:
-    return run_case(case_of(*names), runs=runs, world="simulated", visibility=Visibility.BLACK_BOX, search=search)
+    case = case_of(*names)
+    own = write_rounds(runs)
+    return run_case(case, runs=runs, world="simulated", visibility=Visibility.BLACK_BOX, search=search, round_file=own)
 
 
 @pytest.fixture
@@ -64,6 +67,21 @@ def test_an_outage_that_is_set_aside_ends_its_case_at_once(
     run, _ = play_stuck(set_aside=(NAME,))
     assert (str(run.decisive.situation), len(run.coverage.rounds)) == (NAME, 1)
     assert not list(run.stored.evidence().records(EndingBegan))
+
+
+@pytest.mark.parametrize("process", ["ends", "runs_on"])
+def test_a_panic_is_reported_during_a_long_wait_only_if_its_process_has_ended(process: str, tmp_path: Path) -> None:
+    search = SearchContext(as_listed)
+    name = f"panic[{process}]"
+    play(search, tmp_path, name)
+    expected = [name, CRASH, name] if process == "ends" else [name, name, CRASH]
+    assert [event.finding or event.activity for event in search.events[:3]] == expected
+
+
+def test_a_crash_that_is_set_aside_ends_the_wait_of_its_round(tmp_path: Path) -> None:
+    run = play(SearchContext(as_listed, set_aside=(CRASH,)), tmp_path, "panic[ends]", "harmless")
+    (ended,) = run.coverage.rounds
+    assert (run.verdict, ended.missed) == (Verdict.CRASH, "gave up a wait, because the run was already CRASH")
 
 
 def test_an_invalid_is_reported_before_the_ending_of_its_case(tmp_path: Path) -> None:

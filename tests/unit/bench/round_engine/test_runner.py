@@ -33,6 +33,7 @@ from tests.round_orders import as_listed
 
 OWN_ROUNDS = '''
 from bench.api import Leave, Pause, fault_round
+from bench.core.timeline import Logged
 
 @fault_round(needs=["pause"], sources="mydb#1")
 def harmless(cluster, context):
@@ -77,6 +78,17 @@ def refused(cluster, context):
             assert not cluster.client(asked).call(Leave(leaving)).ok
             cluster.wait(cluster.default_timeout_s)
     context.observe("the follower refuses")
+
+@fault_round(needs=["crash"], each={"process": ["ends", "runs_on"]})
+def panic(cluster, context, process):
+    """Let a follower log a panic, and then wait for long."""
+    node = context.divide().followers[0]
+    cluster.timeline.record(Logged(cluster.now_s, node, "panic: no log", panic="panic: no log"))
+    if process == "ends":
+        cluster.kill(node)
+    with context.load.paused():
+        until_s = cluster.now_s + 4
+        cluster.wait_until(lambda: cluster.now_s > until_s, "the time has passed", 10)
 
 @fault_round(needs=["pause"], place="last")
 def once(cluster, context):
