@@ -73,6 +73,8 @@ class Trap:
                 prepare()
             with cluster.watch_files(self._selects, self._fire, after=after, needs=[self._fault]):
                 provoke(lambda: self._has_fired)
+                # A node may serve again while it still changes its files in the background.
+                cluster.wait(self._context.election_s, until=lambda: self._has_fired)
             if self._has_fired or not self._points.seen:
                 break
             least_tried = self._least_tried()
