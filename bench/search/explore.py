@@ -162,13 +162,19 @@ class Search:
             self.result.violated = difference(self.result.violated, settled)
 
     def _penalties(self, result: CaseResult) -> list[CaseEvent]:
-        """Charge time to the families of rounds that have given a finding, so that they make room for the others."""
+        """Charge time to the families of rounds that have given a finding, so that they make room for the others.
+
+        A finding at one of several crash points costs only that share, because the next play tries another point.
+        """
         rounds = result.run.coverage.rounds if result.run else ()
         likely = (likely_round(failure.finding, rounds) for failure in result.by_kind())
-        names = {ended.round.name for ended in likely if ended}
-        families = {spec.family for spec in self.space.rounds if spec.name in names}
-        charged = (spec for spec in self.space.rounds if spec.family in families)
-        return [CaseEvent(result.case.seed, spec.name, seconds=FINDING_S * spec.weight) for spec in charged]
+        points = {ended.round.name: len(ended.points) or 1 for ended in likely if ended}
+        charges_s = {spec.family: FINDING_S / points[spec.name] for spec in self.space.rounds if spec.name in points}
+        return [
+            CaseEvent(result.case.seed, spec.name, seconds=charges_s[spec.family] * spec.weight)
+            for spec in self.space.rounds
+            if spec.family in charges_s
+        ]
 
     def _dispatch(self, workers: WorkerPool, limit_s: float) -> Iterator[list[CaseResult]]:
         """Keep the workers busy with chunks of seeds. A chunk that the executor cancels is submitted again."""

@@ -248,6 +248,8 @@ def test_a_resumed_search_goes_on_with_other_rounds(tmp_path: Path) -> None:
 class FirstRoundFails(Live):
     """A world in which each case plays one round for 4 s, and that of seed 0 has an outage in `power_loss`."""
 
+    points: tuple[str, ...] = ()
+
     def run(self, case: Case) -> CaseResult:
         assert self.search is not None
         assert isinstance(case.body, Rounds)
@@ -259,16 +261,23 @@ class FirstRoundFails(Live):
             finding = Finding("liveness", Verdict.OUTAGE, "no writes", at_s=3, since_s=1)
         self.search.report(CaseEvent(case.seed, planned.name))
         self.search.report(CaseEvent(case.seed, planned.name, seconds=4))
-        coverage = Coverage(rounds=(RoundEnded(4, 0, planned),))
+        coverage = Coverage(rounds=(RoundEnded(4, 0, planned, points=self.points),))
         return CaseResult.of(case, Run("case", self.runs, (finding,), 4, None, coverage))
 
 
-def test_a_round_that_gave_a_finding_rests_and_then_plays_again(tmp_path: Path) -> None:
+class OneCrashPointFails(FirstRoundFails):
+    points = ("create tmp", "sync tmp", "rename tmp snap", "sync .")
+
+
+@pytest.mark.parametrize(("world", "returns_in"), [(FirstRoundFails, range(120, 200)), (OneCrashPointFails, range(90))])
+def test_a_round_that_gave_a_finding_rests_and_then_plays_again(
+    world: type[Live], returns_in: range, tmp_path: Path
+) -> None:
     space = SearchSpace(system=SystemSpec.parse("etcd")).with_rounds(ROUNDS.values(), nodes=3)
     workers = this_process()
-    list(Search(space, FirstRoundFails(tmp_path), ((0, 199),)).run(workers))
+    list(Search(space, world(tmp_path), ((0, 199),)).run(workers))
     plays = [event.seed for event in workers.events if event.activity == "power_loss" and event.seconds is None]
-    assert 70 < plays[1] < 200  # Two cores play about 200 rounds in ten minutes.
+    assert plays[1] in returns_in  # Two cores play about 200 rounds in ten minutes.
 
 
 def test_caveats_stay_on_the_screen_and_only_verbose_lists_rounds_and_gaps(search: Search) -> None:
