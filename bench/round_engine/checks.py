@@ -67,8 +67,9 @@ class CaseChecks:
         cpu_s = time.thread_time()
         evidence = self._backend.evidence()
         violations = self._find(replace(evidence, timeline=(*evidence.timeline, *pending)), self._clean_until_s)
-        primary = [found for found in violations if not found.is_secondary] or violations[:1]
-        self._violations = [found for found in primary if not only_final or self._is_final(found)]
+        self._violations = [found for found in violations if not found.is_secondary] or violations[:1]
+        if only_final and not all(map(self._is_final, self._violations)):
+            self._violations = []  # A later check finds them again.
         if not violations:
             self._clean_until_s = since_s
         # On busy cores a check mostly waits for its turn, which costs nothing. In the simulator it takes no time.

@@ -84,6 +84,11 @@ def test_a_crash_that_is_set_aside_ends_the_wait_of_its_round(tmp_path: Path) ->
     assert (run.verdict, ended.missed) == (Verdict.CRASH, "gave up a wait, because the run was already CRASH")
 
 
+def test_a_wait_goes_on_while_another_violation_is_undecided(tmp_path: Path) -> None:
+    run = play(SearchContext(as_listed, set_aside=(CRASH,)), tmp_path, "two_panics")
+    assert [ended.missed for ended in run.coverage.rounds] == [""]
+
+
 def test_an_invalid_is_reported_before_the_ending_of_its_case(tmp_path: Path) -> None:
     search = SearchContext(as_listed)
     case = case_of(FAILING, flaw="ack_on_append")

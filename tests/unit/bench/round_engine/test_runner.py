@@ -90,6 +90,12 @@ def panic(cluster, context, process):
         until_s = cluster.now_s + 4
         cluster.wait_until(lambda: cluster.now_s > until_s, "the time has passed", 10)
 
+@fault_round(needs=["crash"])
+def two_panics(cluster, context):
+    """Let the leader run on after another panic."""
+    cluster.timeline.record(Logged(cluster.now_s, context.choose_leader(), "panic: full", panic="panic: full"))
+    panic(cluster, context, "ends")
+
 @fault_round(needs=["pause"], place="last")
 def once(cluster, context):
     """Make the shortest case that a search can have."""
