@@ -63,7 +63,7 @@ CONTROLS = {
     "half_dead[deaf]": Control("deaf_leader"),
     "leader_without_majority": Control("deaf_leader", nodes=5),
     "interrupted_handover": Control("transfer_without_catchup", visibility=Visibility.WHITE_BOX),
-    "leadership_transfer[healthy]": Control("transfer_without_catchup", visibility=Visibility.WHITE_BOX),
+    "leadership_transfer[healthy] + many_writes": Control("transfer_without_catchup", visibility=Visibility.WHITE_BOX),
     "flapping_network": Control("ack_on_append"),
     "uncommitted_change": Control("two_changes_at_once"),
     "rolling_restart[crash]": Control("applied_index_split", settings=COMPACTING),
