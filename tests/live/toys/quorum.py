@@ -75,7 +75,8 @@ class Peer(threading.Thread):
     def __init__(self, port: int) -> None:
         super().__init__()
         self.address = (HOST, port)
-        self.outbox = queue.SimpleQueue[tuple[Entry, Responses, float]]()
+        # The newest goes first. Under an overload, the oldest would always expire just before its response.
+        self.outbox = queue.LifoQueue[tuple[Entry, Responses, float]]()
         self.connection: socket.socket | None = None
 
     def run(self) -> None:
