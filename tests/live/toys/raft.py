@@ -190,6 +190,8 @@ class Node:
         self.uses_pre_votes = pre_votes
         self.forwards = forwards
         self.forwarded: dict[float, Future[Json]] = {}
+        self.has_heard = threading.Event()
+        """Set by each message from a leader."""
         self.awaits_snapshot = set[str]()
         self.keys, self.commit, self.leader = dict(disk.keys), disk.base, ""
         self.now, self.heard, self.read_number = 0, -ELECTION_TICKS, 0
@@ -343,7 +345,10 @@ class Node:
             os.open(os.devnull, os.O_RDONLY)
         number = random.random()
         response = self.forwarded[number] = Future()
-        for _ in range(2 if self.bug == "forwards_again" else 1):
+        for attempt in range(2 if self.bug == "forwards_again" else 1):
+            if attempt:  # On a busy machine, a retry by the clock would come before any other write of its key.
+                self.has_heard.clear()
+                self.has_heard.wait()
             leader = self.leader
             if leader is not None and leader in self.outboxes:
                 self.send(leader, "forward", command=command, number=number)
@@ -418,6 +423,7 @@ class Node:
             return
         self.follow(peer)
         self.reset_timer()
+        self.has_heard.set()
         self.heard, end = self.now, after + len(entries)
         if not self.has(after, term):
             index = min(self.commit, after - 1)  # After a bug, even committed entries may differ.
