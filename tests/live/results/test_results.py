@@ -246,9 +246,10 @@ def assert_outage(run: Run, rule: str, words: str) -> None:
 
 @pytest.mark.long
 def test_an_outage_on_an_overloaded_machine_has_a_note(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(os, "getloadavg", lambda: (20.0 * (os.cpu_count() or 1),) * 3)
+    monkeypatch.setattr(psutil, "cpu_percent", lambda: 100.0)
+
     def play(cluster: Cluster) -> None:
-        monkeypatch.setattr(os, "getloadavg", lambda: (20.0 * (os.cpu_count() or 1),) * 3)
-        monkeypatch.setattr(psutil, "cpu_percent", lambda: 100.0)
         cluster.wait_until(lambda: any(select(cluster.timeline, Overloaded)), "the load is recorded", timeout_s=60)
         switch(cluster, "n3", "wedged").touch()
 
