@@ -175,6 +175,8 @@ def _require_instance(kind: type, value: T) -> T:
 
 def _to_string(value: object) -> str:
     """Return a plain string, also for a subclass such as an application, which no record could store."""
+    if type(value) is str:
+        return value
     return str.__str__(_require_instance(str, value))
 
 
@@ -225,6 +227,8 @@ def _convert_each(converter: Converter, values: Iterable[object]) -> tuple[objec
 
 
 def _to_tuple(convert_item: Converter, value: Any) -> tuple[object, ...]:
+    if convert_item is _unchanged and type(value) is tuple:  # Each `Invoke` of a history comes this way.
+        return value
     is_collection = isinstance(value, Iterable) and not isinstance(value, str | bytes)
     if convert_item is _unchanged:
         if is_collection and not isinstance(value, Mapping):
