@@ -46,6 +46,8 @@ from faults.unpatched import environment, existing_folder, time
 replace(connection, "time", time, version="the multiprocessing of Python 3.11 to 3.14")
 
 CONTEXT = multiprocessing.get_context("forkserver")
+CHILD_MODULES = ("faults.processes.managed", "faults.processes.syscall_probe", "multiprocessing.popen_forkserver")
+"""The modules that children would otherwise import at each start."""
 SPAWN_LOCK = threading.RLock()
 """Held during a start, so that no other child inherits the new child's descriptors."""
 
@@ -76,7 +78,7 @@ def preload(modules: Sequence[str]) -> None:
     """Start the forkserver now, importing `modules`; does not wait for it."""
     # Children inherit the forkserver's limit.
     allow_open_files(DEFAULT_OPEN_FILES)
-    CONTEXT.set_forkserver_preload(["faults.processes.managed", "faults.processes.syscall_probe", *modules])
+    CONTEXT.set_forkserver_preload([*CHILD_MODULES, *modules])
     _start_forkserver_beside_packages()
 
 
