@@ -47,7 +47,7 @@ def acknowledged_writes_survive(evidence: Evidence) -> Finding:
     written = [history for history in written if not _is_overwritten_by_others(history, evidence)]
     if not written:
         return Finding(CHECK, Verdict.SKIPPED, "other clients have written each key last")
-    replicas = Replicas(evidence)
+    replicas = evidence.derive(Replicas)
     readers_of_keys = [_readers(history, replicas) for history in written]
     if unread := readers_of_keys.count(set()):
         reason = f"{unread} of {counted(len(written), 'written key')} not read back after the last acknowledged write"
@@ -77,7 +77,7 @@ def count_verified(evidence: Evidence) -> tuple[int, int]:
     Such a write met the condition of the next one, or a fresh read returned it when it was no longer the newest write.
     """
     histories = key_histories(evidence).values()
-    replicas = Replicas(evidence)
+    replicas = evidence.derive(Replicas)
     acknowledged_s = sorted(effect.write.completed_s for history in histories for effect in history.acknowledged)
     verified = 0
     for history in histories:
@@ -97,14 +97,11 @@ def unread_keys(evidence: Evidence, nodes: Collection[str], since_s: float) -> S
 
     Nodes that are known to have converged are read in batches, and from their own copies.
     """
-    due_s: dict[str, float] = {}
+    due_s = {key: max(since_s, at_s) for key, at_s in evidence.derive(_last_acknowledged_s).items()}
     read_s: dict[str, float] = {}
-    replicas = Replicas(evidence)
+    replicas = evidence.derive(Replicas)
     for op in evidence.history:
-        if isinstance(op.request, WriteRequest) and op.outcome is not Outcome.FAILED:
-            for key in op.request.objects:
-                due_s[key] = max(due_s.get(key, since_s), op.completed_s if op.ok else since_s)
-        elif op.invoked_s >= since_s and op.ok and op.node in nodes and isinstance(op.request, Get | GetAll):
+        if op.invoked_s >= since_s and op.ok and op.node in nodes and isinstance(op.request, Get | GetAll):
             fresh_s = op.invoked_s if op.request.access is Access.FRESH_READ else replicas.converged_since(op)
             for key in op.request.objects:
                 read_s[key] = max(read_s.get(key, -math.inf), fresh_s)
@@ -116,9 +113,19 @@ def unread_keys(evidence: Evidence, nodes: Collection[str], since_s: float) -> S
     return [Get(key, Freshness.LINEARIZABLE) for key in keys]
 
 
+def _last_acknowledged_s(evidence: Evidence) -> dict[str, float]:
+    """Return the keys that may have been written, each with the time of its last acknowledgement, or -infinity."""
+    last_s: dict[str, float] = {}
+    for op in evidence.history:
+        if isinstance(op.request, WriteRequest) and op.outcome is not Outcome.FAILED:
+            for key in op.request.objects:
+                last_s[key] = max(last_s.get(key, -math.inf), op.completed_s if op.ok else -math.inf)
+    return last_s
+
+
 def wrong_reads(check: str, evidence: Evidence) -> list[Finding]:
     """Return the anomaly of each key's first read that misses an acknowledged write, in the order of time."""
-    replicas = Replicas(evidence)
+    replicas = evidence.derive(Replicas)
     ending_s = _ending_s(evidence)
     findings = []
     for history in key_histories(evidence).values():

@@ -105,7 +105,7 @@ def reads_never_go_back(evidence: Evidence) -> Finding:
     reads = list(_bounded_reads(evidence, Get, GetAll))
     if claim == "stale":  # A node may forward a fresh read, whose result then says nothing about its own state.
         reads = [read for read in reads if read.operation.request.access is Access.STALE_READ]
-    replicas = Replicas(evidence)
+    replicas = evidence.derive(Replicas)
     by_completion = iter(sorted(reads, key=lambda read: read.operation.completed_s))
     newest: dict[tuple[str, int] | None, BoundedRead] = {}
     earlier = next(by_completion, None)
@@ -147,7 +147,7 @@ def _as_skipped_write(finding: Finding, read: BoundedRead, key: str, evidence: E
     The node has then shown a later state before the read began. The replicas differ if another one has that write.
     """
     op = read.operation
-    replicas = Replicas(evidence)
+    replicas = evidence.derive(Replicas)
     reads = _bounded_reads(evidence, Get, GetAll)
     stale = [other for other in reads if other.operation.request.access is Access.STALE_READ]
     own = (other for other in stale if replicas.incarnation(other.operation) == replicas.incarnation(op))

@@ -83,7 +83,7 @@ def check_certain_part(check: Check, evidence: Evidence, was_written: WasWritten
 class _Observations:
     def __init__(self, evidence: Evidence, was_written: WasWritten) -> None:
         self._was_written = was_written
-        self._replicas = Replicas(evidence)
+        self._replicas = evidence.derive(Replicas)
         self._is_fresh = fresh_reads(evidence)
         self._acknowledged = {
             key: sorted((effect.write for effect in history.acknowledged), key=lambda write: write.completed_s)
