@@ -14,7 +14,7 @@ SLOW_S = 0.05
 """Operations that take at least this long are shown with their latency."""
 MAX_VALUE_CHARS = 20
 """Longer values are cut, so that an operation fits on a line."""
-NOT_IN_XML = re.compile("[^\t\n\r\u0020-\ud7ff\ue000-\ufffd\U00010000-\U0010ffff]")
+NOT_IN_XML = re.compile(r"[\x00-\x08\x0b\x0c\x0e-\x1f\ud800-\udfff\ufffe\uffff]")
 """Characters that XML 1.0 does not allow (production 2)."""
 
 
