@@ -10,11 +10,9 @@ import os
 import platform
 from typing import TYPE_CHECKING
 
-VARIABLE = "BENCH_HOST"
-
-if TYPE_CHECKING or (platform.system() == "Linux" and os.environ.get(VARIABLE) != "portable"):
+if TYPE_CHECKING or (platform.system() == "Linux" and os.environ.get("BENCH_HOST") != "portable"):
     from faults.host import linux as host
 else:
     from faults.host import portable as host
 
-__all__ = ["VARIABLE", "host"]
+__all__ = ["host"]

@@ -114,7 +114,8 @@ if __name__ == "sitecustomize":
     for module, names in MISSING.items():
         for name in names.split():
             vars(module).pop(name, None)
-    vars(platform).update(system=lambda: "Darwin", machine=lambda: "arm64")
+    if "BENCH_HOST" not in os.environ:  # If it is set, it must select the host by itself.
+        vars(platform).update(system=lambda: "Darwin", machine=lambda: "arm64")
     vars(tempfile).update(_O_TMPFILE_WORKS=False)
     vars(psutil).update(net_connections=deny)  # Only root may list the sockets of all processes.
     vars(psutil).update(cpu_times=deny)  # This fails wherever psutil was imported without /proc.
