@@ -20,8 +20,6 @@ from faults.host import host
 from faults.install.download import find_server
 
 MAX_WORKERS = 8
-WORKERS_PER_CORE = {"tests/unit": 1, "tests/integration": 2, "": 3}
-"""The number for the folder of the selected tests. Unit tests compute, and most other tests mostly wait."""
 TESTS = Path(__file__).parent
 FIRST_NAMES = ("three_nodes", "kill_leader", "split_brain", "latency")
 FIRST_FILES = [TESTS / f"integration/test_{name}.py" for name in FIRST_NAMES]
@@ -44,8 +42,12 @@ def pytest_configure() -> None:
 
 
 def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
-    folder = next(folder for folder in WORKERS_PER_CORE if all(folder in argument for argument in config.args))
-    return min(MAX_WORKERS, (os.cpu_count() or 1) * WORKERS_PER_CORE[folder])
+    """Return the number of workers. Unit tests compute, and the others wait for about half of their time.
+
+    More workers are slower, because each cluster then runs for longer, and its heartbeats and polls take CPU time.
+    """
+    per_core = 1 if all("tests/unit" in argument for argument in config.args) else 2
+    return min(MAX_WORKERS, (os.cpu_count() or 1) * per_core)
 
 
 @pytest.hookimpl(wrapper=True)
