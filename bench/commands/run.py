@@ -45,6 +45,7 @@ from bench.runs.scenario_files import select_scenarios
 from bench.search.seeds import format_ranges, ranges_of, select_seeds
 from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
 from faults.disk.data_loss import DiskModel
+from faults.host import blames_host
 
 MAX_LISTED = 20
 """The maximum number of runs or scenarios that the summary lists."""
@@ -144,7 +145,15 @@ def run_command(
                 disk=disk,
             )
             _run_scenarios(chosen_seeds, runner, report, out, progress.update)
-    _exit(out, worst(run.verdict for run in report.runs).exit_status)
+    _exit(out, _exit_status(report.runs))
+
+
+def _exit_status(runs: Sequence[Run]) -> int:
+    """Return the status of the worst verdict. If the platform has let nothing run, that is no success."""
+    skips = [reasons(run) for run in runs if run.verdict is Verdict.SKIPPED]
+    if len(skips) == len(runs) and blames_host(skips):
+        return Verdict.UNKNOWN.exit_status
+    return worst(run.verdict for run in runs).exit_status
 
 
 @contextmanager

@@ -198,16 +198,18 @@ def _marked(
 
 def pytest_sessionfinish(session: pytest.Session) -> None:
     """Fail a session in which no test ran, because this host lacks what they need."""
-    if "faults.host" not in sys.modules:  # No test has used the bench, and `faults` may be the user's own module.
-        return
-    from faults.host import host
-
     reporter = session.config.pluginmanager.get_plugin("terminalreporter")
-    if not host.LACKS or reporter is None or session.exitstatus or reporter.stats.get("passed"):
+    if reporter is None or session.exitstatus or reporter.stats.get("passed"):
         return
-    skips = [str(report.longrepr) for report in reporter.stats.get("skipped", ())]
-    if reason := next((reason for reason in host.LACKS.values() if any(reason in skip for skip in skips)), None):
-        reporter.write_line(f"\nno test ran: {reason}")
+    skips = reporter.stats.get("skipped", ())
+    # Under xdist, only the workers have imported the bench.
+    uses_bench = "faults.host" in sys.modules or any("cluster" in getattr(skip, "keywords", ()) for skip in skips)
+    if not uses_bench or conflict():
+        return
+    from faults.host import blames_host
+
+    if blames_host([str(skip.longrepr) for skip in skips]):
+        reporter.write_line("\nno test ran, because this machine lacks what they need")
         session.exitstatus = pytest.ExitCode.NO_TESTS_COLLECTED
 
 

@@ -8,6 +8,7 @@ bundled node on any POSIX system, such as macOS. ``BENCH_HOST=portable`` selects
 
 import os
 import platform
+from collections.abc import Collection
 from typing import TYPE_CHECKING
 
 if TYPE_CHECKING or (platform.system() == "Linux" and os.environ.get("BENCH_HOST") != "portable"):
@@ -15,4 +16,9 @@ if TYPE_CHECKING or (platform.system() == "Linux" and os.environ.get("BENCH_HOST
 else:
     from faults.host import portable as host
 
-__all__ = ["host"]
+__all__ = ["blames_host", "host"]
+
+
+def blames_host(reasons: Collection[str]) -> bool:
+    """Return whether one of these reasons for a skip names a mechanism that the host lacks."""
+    return any(lack in reason for lack in host.LACKS.values() for reason in reasons)

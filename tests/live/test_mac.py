@@ -130,10 +130,16 @@ def test_a_node_dies_with_its_keeper(python: Python) -> None:
     assert done.returncode == 0, done.stderr
 
 
-def test_a_run_whose_tests_all_need_linux_is_no_success(python: Python) -> None:
-    done = python("-m", "pytest", "-p", "bench.pytest_plugin", "test_put.py", "--cluster-system", "etcd")
+@pytest.mark.parametrize("workers", ["-n0", "-n1"])
+def test_a_run_whose_tests_all_need_linux_is_no_success(workers: str, python: Python) -> None:
+    done = python("-m", "pytest", "-p", "bench.pytest_plugin", workers, "test_put.py", "--cluster-system", "etcd")
     assert done.returncode == pytest.ExitCode.NO_TESTS_COLLECTED, done.stdout
     assert ADVICE in done.stdout
+
+
+def test_a_scenario_that_needs_linux_is_no_success(python: Python) -> None:
+    done = bench(python, "run power_loss")
+    assert (done.returncode, ADVICE in done.stdout) == (2, True), done.stdout
 
 
 @pytest.mark.timeout(600)
