@@ -147,7 +147,7 @@ class LiveLinks(Links):
         return [name for name, program in self._programs().items() if program.pid is None]
 
     def _on_restart(self, why: str) -> None:
-        failure = f"Toxiproxy was restarted ({why}): every connection broke, so the leader may have changed"
+        failure = f"Toxiproxy needed a restart ({why}): every connection broke, so the leader may have changed"
         self._timeline.record(BenchFailed(self._timeline.clock(), failure))
 
     def maintain(self) -> Iterator[str]:

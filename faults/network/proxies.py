@@ -433,13 +433,17 @@ class ToxiproxyNetwork:
         try:
             return request()
         except ToxiproxyError as error:
-            self._firewall.clear()
-            for server in self._servers.values():
-                server.restart()
-            self._toxics = Toxics(self._servers, REFUSING_STREAMS)
-            self._apply()
+            if self._is_stopped():
+                raise
             summary, _, _details = str(error).partition(": ")
-            self._on_restart(summary)
+            try:
+                self._firewall.clear()
+                for server in self._servers.values():
+                    server.restart()
+                self._toxics = Toxics(self._servers, REFUSING_STREAMS)
+                self._apply()
+            finally:  # After a restart that has failed, the dead links would otherwise pass for the nodes' outage.
+                self._on_restart(summary)
             return request()
 
 

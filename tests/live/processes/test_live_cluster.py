@@ -500,9 +500,7 @@ def test_a_suspended_toxiproxy_makes_the_run_unknown(cluster: LiveCluster) -> No
 def test_dead_toxiproxy_is_restarted_and_reported_without_a_link_change(cluster: LiveCluster) -> None:
     last_toxiproxy().kill()
     cluster.wait_until(lambda: cluster.backend.warnings, "the bench has noticed")
-    restarts = [
-        record for record in select(cluster.timeline, BenchFailed) if "Toxiproxy was restarted" in record.detail
-    ]
+    restarts = [record for record in select(cluster.timeline, BenchFailed) if "needed a restart" in record.detail]
     assert len(restarts) == len(cluster.backend.warnings) == 1
     assert cluster.backend.warnings[0] in cluster.backend.recording.log.read_text()
     assert no_bench_failure(Evidence((), {}, tuple(cluster.timeline))).verdict is Verdict.UNKNOWN
