@@ -13,6 +13,7 @@ from functools import cached_property, partial
 from pathlib import Path
 from typing import Any, TypeVar
 
+import psutil
 import toxiproxy.api
 from toxiproxy import Toxiproxy
 from toxiproxy.api import APIConsumer
@@ -32,6 +33,7 @@ from faults.unpatched import time
 
 START_DEADLINE_S = 15.0
 START_POLL_S = 0.002
+ORPHAN_EXIT_S = 2.0
 ENVIRONMENT = {"LOG_LEVEL": "warn", "GODEBUG": "multipathtcp=0"}
 """Go's listeners use Multipath TCP by default, whose sockets cannot be made deaf."""
 
@@ -58,6 +60,8 @@ class ToxiproxyServer:
     start_deadline_s: float = START_DEADLINE_S
     is_stopped: bool = False
     _process: ManagedProcess | None = None
+    _program: psutil.Process | None = None
+    """The server without its keeper. On the portable host, it outlives a keeper that was killed."""
     _discard: DiscardServer | None = None
     _log_offset: int = 0
 
@@ -101,6 +105,8 @@ class ToxiproxyServer:
         argv = [str(self.binary), "-host", self.api.host, "-port", str(self.api.port)]
         self._process = launch_program(argv, env=ENVIRONMENT, output=self.log, name="toxiproxy")
         self._wait_until_listening(self._process)
+        with contextlib.suppress(psutil.NoSuchProcess):  # The next request reports that.
+            self._program = psutil.Process(self._process.pid)
         self._populate(self.routes, enabled=enabled)
         missing = {route.name for route in self.routes} - set(self.proxies())
         if missing:
@@ -123,6 +129,10 @@ class ToxiproxyServer:
     def _kill(self) -> None:
         if self._process is not None:
             self._process.kill()
+        if self._program is not None:
+            with contextlib.suppress(psutil.NoSuchProcess, psutil.TimeoutExpired):
+                self._program.kill()
+                self._program.wait(ORPHAN_EXIT_S)
 
     def call(self, request: Callable[[], T]) -> T:
         """Make one of the library's calls to this server. Raises ToxiproxyError."""

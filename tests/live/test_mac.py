@@ -34,6 +34,17 @@ def test_signals(cluster):
     send("KILL")
     cluster.wait_until(cluster.injector.active, "the kill is a fault")
 """
+LINK_TESTS = """
+import psutil
+from bench.api import Link, Mode
+from faults.host import host
+
+def test_orphaned_proxy(cluster):
+    proxy = next(child for child in psutil.Process().children(recursive=True) if "toxiproxy" in child.name())
+    proxy.parent().kill()
+    cluster.wait_until(lambda: "needed a restart" in str(cluster.timeline), "the bench has noticed")
+    print("has exited:", host.is_exiting(proxy.pid))
+"""
 KILL_A_KEEPER = """
 import psutil, signal
 from bench.live.waiting import wait_until
@@ -51,10 +62,11 @@ Python = Callable[..., subprocess.CompletedProcess[str]]
 
 @pytest.fixture(scope="module")
 def python(tmp_path_factory: pytest.TempPathFactory, toxiproxy: Path) -> Python:
-    """A function that runs Python as on a Mac, in a folder that has test_put.py and test_signals.py."""
+    """A function that runs Python as on a Mac, in a folder that has the tests above."""
     folder = tmp_path_factory.mktemp("mac")
     (folder / "test_put.py").write_text(TEST)
     (folder / "test_signals.py").write_text(OWN_SIGNALS_TEST)
+    (folder / "test_links.py").write_text(LINK_TESTS)
     shutil.copy(Path(__file__).with_name("like_mac.py"), folder / "sitecustomize.py")
     environment = {
         **os.environ,
@@ -140,6 +152,12 @@ def test_a_run_whose_tests_all_need_linux_is_no_success(workers: str, python: Py
 def test_a_scenario_that_needs_linux_is_no_success(python: Python) -> None:
     done = bench(python, "run power_loss")
     assert (done.returncode, ADVICE in done.stdout) == (2, True), done.stdout
+
+
+def test_a_toxiproxy_without_its_keeper_is_replaced_and_the_run_is_unknown(python: Python) -> None:
+    done = python("-m", "pytest", "-p", "bench.pytest_plugin", "-s", "test_links.py::test_orphaned_proxy")
+    assert "has exited: True" in done.stdout
+    assert "UNKNOWN no_bench_failure" in done.stdout
 
 
 @pytest.mark.timeout(600)
