@@ -214,7 +214,7 @@ class LiveLinks(Links):
         units = _units_of(effect.on_port(port))
         before = {unit: self._traffic(links, unit, port) for unit in units}
         is_uncounted = "byte" in units and "byte_counts" in host.LACKS
-        open_before = self.proxies.count_connections(links) if is_uncounted else Counter[Link]()
+        open_before = self.proxies.count_connections(links, port) if is_uncounted else Counter[Link]()
         self._have_been_faulty.update(links)
         has_clients = any(CLIENT in link for link in links)
         if has_clients:
@@ -229,7 +229,7 @@ class LiveLinks(Links):
                 if amount:
                     return Hits(amount, unit)
             if is_uncounted:  # Toxiproxy's own metrics count the bytes of a connection only once it has closed.
-                affected = open_before | self.proxies.count_connections(links)
+                affected = open_before | self.proxies.count_connections(links, port)
                 return Hits(sum(affected[link] for link in some), "connection")
             return Hits(0, units[0])
 

@@ -173,10 +173,7 @@ class ToxiproxyNetwork:
 
         The `unit` is ``packet`` for dropped packets, ``byte`` for bytes that entered a proxy, or ``connection``.
         """
-        own = self._routes_of(links, port)
-        reverse = self._routes_of([link.reverse for link in links], port)
-        if port:  # Between nodes, the cut of a port concerns only the connections that the link's source opens.
-            reverse = [route for route in reverse if route.link.source in self._clients]
+        own, reverse = self._routes_each_way(links, port)
         counts = Counter[Link]()
         with self.faults.lock:
             if unit == "packet":
@@ -195,9 +192,10 @@ class ToxiproxyNetwork:
                     counts[route.link] += self._connections[route]
         return counts
 
-    def count_connections(self, links: Collection[Link]) -> Counter[Link]:
-        """Return the number of connections that are open on each of the links, whichever end has opened them."""
-        routes = self._open_connections(self._routes_of([*links, *(link.reverse for link in links)]))
+    def count_connections(self, links: Collection[Link], port: str = "") -> Counter[Link]:
+        """Return the number of open connections that carry the bytes of each link, or of one `port` of it."""
+        own, reverse = self._routes_each_way(links, port)
+        routes = self._open_connections([*own, *filter(self._carries_reverse, reverse)])
         return Counter(route.link if route.link in links else route.link.reverse for route in routes.elements())
 
     def activity(self) -> list[Activity]:
@@ -225,6 +223,14 @@ class ToxiproxyNetwork:
 
     def _routes_of(self, links: Collection[Link], port: str = "") -> list[Route]:
         return [route for route in self.routes if route.link in links and port in ("", route.port_name)]
+
+    def _routes_each_way(self, links: Collection[Link], port: str) -> tuple[list[Route], list[Route]]:
+        """Return the routes that the links' sources dial, and those that their targets dial."""
+        own = self._routes_of(links, port)
+        reverse = self._routes_of([link.reverse for link in links], port)
+        if port:  # Between nodes, the cut of a port concerns only the connections that the link's source opens.
+            reverse = [route for route in reverse if route.link.source in self._clients]
+        return own, reverse
 
     def _buffering(self, routes: Iterable[Route]) -> list[Route]:
         """Return those of the routes whose toxics may have undelivered bytes."""

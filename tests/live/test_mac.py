@@ -44,6 +44,16 @@ def test_orphaned_proxy(cluster):
     proxy.parent().kill()
     cluster.wait_until(lambda: "needed a restart" in str(cluster.timeline), "the bench has noticed")
     print("has exited:", host.is_exiting(proxy.pid))
+
+def test_unused_direction(cluster):
+    leader = cluster.wait_for_leader()
+    follower = cluster.followers(leader)[0]
+    cluster.wait_until_converged()
+    cluster.pause(follower)
+    link = Link(follower, leader)
+    cluster.network.reset(link)
+    with cluster.network.delayed(link, 100):
+        print("has hit:", cluster.has_hit([link]))
 """
 KILL_A_KEEPER = """
 import psutil, signal
@@ -158,6 +168,11 @@ def test_a_toxiproxy_without_its_keeper_is_replaced_and_the_run_is_unknown(pytho
     done = python("-m", "pytest", "-p", "bench.pytest_plugin", "-s", "test_links.py::test_orphaned_proxy")
     assert "has exited: True" in done.stdout
     assert "UNKNOWN no_bench_failure" in done.stdout
+
+
+def test_a_connection_in_the_other_direction_is_no_hit(python: Python) -> None:
+    done = python("-m", "pytest", "-p", "bench.pytest_plugin", "-s", "test_links.py::test_unused_direction")
+    assert "has hit: False" in done.stdout
 
 
 @pytest.mark.timeout(600)
