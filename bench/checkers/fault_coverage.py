@@ -291,6 +291,8 @@ def _with_attempts(hits: Hits | None, attempts: int, began: FaultBegan) -> Hits:
         attempts = 0
     if hits.amount + attempts:
         return Hits(hits.amount + attempts, hits.unit, by_chance=True)
+    if hits.missed:
+        return hits._replace(missed=f"no traffic was seen on {faulty} while it was {began.fault.state}: {hits.missed}")
     missed = f"nothing was sent over {faulty} while it was {began.fault.state}, from {began.at_s:.4f}"
     is_refusal = isinstance(began.fault, Cut) and began.fault.mode is Mode.REFUSE
     if is_refusal and any(isinstance(link, Link) and link.source == CLIENT for link in began.targets):

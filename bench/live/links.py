@@ -39,6 +39,7 @@ STAY_BEHIND = (
     "or make each node advertise its proxy, whose address is {public} in the system's description"
 )
 AS_A_ROLE = "no link leads to an application's own ports, so describe a program that accepts connections as a role"
+UNSEEN_REFUSALS = "only Linux counts refused connections; cut while a connection is open, or choose another mode"
 ACTIVITY_INTERVAL_S = 0.25
 """The time between two records of the links' activity."""
 CALM_ACTIVITY_INTERVAL_S = 1.0
@@ -231,6 +232,8 @@ class LiveLinks(Links):
             if is_uncounted:  # Toxiproxy's own metrics count the bytes of a connection only once it has closed.
                 affected = open_before | self.proxies.count_connections(links, port)
                 return Hits(sum(affected[link] for link in some), "connection")
+            if effect.cut is Mode.REFUSE and "interceptor" in host.LACKS:
+                return Hits(0, units[0], UNSEEN_REFUSALS, by_chance=True)
             return Hits(0, units[0])
 
         return hits

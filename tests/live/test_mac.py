@@ -54,6 +54,12 @@ def test_unused_direction(cluster):
     cluster.network.reset(link)
     with cluster.network.delayed(link, 100):
         print("has hit:", cluster.has_hit([link]))
+
+def test_refusal(cluster):
+    follower = cluster.followers(cluster.wait_for_leader())[0]
+    cluster.kill(follower)
+    with cluster.network.isolated(follower, Mode.REFUSE):
+        cluster.start(follower)
 """
 KILL_A_KEEPER = """
 import psutil, signal
@@ -173,6 +179,11 @@ def test_a_toxiproxy_without_its_keeper_is_replaced_and_the_run_is_unknown(pytho
 def test_a_connection_in_the_other_direction_is_no_hit(python: Python) -> None:
     done = python("-m", "pytest", "-p", "bench.pytest_plugin", "-s", "test_links.py::test_unused_direction")
     assert "has hit: False" in done.stdout
+
+
+def test_uncounted_refusals_are_not_reported_as_silence(python: Python) -> None:
+    done = python("-m", "pytest", "-p", "bench.pytest_plugin", "test_links.py::test_refusal")
+    assert "only Linux counts refused connections" in done.stdout
 
 
 @pytest.mark.timeout(600)
