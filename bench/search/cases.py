@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Sequence
 from typing import Any, NamedTuple
 
 import msgspec
 
 from bench.core.case import Case, LoadSize, NodeSettings, Rounds, Settings
 from bench.core.verdict import Visibility
-from bench.live.capabilities import unsupported_here
+from bench.live.capabilities import unsupported_here, why_unsupported_here
 from bench.round_engine.circumstances import CIRCUMSTANCES
 from bench.rounds import Round
 from bench.runs.scenario_files import check_unsupported
@@ -21,6 +21,7 @@ from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
 from bench.workloads import default_workload, supported_workloads
 from faults.disk.data_loss import DiskModel
 from faults.errors import UserError
+from faults.phrases import counted
 
 LENGTHS_S = (9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 24.0)
 """Most schedules are short; some are long (`bench.scenarios.random_schedules.LONG_S`)."""
@@ -102,13 +103,7 @@ class SearchSpace(NamedTuple):
         sizes = [nodes or len(system.roles) or max(size, system.nodes) for size in SIZES]
         playable = fitting(supported, max(sizes), without | self.left_out)
         if not playable:
-            why = ""
-            if supported:
-                example = supported[0]
-                why = f": {example.name} needs {example.minimum} nodes, {', '.join(example.needs)}"
-                if "workload" in without and "workload" in example.needs:
-                    why += ", and a round for a cluster without data must declare needs_writes=False"
-            raise UserError(f"no round is left to play{why}; check --rounds, --faults, --nodes and `unsupported`")
+            raise UserError(f"no round is left to play: {self._why_unplayable(supported, without)}")
         default = default_workload(system)
         workloads = supported_workloads(system) or [default]
         return self._replace(
@@ -124,6 +119,20 @@ class SearchSpace(NamedTuple):
             workloads=tuple(workload.name for workload in workloads if workload.checks == default.checks),
             settings=tuple(filter(system.follows, NodeSettings.__struct_fields__)),
         )
+
+    def _why_unplayable(self, rounds: Sequence[RoundSpec], without: Collection[str]) -> str:
+        """Return why the first of these rounds cannot be played, and what to change."""
+        advice = "check --rounds, --faults, --nodes and `unsupported`"
+        if not rounds:
+            return advice
+        example = rounds[0]
+        for need in example.needs:
+            if reason := why_unsupported_here(need, self.system):
+                return f"for {example.name}, {reason}"
+        why = f"{example.name} needs {counted(example.minimum, 'node')}, {', '.join(example.needs)}"
+        if "workload" in without and "workload" in example.needs:
+            why += ", and a round for a cluster without data must declare needs_writes=False"
+        return f"{why}; {advice}"
 
     def case_of(self, seed: int) -> Case:
         if self.rounds:

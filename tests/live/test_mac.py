@@ -127,8 +127,9 @@ def test_doctor_passes_and_names_what_needs_linux(python: Python) -> None:
     assert ADVICE in done.stdout
 
 
-def test_a_third_party_system_is_refused_in_one_line(python: Python) -> None:
-    done = bench(python, "explore --system etcd")
+@pytest.mark.parametrize("options", ["--system etcd", "--world live --rounds power_loss"])
+def test_a_search_that_needs_linux_is_refused_in_one_line(options: str, python: Python) -> None:
+    done = bench(python, f"explore {options}")
     (line,) = done.stderr.splitlines()
     assert (done.returncode, ADVICE in line) == (2, True)
 
