@@ -12,6 +12,7 @@ from bench import PROGRAM
 from bench.commands.options import refuse
 from bench.systems.described.json_schema import json_schema
 from faults.errors import UserError
+from faults.host import host
 from faults.phrases import listed
 
 SCHEMA_FILE = "description.schema.json"
@@ -59,6 +60,8 @@ def init_command(name: str, has_client: bool, no_data: bool, only_schema: bool) 
         with file.open("x", encoding="utf-8") as stream:
             stream.write(text)
         click.echo(f"wrote {file}")
+    if reason := host.LACKS.get("interceptor"):
+        click.echo(f"bench: warning: this machine cannot run your system: {reason}", err=True)
     click.echo(f"next: replace each TODO in {listed([str(file) for file in to_edit])}, and then run")
     click.echo(f"  {PROGRAM} doctor --system {shlex.quote(str(description))}")
 

@@ -187,6 +187,10 @@ def test_uncounted_refusals_are_not_reported_as_silence(python: Python) -> None:
     assert "only Linux counts refused connections" in done.stdout
 
 
+def test_init_warns_before_the_description_is_filled_in(python: Python) -> None:
+    assert ADVICE in bench(python, "init described/mydb").stderr
+
+
 @pytest.mark.timeout(600)
 def test_the_four_main_files_pass_on_the_host_that_the_variable_selects(python: Python) -> None:
     tests = [*map(str, FIRST_FILES), f"{ROOT}/tests/integration/{CHANGES_FILES}"]
