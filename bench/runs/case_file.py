@@ -70,7 +70,7 @@ def find(source: str, system: SystemSpec | None, runs: Path) -> tuple[Case, str,
         file = run.folder / store.CASE
         if not file.exists():
             if run.manifest.kind is not RunKind.UP:
-                raise UserError(f"{source} has no case file; `show {source}` prints the command that repeats it")
+                raise UserError(f"{run.id} has no case file; `show {source}` prints the command that repeats it")
             case = _trusted(by_hand.case_of(run), run.folder, system)
             return case, run.manifest.name, run.manifest.visibility
     if not (file.parent / store.HISTORY).exists():  # The file is not in a run's folder.
