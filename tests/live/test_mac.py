@@ -15,6 +15,7 @@ from tests.conftest import FIRST_FILES
 from tests.docs import ROOT
 
 ADVICE = "needs Linux; use the container"
+PYTEST = ("-m", "pytest", "-p", "bench.pytest_plugin")
 IMPORT_ALL_COMMANDS = "from bench.commands.main import *; [cli.get_command(None, name) for name in COMMANDS]"
 CHANGES_FILES = "test_snapshots.py::test_a_node_whose_latest_snapshot_is_damaged_restarts_from_the_previous_one"
 """The bench's own work on files needs more of the host than the four main files do."""
@@ -150,7 +151,7 @@ def test_a_cluster_by_hand_takes_the_faults_of_links_and_processes_and_refuses_t
 
 
 def test_a_users_own_signals_are_faults_and_no_crash(python: Python) -> None:
-    done = python("-m", "pytest", "-p", "bench.pytest_plugin", "test_signals.py")
+    done = python(*PYTEST, "test_signals.py")
     assert (done.returncode, "1 passed" in done.stdout) == (0, True), done.stdout
 
 
@@ -161,7 +162,7 @@ def test_a_node_dies_with_its_keeper(python: Python) -> None:
 
 @pytest.mark.parametrize("workers", ["-n0", "-n1"])
 def test_a_run_whose_tests_all_need_linux_is_no_success(workers: str, python: Python) -> None:
-    done = python("-m", "pytest", "-p", "bench.pytest_plugin", workers, "test_put.py", "--cluster-system", "etcd")
+    done = python(*PYTEST, workers, "test_put.py", "--cluster-system", "etcd")
     assert done.returncode == pytest.ExitCode.NO_TESTS_COLLECTED, done.stdout
     assert ADVICE in done.stdout
 
@@ -172,18 +173,18 @@ def test_a_scenario_that_needs_linux_is_no_success(python: Python) -> None:
 
 
 def test_a_toxiproxy_without_its_keeper_is_replaced_and_the_run_is_unknown(python: Python) -> None:
-    done = python("-m", "pytest", "-p", "bench.pytest_plugin", "-s", "test_links.py::test_orphaned_proxy")
+    done = python(*PYTEST, "-s", "test_links.py::test_orphaned_proxy")
     assert "has exited: True" in done.stdout
     assert "UNKNOWN no_bench_failure" in done.stdout
 
 
 def test_a_connection_in_the_other_direction_is_no_hit(python: Python) -> None:
-    done = python("-m", "pytest", "-p", "bench.pytest_plugin", "-s", "test_links.py::test_unused_direction")
+    done = python(*PYTEST, "-s", "test_links.py::test_unused_direction")
     assert "has hit: False" in done.stdout
 
 
 def test_uncounted_refusals_are_not_reported_as_silence(python: Python) -> None:
-    done = python("-m", "pytest", "-p", "bench.pytest_plugin", "test_links.py::test_refusal")
+    done = python(*PYTEST, "test_links.py::test_refusal")
     assert "only Linux counts refused connections" in done.stdout
 
 
