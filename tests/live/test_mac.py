@@ -57,10 +57,9 @@ def test_unused_direction(cluster):
         print("has hit:", cluster.has_hit([link]))
 
 def test_refusal(cluster):
-    follower = cluster.followers(cluster.wait_for_leader())[0]
-    cluster.kill(follower)
-    with cluster.network.isolated(follower, Mode.REFUSE):
-        cluster.start(follower)
+    cluster.kill("n2")
+    cluster.network.cut(Link("n1", "n2"), Mode.REFUSE)
+    cluster.start("n2")
 """
 KILL_A_KEEPER = """
 import psutil, signal

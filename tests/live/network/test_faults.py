@@ -578,6 +578,15 @@ def test_unresponsive_toxiproxy_restarts_with_its_faults(proxy: EchoProxy, end: 
         assert echoes(connection)
 
 
+def test_a_restart_that_fails_is_reported_too(proxy: EchoProxy, tmp_path: Path) -> None:
+    proxy.server.binary = tmp_path / "missing"
+    psutil.Process(proxy.server.pid).kill()
+    wait_until(lambda: proxy.server.has_crashed, "Toxiproxy has exited")
+    with pytest.raises(ToxiproxyError, match="did not start"):
+        proxy.network.proxies.sync_with_nodes()
+    assert proxy.network.restarts
+
+
 SINK = """
 import socket
 server = socket.create_server(("127.0.0.1", 0), backlog=1024)
