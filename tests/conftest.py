@@ -44,7 +44,7 @@ def pytest_configure() -> None:
 def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
     """Return the number of workers. Unit tests compute, and the others wait for about half of their time.
 
-    More workers are slower, because each cluster then runs for longer, and its heartbeats and polls take CPU time.
+    More workers gain nothing, because each cluster then runs for longer, and its heartbeats and polls take CPU time.
     """
     per_core = 1 if all("tests/unit" in argument for argument in config.args) else 2
     return min(MAX_WORKERS, (os.cpu_count() or 1) * per_core)
