@@ -239,8 +239,13 @@ class LiveProcesses(Processes):
         elif state.down:
             self._kill_application(node)
         self._program(node).enforce_on_process(previous, state)
+        if previous.paused and (self.exists(node) or self._was_stopped_by_user(node)):
+            return  # A start would undo a kill that `adopt_signals` has not yet turned into a fault.
         if not previous.may_start or (previous.may_stop_node and not state.may_stop_node):
             self.start(node)
+
+    def _was_stopped_by_user(self, node: str) -> bool:
+        return node in self._nodes and self[node].has_exited and self[node].signal_from_outside() is not None
 
     @contextlib.contextmanager
     def killed_during_fsync(self, node: str) -> Iterator[Callable[[], bool]]:

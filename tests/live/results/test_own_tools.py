@@ -15,6 +15,7 @@ from bench.cluster.scenario import Scenario
 from bench.core.timeline import Signalled, Started
 from bench.core.verdict import Verdict
 from bench.live.backend import LiveCluster
+from bench.live.waiting import wait_until
 from bench.report.terminal import explain
 from bench.runs.runner import Run, run_scenario
 from tests.live.disks.test_controls import run_store, write
@@ -50,6 +51,23 @@ def test_signals_are_faults_that_last_until_they_are_healed(tmp_path: Path) -> N
     evidence = run.stored.evidence()
     assert [it.signal for it in evidence.records(Signalled)] == ["SIGKILL", "SIGTERM", "SIGSTOP", "SIGCONT", "SIGKILL"]
     assert [period.state for period in fault_periods(evidence.timeline)] == ["killed", "shut down", "paused", "killed"]
+
+
+def test_the_end_of_a_pause_does_not_undo_the_users_kill(tmp_path: Path) -> None:
+    def play(cluster: Cluster) -> None:
+        processes = cluster.backend.processes
+        write(cluster, "a")
+        cluster.pause("n1")
+        with processes.faults.lock:  # The bench cannot notice the kill before the pause has ended.
+            send(cluster, signal.SIGKILL)
+            wait_until(lambda: not processes.exists("n1"), "n1 has exited")
+            cluster.injector.heal(["n1"], lambda _: True)
+        assert not cluster.is_running("n1")
+        cluster.wait_until(cluster.injector.active, "the kill is a fault")
+
+    run = run_store(tmp_path, play, "{data}")
+
+    assert run.verdict is Verdict.VALID, explain(run.stored)
 
 
 def test_an_error_at_the_users_sigterm_is_a_crash(tmp_path: Path) -> None:
