@@ -114,8 +114,7 @@ if __name__ == "sitecustomize":
     for module, names in MISSING.items():
         for name in names.split():
             vars(module).pop(name, None)
-    if os.environ.get("BENCH_HOST") != "portable":  # The variable must select the host by itself.
-        vars(platform).update(system=lambda: "Darwin", machine=lambda: "arm64")
+    vars(platform).update(system=lambda: "Darwin", machine=lambda: "arm64")
     vars(tempfile).update(_O_TMPFILE_WORKS=False)
     vars(psutil).update(net_connections=deny)  # Only root may list the sockets of all processes.
     vars(psutil).update(cpu_times=deny)  # This fails wherever psutil was imported without /proc.

@@ -94,9 +94,9 @@ def python(tmp_path_factory: pytest.TempPathFactory, toxiproxy: Path) -> Python:
         "PYTEST_ADDOPTS": "-p no:hypothesispytest",  # It imports trio, which chooses epoll by `sys.platform`.
     }
 
-    def run(*arguments: str, **variables: str) -> subprocess.CompletedProcess[str]:
+    def run(*arguments: str) -> subprocess.CompletedProcess[str]:
         argv = [sys.executable, *arguments]
-        return subprocess.run(argv, cwd=folder, env=environment | variables, capture_output=True, text=True)
+        return subprocess.run(argv, cwd=folder, env=environment, capture_output=True, text=True, check=False)
 
     return run
 
@@ -192,7 +192,14 @@ def test_init_warns_before_the_description_is_filled_in(python: Python) -> None:
 
 
 @pytest.mark.timeout(600)
-def test_the_four_main_files_pass_on_the_host_that_the_variable_selects(python: Python) -> None:
-    tests = [*map(str, FIRST_FILES), f"{ROOT}/tests/integration/{CHANGES_FILES}"]
-    done = python("-m", "pytest", "-n0", "-p", "no:cacheprovider", *tests, BENCH_HOST="portable")
+@pytest.mark.parametrize("imitates", [True, False])
+def test_the_four_main_files_pass_on_the_portable_host(
+    imitates: bool, python: Python, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    arguments = ("-m", "pytest", "-n0", "-p", "no:cacheprovider", *map(str, FIRST_FILES))
+    if imitates:
+        done = python(*arguments, f"{ROOT}/tests/integration/{CHANGES_FILES}")
+    else:
+        monkeypatch.setenv("BENCH_HOST", "portable")
+        done = subprocess.run([sys.executable, *arguments], cwd=ROOT, capture_output=True, text=True, check=False)
     assert (done.returncode, " skipped" in done.stdout) == (0, False), done.stdout
