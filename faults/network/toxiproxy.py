@@ -34,6 +34,7 @@ from faults.unpatched import time
 START_DEADLINE_S = 15.0
 START_POLL_S = 0.002
 ORPHAN_EXIT_S = 2.0
+"""The wait for a killed server that has no keeper. If it still has its port then, the next start fails."""
 ENVIRONMENT = {"LOG_LEVEL": "warn", "GODEBUG": "multipathtcp=0"}
 """Go's listeners use Multipath TCP by default, whose sockets cannot be made deaf."""
 
