@@ -357,9 +357,10 @@ def test_node_that_dies_while_being_paused_restarts_on_heal(
     assert pid is not None
 
     def dies(_: NodeState, state: NodeState) -> None:
-        """Kill the node just before the pause."""
+        """Crash the node just before the pause. SIGKILL would count as the user's kill, which outlasts the pause."""
         if state.paused:
-            os.kill(pid, signal.SIGKILL)
+            os.kill(pid, signal.SIGALRM)
+            os.kill(pid, signal.SIGCONT)  # The bench has already halted the node, so the signal would stay pending.
 
     with monkeypatch.context() as patch:
         patch.setattr(cluster.backend.processes[node], "enforce_on_disk", dies)
