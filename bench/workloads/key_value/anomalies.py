@@ -53,7 +53,9 @@ def name_wrong_read(
         return wrong.as_non_monotonic_read() or wrong.as_changed_index()
     if finding := wrong.as_duplicate_write(overwrite):
         return finding
-    miss = _MissedWrite(check, history, read, overwrite, ending_s)
+    # An ending restarts stalled nodes. The reads before that say nothing about what they end with.
+    stops_s = [stop.at_s for stop in evidence.records(Stopped) if stop.at_s < read.operation.invoked_s]
+    miss = _MissedWrite(check, history, read, overwrite, max([ending_s, *stops_s]))
     return miss.as_lost_write(evidence) or miss.as_diverged_replicas() or miss.as_stale_read()
 
 
@@ -116,7 +118,7 @@ class _WrongRead:
             is_repeated = is_later and self._op.modify_index != overwrite.log_index  # That index has one write.
         else:
             was_pending = not source.acknowledged or source.write.completed_s > overwrite.write.invoked_s
-            later = _later_reads(self._history, self._read)
+            later = _reads_since(self._op.invoked_s, self._history, self._read)
             is_repeated = was_pending and not any(other.value == overwrite.value for other in later)
         if not is_repeated:
             return None
@@ -165,9 +167,9 @@ class _MissedWrite:
         self._read = read
         self._missed = missed
         self._ending_s = ending_s
-        self._later = _later_reads(history, read)
-        self._final = [later for later in self._later if later.operation.invoked_s >= ending_s]
-        """The later reads that came after all faults were healed."""
+        self._later = _reads_since(read.operation.invoked_s, history, read)
+        self._final = _reads_since(max(ending_s, missed.write.completed_s), history, read)
+        """The reads after all faults were healed. Their order is arbitrary, so some may precede the wrong read."""
         self._last = {later.operation.node: later for later in self._final or self._later}
         """Each node's last read. If there are final reads, only those count."""
         self._newer_values = self._find_newer_values()
@@ -274,12 +276,12 @@ class _MissedWrite:
         return f"{acknowledged}, but {listed(self._lacking)} read {shown_value(self._read.value)}"
 
 
-def _later_reads(history: KeyHistory, read: KeyRead) -> list[KeyRead]:
-    """Return the read itself and those invoked after it. For a fresh read, only other fresh reads count."""
-    later = [other for other in history.reads if other.operation.invoked_s >= read.operation.invoked_s]
-    if read.is_fresh:
-        return [other for other in later if other.is_fresh]
-    return later
+def _reads_since(since_s: float, history: KeyHistory, wrong: KeyRead) -> list[KeyRead]:
+    """Return the reads invoked from `since_s` on. If the wrong read is fresh, only fresh reads count."""
+    reads = [read for read in history.reads if read.operation.invoked_s >= since_s]
+    if wrong.is_fresh:
+        return [read for read in reads if read.is_fresh]
+    return reads
 
 
 def _was_kept_behind(read: Operation, write: Operation, evidence: Evidence) -> bool:

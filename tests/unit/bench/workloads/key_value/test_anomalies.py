@@ -114,6 +114,20 @@ def test_reads_after_the_last_fault_decide_whether_a_write_is_lost(healed: Recor
     assert finding.reason.startswith("lost write: ")
 
 
+@pytest.mark.parametrize("n1_read_s", [41, 41.95, 43])
+@pytest.mark.parametrize(("n1_value", "name"), [("new", "replicas differ: "), ("old", "lost write: ")])
+def test_the_order_of_the_final_reads_does_not_change_the_name(n1_read_s: float, n1_value: str, name: str) -> None:
+    reads = fresh_read(n1_read_s, n1_value, node="n1"), fresh_read(42, "old")
+    (finding,) = findings_of([OLD, NEW, *sorted(reads, key=lambda read: read.invoked_s)], EndingFinished(44, 40))
+    assert finding.reason.startswith(name)
+
+
+def test_a_read_before_a_restart_in_the_ending_is_not_final() -> None:
+    reads = fresh_read(41, "new", node="n1"), fresh_read(43, "old")
+    (finding,) = findings_of([OLD, NEW, *reads], Killed(42, "n1"), Started(42.5, "n1"), EndingFinished(44, 40))
+    assert finding.reason.startswith("lost write: ")
+
+
 @pytest.mark.parametrize(
     ("events", "name"),
     [
