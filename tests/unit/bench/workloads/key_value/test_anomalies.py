@@ -122,6 +122,12 @@ def test_the_order_of_the_final_reads_does_not_change_the_name(n1_read_s: float,
     assert finding.reason.startswith(name)
 
 
+def test_a_read_before_a_write_of_the_ending_is_not_held_against_its_node() -> None:
+    history = [OLD, fresh_read(20, "old", node="n3"), NEW, fresh_read(31, "old")]
+    (finding,) = findings_of(history, EndingFinished(44, 10))
+    assert "but n2 read 'old'" in finding.reason
+
+
 def test_a_read_before_a_restart_in_the_ending_is_not_final() -> None:
     reads = fresh_read(41, "new", node="n1"), fresh_read(43, "old")
     (finding,) = findings_of([OLD, NEW, *reads], Killed(42, "n1"), Started(42.5, "n1"), EndingFinished(44, 40))
