@@ -15,7 +15,6 @@ from rich.console import Console
 from bench import PROGRAM
 from bench.commands.ci_output import JunitCase, as_json, junit_option, writing_junit
 from bench.commands.keep import keep_option
-from bench.commands.merge import overview_as_json, print_overview, replay_command
 from bench.commands.options import (
     CaseOptions,
     GoDuration,
@@ -26,6 +25,7 @@ from bench.commands.options import (
     world_for,
 )
 from bench.commands.output import console, print_lines
+from bench.commands.overview import overview_as_json, print_overview, replay_command
 from bench.commands.progress import showing
 from bench.commands.replay import (
     follow,
@@ -47,7 +47,7 @@ from bench.search.case_result import CaseResult
 from bench.search.cases import SIMULATED_NODES, SearchSpace
 from bench.search.explore import Search
 from bench.search.reductions import size
-from bench.search.seeds import count, ranges_of, select_seeds, shard_of
+from bench.search.seeds import count, ranges_of, select_seeds
 from bench.search.selection import CHECKSUM_ROUNDS, faults_left_out, select_rounds
 from bench.search.worlds import World
 from bench.systems.spec import DEFAULT_SYSTEM
@@ -74,10 +74,9 @@ from faults.processes.signals import preserving_interrupt
     help="Live only: play only these rounds. A minus excludes one, or a circumstance. FILE.py adds your own.",
 )
 @click.option("--for", "limit_ms", type=GoDuration(), help="Begin no case or round after this time, such as 10m.")
-@click.option("--keep-going", is_flag=True, help="Continue past INVALID. --shard and --dask imply this.")
+@click.option("--keep-going", is_flag=True, help="Continue past INVALID. --dask implies this.")
 @set_aside_option
 @click.option("--resume", is_flag=True, help="Continue where the same command stopped, instead of starting anew.")
-@click.option("--shard", metavar="K/N", help="Run the Kth of N parts of the seeds; see `runs merge`.")
 @click.option("--dask", metavar="local|ADDRESS", help="Run the seeds on a Dask cluster.")
 @click.option("--no-shrink", is_flag=True, help="Report a failing case as it was found.")
 @click.option("--keep-all", is_flag=True, help="Live only: also keep the runs that pass.")
@@ -96,7 +95,6 @@ def explore_command(
     keep_going: bool,
     set_aside: tuple[str, ...],
     resume: bool,
-    shard: str | None,
     dask: str | None,
     no_shrink: bool,
     keep_all: bool,
@@ -116,24 +114,22 @@ def explore_command(
 
     A search stores its result as it goes. After an interruption or --for, the same command with --resume continues it.
     """
-    all_seeds = select_seeds(seeds)
-    own_seeds = all_seeds if shard is None else shard_of(all_seeds, shard)
+    selected = ranges_of(select_seeds(seeds))
     if dask not in (None, "local"):
         refuse("is for this machine; a Dask cluster has its own workers", "--jobs")
     if keep:
         options = with_real_processes(options)
-        refuse("conflicts with --keep, which is interactive; leave it out", "--json", "--shard")
+        refuse("conflicts with --keep, which is interactive; leave it out", "--json")
     space, world = _prepare(options, nodes, flaw, _names(faults), rounds)
     search = Search(
         space,
         replace(world, keep_all=keep_all),
-        ranges_of(all_seeds),
-        shard=() if shard is None else ranges_of(own_seeds),
-        keep_going=keep_going or shard is not None or dask is not None,
-        resume=resume or shard is not None,  # A scheduler may start a shard again, which must not lose a violation.
+        selected,
+        keep_going=keep_going or dask is not None,
+        resume=resume,
         set_aside=set_aside,
     )
-    if resume or search.done_earlier:
+    if resume:
         _print_progress(_describe_resumption(search))
     with writing_junit(junit, "explore", lambda: _junit_cases(search)):
         _run(search, dask, limit_ms, shrinks=not no_shrink, verbose=verbose, wants_json=wants_json)

@@ -11,7 +11,6 @@ from rich.markup import escape
 from rich.table import Table
 
 from bench import PROGRAM
-from bench.commands.merge import merge_command
 from bench.commands.options import CaseOptions, refuse, runs_path
 from bench.commands.output import VERDICT_COLOURS, console, print_lines
 from bench.commands.shrink import shrink_source
@@ -28,9 +27,7 @@ UNIT_SECONDS = {"d": 86_400, "h": 3_600, "min": 60, "s": 1}
 """The units for the age of a run, the largest first."""
 
 
-@click.group(
-    "runs", invoke_without_command=True, commands=[merge_command], epilog=f"Example: {PROGRAM} runs --prune 20"
-)
+@click.command("runs", epilog=f"Example: {PROGRAM} runs --prune 20")
 @click.option("--json", "as_json", is_flag=True, help="Print JSON, for programs.")
 @click.option("--prune", "keep", type=click.IntRange(0), metavar="KEEP", help="Remove all but the KEEP newest runs.")
 def runs_command(as_json: bool, keep: int | None) -> None:
@@ -39,10 +36,6 @@ def runs_command(as_json: bool, keep: int | None) -> None:
     "(shrunk)" marks a run with a smallest.json from `explore` or `shrink`. --prune skips runs in progress and folders
     that the bench did not create.
     """
-    if click.get_current_context().invoked_subcommand:
-        if as_json or keep is not None:
-            raise click.UsageError("these options do not apply to `merge`; its own follow its name")
-        return
     folder = runs_path()
     if keep is not None:
         if as_json:

@@ -15,7 +15,7 @@ from datetime import UTC, datetime
 from pathlib import Path
 
 from bench.checkers.fault_coverage import REAL_PARTITIONS
-from bench.commands.merge import replay_command
+from bench.commands.overview import replay_command
 from bench.core.coverage import Coverage
 from bench.core.verdict import Finding, Verdict
 from bench.report import terminal

@@ -42,7 +42,7 @@ MAX_UNKNOWN_AT_START = 10
 
 
 class Search:
-    """One command's search of `seeds`, or of their part `shard`. Raises UserError and OSError.
+    """One command's search of `seeds`. Raises UserError and OSError.
 
     It records each kind of crash and outage, and ends at the first INVALID unless `keep_going`. The kinds that are
     `set_aside` are only counted. It replaces the stored result of the same search, or with `resume` adds to it.
@@ -55,7 +55,6 @@ class Search:
         world: World,
         seeds: Ranges,
         *,
-        shard: Ranges = (),
         keep_going: bool = False,
         resume: bool = False,
         set_aside: tuple[str, ...] = (),
@@ -68,14 +67,12 @@ class Search:
             system=space.system.digest(),
             own_rounds=digest_of(with_mentioned(world.round_file)) if world.round_file else "",
             space=space,
-            all_seeds=seeds,
-            seeds=shard or seeds,
-            is_sharded=bool(shard),
+            seeds=seeds,
             set_aside=set_aside,
         )
         file = self.result.file(world.runs)
         if resume and file.exists():
-            self.result.merge(read(file))
+            self.result = self.result.resumed_from(read(file))
         self.result.save(world.runs)
 
         self.done_earlier = self.result.done
@@ -150,8 +147,6 @@ class Search:
                     problem = f"the first {count(self.unknown)} cases were all UNKNOWN"
                     raise UserError(f"giving up: {problem}; remove the cause shown above")
         finally:
-            if self.result.done:
-                self.result.reported = self.result.seeds
             self.result.save(self.world.runs)
 
     def _replace_proofs(self, result: CaseResult) -> None:

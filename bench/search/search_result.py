@@ -1,11 +1,10 @@
-"""The result of a search, with its verdict. It is stored, so that a search can be resumed and its shards merged.
+"""The result of a search, with its verdict. It is stored, so that a search can be resumed.
 
     runs/searches/<digest of the sources, the system, the rounds, the options and the seeds>/
         search.json              the seeds that are done, and each violation's seeds and smallest case
         <violation>.case.json    that case alone, for `replay` and pytest
 
-Merging takes unions and extremes, so results may overlap, repeat, and arrive in any order. The files are data: the
-system that they name is only printed, and a search runs their cases on the system of its own command line.
+The files are data: a resumed search runs their cases on the system of its own command line, whichever they name.
 """
 
 from __future__ import annotations
@@ -13,7 +12,6 @@ from __future__ import annotations
 import hashlib
 import itertools
 import math
-from collections.abc import Iterable
 from dataclasses import replace
 from pathlib import Path
 
@@ -52,12 +50,7 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     own_rounds: str = ""
     """The digest of the user's file of rounds, and of the files that it mentions."""
     space: SearchSpace
-    all_seeds: Ranges
-    """The seeds of all shards."""
     seeds: Ranges
-    """The seeds that the verdict is about: those of one shard, or all."""
-    is_sharded: bool = False
-    """Whether this is a shard, or a total of shards."""
 
     done: Ranges = ()
     """The seeds that are VALID or have a violation."""
@@ -65,8 +58,6 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     """The seeds that ran without a verdict. A resumed search tries them again."""
     violated: Ranges = ()
     """The seeds whose live case showed a violation while it ran, but was interrupted or ended without a verdict."""
-    reported: Ranges = ()
-    """The seeds of the shards that ended with at least one seed done."""
     failures: dict[str, CaseResult] = {}
     """The smallest case of each kind of violation."""
     failing_seeds: dict[str, Ranges] = {}
@@ -81,7 +72,7 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     """The number of plays and the seconds of each round in those cases. A resumed search goes on from there."""
 
     def __post_init__(self) -> None:
-        ranges: tuple[Ranges, ...] = (self.all_seeds, self.seeds, self.done, self.unknown, self.violated, self.reported)
+        ranges: tuple[Ranges, ...] = (self.seeds, self.done, self.unknown, self.violated)
         ranges += tuple(self.failing_seeds.values())
         if not all(0 <= first <= last for first, last in itertools.chain(*ranges)):
             raise ValueError("a range of seeds is invalid")
@@ -94,10 +85,10 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
 
     @property
     def verdict(self) -> Verdict:
-        """The worst violation. Without one, VALID if every shard has reported and enough was tested, else UNKNOWN."""
+        """The worst violation. Without one, VALID if enough was tested, else UNKNOWN."""
         if self.kinds:
             return worst(self.failures[kind].finding.verdict for kind in self.kinds)
-        if self.unreported or self.why_unknown:
+        if self.why_unknown:
             return Verdict.UNKNOWN
         return Verdict.VALID if self.done else Verdict.UNKNOWN
 
@@ -134,7 +125,7 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         limit = f"--for {self._minutes_for_the_rest()}m"
         if difference(self.seeds, self.done):
             return f"go on with --resume {limit}"
-        return f"search again with --seeds {10 * count(self.all_seeds)} {limit}"
+        return f"search again with --seeds {10 * count(self.seeds)} {limit}"
 
     def _minutes_for_the_rest(self) -> int:
         """Return the time for one play of each round that has had none, at the pace so far, in tens of minutes."""
@@ -157,11 +148,6 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     @property
     def not_run(self) -> Ranges:
         return difference(self.seeds, union(self.done, self.unknown))
-
-    @property
-    def unreported(self) -> Ranges:
-        """The seeds that are missing because their shard never reported, and not because it ran out of time."""
-        return difference(self.seeds, union(self.reported, self.done))
 
     @property
     def kinds(self) -> list[str]:
@@ -196,18 +182,11 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
                     self.rounds_played[ended.round.pair] = (plays + 1, 0.0)
         self._add_seeds(done=seed, unknown=())  # Last, so that Ctrl-C cannot leave a seed done without its violation.
 
-    def merge(self, other: SearchResult) -> None:
-        """Add what another shard, or an earlier command, has shown with the same `options_id`."""
-        for kind, failure in other.failures.items():
-            case = failure.case.on(str(self.space.system))  # The other search may have had the description elsewhere.
-            self._add_failure(kind, replace(failure, case=case), other.failing_seeds[kind])
-        self.faults_hit |= other.faults_hit
-        self.rounds_reached |= other.rounds_reached
-        for name, played in other.rounds_played.items():
-            self.rounds_played[name] = max(played, self.rounds_played.get(name, played))
-        self.reported = union(self.reported, other.reported)
-        self.violated = union(self.violated, other.violated)
-        self._add_seeds(other.done, other.unknown)
+    def resumed_from(self, earlier: SearchResult) -> SearchResult:
+        """Return the result of an earlier command with the same `id`, for this command's system and options."""
+        system = str(self.space.system)  # The earlier command may have had the description elsewhere.
+        failures = {kind: replace(failure, case=failure.case.on(system)) for kind, failure in earlier.failures.items()}
+        return msgspec.structs.replace(earlier, space=self.space, failures=failures, set_aside=self.set_aside)
 
     def _add_seeds(self, done: Ranges, unknown: Ranges) -> None:
         self.done = union(self.done, done)
@@ -222,14 +201,9 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     # Storing it
 
     @property
-    def options_id(self) -> str:
-        """A digest of the sources, the system, the rounds and the options. Only results that share it can be merged."""
-        return _digest(self.code, self.system, self.own_rounds, self.space._replace(system=DEFAULT_SYSTEM))
-
-    @property
     def id(self) -> str:
-        """A digest of all that identifies this search. The same command gives the same one."""
-        return _digest(self.options_id, self.all_seeds, self.seeds)
+        """A digest of the sources, the system, the rounds, the options and the seeds."""
+        return _digest(self.code, self.system, self.own_rounds, self.space._replace(system=DEFAULT_SYSTEM), self.seeds)
 
     def file(self, runs: Path) -> Path:
         return runs.absolute() / "searches" / self.id / FILE
@@ -262,38 +236,3 @@ def read(file: Path) -> SearchResult:
         return msgspec.json.decode(file.read_bytes(), type=SearchResult)
     except store.DECODE_ERRORS as error:
         raise UserError(f"cannot read {file}: {error}; delete it, and run its seeds again") from error
-
-
-def merge_shards(folders: Iterable[Path], runs: Path) -> list[SearchResult]:
-    """Return one result for each search that has shards anywhere under the folders. Raises UserError and OSError.
-
-    Each includes the total that `runs` has already, which it is going to replace.
-    """
-    by_options: dict[str, list[SearchResult]] = {}
-    for folder in folders:
-        files = sorted(folder.rglob(FILE))
-        if not files:
-            raise UserError(f"there is no {FILE} under {folder}; name the runs folder of `explore --shard`")
-        for shard in map(read, files):
-            by_options.setdefault(shard.options_id, []).append(shard)
-    totals = []
-    for shards in by_options.values():
-        stored = _merged(shards).file(runs)
-        earlier = [read(stored)] if stored.exists() else []
-        totals.append(_merged([*earlier, *shards]))
-    return totals
-
-
-def _merged(shards: list[SearchResult]) -> SearchResult:
-    last = shards[-1]
-    seeds = union(*(shard.all_seeds for shard in shards))
-    total = SearchResult(
-        code=last.code, system=last.system, own_rounds=last.own_rounds, space=last.space, all_seeds=seeds, seeds=seeds
-    )
-    total.set_aside = tuple(kind for kind in last.set_aside if all(kind in shard.set_aside for shard in shards))
-    total.is_sharded = any(shard.is_sharded for shard in shards)
-    for shard in shards:
-        total.merge(shard)
-    if total.is_sharded:  # A search without shards that ran out of time must not stand in for a missing shard.
-        total.reported = union(*(shard.reported for shard in shards if shard.is_sharded))
-    return total

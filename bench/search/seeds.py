@@ -35,19 +35,6 @@ def select_seeds(text: str) -> Sequence[int]:
     return seeds
 
 
-def shard_of(seeds: Sequence[int], shard: str) -> Sequence[int]:
-    """Return the consecutive seeds of a shard such as 3/20. Raises UserError."""
-    match = re.fullmatch(r"(\d{1,9})/(\d{1,9})", shard, re.ASCII)
-    index, shards = map(int, match.groups()) if match else (0, 0)
-    if not 1 <= index <= shards:
-        raise UserError(f"invalid --shard {shard!r}; write 3/20 for the third of 20 shards, counting from 1")
-    if shards > len(seeds):
-        raise UserError(f"--shard {shard} needs at least {shards} seeds; give more --seeds")
-    start = len(seeds) * (index - 1) // shards
-    end = len(seeds) * index // shards
-    return seeds[start:end]
-
-
 def format_ranges(ranges: Ranges) -> str:
     """Return the ranges as text, shortened if there are many."""
     shown = ", ".join(f"{first}-{last}" if last > first else str(first) for first, last in ranges[:MAX_RANGES_SHOWN])

@@ -43,9 +43,9 @@ def _context(command: click.Command, name: str, parent: click.Context | None = N
 
 
 def _describe(context: click.Context) -> Iterator[str]:
-    """Yield the section of the context's command, and those of its subcommands."""
+    """Yield the section of the context's command."""
     command = context.command
-    name = context.command_path.partition(PROGRAM)[2].replace(" [OPTIONS]", "").strip()
+    name = str(context.info_name)
     summary, *details = inspect.cleandoc(command.help or "").split("\n\n")
     yield f"### {name}"
     yield _paragraph(summary)
@@ -53,9 +53,6 @@ def _describe(context: click.Context) -> Iterator[str]:
     yield f"Usage: `{' '.join([name, *command.collect_usage_pieces(context)])}`"
     yield from map(_paragraph, details)
     yield markdown.bullets(_options(context))
-    if isinstance(command, click.Group):
-        for subname, subcommand in command.commands.items():
-            yield from _describe(_context(subcommand, subname, context))
 
 
 def _paragraph(text: str) -> str:

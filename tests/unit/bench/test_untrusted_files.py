@@ -212,28 +212,29 @@ def test_text_in_a_run_does_not_become_markup() -> None:
 
 
 def test_a_stored_search_cannot_bring_a_system() -> None:
-    bench("explore", "--flaw", "ack_on_append", "--seeds", "0-3", "--keep-going", "--no-shrink", "--jobs", "1")
-    (file,) = Path("runs").rename("shard").rglob("search.json")
+    explore = ("explore", "--flaw", "ack_on_append", "--seeds", "0-3", "--keep-going", "--no-shrink", "--jobs", "1")
+    bench(*explore)
+    (file,) = Path("runs").rglob("search.json")
     file.write_text(file.read_text().replace('"system":"konsul"', '"system":"notes.py"'))
-    result = bench("runs", "merge", "shard")
+    result = bench(*explore, "--resume")
     assert (result.exit_code, "another system than its search" in result.output) == (2, True)
 
 
 def test_a_stored_search_cannot_name_a_folder_to_write_to() -> None:
-    bench("explore", "--nodes", "2", "--flaw", "forget_vote", "--seeds", "1", "--no-shrink", "--jobs", "1")
-    (file,) = Path("runs").rename("shard").rglob("search.json")
+    explore = ("explore", "--nodes", "2", "--flaw", "forget_vote", "--seeds", "1", "--no-shrink", "--jobs", "1")
+    bench(*explore)
+    (file,) = Path("runs").rglob("search.json")
     run = '{"name":"","folder":"mydb","findings":[],"seconds":0,"digest":null}'
     file.write_text(file.read_text().replace('"run":null', f'"run":{run}'))
-    result = bench("runs", "merge", "shard")
+    result = bench(*explore, "--resume")
     assert (result.exit_code, "cannot read" in result.output) == (2, True)
 
 
-def test_a_merged_search_is_shrunk_on_the_system_of_the_command_line() -> None:
+def test_a_resumed_search_is_shrunk_on_the_system_of_the_command_line() -> None:
     explore = ("explore", "--nodes", "2", "--flaw", "forget_vote", "--seeds", "1", "--keep-going")
     bench(*explore, "--no-shrink", "--jobs", "1")
-    (file,) = Path("runs").rename("shard").rglob("search.json")
+    (file,) = Path("runs").rglob("search.json")
     file.write_text(file.read_text().replace('"konsul"', '"notes.py"'))
-    assert bench("runs", "merge", "shard").exit_code == 1
     result = bench(*explore, "--jobs", "1", "--resume")
     assert ("0 to run" in result.output, "shrunk to" in result.output) == (True, True), result.output
     assert "notes.py" not in result.output

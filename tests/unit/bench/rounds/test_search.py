@@ -75,8 +75,8 @@ def test_a_round_of_your_own_plays_plainly_first_and_then_in_new_circumstances(t
     assert f"{len(tried)} of {len(tried)} pairs with a circumstance" in result.stderr
 
 
-def test_a_shard_keeps_its_verdict_only_while_its_rounds_are_the_same(tmp_path: Path) -> None:
-    command = f"{EXPLORE} --seeds 1 --shard 1/1 --rounds rounds.py,harmless --for 1ms"
+def test_a_resumed_search_keeps_its_verdict_only_while_its_rounds_are_the_same(tmp_path: Path) -> None:
+    command = f"{EXPLORE} --seeds 1 --resume --rounds rounds.py,harmless --for 1ms"
     assert bench(tmp_path, command).exit_code == 0
     repeated = bench(tmp_path, command)
     assert (repeated.exit_code, "VALID   no case ran now" in repeated.stderr) == (0, True)
@@ -135,11 +135,11 @@ def test_a_finding_that_is_set_aside_is_counted_and_the_search_goes_on(tmp_path:
     assert re.search(rf"set aside, in \d cases?: {re.escape(name)}", result.stderr)
 
 
-def test_shards_of_rounds_merge_into_one_verdict(tmp_path: Path) -> None:
-    for shard, status in ("1", 2), ("2", 0):
-        bench(tmp_path / "shards" / shard, f"{EXPLORE} --seeds 2 --rounds rounds.py,once --shard {shard}/2")
-        merged = bench(tmp_path / "merged", "runs merge shards")
-        assert merged.exit_code == status, merged.output
+def test_jobs_with_separate_seeds_and_a_time_limit_share_a_runs_folder(tmp_path: Path) -> None:
+    for first in (1000, 2000):
+        job = bench(tmp_path, f"{EXPLORE} --seeds {first}-{first + 999} --rounds rounds.py,once --for 1ms --resume")
+        assert job.exit_code == 0, job.output
+        assert json.loads(job.stdout)["search"]["done"] == [[first, first]]
 
 
 def test_a_resumed_search_keeps_what_its_earlier_cases_have_reached(tmp_path: Path) -> None:

@@ -1,51 +1,15 @@
-"""The `runs merge` command, and the overview of a search's result."""
+"""The overview of a search's stored result: its verdict, its seeds and its violations."""
 
-import json
-import sys
 from pathlib import Path
 
-import click
 from rich.console import Console
 
-from bench import PROGRAM
-from bench.commands.options import json_option, runs_folder, runs_path
-from bench.commands.output import console, print_lines
-from bench.core.verdict import worst
+from bench.commands.options import runs_path
+from bench.commands.output import print_lines
 from bench.report import terminal
-from bench.search.search_result import SearchResult, merge_shards
+from bench.search.search_result import SearchResult
 from bench.search.seeds import count, format_ranges
 from faults.phrases import counted
-
-
-@click.command("merge", epilog=f"Example: {PROGRAM} runs merge shards/*")
-@click.argument(
-    "folders", metavar="DIR...", nargs=-1, required=True, type=click.Path(exists=True, file_okay=False, path_type=Path)
-)
-@json_option
-def merge_command(folders: tuple[Path, ...], wants_json: bool) -> None:
-    """Merge the results of `explore --shard`.
-
-    The smallest case of each violation and the seeds that are done are stored in this machine's runs folder, where
-    `explore --resume` finds them. Shards that differ in anything but their seeds form separate searches.
-
-    Exit status: 1 for INVALID; 3 for CRASH or OUTAGE; 2 if a whole shard is missing; otherwise 0.
-    """
-    out = console(stderr=wants_json)
-    runs = runs_folder()
-    results = merge_shards(folders, runs)
-    if len(results) > 1:
-        print_lines(
-            out,
-            f"the shards differ in their system, program, rounds, options or bench, and form {len(results)} searches",
-        )
-    for result in results:
-        result.save(runs)
-        print_overview(out, result)
-        if result.unreported:
-            print_lines(out, f"  no shard reported {format_ranges(result.unreported)}; add its folder, or run it again")
-    if wants_json:
-        click.echo(json.dumps([overview_as_json(result) for result in results]))
-    sys.exit(worst(result.verdict for result in results).exit_status)
 
 
 def print_overview(out: Console, result: SearchResult, round_file: Path | None = None) -> None:
