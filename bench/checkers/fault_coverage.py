@@ -30,7 +30,7 @@ from bench.core.timeline import (
     VersionRan,
     VersionSet,
 )
-from bench.core.verdict import Finding, Verdict, amiss
+from bench.core.verdict import NO_BENCH_FAILURE, Finding, Verdict, amiss
 from faults.kinds import Cut, Fault, LinkFault, MessageFaults, Reset, Target
 from faults.kinds.base import NODE, combined_hits
 from faults.kinds.mechanisms import Hits
@@ -221,13 +221,13 @@ def no_bench_failure(evidence: Evidence) -> Finding:
     """Check that the bench caused no fault that the run did not ask for."""
     for record in evidence.timeline:
         if isinstance(record, BenchFailed):
-            return amiss("no_bench_failure", f"at {record.at_s:.4f} {record.detail}")
+            return amiss(NO_BENCH_FAILURE, f"at {record.at_s:.4f} {record.detail}")
         if isinstance(record, PortTaken):
             reason = f"{record.node} started at {record.at_s:.4f}, but its port {record.address} was in use by "
             reason += f"{record.program}; stop that program, and run this again"
             printed = next((exited.printed for exited in evidence.records(Exited) if exited.node == record.node), "")
-            return amiss("no_bench_failure", reason, details=tuple(printed.splitlines()))
-    return Finding("no_bench_failure", Verdict.VALID, "the bench caused no unintended faults")
+            return amiss(NO_BENCH_FAILURE, reason, details=tuple(printed.splitlines()))
+    return Finding(NO_BENCH_FAILURE, Verdict.VALID, "the bench caused no unintended faults")
 
 
 def bypass_reason(evidence: Evidence) -> str | None:

@@ -252,12 +252,10 @@ def _write(file: Path, content: bytes) -> None:
 
 
 def reasons(run: Run) -> str:
-    """Return the reasons for the run's verdict as one line, after the test's own failure if that came first."""
+    """Return the reasons for the run's verdict as one line."""
     decisive = [finding for finding in run.findings if finding.verdict is run.verdict]
     if run.verdict is Verdict.SKIPPED:  # Skipped checks do not matter if the scenario itself was skipped.
         decisive = [finding for finding in decisive if finding.check == OUTCOME] or decisive
-    elif run.leading.verdict is not run.verdict:
-        decisive.insert(0, run.leading)
     return "; ".join(f"{finding.check}: {' '.join(finding.reason.split())}" for finding in decisive)
 
 

@@ -36,7 +36,7 @@ from bench.commands.options import (
 from bench.commands.output import VERDICT_COLOURS, console, print_lines, write_report
 from bench.commands.prerequisites import fetch_programs
 from bench.core.coverage import never_reached
-from bench.core.verdict import Verdict, leading_violation, worst
+from bench.core.verdict import Verdict, worst
 from bench.report import terminal
 from bench.report.brief import ROWS, brief, notable
 from bench.report.run_view import view_of
@@ -211,7 +211,7 @@ def _print_scenario(out: Console, scenario: Scenario, runs: Mapping[int, Run]) -
 def explain_on_screen(run: Run) -> str:
     """Return the findings of a run that did not pass, with their evidence."""
     view = view_of(run.stored)
-    heading = f"{run.name}: {terminal.outcomes(view.run, leading_violation(view.findings))}"
+    heading = f"{run.name}: {terminal.outcome(view.run)}"
     return "\n".join([heading, *brief(view, notable(view), terminal.repeat_command(view.run), ROWS - SUMMARY_ROWS)])
 
 
@@ -265,7 +265,7 @@ def _summary(report: Report) -> Iterator[str]:
 
 
 def _headline(run: Run) -> str:
-    return f"{run.leading.verdict:8} {run.name}: {run.reason}"
+    return f"{run.verdict:8} {run.name}: {run.decisive.reason}"
 
 
 def _exit(out: Console, status: int) -> None:

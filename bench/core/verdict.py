@@ -13,6 +13,9 @@ from bench.core.operations import Operation
 from bench.core.violation import Situation
 from faults.arguments import convert_fields
 
+NO_BENCH_FAILURE = "no_bench_failure"
+"""The name of the check that the bench caused no unintended fault."""
+
 
 class Verdict(StrEnum):
     """The result of a check or a run. A run has the worst verdict of its findings (docs/reference/results.md).
@@ -222,39 +225,21 @@ def amiss(check: str, reason: str, **fields: Any) -> Finding:
 
 
 def by_precedence(findings: Iterable[Finding]) -> list[Finding]:
-    """Sort the findings from the worst verdict to the best, and then by time. What is amiss leads the UNKNOWN ones."""
+    """Sort the findings from the worst verdict to the best, and then by time. The first one explains a run's verdict.
 
-    def precedence(finding: Finding) -> tuple[int, bool, bool, float]:
+    What is amiss leads the UNKNOWN ones. A failure of the bench leads those, because it is their likely cause.
+    """
+
+    def precedence(finding: Finding) -> tuple[int, bool, bool, bool, float]:
+        is_bench_failure = finding.is_amiss and finding.check == NO_BENCH_FAILURE
         at_s = math.inf if finding.at_s is None else finding.at_s
-        return finding.verdict.rank, not finding.is_amiss, finding.is_secondary, at_s
+        return finding.verdict.rank, not is_bench_failure, not finding.is_amiss, finding.is_secondary, at_s
 
     return sorted(findings, key=precedence)
 
 
-def in_report_order(findings: Iterable[Finding]) -> list[Finding]:
-    """Sort as `by_precedence` does, but put a failed assertion or wait above the violations that showed after it.
-
-    Only the bench sends requests after that failure, so the later violations are not what the test was about.
-    """
-    ordered = by_precedence(findings)
-    failure = next((finding for finding in ordered if finding.verdict is Verdict.FAILED), None)
-    if failure is None or failure.at_s is None:
-        return ordered
-    failed_s = failure.at_s
-
-    def is_later(finding: Finding) -> bool:
-        return not finding.verdict.is_violation or finding.at_s is None or finding.at_s > failed_s
-
-    return sorted(ordered, key=is_later)
-
-
-def leading_violation(findings: Iterable[Finding]) -> Finding | None:
-    """Return the violation with which a report begins, if any. It need not be the worst: see `in_report_order`."""
-    return next(iter(in_report_order(distinct_violations(findings))), None)
-
-
 def first_violation(findings: Iterable[Finding]) -> Finding | None:
-    """Return the earliest of the worst violations, if any."""
+    """Return the first finding `by_precedence`, or None if it is no violation."""
     return next((finding for finding in by_precedence(findings) if finding.verdict.is_violation), None)
 
 

@@ -32,20 +32,19 @@ def replay_command(owner: pytest.Item | pytest.Module, seed: int) -> str:
     return shlex.join(["pytest", f"{file}{separator}{name}", *arguments])
 
 
-def attach(
-    item: pytest.Item, folder: Path, finding: Finding, verdict: Verdict, reason: str, *, has_headline: bool = True
-) -> None:
+def attach(item: pytest.Item, folder: Path, finding: Finding, *, has_headline: bool = True) -> None:
     """Add the run's verdict to the test's properties. Unless it passed, add a report that begins with `finding`.
 
     Pass `has_headline=False` if the test's failure already shows the finding's first line.
     """
+    verdict = finding.verdict
     earlier = dict(item.user_properties).get("cluster_verdict", Verdict.VALID)
     if not Verdict(str(earlier)).exit_status:  # A test with several clusters keeps its first failure.
-        reason = "" if verdict is Verdict.VALID else reason
+        reason = "" if verdict is Verdict.VALID else finding.reason
         item.user_properties += [("cluster_verdict", verdict.value), ("cluster_reason", reason)]
     if verdict.exit_status:
         headline, *lines = _section(store.read(folder), finding)
-        if has_headline or not headline.endswith(reason):
+        if has_headline or not headline.endswith(finding.reason):
             lines.insert(0, headline)
         item.add_report_section("call", "cluster", "\n".join(lines))
 
@@ -56,9 +55,7 @@ def _section(run: store.StoredRun, finding: Finding) -> list[str]:
     bypass = bypass_reason(view.evidence)
     if bypass and bypass not in (finding.reason, *finding.notes):
         finding = replace(finding, notes=(*finding.notes, bypass))
-    others = [
-        other if other.verdict.rank < finding.verdict.rank else replace(other, details=()) for other in violations
-    ]
+    others = [other if other.verdict is Verdict.FAILED else replace(other, details=()) for other in violations]
     return brief(view, [finding, *others], terminal.repeat_command(run))
 
 

@@ -160,7 +160,7 @@ class ClusterRun:
                 if may_fail:
                     pytest.fail(f"{failure.verdict} {failure.check}: {failure.reason}", pytrace=False)
             elif self._is_shared and not self._session.play_ending() and self._can_go_on(outcome, error):
-                reporting.attach(item, self._session.folder, outcome, outcome.verdict, outcome.reason)
+                reporting.attach(item, self._session.folder, outcome)
             else:
                 run = self._finish()
                 report(item, run, may_fail=may_fail)
@@ -264,13 +264,13 @@ def is_failure(run: Run) -> bool:
 
 def report(item: pytest.Item, run: Run, *, may_fail: bool) -> None:
     fails = may_fail and is_failure(run)
-    reporting.attach(item, run.folder, run.leading, run.verdict, run.reason, has_headline=not fails)
+    reporting.attach(item, run.folder, run.decisive, has_headline=not fails)
     report_or_discard(item.config, run)
     for finding in run.findings:
         if finding.check == REAL_PARTITIONS:
             warnings.warn(finding.reason, stacklevel=1)
     if fails:
-        pytest.fail(f"{run.leading.verdict} {run.leading.check}: {run.reason}", pytrace=False)
+        pytest.fail(f"{run.verdict} {run.decisive.check}: {run.decisive.reason}", pytrace=False)
     if may_fail:
         _warn_if_unknown(run)
 

@@ -9,7 +9,7 @@ from dataclasses import replace
 
 from bench.analysis.periods import round_of, shows_in_ending
 from bench.core.timeline import RoundEnded
-from bench.core.verdict import Finding, Verdict, in_report_order
+from bench.core.verdict import Finding, Verdict
 from bench.report import terminal
 from bench.report.causes import Explanation
 from bench.report.explain import explain_stored_run
@@ -38,7 +38,7 @@ def height(lines: Iterable[str]) -> int:
 
 def notable(view: RunView) -> list[Finding]:
     """Return the findings that explain the run's verdict, and then the skipped ones that bear on it."""
-    findings = in_report_order(terminal.notable(view.findings))
+    findings = terminal.notable(view.findings)
     skipped = [finding for finding in view.findings if finding.verdict is Verdict.SKIPPED and finding not in findings]
     if view.explanation is not None:
         skipped = [finding for finding in skipped if finding.rule == LEFT_OUT]

@@ -25,8 +25,6 @@ from bench.core.verdict import (
     by_precedence,
     distinct_violations,
     first_violation,
-    in_report_order,
-    leading_violation,
 )
 from bench.ending.obligations import Duty, Row, obligations
 from bench.report import terminal
@@ -68,14 +66,13 @@ def page(view: RunView) -> str:
     manifest = view.run.manifest
     findings = by_precedence(view.findings)
     inconclusive = [finding for finding in findings if finding.verdict is Verdict.UNKNOWN]
-    failures = in_report_order(distinct_violations(findings)) or inconclusive
-    leading = leading_violation(findings)
+    failures = distinct_violations(findings) or inconclusive
     rows = obligations(view.evidence)
     # The case is embedded, so that the page alone is enough to reproduce the run.
     attached = Path(f"{manifest.name}.json") if view.case and not view.case.applications else None
     return template("run.html").render(
         manifest=manifest,
-        outcome=terminal.outcomes(view.run, leading),
+        outcome=terminal.outcome(view.run),
         summary=VERDICT_SUMMARIES.get(manifest.verdict, ""),
         header=terminal.header(manifest),
         failures=[_finding_view(finding, view) for finding in failures],
@@ -95,7 +92,7 @@ def page(view: RunView) -> str:
         advice=terminal.advice(failures),
         clues=link_clues(failures, view.evidence) | stuck_nodes(failures, view.evidence, most=None),
         panel=log_panel(view.log, view.evidence, view.chart, with_applications=view.with_applications),
-        log=terminal.log(view.run, view.evidence, leading, with_applications=view.with_applications),
+        log=terminal.log(view.run, view.evidence, first_violation(findings), with_applications=view.with_applications),
     )
 
 

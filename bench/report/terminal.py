@@ -21,10 +21,10 @@ from bench.core.verdict import (
     Finding,
     Verdict,
     Visibility,
+    by_precedence,
     combined,
     distinct_violations,
-    in_report_order,
-    leading_violation,
+    first_violation,
 )
 from bench.ending.obligations import obligations
 from bench.report.causes import black_box_causes
@@ -54,7 +54,7 @@ def explain(run: StoredRun, *, whole: bool = False) -> str:
     everything = stored.all if stored is not None else ()
     has_failed = combined(everything).exit_status != 0
     shown = notable(everything) if has_failed and not whole else everything
-    first = leading_violation(everything)
+    first = first_violation(everything)
     if system and first and first.at_s and not whole:
         events = black_box_causes(first, evidence, first.at_s).lines()
     else:
@@ -76,7 +76,7 @@ def explain(run: StoredRun, *, whole: bool = False) -> str:
         "in a browser": [str(run.report)] if run.report.exists() else [],
         "to reproduce": [repeat] if repeat else [],
     }
-    result = _section(f"{run.manifest.name}: {outcomes(run, first)}", findings(shown, evidence, system))
+    result = _section(f"{run.manifest.name}: {outcome(run)}", findings(shown, evidence, system))
     rendered = [_section(heading, lines) for heading, lines in sections.items() if lines]
     # A whole timeline has thousands of lines, and would push the findings off the screen.
     rendered.insert(len(rendered) if whole else 0, result)
@@ -92,7 +92,7 @@ def _obligations(evidence: Evidence) -> list[str]:
 def notable(items: Sequence[Finding]) -> list[Finding]:
     """Return one finding for each event that went wrong, or else the findings that have the run's verdict."""
     verdict = combined(items)
-    return distinct_violations(items) or [item for item in items if item.verdict is verdict]
+    return distinct_violations(items) or [item for item in by_precedence(items) if item.verdict is verdict]
 
 
 def system_of(manifest: Manifest) -> str:
@@ -181,16 +181,9 @@ def outcome(run: StoredRun) -> str:
             return str(run.manifest.verdict or "ended, without a verdict")
 
 
-def outcomes(run: StoredRun, leading: Finding | None) -> str:
-    """Return `outcome`, after the verdict of the `leading` violation if that differs, as in "FAILED, then INVALID"."""
-    if leading is None or run.manifest.verdict in (None, leading.verdict):
-        return outcome(run)
-    return f"{leading.verdict}, then {outcome(run)}"
-
-
 def findings(items: Iterable[Finding], evidence: Evidence | None = None, system: str = "") -> list[str]:
-    """Return the findings `in_report_order`, the events that were expected, and what was not tested."""
-    ordered = _without_repeats(in_report_order(items), system)
+    """Return the findings `by_precedence`, the events that were expected, and what was not tested."""
+    ordered = _without_repeats(by_precedence(items), system)
     lines: list[str] = []
     not_tested = []
     for item in ordered:

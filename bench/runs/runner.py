@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from bench.checkers.client_errors import unless_client_error
-from bench.checkers.fault_coverage import coverage_of, no_bench_failure
+from bench.checkers.fault_coverage import coverage_of
 from bench.checkers.notes import with_notes
 from bench.checkers.traces.transitions import traces_follow_raft
 from bench.cluster import Cluster
@@ -31,7 +31,6 @@ from bench.core.verdict import (
     by_precedence,
     combined,
     first_violation,
-    leading_violation,
 )
 from bench.ending.ending import Ending, EndingMode
 from bench.ending.obligations import finished_ending
@@ -155,27 +154,8 @@ class Run:
 
     @property
     def decisive(self) -> Finding:
-        """The finding that best explains the verdict: the first violation, or a bench failure as the likely cause."""
-        if violation := first_violation(self.findings):
-            return violation
-        candidates = [finding for finding in self.findings if finding.verdict is self.verdict]
-        bench_failures = [finding for finding in candidates if finding.check == no_bench_failure.__name__]
-        amiss_findings = [finding for finding in by_precedence(candidates) if finding.is_amiss]
-        return (bench_failures or amiss_findings or candidates)[0]
-
-    @property
-    def leading(self) -> Finding:
-        """The finding with which reports begin: `decisive`, unless the test's own failure came before it."""
-        return leading_violation(self.findings) or self.decisive
-
-    @property
-    def reason(self) -> str:
-        """The reason of `leading`, followed by `decisive` if that is another finding."""
-        leading = self.leading
-        decisive = self.decisive
-        if leading is decisive:
-            return leading.reason
-        return f"{leading.reason}; then {decisive.verdict}: {decisive.reason}"
+        """The finding that explains the verdict: the first `by_precedence`."""
+        return by_precedence(self.findings)[0]
 
     def as_played(self, case: Case) -> Case:
         """Return the case with the rounds of this run, and the crash points that they chose."""

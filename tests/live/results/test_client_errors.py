@@ -43,5 +43,5 @@ def test_only_a_refusal_is_an_outage(tmp_path: Path, get: str, verdict: Verdict,
         name="empty", family="empty", description="", play=write_empty_value, nodes=1, settings=settings
     )
     run = run_scenario(scenario, runs=tmp_path / "runs", world="live", system=describe(tmp_path, CLIENT % get))
-    assert run.verdict is verdict, run.reason
-    assert words in run.reason
+    assert run.verdict is verdict, run.decisive.reason
+    assert words in run.decisive.reason

@@ -500,4 +500,4 @@ def test_a_wrong_json_path_is_reported_with_the_response(right: str, wrong: str,
 def test_a_run_whose_test_has_stopped_the_cluster_is_unknown(tmp_path: Path) -> None:
     run = run_toy(tmp_path, Cluster.close)
     assert run.verdict is Verdict.UNKNOWN
-    assert run.reason.startswith("the ending did not finish")
+    assert run.decisive.reason.startswith("the ending did not finish")

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from bench.core.case import Case
-from bench.core.verdict import Finding, Verdict, Visibility, first_violation
+from bench.core.verdict import NO_BENCH_FAILURE, Finding, Verdict, Visibility, amiss, by_precedence, first_violation
 from bench.report.run_view import view_of
 from bench.runs.runner import run_case
 from bench.scenarios import known_bugs
@@ -29,6 +29,12 @@ UNTIMED, UNDECIDED = Finding("untimed", Verdict.INVALID, ""), Finding("undecided
 )
 def test_the_earliest_safety_violation_comes_first(findings: list[Finding], first: Finding) -> None:
     assert first_violation(findings) == first
+
+
+def test_a_failure_of_the_bench_precedes_the_errors_that_it_may_have_caused() -> None:
+    error = amiss("outcome", "connection refused", at_s=1.0)
+    failure = amiss(NO_BENCH_FAILURE, "the proxy exited")
+    assert by_precedence([UNDECIDED, error, failure]) == [failure, error, UNDECIDED]
 
 
 @pytest.mark.long

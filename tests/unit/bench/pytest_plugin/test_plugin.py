@@ -266,7 +266,7 @@ def test_bug(play_rounds):
     result.stdout.fnmatch_lines(["SKIPPED * untested: *two nodes lead", "FAILED *::test_bug - *"])
 
 
-def test_a_failed_assertion_stands_above_a_later_violation(pytester: pytest.Pytester) -> None:
+def test_a_failed_assertion_is_listed_below_a_worse_violation(pytester: pytest.Pytester) -> None:
     tests = """
 def late(evidence):
     return Finding("late", Verdict.INVALID, "the ending lost a write", at_s=evidence.end_s + 1)
@@ -276,8 +276,10 @@ def test_it(cluster):
     assert False, "mine"
 """
     result = run(pytester, tests)
-    result.stdout.fnmatch_lines(["FAILED  outcome: *mine", "INVALID late: the ending lost a write"])
-    assert re.search(r"\| INVALID \| .*mine; then INVALID", (pytester.path / "summary.md").read_text())
+    result.stdout.fnmatch_lines(
+        ["E *AssertionError: mine", "INVALID late: the ending lost a write", "FAILED  outcome: *mine"]
+    )
+    assert "| INVALID | the ending lost a write |" in (pytester.path / "summary.md").read_text()
 
 
 def test_the_traceback_of_a_timeout_ends_in_the_test(pytester: pytest.Pytester) -> None:

@@ -116,7 +116,10 @@ def test_no_error_in_any_phase_leaves_a_run_valid(phase: str, tmp_path: Path, mo
 def test_a_run_whose_ending_was_left_out_is_unknown(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Ending, "is_done", lambda _: True)
     result = run(lambda cluster: cluster.wait_for_leader(), tmp_path)
-    assert (result.verdict, result.reason) == (Verdict.UNKNOWN, "the ending did not finish; please report this bug")
+    assert (result.verdict, result.decisive.reason) == (
+        Verdict.UNKNOWN,
+        "the ending did not finish; please report this bug",
+    )
     assert recheck(result.stored).agrees
 
 

@@ -19,7 +19,6 @@ from bench.checkers.traces import transitions
 from bench.cluster import Cluster
 from bench.cluster.nemesis import Nemesis
 from bench.cluster.scenario import Scenario
-from bench.commands.ci_output import reasons
 from bench.core.capabilities import NOT_SIMULATED
 from bench.core.case import Case, Settings
 from bench.core.errors import DidNotStartError, ViolationError
@@ -498,21 +497,12 @@ def waiting_in_vain(before: Callable[[Cluster], object]) -> Scenario:
     return Scenario(name="waits", family="waits", description="", play=play, nodes=3, checks=(no_writes,))
 
 
-def test_a_failed_wait_leads_every_report_above_a_violation_of_the_ending(tmp_path: Path) -> None:
+def test_every_report_lists_a_failed_wait_below_a_worse_violation(tmp_path: Path) -> None:
     result = run(waiting_in_vain(lambda _: None), tmp_path)
-    heading, first, *rest = explain(result.stored).splitlines()
-    assert (result.verdict, heading) == (Verdict.INVALID, "waits: FAILED, then INVALID")
-    assert "my application counts" in first
-    assert "  INVALID no_writes: a write succeeded" in rest
-    assert result.reason.endswith("my application counts; then INVALID: a write succeeded")
-    assert reasons(result).endswith("my application counts; no_writes: a write succeeded")
-    assert re.search("(?s)<h1>.*my application counts.*</h1>.*a write succeeded", page(view_of(result.stored)))
-
-
-def test_a_violation_that_showed_before_a_failed_wait_leads(tmp_path: Path) -> None:
-    result = run(waiting_in_vain(lambda cluster: cluster.put("x", "1")), tmp_path)
-    assert explain(result.stored).splitlines()[:2] == ["waits: INVALID", "  INVALID no_writes: a write succeeded"]
-    assert result.reason == "a write succeeded"
+    text = explain(result.stored)
+    assert text.splitlines()[:2] == ["waits: INVALID", "  INVALID no_writes: a write succeeded"]
+    assert re.search("FAILED  outcome: .*my application counts", text)
+    assert re.search("(?s)<h1>.*a write succeeded.*</h1>.*my application counts", page(view_of(result.stored)))
 
 
 @pytest.mark.parametrize(
