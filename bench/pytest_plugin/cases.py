@@ -8,7 +8,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from bench.core.case import PROFILES, Case, LoadSize, PlannedRound, Rounds, Settings
+from bench.core.case import Case, LoadSize, PlannedRound, Rounds
 from bench.core.errors import UnsupportedError
 from bench.core.steps import Steps
 from bench.core.verdict import Verdict
@@ -19,9 +19,8 @@ from bench.runs.recurrence import MAX_FUTILE_TRIES, Answer, Recurrence, why_not_
 from bench.runs.runner import Run, run_case
 from bench.runs.specs import LEFT_OUT
 from bench.systems.spec import DEFAULT_SYSTEM, NAMES, SystemSpec
-from bench.workloads import default_workload
 from faults.arguments import converts_arguments
-from faults.errors import UserError, require_known
+from faults.errors import UserError
 
 
 def replay_case(item: pytest.Item, system: str | Path) -> None:
@@ -75,7 +74,7 @@ class RoundPlayer:
         """
         item = self._item
         with runs.as_test_outcome():
-            case = self._case(_body(rounds, self._marker.get("nodes", 3), **options))
+            case = self._case(_body(rounds, **options))
             play, _ = _player(item, case, item.name, item.config.rootpath / file if file else None, is_live=True)
             played: list[Run] = []
             misses: list[str] = []
@@ -90,23 +89,26 @@ class RoundPlayer:
                 raise UnsupportedError(f"untested: {len(misses)} of {len(played)} tries proved nothing; {misses[-1]}")
 
     def _case(self, body: Rounds) -> Case:
-        marker = self._marker
-        if unknown := marker.keys() - {"system", "seed", "nodes", "workload", "settings", "profile", "flaw"}:
-            raise UserError(f"play_rounds cannot follow {', '.join(sorted(unknown))} in the marker; remove that")
-        system = runs.chosen_system(self._item.config, marker["system"])
-        settings = marker.get("settings") or Settings()
-        profile = self._item.config.stash[OPTIONS].profile or marker.get("profile")
-        if profile and settings.node.timings == Settings().node.timings:
-            settings = settings.with_profile(require_known("profile", profile, PROFILES))
-        workload = marker.get("workload") or default_workload(system.definition).name
-        fields = {"system": str(system), "flaw": marker.get("flaw"), "seed": marker["seed"], "workload": workload}
-        return Case(**fields, settings=settings, body=body)
+        """Return the case that plays these rounds on the cluster that the fixture `cluster` would start."""
+        marker = dict(self._marker)
+        if unusable := marker.keys() & {"spare", "checks", "needs", "skip_untested"}:
+            raise UserError(f"play_rounds cannot follow {', '.join(sorted(unusable))} in the marker; remove that")
+        workload = marker.pop("workload")  # As in a search, it selects the load and leaves the system as it is.
+        manifest = runs.spec_of_marker(self._item, **marker).manifest
+        plan = manifest.plan
+        return Case(
+            system=plan.system,
+            flaw=plan.flaw,
+            seed=plan.seed,
+            settings=plan.settings,
+            workload=workload or manifest.workload,
+            body=msgspec.structs.replace(body, nodes=len(plan.nodes)),
+        )
 
 
 @converts_arguments
 def _body(
     rounds: Sequence[PlannedRound],
-    nodes: int,
     *,
     repeat: int = 1,
     writers: int = LoadSize().writers,
@@ -116,7 +118,7 @@ def _body(
     if not rounds:
         raise UserError('play_rounds needs a round; pass one, as in PlannedRound("power_loss")')
     load = LoadSize(writers, value_bytes)
-    return Rounds(nodes=nodes, load=load, left_out=tuple(left_out), repeat=repeat, rounds=tuple(rounds))
+    return Rounds(load=load, left_out=tuple(left_out), repeat=repeat, rounds=tuple(rounds))
 
 
 def _player(

@@ -30,8 +30,8 @@ RUNS = pytest.StashKey[list["ClusterRun"]]()
 IS_RUNNING = pytest.StashKey[bool]()
 """Present in a test's stash while its body runs."""
 MARKER = (
-    "cluster(nodes=3, system=, workload=, checks=, needs=, spare=, settings=, profile=, flaw=, skip_untested=): "
-    "the test's cluster"
+    "cluster(nodes=3, system=, workload=, checks=, needs=, spare=, settings=, profile=, patience=, flaw=, "
+    "skip_untested=): the test's cluster"
 )
 HELP = {
     "system": "the system under test, such as etcd or mydb.toml (default: the bundled node); on the command line, it "
@@ -185,7 +185,7 @@ def _marked(
     request: pytest.FixtureRequest, system: str | Path, seed: int, /, *nodes: int, **overrides: Any
 ) -> dict[str, Any]:
     """Return the arguments for a cluster. The module's marker comes first, then the test's, and then the factory's."""
-    arguments: dict[str, Any] = {"system": system, "seed": seed}
+    arguments: dict[str, Any] = {"system": system, "seed": seed, "workload": _load(request.config).workload}
     markers = [(marker.args, marker.kwargs) for marker in request.node.iter_markers("cluster")]
     for positional, named in (*reversed(markers), (nodes, overrides)):
         arguments.update(zip(("nodes", "system"), positional, strict=False))

@@ -5,7 +5,7 @@ import warnings
 from collections.abc import Iterator, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Self
+from typing import Any, Self
 
 import pytest
 
@@ -24,7 +24,7 @@ from bench.runs import store
 from bench.runs.manifest import RunKind
 from bench.runs.recurrence import why_not_tested
 from bench.runs.runner import Run, open_run
-from bench.runs.specs import spec_of
+from bench.runs.specs import RunSpec, spec_of
 from bench.scenarios.known_bugs import BUGS
 from bench.systems import forkserver
 from bench.systems.described.threads import mute_drivers
@@ -48,28 +48,56 @@ def as_test_outcome() -> Iterator[None]:
         raise pytest.fail.Exception(str(error), pytrace=False) from None
 
 
+def spec_of_marker(
+    owner: pytest.Item | pytest.Module,
+    *,
+    system: str | Path,
+    seed: int,
+    workload: str | None = None,
+    nodes: int = 3,
+    spare: int = 0,
+    checks: Sequence[Check] | None = None,
+    needs: Sequence[str] = (),
+    settings: Settings | None = None,
+    profile: str = "low-latency",
+    patience: float | None = None,
+    flaw: str | None = None,
+    **unknown: object,
+) -> RunSpec:
+    """Return the run that a marker's arguments and the options specify, and install its system. Raises UserError."""
+    if unknown:
+        raise UserError(f"the cluster marker has no argument {', '.join(unknown)}; see: pytest --markers")
+    options = owner.config.stash[OPTIONS]
+    flaw = chosen_flaw(owner.config, flaw)
+    chosen = chosen_system(owner.config, system)
+    required = Requirements(
+        name=owner.name,
+        nodes=nodes,
+        spare=spare,
+        checks=tuple(convert(checks or (), Sequence[Check], "checks", MARKER)),
+        needs=tuple(_as_list(needs)),
+        settings=settings or Settings(),
+    )
+    world = options.world or "live"
+    fetch(owner.config, chosen, world)
+    return spec_of(
+        required,
+        RunKind.TEST,
+        world=world,
+        system=chosen.with_workload(workload),
+        seed=seed,
+        profile=require_known("profile", options.profile or profile, PROFILES),
+        flaw=require_known("flaw", flaw, BUGS) if flaw else flaw,
+        patience=options.patience or patience,
+        command=reporting.replay_command(owner, seed),
+    )
+
+
 class ClusterRun:
     """The run of one test, or of a module that shares a cluster. The arguments are the marker's. Raises UserError."""
 
-    def __init__(
-        self,
-        owner: pytest.Item | pytest.Module,
-        *,
-        system: str | Path,
-        seed: int,
-        workload: str | None = None,
-        nodes: int = 3,
-        spare: int = 0,
-        checks: Sequence[Check] | None = None,
-        needs: Sequence[str] = (),
-        settings: Settings | None = None,
-        profile: str = "low-latency",
-        flaw: str | None = None,
-        skip_untested: bool = False,
-        **unknown: object,
-    ) -> None:
-        if unknown:
-            raise UserError(f"the cluster marker has no argument {', '.join(unknown)}; see: pytest --markers")
+    def __init__(self, owner: pytest.Item | pytest.Module, *, skip_untested: bool = False, **marker: Any) -> None:
+        self._spec = spec_of_marker(owner, **marker)
         self._config = owner.config
         self._options = owner.config.stash[OPTIONS]
         self._is_shared = isinstance(owner, pytest.Module)
@@ -81,33 +109,8 @@ class ClusterRun:
         """Whether a test has failed on this cluster."""
         self._is_at_prompt = False
         """Whether the run has ended, and its cluster waits for pytest's debugger."""
-        profile = self._options.profile or profile
-        flaw = chosen_flaw(owner.config, flaw)
-        spec = chosen_system(owner.config, system)
-        checks = convert(checks or (), Sequence[Check], "checks", MARKER)
-        required = Requirements(
-            name=owner.name,
-            nodes=nodes,
-            spare=spare,
-            checks=tuple(checks),
-            needs=tuple(_as_list(needs)),
-            settings=settings or Settings(),
-        )
-        world = self._options.world or "live"
-        self._is_for_pdb = world == "live" and owner.config.getoption("usepdb")
+        self._is_for_pdb = self._spec.manifest.world == "live" and owner.config.getoption("usepdb")
         self._keeper = keeper_of(owner.config) if self._options.keep and not self._is_for_pdb else None
-        fetch(owner.config, spec, world)
-        self._spec = spec_of(
-            required,
-            RunKind.TEST,
-            world=world,
-            system=spec.with_workload(workload or self._options.workload),
-            seed=seed,
-            profile=require_known("profile", profile, PROFILES),
-            flaw=require_known("flaw", flaw, BUGS) if flaw else flaw,
-            patience=self._options.patience,
-            command=reporting.replay_command(owner, seed),
-        )
 
     @contextlib.contextmanager
     def started(self) -> Iterator[Self]:

@@ -167,6 +167,7 @@ def _marker(case: Case, manifest: Manifest, settings: Settings) -> dict[str, obj
         "flaw": case.flaw,
         "seed": case.seed or None,  # It decides, for example, whether a power loss tears a write.
         "profile": next((name for name, timings in PROFILES.items() if timings == case.settings.node.timings), None),
+        "patience": 1 if manifest.patience == 1 else None,  # In `settings`, 1 stands for the system's own patience.
         "needs": ["full_disk"] if "full_disk" in case.body.needs else None,
         "settings": None if settings == Settings() else settings,
     }

@@ -14,7 +14,7 @@ from bench.cluster import Cluster
 from bench.cluster.nemesis import Nemesis
 from bench.cluster.scenario import LIMIT_S, Requirements
 from bench.core.body import NodeNames
-from bench.core.case import Case, Plan, Rounds, Settings
+from bench.core.case import Case, Plan, Rounds
 from bench.core.evidence import Evidence
 from bench.core.schedule import Admin, Schedule
 from bench.core.steps import Steps, Wait
@@ -102,13 +102,7 @@ def spec_of(
     `nodes`, `patience`, `disk` and `limit_s` override what is `required`. The pytest `command` repeats the run.
     """
     definition = system.definition
-    default_patience = definition.patience if required.settings.patience == 1 else None
-    settings = definition.followed_settings(required.settings)
-    settings = settings.with_patience(patience or default_patience).with_disk(disk)
-    has_own_timeouts = settings.node.timings != Settings().node.timings
-    # A profile must not change the deadlines of a system that does not follow it.
-    if definition.follows("heartbeat_timeout_s") and not has_own_timeouts:
-        settings = settings.with_profile(profile)
+    settings = definition.effective_settings(required.settings, profile=profile, patience=patience, disk=disk)
     names = NodeNames.numbered(nodes or len(definition.roles) or max(required.nodes, definition.nodes), required.spare)
     plan = Plan(nodes=names.nodes, members=names.members, settings=settings, seed=seed, system=str(system), flaw=flaw)
     manifest = Manifest(
@@ -178,13 +172,22 @@ def prepare_case(
     known = known_rounds(round_file)
     system = SystemSpec.parse(case.system)
     definition = system.definition
-    case = msgspec.structs.replace(case, settings=definition.followed_settings(case.settings))
+    patience = case.settings.patience  # A case keeps the patience with which it was found, even if that is 1.
+    case = msgspec.structs.replace(case, settings=definition.effective_settings(case.settings, patience=patience))
     skipped: list[Finding] = []
     if isinstance(case.body, Schedule):
         case, skipped = _without_unmet_needs(case, system, world)
     workload = find_workload(case.workload, definition)
     file = str(round_file) if round_file else None
-    manifest = Manifest(kind=RunKind.CASE, name=name, file=file, world=world, plan=case.plan, visibility=visibility)
+    manifest = Manifest(
+        kind=RunKind.CASE,
+        name=name,
+        file=file,
+        world=world,
+        plan=case.plan,
+        visibility=visibility,
+        patience=None if patience == (definition.patience or 1) else patience,
+    )
     spec = _new_spec(manifest, definition, [some_fault_hit], workload)
     limit_s = LIMIT_S * case.settings.wait_factor
     spec = replace(spec, case=case, skipped=tuple(skipped), limit_s=limit_s, ending=ending)

@@ -180,10 +180,28 @@ class SystemDefinition(abc.ABC):
         """Return whether this field of `NodeSettings` affects the nodes. The three `Timings` count as one."""
         return True
 
-    def followed_settings(self, settings: Settings) -> Settings:
-        """Return the settings without those of `Settings.node` that the system does not follow."""
+    def effective_settings(
+        self,
+        settings: Settings,
+        *,
+        profile: str | None = None,
+        patience: float | None = None,
+        disk: DiskModel | None = None,
+    ) -> Settings:
+        """Return the settings with which this system runs, given those of a test or a case and the user's options.
+
+        `patience` and `disk` override the `settings`. The `profile` and the system's own patience only replace
+        defaults. Node settings that the system does not follow are dropped.
+        """
         followed = {name: value for name, value in changed_fields(settings.node).items() if self.follows(name)}
-        return msgspec.structs.replace(settings, node=NodeSettings(**followed))
+        settings = msgspec.structs.replace(settings, node=NodeSettings(**followed))
+        has_own_timeouts = settings.node.timings != NodeSettings().timings
+        # A profile must not change the deadlines of a system that does not follow it.
+        if profile and self.follows("heartbeat_timeout_s") and not has_own_timeouts:
+            settings = settings.with_profile(profile)
+        if settings.patience == 1:
+            settings = settings.with_patience(self.patience)
+        return settings.with_patience(patience).with_disk(disk)
 
     def check_unsupported(self, known: Collection[str]) -> None:  # noqa: B027
         """Raise UserError if the description lists a name as unsupported that is not `known`."""
