@@ -10,7 +10,6 @@ from typing import Literal, NamedTuple
 
 from bench.analysis.periods import Period, fault_periods
 from bench.analysis.roster import Roster, operator_requests
-from bench.checkers.leaks import leak_notes
 from bench.checkers.logs import (
     MAX_LAST_LINES,
     MEMORY_BUGS,
@@ -89,7 +88,7 @@ def no_node_crashes(evidence: Evidence) -> list[Finding]:
         reason = f"no crash in {counted(starts, 'process', 'processes')}"
         findings.append(passed(CHECK, starts, reason, "no node was started"))
     first, *others = findings
-    return [replace(first, expected=tuple(expected), notes=(*first.notes, *leak_notes(evidence))), *others]
+    return [replace(first, expected=tuple(expected)), *others]
 
 
 def is_crash(exited: Exit, evidence: Evidence) -> bool:

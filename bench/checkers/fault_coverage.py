@@ -8,7 +8,6 @@ from collections.abc import Callable, Iterator, Sequence
 
 from bench.analysis.periods import Period, fault_periods
 from bench.checkers.availability import gaps_of
-from bench.checkers.leaks import leak_notes
 from bench.checkers.majorities import majorities
 from bench.core.coverage import Coverage, RoundResult, never_reached
 from bench.core.evidence import Evidence
@@ -181,7 +180,6 @@ def coverage_of(evidence: Evidence) -> Coverage:
         acknowledged=sum(op.ok for op in evidence.history),
         results=tuple(round_results(evidence)),
         write_gaps_ms=_write_gaps_ms(evidence, rounds),
-        notes=leak_notes(evidence),
     )
 
 

@@ -40,8 +40,6 @@ from faults.phrases import counted
 
 MAX_UNDECIDED_SHOWN = 2
 """The UNKNOWN cases whose reason is on the screen. The totals count all."""
-MAX_NOTES_SHOWN = 3
-"""A leak shows in most cases, and their notes differ only in the figures."""
 MAX_CHANGES_SHOWN = 3
 INDENT = " " * 8
 """The width of the column of verdicts."""
@@ -154,7 +152,6 @@ def summary_as_json(search: Search, seconds: float) -> dict[str, object]:
         "acknowledged": coverage.acknowledged,
         "writes": coverage.writes,
         "verified_writes": coverage.verified_writes,
-        "notes": coverage.notes,
         "points_tried": points_tried,
         "points_seen": points_seen,
         "pairs_tried": pairs_tried,
@@ -273,10 +270,7 @@ def _totals(search: Search, seconds: float, *, is_whole: bool) -> Iterator[str]:
     yield operations if has_data else "the cluster has no data, so only its views and crashes were checked"
     findings = (finding for played in search.totals.played if played.run for finding in played.run.findings)
     fallbacks = {finding.reason for finding in findings if finding.check == REAL_PARTITIONS}
-    notes = [f"note: {note}" for note in (*fallbacks, *coverage.notes)]
-    yield from notes if is_whole else notes[:MAX_NOTES_SHOWN]
-    if not is_whole and len(notes) > MAX_NOTES_SHOWN:
-        yield f"and {counted(len(notes) - MAX_NOTES_SHOWN, 'more note')} in the summary"
+    yield from (f"note: {fallback}" for fallback in fallbacks)
     expected = terminal.expected(dict(coverage.expected.most_common()))
     if is_whole or len(expected) <= 1:
         yield from expected

@@ -57,8 +57,6 @@ class Coverage:
     """The acknowledged writes of keys. Other workloads read every write at the end, and count none here."""
     verified_writes: int = 0
     """The number of `writes` whose loss would have shown."""
-    notes: tuple[str, ...] = ()
-    """Observations without a verdict, such as a node whose descriptors only grow."""
 
     @property
     def reached(self) -> list[PlannedRound]:
@@ -79,7 +77,6 @@ class Coverage:
             self.write_gaps_ms | other.write_gaps_ms,
             self.writes + other.writes,
             self.verified_writes + other.verified_writes,
-            self.notes + other.notes,
         )
 
 

@@ -640,15 +640,6 @@ class Overloaded(Record, frozen=True):
     load_per_core: float
 
 
-class ResourcesCounted(NodeRecord, frozen=True):
-    """The open file descriptors and the threads of all of a node's processes."""
-
-    descriptors: int
-    threads: int
-    is_steady: bool = False
-    """Whether the same few clients have run since the last count, without a fault. Otherwise a round has ended."""
-
-
 class PortTaken(NodeRecord, frozen=True):
     """The start of a node while another `program` listened on its port."""
 

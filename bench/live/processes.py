@@ -10,8 +10,6 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Literal, TypeVar
 
-import psutil
-
 from bench.analysis.roster import operator_requests
 from bench.backend.injector import Injector
 from bench.backend.protocol import Backend, Watch
@@ -19,7 +17,7 @@ from bench.checkers.crashes import is_crash, may_be_requested
 from bench.core.case import Plan
 from bench.core.errors import NodeCrashedError
 from bench.core.steps import Inject, command_of_signal
-from bench.core.timeline import Exited, HeldBack, ResourcesCounted, Signalled, Timeline, VersionSet
+from bench.core.timeline import Exited, HeldBack, Signalled, Timeline, VersionSet
 from bench.live.application import LiveApplication
 from bench.live.links import LiveLinks
 from bench.live.log import last_lines
@@ -265,14 +263,6 @@ class LiveProcesses(Processes):
             pause_all_but_helpers(programs)
         else:
             pause_all(programs)
-
-    def count_resources(self, *, is_steady: bool = False) -> None:
-        for name, node in self._nodes.items():
-            with contextlib.suppress(psutil.Error):  # One of its processes has just exited.
-                if processes := [psutil.Process(pid) for pid in node.pids()]:
-                    descriptors = sum(process.num_fds() for process in processes)
-                    threads = sum(process.num_threads() for process in processes)
-                    self._timeline.record(ResourcesCounted(self._backend.now_s, name, descriptors, threads, is_steady))
 
     def why_clock_jump_missed(self, node: str) -> str:
         return self._program(node).why_clock_jump_missed()

@@ -109,13 +109,6 @@ class Load:
         """
         self._clients.compare_replicas(self._since_s)
 
-    def count_resources(self) -> None:
-        """Count each node's descriptors and threads under a load that has not changed since the last count.
-
-        No pool needs to grow then, so a count that rises five times in a row gets the note of a possible leak.
-        """
-        self._cluster.backend.processes.count_resources(is_steady=True)
-
     def compact(self, times: float = 1.3, until: Callable[[], object] | None = None) -> None:
         """Write at full speed, enough for this many compactions of the log, or `until` a condition is truthy.
 

@@ -91,7 +91,6 @@ class RoundRunner:
         if cluster.supports("workload"):
             self._start_load()
         self._backend.stacks.dump(Occasion.HEALTH)
-        self._backend.processes.count_resources()
 
     def _start_load(self) -> None:
         clients = self._clients
@@ -329,7 +328,6 @@ class RoundRunner:
         if missing := sorted({*backend.processes.reap(), *self._cluster.others(*members)}):
             self.why_not_serving = f"after {name}, the cluster may lack {listed(missing)}"
             return
-        backend.processes.count_resources()
         self._clients.compare_replicas(since_s)
 
     def _wait_until_views_agree(self) -> None:

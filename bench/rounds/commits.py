@@ -9,7 +9,6 @@ HARMS = {
     "failed_fsync": ["cut", "failed_fsync", "power_loss", "crash"],
 }
 """The variants of `weakest_majority`, and what they need."""
-STEADY_COUNTS = 6
 
 
 @fault_round(sources="Galera's lost updates", weight=8, nodes=1, place="first")
@@ -22,25 +21,6 @@ def contention(cluster: Cluster, context: RoundContext) -> None:
         cluster.wait(context.election_s, until=lambda: clients.acknowledged() >= 150)
         cluster.wait_until(lambda: clients.acknowledged() >= 12, "the racing clients make progress")
         context.observe("the writes of racing clients are acknowledged")
-
-
-@fault_round(sources="consul#688", nodes=1)
-def steady_load(cluster: Cluster, context: RoundContext) -> None:
-    """Run one client on each node, without any fault, and count the nodes' descriptors and threads several times.
-
-    Faults make pools of connections grow, which hides a slow leak. Here only a leak keeps growing.
-    """
-    load = context.load
-    with load.slowed(), load.contended(len(load.nodes)) as clients:
-
-        def serve(count: int) -> None:
-            goal = clients.acknowledged() + count
-            cluster.wait(context.election_s, until=lambda: clients.acknowledged() >= goal)
-
-        for _ in range(STEADY_COUNTS):
-            serve(15 * len(load.nodes))
-            load.count_resources()
-        context.observe("the clients are served", clients.acknowledged() >= STEADY_COUNTS)
 
 
 @fault_round(

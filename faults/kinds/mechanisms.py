@@ -84,9 +84,6 @@ class Processes(abc.ABC):
         """Kill the application for good: the end of its faults does not start it again."""
         raise NotImplementedError
 
-    def count_resources(self, *, is_steady: bool = False) -> None:  # noqa: B027
-        """Record the descriptors and threads of each node that has real processes."""
-
     def _enforce_all(self, previous: Mapping[str, NodeState]) -> None:
         for node, state in previous.items():
             self._enforce(node, state, self.faults.states[node])

@@ -5,7 +5,6 @@ from typing import NamedTuple
 
 import pytest
 
-from bench.checkers.leaks import leak_notes
 from bench.core.case import Case, NodeSettings, PlannedRound, Rounds, Settings
 from bench.core.timeline import RoundEnded
 from bench.core.verdict import Verdict
@@ -37,13 +36,11 @@ class Control(NamedTuple):
     pre_votes: str = "no"
     workload: str = "keys"
     forwards: str = "no"
-    leaks: bool = False
     turns: int = TURNS
 
 
 CONTROLS = {
     "contention": Control("concurrent_puts_mix", workload="plain"),
-    "steady_load": Control("forwarding_leaks", Verdict.VALID, forwards="yes", leaks=True),
     "old_leader_reads[cut]": Control("unconfirmed_read"),
     "idle_failover": Control("idle_leader_is_sure"),
     "late_heartbeats": Control("any_response_confirms"),
@@ -103,17 +100,13 @@ def play(name: str, bug: str, seed: int, runs: Path) -> Run:
     return run_case(case, runs=runs, world="live")
 
 
-def notes_a_leak(run: Run) -> bool:
-    return bool(leak_notes(run.stored.evidence()))
-
-
 @pytest.mark.timeout(600)  # The ending waits a minute for a cluster that never recovers.
 @pytest.mark.usefixtures("toxiproxy", "interceptor")
 @pytest.mark.parametrize("name", NAMES)
 def test_the_round_finds_its_bug(name: str, tmp_path: Path) -> None:
     control = CONTROLS[name]
     runs = (play(name, control.bug, seed, tmp_path) for seed in range(CLUSTERS))
-    assert any(run.verdict is control.verdict and (notes_a_leak(run) or not control.leaks) for run in runs)
+    assert any(run.verdict is control.verdict for run in runs)
 
 
 @pytest.mark.usefixtures("toxiproxy", "interceptor")
@@ -123,7 +116,6 @@ def test_the_corrected_toy_passes(name: str, tmp_path: Path) -> None:
     run = next((run for run in runs if run.verdict is not Verdict.UNKNOWN), None)
     assert run, "the round never reached its state"
     assert run.verdict is Verdict.VALID, explain(run.stored)
-    assert not notes_a_leak(run)
 
 
 @pytest.mark.long

@@ -57,7 +57,6 @@ BUGS = {
     "ignores_failed_fsync": "continues after a failed fsync",
     "stall_is_permanent": "ignores its peers for good after one slow fsync",
     "orders_by_wall_clock": "drops a message whose wall-clock time is before that of the previous one",
-    "forwarding_leaks": "leaves a descriptor open for each write that it forwards",
     "new_format": "looks for its keys under another name after an upgrade",
 }
 TICK_S, STALL_S, DEFRAGMENTATION_S = 0.03, 0.5, 0.5
@@ -341,8 +340,6 @@ class Node:
         return self.bug == "idle_leader_is_sure" and self.has_committed() and self.commit == self.disk.last
 
     def forward(self, command: list[str]) -> Json:
-        if self.bug == "forwarding_leaks":
-            os.open(os.devnull, os.O_RDONLY)
         number = random.random()
         response = self.forwarded[number] = Future()
         for attempt in range(2 if self.bug == "forwards_again" else 1):

@@ -281,10 +281,10 @@ def test_a_round_that_gave_a_finding_rests_and_then_plays_again(
 
 
 def test_caveats_stay_on_the_screen_and_only_verbose_lists_rounds_and_gaps(search: Search) -> None:
-    coverage = replace(COVERAGE, writes=10, verified_writes=4, notes=("n1 leaks descriptors",))
+    coverage = replace(COVERAGE, writes=10, verified_writes=4)
     summary = play(search, [[PASSED], [Finding("outcome", Verdict.UNKNOWN, "n3 is stuck")]], coverage)
     whole = summary_text(search, seconds=1, verbose=True)
-    for caveat in ("40% of 20 writes verified", "note: n1 leaks descriptors", "n3 is stuck"):
+    for caveat in ("40% of 20 writes verified", "n3 is stuck"):
         assert caveat in summary
     for detail in (ROUND, "pause: n1 was down"):
         assert (detail in summary, detail in whole) == (False, True)
