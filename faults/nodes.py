@@ -36,7 +36,6 @@ class NodeState:
     """Only the next fsync fails."""
     disk_latency_ms: float = 0.0
     """Extra latency of each fsync."""
-    memory_full: bool = False
     clock_rate: float | None = None
     """None means the clock's own rate."""
     clock_offset_s: int = 0
@@ -52,7 +51,6 @@ class NodeState:
             disk_full=self.disk_full or other.disk_full,
             fsync_fails=self.fsync_fails or other.fsync_fails,
             disk_latency_ms=self.disk_latency_ms + other.disk_latency_ms,
-            memory_full=self.memory_full or other.memory_full,
             clock_rate=self.clock_rate if other.clock_rate is None else other.clock_rate,
             clock_offset_s=self.clock_offset_s + other.clock_offset_s,
             fsync_callbacks=self.fsync_callbacks + other.fsync_callbacks,
@@ -60,12 +58,12 @@ class NodeState:
 
     @property
     def may_start(self) -> bool:
-        return not (self.down or self.paused or self.disk_full or self.memory_full)
+        return not (self.down or self.paused or self.disk_full)
 
     @property
     def may_stop_node(self) -> bool:
         """Whether these faults may make the node exit."""
-        return self.disk_full or self.fsync_fails or self.memory_full
+        return self.disk_full or self.fsync_fails
 
     @property
     def at_next_fsync(self) -> Callable[[], None] | None:

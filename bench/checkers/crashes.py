@@ -24,7 +24,7 @@ from bench.core.evidence import Evidence
 from bench.core.expected import Expected
 from bench.core.timeline import Commanded, Evicted, Exit, Exited, Logged, PortTaken, ShutDown, Started, Stopped
 from bench.core.verdict import Finding, Verdict, passed
-from faults.kinds import DamagedFile, DiskLoss, FailedFsync, FullDisk, NoMemory
+from faults.kinds import DamagedFile, DiskLoss, FailedFsync, FullDisk
 from faults.phrases import counted
 
 PROGRAMMING_ERROR = re.compile(r"\b(Type|Reference|Attribute|Name)Error\b|NullPointerException|nil pointer dereference")
@@ -210,8 +210,8 @@ def _default_rule(event: Logged | Exit, end: Stopped, panics: list[Logged], evid
             return "a clean exit of a node that was asked to leave"
     own_faults = _faults_that_hit(exited.node, event.at_s, evidence)
     failed_s = min([exited.at_s, *(panic.at_s for panic in panics)]) if event is end else event.at_s
-    if _is_during_resource_fault(exited, failed_s, own_faults, evidence):
-        return "an exit during the node's own disk or memory fault"
+    if _is_during_disk_fault(exited, failed_s, own_faults, evidence):
+        return "an exit during the node's own disk fault"
     if _has_unusable_files(exited, own_faults, evidence):
         return "an exit of a node with damaged or missing files"
     return ""
@@ -231,13 +231,13 @@ def _faults_that_hit(node: str, until_s: float, evidence: Evidence) -> list[Peri
     return [period for period in own if period.since_s <= until_s and (period.hits is None or period.hits.amount)]
 
 
-def _is_during_resource_fault(exited: Exit, failed_s: float, own_faults: list[Period], evidence: Evidence) -> bool:
-    """Return whether the node's panic or exit at `failed_s` came while its disk failed or its memory was short.
+def _is_during_disk_fault(exited: Exit, failed_s: float, own_faults: list[Period], evidence: Evidence) -> bool:
+    """Return whether the node's panic or exit at `failed_s` came while its disk was full or failing.
 
     A process that was already running when the fault began may also fail shortly after its end.
     """
     for period in own_faults:
-        if not isinstance(period.fault, FullDisk | FailedFsync | NoMemory):
+        if not isinstance(period.fault, FullDisk | FailedFsync):
             continue
         until_s = period.until_s
         if _started_s(exited, evidence) <= period.since_s:

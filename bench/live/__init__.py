@@ -8,7 +8,7 @@ Read from the top. `backend` connects the parts, and none imports it.
 
 * `layout`, `ports`, `files`: the addresses and folders of a cluster. `capabilities`: the faults that it supports.
 * `node`, `application`: one node, and one program of the user's. Both are a `program`, a process with its faults.
-  `rlimits` and `versions` are two of those faults. `node_output`: a node's lines for a test.
+  `versions`: upgrades and downgrades. `node_output`: a node's lines for a test.
 * `links`: Toxiproxy and datagrams, with `bypasses`. `disks`: the data folders.
 * `membership`: joins. `triggers`: faults at a file call or a log line.
 * `processes`: the starts, stops and exits of all nodes.

@@ -28,7 +28,7 @@ def unsupported_here(system: SystemSpec) -> frozenset[str]:
     """Return the capabilities that live clusters of `system` lack on this machine. Raises UserError."""
     definition = system.definition
     lacking = {need for need in (*CAPABILITIES, *FUNCTIONS) if definition.why_unsupported(need)}
-    candidates = (*NOT_LIVE, *NEEDS_INTERCEPTOR, "clock_jump", "upgrades", "packet_drops", "strand", "memory_limit")
+    candidates = (*NOT_LIVE, *NEEDS_INTERCEPTOR, "clock_jump", "upgrades", "packet_drops", "strand")
     return frozenset(lacking | {need for need in candidates if why_unsupported_here(need, system)})
 
 

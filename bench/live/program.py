@@ -2,7 +2,6 @@
 
 import psutil
 
-from bench.live import rlimits
 from bench.systems.protocol import RunningNode
 from faults.active import ActiveFaults
 from faults.nodes import NodeState
@@ -66,12 +65,10 @@ class LiveProgram:
                 self._set_clock()
 
     def enforce_on_process(self, previous: NodeState, state: NodeState) -> None:
-        """Limit the memory, move the clock, pause or resume, as `state` requires."""
+        """Move the clock, pause or resume, as `state` requires."""
         incarnation = self.incarnation
         if incarnation is None or self.has_exited:
             return
-        if state.memory_full != previous.memory_full:
-            rlimits.limit_memory(self.pids(), is_full=state.memory_full)
         if state.clock_offset_s != previous.clock_offset_s:
             self._set_clock()
         if previous.paused and not state.paused:

@@ -1,21 +1,18 @@
-"""The scenarios that run on any system: an election, a failover, a partition, and three faults that no round has."""
+"""The scenarios that run on any system: an election, a failover, a partition, and two faults that no round has."""
 
 import itertools
-from collections.abc import Generator, Sequence
+from collections.abc import Sequence
 from contextlib import suppress
 
-from bench.api import Cluster, DidNotStartError, Mode, NoMemory, Operation, Put, WaitTimeoutError, cuts, scenario
+from bench.api import Cluster, DidNotStartError, Mode, cuts, scenario
 
 WRITES = ("workload", "single_writes", "leader")
 """The needs of a scenario that sends writes of the system's workload to the leader."""
-KEYS = ("put", "get", "strong_consistency", "leader")
-"""The needs of a scenario that sends its own key-value requests to the leader."""
 MANY = 30
 """Enough writes that several are in flight when the next fault begins."""
 SIZES = {"leader_alone": 3, "leader_with_minority": 5, "two_halves": 4}
 MAX_NAMES = 100
 """Enough names that one of them belongs to any of a few shards."""
-LARGE_VALUE = "x" * 10_000
 
 
 @scenario(nodes=3, needs=WRITES)
@@ -110,22 +107,6 @@ def lost_log(cluster: Cluster) -> None:
     cluster.restart(victim, wipe=True)
 
 
-@scenario(nodes=3, each={"role": ["leader", "follower"]}, needs=[*KEYS, "memory_limit"])
-def memory_pressure(cluster: Cluster, role: str) -> None:
-    """A node that runs out of memory loses no acknowledged write, and the others continue when it exits."""
-    with cluster.run_clients(), cluster.run_clients([large_values(client) for client in range(2)]):
-        cluster.wait_for_writes(MANY)
-        leader = cluster.wait_for_leader()
-        victim = leader if role == "leader" else cluster.followers(leader)[0]
-        cluster.begin(NoMemory(victim))
-        try:
-            cluster.wait_until(lambda: not cluster.is_running(victim), f"{victim} runs out of memory")
-        except WaitTimeoutError:  # That is no violation: a correct node may serve reads and reject writes.
-            cluster.annotate(f"{victim} kept running without more memory, and was killed")
-            cluster.kill(victim)
-        write_then_restart(cluster, victim)
-
-
 def write_on_leader(cluster: Cluster, prefix: str, among: Sequence[str] | None = None) -> str:
     """Write until a leader acknowledges, and return that leader. Unlike `Cluster.put`, this works for any workload.
 
@@ -157,9 +138,3 @@ def write_then_restart(cluster: Cluster, node: str) -> None:
     cluster.wait_for_writes(MANY)
     cluster.start(node)
     cluster.wait_until(lambda: cluster.caught_up(node), f"{node} has caught up")
-
-
-def large_values(client: int) -> Generator[Put, Operation, None]:
-    """Yield writes large enough to exhaust memory in seconds, but small enough to read back."""
-    for count in itertools.count():
-        yield Put(f"large-{client}-{count}", LARGE_VALUE)

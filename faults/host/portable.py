@@ -21,7 +21,6 @@ NEEDS_LINUX = "needs Linux; use the container (see docs/guides/install.md)"
 LACKS: Mapping[str, str] = {
     "interceptor": f"that {NEEDS_LINUX}",
     "clock_jump": f"moving a clock {NEEDS_LINUX}",
-    "memory_limit": f"limiting memory {NEEDS_LINUX}",
     "packet_drops": f"dropping packets {NEEDS_LINUX}",
     "stacks": f"reading stacks {NEEDS_LINUX}",
     "punched_holes": f"freeing a file's blocks of zeros {NEEDS_LINUX}",

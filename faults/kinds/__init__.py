@@ -10,14 +10,15 @@ ends, and how reports describe it. Its row in the table `KINDS` says where it wo
 
 Adding a fault
 --------------
-1. Write its class in `nodes` (a `NodeFault`) or in `links` (an `OnLinks`, which also needs `BEGAN`)::
+1. Write its class in `nodes` (a `NodeFault`) or in `links` (an `OnLinks`, which also needs `BEGAN`).
+   This is a simplified `FullDisk`::
 
-       class NoMemory(NodeFault, frozen=True):
+       class FullDisk(NodeFault, frozen=True):
            node: Name
 
-           kind = "memory_limit"
-           state = "out of memory"  # as in "n1 is out of memory"
-           effect = NodeState(memory_full=True)
+           kind = "full_disk"
+           state = "out of disk space"  # as in "n1 is out of disk space"
+           effect = NodeState(disk_full=True)
 
    A fault that does more than change the state overrides `inject`, as `DamagedFile` does, or `begin`, as `Reset` does.
    A fault that freezes or stops a node extends `Pause` or `Stop`, so that reports treat it as one.
@@ -51,7 +52,6 @@ from faults.kinds.nodes import (
     JoinAtWrongAddress,
     Move,
     NodeFault,
-    NoMemory,
     Pause,
     PowerLoss,
     Shutdown,
@@ -70,7 +70,6 @@ AnyFault = (
     | SlowDisk
     | FullDisk
     | FailedFsync
-    | NoMemory
     | ClockDrift
     | ClockJump
     | Move
@@ -138,9 +137,6 @@ KINDS = {
     "disk_loss": Kind("a node restarts with an empty disk", stops=True),
     "older_disk": Kind("a node restarts with an older copy of its disk", stops=True),
     "lost_files": Kind("a node restarts without some of its files", why_not_simulated=NO_FILES, stops=True),
-    "memory_limit": Kind(
-        "a node runs out of memory", why_not_simulated="simulated nodes share the memory of one process"
-    ),
     "clock_jump": Kind(
         "a node's wall clock jumps",
         why_not_simulated="simulated nodes have no wall clock",
@@ -181,7 +177,6 @@ __all__ = [
     "LinkFault",
     "MessageFaults",
     "Move",
-    "NoMemory",
     "NodeFault",
     "PacketLoss",
     "Pause",

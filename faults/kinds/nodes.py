@@ -397,19 +397,6 @@ class FailedFsync(DiskFault, frozen=True):
     effect = NodeState(fsync_fails=True)
 
 
-class NoMemory(NodeFault, frozen=True):
-    """A limit of the node's processes to the memory that they have, so that they get no more until the fault ends.
-
-    A node that exits is started when the fault ends. Needs ``memory_limit``, which the simulator lacks.
-    """
-
-    node: Name
-
-    kind = "memory_limit"
-    state = "out of memory"
-    effect = NodeState(memory_full=True)
-
-
 class ClockDrift(NodeFault, frozen=True):
     """A monotonic clock that runs at `rate` times real time, until the fault ends.
 

@@ -30,7 +30,6 @@ MISSING = {
     select: "epoll",
     signal: "pidfd_send_signal sigtimedwait sigwaitinfo",
     socket: "AF_NETLINK MSG_NOSIGNAL SOCK_NONBLOCK TCP_INFO TCP_KEEPIDLE",
-    psutil: "RLIMIT_DATA",
 }
 MISSING_IN_LIBC = ("fallocate", "prctl", "ptrace")
 OPEN_FILES = 256

@@ -28,7 +28,6 @@ from faults.kinds import (
     DiskLoss,
     FailedFsync,
     FullDisk,
-    NoMemory,
     Pause,
     PowerLoss,
     Shutdown,
@@ -94,16 +93,6 @@ def write_during(fault: AnyFault, cluster: Cluster) -> None:
     write(cluster, "a")
     with cluster.inject(fault):
         write(cluster, "b")
-        cluster.begin(PowerLoss(("n1",)))
-
-
-def write_without_memory(cluster: Cluster) -> None:
-    write(cluster, "a")
-    with cluster.inject(NoMemory("n1")):
-        # The store may lack even the memory to read a request.
-        cluster.wait_until(
-            lambda: cluster.client("n1").put("b", "value").ok or not cluster.is_running("n1"), "a result"
-        )
         cluster.begin(PowerLoss(("n1",)))
 
 
@@ -176,7 +165,6 @@ CONTROLS = {
     "graceful stop": Control(graceful_stop, "stop_hangs", "n1 hung at a graceful stop", verdict=Verdict.CRASH),
     "full disk": Control(write_to_full_disk, "ignores_full_disk", B_IS_LOST),
     "slow disk": Control(partial(write_during, SlowDisk("n1", 3000)), "impatient_sync", B_IS_LOST),
-    "out of memory": Control(write_without_memory, "ignores_no_memory", B_IS_LOST),
     "flipped bit": Control(partial(damage, Damage.FLIP), "no_checksum", "key-", nodes=3),
     "zeroed block": Control(partial(damage, Damage.ZERO), "skips_bad_records", "key-", nodes=3),
     "truncated file": Control(partial(damage, Damage.TRUNCATE), "no_catch_up", "key-", nodes=3),

@@ -196,7 +196,7 @@ def test_unsupported_faults_are_rejected_with_a_reason(tmp_path: Path, toxiproxy
             cluster.begin(ClockDrift("n1", 2))
         for need in ("clock_drift", "message_faults", "moves"):
             assert cluster.backend.why_unsupported(need)
-        for need in ("full_disk", "memory_limit", "flaws", "join", "set_all"):
+        for need in ("full_disk", "flaws", "join", "set_all"):
             assert cluster.backend.why_unsupported(need) is None
 
 

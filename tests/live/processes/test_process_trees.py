@@ -15,7 +15,6 @@ import psutil
 import pytest
 
 from bench.core.timeline import ShutDown, select
-from bench.live import rlimits
 from bench.live.bypasses import Bypasses
 from bench.live.waiting import wait_until
 from bench.systems.spec import SystemSpec
@@ -173,14 +172,6 @@ def test_a_command_that_times_out_leaves_no_process(workdir: Path) -> None:
     with pytest.raises(TimeoutError, match="sh timed out"):
         run_program(argv, env={"STARTED_IN": str(workdir)}, folder=workdir, timeout_s=0.3)
     assert not find_by_env("STARTED_IN", str(workdir))
-
-
-def test_memory_limit_applies_to_all_processes(node: ManagedProcess, workdir: Path) -> None:
-    wait_for_writes(workdir)
-    rlimits.limit_memory(node.pids(), is_full=True)
-    assert database(workdir).rlimit(psutil.RLIMIT_DATA)[0] != psutil.RLIM_INFINITY
-    rlimits.limit_memory(node.pids(), is_full=False)
-    wait_for_writes(workdir)
 
 
 def test_connections_of_all_processes_are_scanned_for_bypasses(node: ManagedProcess, peer: socket.socket) -> None:

@@ -19,7 +19,6 @@ import zlib
 from http.client import HTTPConnection
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
-from typing import Any
 
 BUGS = {
     "no_sync": "acknowledges writes without syncing them",
@@ -31,7 +30,6 @@ BUGS = {
     "ignores_short_write": "acknowledges a write of which only a part found space",
     "short_msync": "syncs only the first page of its mapping",
     "impatient_sync": "acknowledges a write when its fsync takes too long",
-    "ignores_no_memory": "acknowledges a write for which it had no buffer",
     "no_checksum": "does not verify the checksums of its records",
     "skips_bad_records": "skips the records that it cannot read",
     "stop_hangs": "does not exit at SIGTERM",
@@ -43,8 +41,6 @@ BUGS = {
     "no_catch_up": "takes its own log for complete",
 }
 FILE_BYTES = 4 << 20
-BUFFER_BYTES = 64 << 20
-"""Each write reserves more memory than the allocator keeps."""
 RECORD_BYTES = 2048
 """Several sectors, so that a power loss can tear a record."""
 
@@ -175,28 +171,16 @@ class Store(ThreadingHTTPServer):
         for key in reversed([*itertools.takewhile(lambda key: key not in self.values, reversed(theirs))]):
             self.put(key, theirs[key])
 
-    def process_request(self, request: Any, client_address: Any) -> None:
-        """Start no thread without memory: Python waits forever for one that dies before its first line."""
-        try:
-            bytes(BUFFER_BYTES)
-        except MemoryError:
-            self.process_request_thread(request, client_address)
-        else:
-            super().process_request(request, client_address)
-
     def put(self, key: str, value: str) -> None:
         with self.lock:
             if self.log.bug == "last_write_wins" and time.time() < self.written_s:
                 return
             self.written_s = time.time()
             try:
-                bytes(BUFFER_BYTES)
                 record = json.dumps([key, value, zlib.crc32((key + value).encode())])
                 self.log.save(record.encode().rjust(RECORD_BYTES - 1) + b"\n")
-            except (OSError, MemoryError) as error:
-                is_full = isinstance(error, OSError) and error.errno == errno.ENOSPC
-                ignoring = {"ignores_full_disk": is_full, "ignores_no_memory": isinstance(error, MemoryError)}
-                if not ignoring.get(self.log.bug or ""):
+            except OSError as error:
+                if not (self.log.bug == "ignores_full_disk" and error.errno == errno.ENOSPC):
                     print("cannot save:", error, flush=True)
                     os._exit(1)
             self.values[key] = value

@@ -27,7 +27,7 @@ from bench.core.timeline import (
     UnrecordedRequest,
 )
 from bench.core.verdict import Finding, Verdict
-from faults.kinds import Crash, Cut, DamagedFile, DiskLoss, FailedFsync, FullDisk, NoMemory, PowerLoss, Shutdown
+from faults.kinds import Crash, Cut, DamagedFile, DiskLoss, FailedFsync, FullDisk, PowerLoss, Shutdown
 from faults.kinds.mechanisms import Hits
 from tests.unit.bench.checkers.expectations import entries, suggested
 from tests.unit.bench.records import NODES, active, in_order
@@ -63,7 +63,7 @@ CRASH_AND_TWIN: dict[str, tuple[list[Record], list[Record]]] = {
     "a race on a full disk": ([*FULL, RACE, EXIT], [*FULL, PANIC, EXIT]),
     "a race, and then a kill": ([*FULL, RACE, Killed(20, "n1")], [*FULL, PANIC, Killed(20, "n1")]),
     "a panic before the fault": ([PANIC, *active(FullDisk("n1"), 20), Killed(21, "n1")], [*FULL, PANIC, EXIT]),
-    "another node's fault": ([*active(NoMemory("n2"), 18), EXIT], [*active(NoMemory("n1"), 18), EXIT]),
+    "another node's fault": ([*active(FullDisk("n2"), 18), EXIT], [*active(FullDisk("n1"), 18), EXIT]),
     "a later fault": ([*active(FailedFsync("n1"), 21), EXIT], [*active(FailedFsync("n1"), 18), EXIT]),
     "long after a full disk": ([*FULL, EXIT, Started(21, "n1"), Exited(60, "n1", 1)], [*FULL, EXIT]),
     "a slow exit": ([*FULL, Exited(25.2, "n1", 2)], [*FULL, PANIC, Exited(25.2, "n1", 2)]),

@@ -44,7 +44,7 @@ def raises(cluster):
     'It raises.'
     1 / 0
 
-@scenario(nodes=3, needs=["memory_limit"])
+@scenario(nodes=3, needs=["clock_jump"])
 def starves(cluster):
     'It starves.'
 
@@ -139,7 +139,7 @@ def test_junit_has_a_test_case_per_scenario_and_seed(run_file: RunFile, tmp_path
     assert (failure.tag, error.tag, skipped.tag) == ("failure", "error", "skipped")
     assert "timeline, in seconds" in (failure.text or "")
     assert "ZeroDivisionError" in (error.text or "")
-    assert "simulated nodes share the memory of one process" in skipped.get("message", "")
+    assert "simulated nodes have no wall clock" in skipped.get("message", "")
     folder = (cases["breaks, seed 4"].findtext("system-out") or "").removeprefix("evidence in ")
     assert json.loads((Path(folder) / "manifest.json").read_text())["plan"]["seed"] == 4
 

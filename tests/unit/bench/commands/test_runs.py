@@ -65,7 +65,7 @@ def test_runs_are_listed_newest_first_in_a_hundred_columns(runs: Path, monkeypat
     first, second, third = (
         stored_run(runs),
         stored_run(runs, LONG, play=doomed),
-        stored_run(runs, "memory_pressure[leader]"),
+        stored_run(runs, "split_brain[two_halves]"),
     )
     heading, *printed = bench("runs").output.splitlines()
     assert heading.split() == ["run", "name", "world", "verdict", "age", "size"]
@@ -173,7 +173,7 @@ def test_missing_run_is_a_one_line_error(command: str, name: str, runs: Path) ->
 
 @pytest.mark.parametrize(
     ("changes", "verdict"),
-    [({}, Verdict.VALID), ({"play": doomed}, Verdict.FAILED), ({"needs": ("memory_limit",)}, Verdict.SKIPPED)],
+    [({}, Verdict.VALID), ({"play": doomed}, Verdict.FAILED), ({"needs": ("clock_jump",)}, Verdict.SKIPPED)],
 )
 def test_check_agrees_with_stored_verdict(changes: dict[str, object], verdict: Verdict, runs: Path) -> None:
     result = bench("check", stored_run(runs, "three_nodes", **changes).name)

@@ -248,10 +248,10 @@ def waits(cluster):
 
 
 def test_unsupported_scenario_is_skipped_with_reason(run_file: RunFile) -> None:
-    marked = "@scenario(nodes=3, needs=['memory_limit'])\n"
+    marked = "@scenario(nodes=3, needs=['clock_jump'])\n"
     result = run_file(marked + "def starves(cluster):\n    'It starves.'\n    1 / 0\n", "--seeds", "0-99999999")
     assert (result.exit_code, "0 of 1 VALID, 1 SKIPPED" in result.output) == (0, True)
-    assert "memory_limit: simulated nodes share the memory of one process" in result.output
+    assert "clock_jump: simulated nodes have no wall clock" in result.output
 
 
 def test_error_in_file_shows_traceback_and_starts_nothing(

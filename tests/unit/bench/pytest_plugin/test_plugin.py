@@ -70,7 +70,7 @@ def test_a_violation_fails_the_test_with_evidence_and_a_command_that_repeats_it(
         ("cluster(5)", "assert len(cluster.nodes) == 5", "passed", ""),
         ("cluster()", "assert cluster.nodes == ()", "failed", "E *assert ('n1'"),
         ("cluster(needs=['prometheus'])", "pass", "skipped", "needs wall-clock time"),
-        ("cluster()", "cluster.begin(NoMemory('n1'))", "skipped", "share the memory"),
+        ("cluster()", "cluster.begin(ClockJump('n1', 60))", "skipped", "no wall clock"),
         ("cluster(system='etcd')", "pass", "skipped", "only the bundled node"),
         ("cluster(skip_untested=True)", "cluster.put('a', '1')", "passed", ""),
         ("cluster(skip_untested=True, checks=[undecided])", "cluster.put('a', '1')", "skipped", "untested: undecided"),

@@ -55,9 +55,9 @@ def test_unsupported_scenario_is_skipped_with_a_reason(tmp_path: Path) -> None:
     def play(cluster: object) -> None:
         raise AssertionError("it was played")
 
-    finished = run_scenario(make_scenario(play, needs=("memory_limit",)), runs=tmp_path, world="simulated")
+    finished = run_scenario(make_scenario(play, needs=("clock_jump",)), runs=tmp_path, world="simulated")
     assert (finished.verdict, finished.verdict.exit_status) == (Verdict.SKIPPED, 0)
-    assert "share the memory of one process" in explain(finished.stored)
+    assert "have no wall clock" in explain(finished.stored)
 
 
 def test_failure_reports_the_line_and_recent_events(tmp_path: Path) -> None:

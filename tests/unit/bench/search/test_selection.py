@@ -196,7 +196,7 @@ def test_a_simulated_search_can_leave_out_each_fault_of_its_schedules() -> None:
 
 def test_the_rounds_inject_all_live_faults_but_those_of_scenarios() -> None:
     never_played = {*FAULT_NAMES} - {*NOT_LIVE, *faults_of(ROUNDS.values())}
-    assert never_played == {"older_disk", "lost_files", "memory_limit"}
+    assert never_played == {"older_disk", "lost_files"}
 
 
 def test_a_description_leaves_out_faults_rounds_and_families(tmp_path: Path) -> None:

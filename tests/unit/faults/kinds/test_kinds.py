@@ -32,7 +32,6 @@ EXAMPLES: list[AnyFault] = [
     kinds.SlowDisk("n2", 30),
     kinds.FullDisk("n2"),
     kinds.FailedFsync("n2"),
-    kinds.NoMemory("n2"),
     kinds.ClockDrift("n2", 1.05),
     kinds.ClockJump("n2", -60),
     kinds.Move("n2"),
