@@ -8,7 +8,8 @@ from typing import Any
 
 import click
 
-from bench.commands.options import cluster_command
+from bench import PROGRAM
+from bench.commands.options import cluster_command, refuse
 from bench.commands.output import cluster_table, console, watch
 from bench.control import registry
 from bench.control.client import find, send_command
@@ -23,8 +24,15 @@ POLL_S = 0.2
 @click.option("--open", "view", flag_value="page", help="Print the address of the live page, and open it in a browser.")
 @click.option("--leader", "view", flag_value="leader", help="Print only the leader's name.")
 @click.option("--json", "view", flag_value="json", help="Print JSON.")
-def status_command(view: str | None, name: str) -> None:
+@click.option("--all", "list_all", is_flag=True, help="List the running clusters, with their process IDs and folders.")
+def status_command(view: str | None, list_all: bool, name: str) -> None:
     """Show every node, every application and every faulty link."""
+    if list_all:
+        if view:
+            raise UserError("--all only lists the clusters; leave out the other options")
+        refuse("conflicts with --all; use one of them", "--name")
+        _list_clusters()
+        return
     entry = find(name)
     match view:
         case "watch":
@@ -41,6 +49,11 @@ def status_command(view: str | None, name: str) -> None:
             click.echo(json.dumps(send_command(name, "status"), indent=2))
         case _:
             console().print(cluster_table(send_command(name, "status")), soft_wrap=True)
+
+
+def _list_clusters() -> None:
+    lines = [f"{name}  {entry.pid}  {entry.folder}" for name, entry in registry.running().items()]
+    click.echo("\n".join(lines) or f"no cluster is running; start one with: {PROGRAM} up 3")
 
 
 def _statuses(name: str, entry: registry.RegistryEntry) -> Iterator[dict[str, Any]]:

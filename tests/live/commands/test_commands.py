@@ -461,14 +461,14 @@ def test_clusters_with_different_names_run_together(up: Terminal) -> None:
     assert not set(ports(first)) & set(ports(other))
     again = up.run("up", "1")
     assert (again.returncode, "is running" in again.stderr) == (2, True)
-    assert [line.split()[0] for line in up.run("clusters").stdout.splitlines()] == ["default", "other"]
+    assert [line.split()[0] for line in up.run("status", "--all").stdout.splitlines()] == ["default", "other"]
     down = up.run("down", "--all")
     assert down.returncode == 0, down.stderr
     assert [line for line in down.stdout.splitlines() if "is down" in line] == [
         "default is down; ended: n1, n2, n3, Toxiproxy",
         "other is down; ended: n1, Toxiproxy",
     ]
-    assert "no cluster is running" in up.run("clusters").stdout
+    assert "no cluster is running" in up.run("status", "--all").stdout
 
 
 def test_only_one_concurrent_up_gets_a_name(terminal: Terminal) -> None:

@@ -1,4 +1,4 @@
-"""`clusters` and `down`, with fake registry entries."""
+"""`status --all` and `down`, with fake registry entries."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ def clusters(runs: Path) -> Iterator[dict[str, Recording]]:
 
 
 def test_commands_report_that_no_cluster_is_running() -> None:
-    listed, ended = bench("clusters"), bench("down", "--all")
+    listed, ended = bench("status", "--all"), bench("down", "--all")
     assert (listed.exit_code, listed.output) == (
         0,
         "no cluster is running; start one with: python -m bench up 3\n",
@@ -68,9 +68,12 @@ def test_logs_without_a_cluster_points_to_the_log_of_a_finished_run() -> None:
     assert "logs --run last" in result.output
 
 
-def test_down_refuses_all_with_name() -> None:
-    result = bench("down", "--all", "--name", "default")
-    assert (result.exit_code, "use one of them" in result.output, len(result.output.splitlines())) == (2, True, 1)
+@pytest.mark.parametrize("command", ["down --name default", "status --name default", "status --json"])
+def test_all_is_refused_with_an_option_for_one_cluster(command: str) -> None:
+    result = bench(*command.split(), "--all")
+    assert result.exit_code == 2
+    (message,) = result.output.splitlines()
+    assert "--all" in message
 
 
 def test_check_selects_a_running_cluster_by_name(clusters: dict[str, Recording]) -> None:
@@ -155,5 +158,5 @@ def test_damaged_state_file_is_ignored_and_replaceable(
 
 
 def test_each_cluster_is_listed_with_its_folder(clusters: dict[str, Recording]) -> None:
-    rows = map(str.split, bench("clusters").output.splitlines())
+    rows = map(str.split, bench("status", "--all").output.splitlines())
     assert {name: folder for name, _, folder in rows} == {name: str(run.folder) for name, run in clusters.items()}

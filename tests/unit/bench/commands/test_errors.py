@@ -32,7 +32,7 @@ def test_bench_refuses_to_run_without_assertions(option: str) -> None:
     assert "without assertions; unset PYTHONOPTIMIZE" in result.stderr
 
 
-@pytest.mark.parametrize("command", [("clusters",), ("status",), ("up", "1"), ("run", "three_nodes")])
+@pytest.mark.parametrize("command", [("status", "--all"), ("status",), ("up", "1"), ("run", "three_nodes")])
 def test_missing_home_suggests_setting_home(
     command: tuple[str, ...], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

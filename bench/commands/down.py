@@ -1,4 +1,4 @@
-"""The `clusters` and `down` commands."""
+"""The `down` command."""
 
 import os
 from pathlib import Path
@@ -18,13 +18,6 @@ from bench.runs.store import RunState
 from faults.errors import UserError
 
 DOWN_DEADLINE_S = 30
-
-
-@click.command("clusters", epilog=f"Example: {PROGRAM} clusters")
-def clusters_command() -> None:
-    """List the running clusters, each with its process ID and the folder of its run."""
-    lines = [f"{name}  {entry.pid}  {entry.folder}" for name, entry in registry.running().items()]
-    click.echo("\n".join(lines) or f"no cluster is running; start one with: {PROGRAM} up 3")
 
 
 @cluster_command("down --name other")
