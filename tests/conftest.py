@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import fcntl
 import gc
+import math
 import os
 import signal
 import sys
@@ -47,7 +48,7 @@ def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
     More workers gain nothing, because each cluster then runs for longer, and its heartbeats and polls take CPU time.
     """
     per_core = 1 if all("tests/unit" in argument for argument in config.args) else 2
-    return min(MAX_WORKERS, (os.cpu_count() or 1) * per_core)
+    return min(MAX_WORKERS, math.ceil(host.cores() * per_core))
 
 
 @pytest.hookimpl(wrapper=True)

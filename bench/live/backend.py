@@ -2,7 +2,6 @@
 
 import contextlib
 import logging
-import os
 import random
 import threading
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
@@ -84,7 +83,7 @@ MAX_OPEN_FILES = 1 << 16
 """High because each client has a connection to each node."""
 MAX_LOAD_PER_CORE = 4.0
 """A higher load average is recorded, so that the finding for an outage can name it as a possible cause."""
-SATURATED_PERCENT = 95
+SATURATED_SHARE = 0.95
 """Cores that are less busy starve no node. The load average lags by a minute, and bursts of short threads raise it."""
 LOAD_INTERVAL_S = 5.0
 """The least time between two such records. Linux updates the load average every 5 s."""
@@ -129,7 +128,8 @@ class LiveBackend(Backend):
         """The `awake_s` at which that time ends for the node that has started last."""
         self._backoff_until_s = 0.0
         """The time until which TCP may stay silent after the last heal."""
-        self._load_noted_s = -LOAD_INTERVAL_S  # A first measurement at once only begins the window of `cpu_percent`.
+        self._load_noted_s = -LOAD_INTERVAL_S  # The meter's first reading only begins its measurement.
+        self._cpu_meter = host.CpuMeter()
         self._stalls_noted = len(stalls.periods())
         self._stalls_lock = threading.Lock()
         self._nodes: dict[str, LiveNode] = {}
@@ -346,9 +346,9 @@ class LiveBackend(Backend):
         if self.now_s < self._load_noted_s + LOAD_INTERVAL_S:
             return
         self._load_noted_s = self.now_s
-        load = os.getloadavg()[0] / (os.cpu_count() or 1)
-        if host.cpu_percent() > SATURATED_PERCENT and load > MAX_LOAD_PER_CORE:
-            self.timeline.record(Overloaded(self.now_s, load))
+        load = self._cpu_meter.read()
+        if load.busy > SATURATED_SHARE and load.per_core > MAX_LOAD_PER_CORE:
+            self.timeline.record(Overloaded(self.now_s, load.per_core))
 
     def _on_log_line(self, record: logging.LogRecord) -> bool:
         """Look for errors and triggers. As a logging filter, this lets every line pass."""

@@ -1,6 +1,7 @@
 """The manifest of a run: its parameters, machine, code version and verdict."""
 
 import hashlib
+import math
 import os
 import platform
 from datetime import datetime
@@ -15,6 +16,7 @@ from bench.core.case import Plan
 from bench.core.expected import Expected
 from bench.core.verdict import Verdict, Visibility
 from bench.systems.spec import SystemSpec
+from faults.host import host
 from faults.unpatched import now
 
 FORMAT = 5
@@ -50,7 +52,7 @@ class Machine(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=T
 def this_machine() -> Machine:
     return Machine(
         platform=platform.platform(),
-        cpus=os.cpu_count() or 1,
+        cpus=math.ceil(host.cores()),
         python=platform.python_version(),
         code=code_digest(),
     )

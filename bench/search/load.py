@@ -1,10 +1,8 @@
 """The number of live clusters that this machine can run at once without starving their nodes."""
 
-import contextlib
-import os
 import time
 from collections.abc import Callable
-from pathlib import Path
+from functools import partial
 
 import psutil
 
@@ -24,32 +22,21 @@ MAX_LOAD_PER_CORE = 2.5
 """A load average that counts as fully busy, because at 4 a run doubts its outages. Bursts cause it before the CPU."""
 SPARE_BYTES = 3 << 30
 """The free memory that another cluster needs: five JVMs take most of this."""
-QUOTA = Path("/sys/fs/cgroup/cpu.max")
-"""The file with a container's CPU quota."""
-
-
-def usable_cores() -> float:
-    """Return the cores that this process may use. A container's quota can make that a fraction."""
-    cores = float(host.cores())
-    with contextlib.suppress(OSError, ValueError):  # Without a limit, the quota is "max".
-        quota, period = QUOTA.read_text().split()
-        cores = min(cores, int(quota) / int(period))
-    return cores
 
 
 def most_clusters() -> int:
-    return max(1, round(MAX_PER_CORE * usable_cores()))
+    return max(1, round(MAX_PER_CORE * host.cores()))
 
 
-def busy_share() -> float:
-    """Return the share of the usable cores that all programs have used since the last call.
+def busy_share(meter: host.CpuMeter) -> float:
+    """Return how busy the usable cores have been since the meter's last reading.
 
     A high load average counts as busy too, and so does a lack of memory. Both can give more than 1.
     """
-    all_cores = os.cpu_count() or 1
-    busy = host.cpu_percent() / 100 * all_cores / usable_cores()
+    load = meter.read()
+    busy = load.busy
     if busy > IDLE:  # The load average lags by a minute, so it says nothing once the cores are idle.
-        busy = max(busy, os.getloadavg()[0] / all_cores / MAX_LOAD_PER_CORE)
+        busy = max(busy, load.per_core / MAX_LOAD_PER_CORE)
     return busy if psutil.virtual_memory().available > SPARE_BYTES else 2 * OVERLOADED
 
 
@@ -60,17 +47,17 @@ class ClusterCount:
     """
 
     def __init__(
-        self, most: int, measure: Callable[[], float] = busy_share, clock: Callable[[], float] = time.monotonic
+        self, most: int, measure: Callable[[], float] | None = None, clock: Callable[[], float] = time.monotonic
     ) -> None:
         self._most = most
-        self._measure = measure
+        self._measure = measure or partial(busy_share, host.CpuMeter())
         self._clock = clock
         self._usual = max(1, most // MAX_PER_CORE)
         self._count = self._usual
         self._measured_s = clock()
         self._busy = IDLE
         self._last_minute = BUSY  # The first clusters are idle while they start, and busy afterwards.
-        measure()  # Starts the first window.
+        self._measure()  # Starts the first window.
 
     def __call__(self, running: int) -> int:
         # The cases that have ended may have been idle ones, and their successors need not be.

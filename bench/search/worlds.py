@@ -1,7 +1,6 @@
 """The two worlds of a search. Each runs a case, starts workers and shrinks; all else is the same for both."""
 
 import gc
-import os
 import signal
 import threading
 import time
@@ -28,6 +27,7 @@ from bench.search.reductions import LIVE_PASSES
 from bench.search.shrink import ShrinkProgress, shrink
 from bench.systems.forkserver import preload
 from faults.errors import UserError
+from faults.host import host
 from faults.processes.lifeline import die_with_parent
 from faults.processes.managed import launch
 from faults.processes.signals import interrupting
@@ -69,7 +69,7 @@ class World(ABC):
 
     @property
     def worker_count(self) -> int:
-        return self.jobs or max(1, (os.cpu_count() or 1) // self.CORES_PER_WORKER)
+        return self.jobs or max(1, int(host.cores()) // self.CORES_PER_WORKER)
 
     @abstractmethod
     def run(self, case: Case) -> CaseResult:

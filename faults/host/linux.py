@@ -6,12 +6,12 @@ import errno
 import os
 import signal
 import socket
-from collections.abc import Collection, Iterator, Mapping
+from collections.abc import Callable, Collection, Iterator, Mapping
 from pathlib import Path
 
 import psutil
 
-from faults.host import portable
+from faults.host import cgroups, portable
 from faults.links import Address
 from faults.network import sockets
 from faults.processes import proc, tracing
@@ -35,14 +35,42 @@ open_connections = sockets.open_connections
 connections = sockets.connections
 
 
-def cores() -> int:
-    """Return the number of cores on which this process may run."""
-    return len(os.sched_getaffinity(0))
+def cores() -> float:
+    """Return the number of cores that this process may use, by its affinity and its quotas. It can be a fraction."""
+    limits = [quota.cores for quota in cgroups.quotas().values()]
+    return min([len(os.sched_getaffinity(0)), *limits])
 
 
-def cpu_percent() -> float:
-    """Return how busy all cores have been since this thread's last call, from 0 to 100."""
-    return psutil.cpu_percent()
+class CpuMeter:
+    """A meter for the load of the `cores`. Only one thread may read it."""
+
+    def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
+        self._clock = clock
+        self._read_s = clock()
+        self._quotas: dict[Path, cgroups.Quota] = {}
+
+    def read(self) -> portable.CpuLoad:
+        """Return the load since the last call. The first call only begins the measurement."""
+        usable = cores()
+        shares = [percent / 100 for percent in psutil.cpu_percent(percpu=True)]
+        affinity = os.sched_getaffinity(0)
+        # Some containers list only their own cores, numbered from 0.
+        own_shares = [shares[core] for core in affinity] if max(affinity) < len(shares) else shares
+        spare = min(usable, len(own_shares) - sum(own_shares))
+        # The load average is the whole machine's, so it includes the threads on busy cores that are not ours.
+        per_core = os.getloadavg()[0] / max(usable, sum(shares))
+
+        now_s = self._clock()
+        quotas = cgroups.quotas()
+        for group, quota in quotas.items():
+            if earlier := self._quotas.get(group):
+                used = (quota.used_s - earlier.used_s) / (now_s - self._read_s)
+                throttled = (quota.throttled_s - earlier.throttled_s) / (now_s - self._read_s)
+                spare = min(spare, max(0, quota.cores - used))
+                per_core = max(per_core, (used + throttled) / quota.cores)  # The load average omits throttled threads.
+        self._read_s = now_s
+        self._quotas = quotas
+        return portable.CpuLoad(1 - spare / usable, per_core)
 
 
 def children(pid: int) -> list[int]:

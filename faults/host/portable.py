@@ -9,6 +9,7 @@ import tempfile
 import threading
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from pathlib import Path
+from typing import NamedTuple
 
 import psutil
 
@@ -34,13 +35,28 @@ CONNECT_TIMEOUT_S = 1.0
 PARENT_POLL_S = 0.5
 
 
-def cores() -> int:
+class CpuLoad(NamedTuple):
+    """The load of the cores that this process may use."""
+
+    busy: float
+    """The share of their time that was not available for more work, from 0 to 1."""
+    per_core: float
+    """The average number of threads that competed for each of them."""
+
+
+def cores() -> float:
     return os.cpu_count() or 1
 
 
-def cpu_percent() -> float:
-    """Estimate it from the load average, which needs no source that is special to a system."""
-    return 100 * min(1.0, os.getloadavg()[0] / cores())
+class LoadAverageMeter:
+    """An estimate from the load average, which every POSIX system has."""
+
+    def read(self) -> CpuLoad:
+        per_core = os.getloadavg()[0] / cores()
+        return CpuLoad(min(1.0, per_core), per_core)
+
+
+CpuMeter = LoadAverageMeter
 
 
 def state(pid: int) -> str:

@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import json
-import os
 import shutil
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-import psutil
 import pytest
 from click.testing import CliRunner, Result
 
@@ -38,6 +36,7 @@ from bench.runs import store
 from bench.runs.runner import Run, run_case, run_scenario
 from bench.runs.scenario_files import SCENARIOS
 from bench.user_code.timeouts import TimeLimitError
+from faults.host import host, portable
 from faults.kinds import DamagedFile, FullDisk
 from faults.phrases import times
 from tests.docs import ROOT
@@ -246,8 +245,7 @@ def assert_outage(run: Run, rule: str, words: str) -> None:
 
 @pytest.mark.long
 def test_an_outage_on_an_overloaded_machine_has_a_note(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(os, "getloadavg", lambda: (20.0 * (os.cpu_count() or 1),) * 3)
-    monkeypatch.setattr(psutil, "cpu_percent", lambda: 100.0)
+    monkeypatch.setattr(host.CpuMeter, "read", lambda _: portable.CpuLoad(busy=1, per_core=20))
 
     def play(cluster: Cluster) -> None:
         cluster.wait_until(lambda: any(select(cluster.timeline, Overloaded)), "the load is recorded", timeout_s=60)
