@@ -13,8 +13,8 @@ from faults.errors import UserError
 
 ROOT = Path(__file__).resolve().parents[2]
 OWN_PACKAGES = (ROOT / "bench", ROOT / "faults", ROOT / "node")
-BUILT_IN_SCENARIOS = ROOT / "bench" / "scenarios" / "built_in.py"
-"""They count as user code."""
+BUILT_IN_SCENARIOS = ROOT / "bench" / "scenarios"
+"""The tests in this folder count as user code."""
 INSTALLED_FINDINGS = ROOT / "raft_bench" / "findings"
 """The wheel has the scenarios of findings/ here, among the libraries."""
 GLUE_FILES = (contextlib.__file__, "<string>")
@@ -126,4 +126,5 @@ def _is_user_file(filename: str) -> bool:
     if _is_glue(filename):
         return False
     file = Path(filename).resolve()
-    return file == BUILT_IN_SCENARIOS or not any(package in file.parents for package in OWN_PACKAGES)
+    is_built_in_test = file.parent == BUILT_IN_SCENARIOS and file.name.startswith("test_")
+    return is_built_in_test or not any(package in file.parents for package in OWN_PACKAGES)
