@@ -11,12 +11,12 @@ import pytest
 import requests
 
 from bench.api import CLIENT, Cluster, Link, Mode, Verdict, cuts
-from bench.cluster.scenario import Scenario
 from bench.live.backend import LiveCluster
 from bench.report.terminal import explain
-from bench.runs.runner import Run, run_scenario
+from bench.runs.runner import Run
 from faults.errors import UserError
 from faults.links import Address
+from tests.runs import run_test
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
 
@@ -54,10 +54,9 @@ while connection.recv(100):
 
 def play(body: Callable[..., None], folder: Path, *, world: str = "live", description: str = "") -> Run:
     (folder / "system.toml").write_text(description)
-    scenario = Scenario(
-        name="client", family="client", description="it works", play=body, nodes=1 if description else 3
+    return run_test(
+        body, folder, world=world, system=str(folder) if description else "konsul", nodes=1 if description else 3
     )
-    return run_scenario(scenario, runs=folder, world=world, system=str(folder) if description else "konsul")
 
 
 def responds(address: Address) -> bool:

@@ -10,15 +10,15 @@ import psutil
 import pytest
 
 from bench.api import CLIENT, Cluster, Link, Process, Settings, SlowDisk, Verdict, WaitTimeoutError, cuts
-from bench.cluster.scenario import Scenario
 from bench.core.timeline import Started, select
 from bench.live.backend import LiveCluster
 from bench.report.brief import brief
 from bench.report.run_view import view_of
 from bench.report.terminal import explain
 from bench.runs import store
-from bench.runs.runner import Run, run_scenario
+from bench.runs.runner import Run
 from faults.errors import UserError
+from tests.runs import run_test
 
 pytestmark = [pytest.mark.usefixtures("toxiproxy", "interceptor")]
 
@@ -50,8 +50,7 @@ def python(cluster: Cluster, source: str, name: str = "alice") -> Process:
 
 
 def play(body: Callable[[Cluster], None], folder: Path) -> Run:
-    scenario = Scenario(name="app", family="app", description="it works", play=body, nodes=3)
-    return run_scenario(scenario, runs=folder, world="live")
+    return run_test(body, folder)
 
 
 def test_a_cut_of_one_application_spares_the_other_and_the_clients(cluster: Cluster) -> None:

@@ -1,43 +1,64 @@
-"""The built-in scenarios and rounds on real processes, as `python -m bench run` plays them.
+"""The built-in scenarios and rounds on real processes.
 
 The unit tests play them in virtual time. This is a sample; --long plays one variant of each family.
 """
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
+from bench.api import Mode
+from bench.cluster import Cluster
+from bench.core.capabilities import CAPABILITIES
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
 from bench.rounds import ROUNDS
-from bench.runs import store
 from bench.runs.checking import recheck
-from bench.runs.runner import run_scenario
-from bench.runs.scenario_files import SCENARIOS
+from bench.runs.runner import Run
+from bench.scenarios import test_basics, test_extended
 from tests.marks import long_except
+from tests.runs import run_round, run_test
 
-ALL = SCENARIOS | {name: it for name, it in ROUNDS.items() if name != "empty_voter"}
-SAMPLE = (
-    # Every shape, direction and mode occurs once.
-    "split_brain[leader_alone-both_ways-blackhole]",
-    "split_brain[two_halves-nothing_in-hold]",
-    "split_brain[leader_with_minority-nothing_out-refuse]",
-    # The user's scenarios, and the main kinds of fault. The other disk faults have their controls in test_controls.py.
-    "three_nodes",
-    "kill_leader",
-    "power_loss",
-)
-VARIANTS = {ALL[name].family: name for name in (*reversed(ALL), *SAMPLE)}
-"""One scenario of each family: that of the sample, or else the first."""
+pytestmark = pytest.mark.usefixtures("toxiproxy")
+
+VARIANTS = {round_.family: name for name, round_ in reversed(ROUNDS.items()) if name != "empty_voter"}
+"""The first round of each family."""
 
 
-@pytest.mark.usefixtures("toxiproxy")
-@pytest.mark.parametrize("name", long_except(SAMPLE, sorted({*SAMPLE, *VARIANTS.values()})))
-def test_a_scenario_passes_live_and_when_checked_again(name: str, tmp_path: Path) -> None:
-    run = run_scenario(ALL[name], runs=tmp_path, world="live")
-    if run.verdict is Verdict.SKIPPED and run.findings[0].check in ALL[name].needs:
+def assert_valid_also_when_checked_again(run: Run) -> None:
+    if run.verdict is Verdict.SKIPPED and run.findings[0].check in CAPABILITIES:
         pytest.skip(run.findings[0].reason)
     assert run.verdict is Verdict.VALID, explain(run.stored)
-    assert recheck(store.read(run.folder)).agrees
+    assert recheck(run.stored).agrees
+
+
+@pytest.mark.parametrize(
+    "scenario",
+    [
+        test_basics.test_three_nodes,
+        test_basics.test_kill_leader,
+        test_basics.test_split_brain,
+        pytest.param(test_extended.test_older_disk, marks=pytest.mark.long),
+        pytest.param(test_extended.test_lost_log, marks=pytest.mark.long),
+    ],
+)
+def test_a_scenario_passes(scenario: Callable[[Cluster], None], tmp_path: Path) -> None:
+    assert_valid_also_when_checked_again(run_test(scenario, tmp_path))
+
+
+@pytest.mark.parametrize(
+    ("nodes", "direction", "mode"), [(4, "nothing_in", Mode.HOLD), (5, "nothing_out", Mode.REFUSE)]
+)
+def test_the_other_kinds_of_partition_pass(nodes: int, direction: str, mode: Mode, tmp_path: Path) -> None:
+    def partition(cluster: Cluster) -> None:
+        test_basics.split_brain(cluster, followers=1, direction=direction, mode=mode)
+
+    assert_valid_also_when_checked_again(run_test(partition, tmp_path, nodes=nodes))
+
+
+@pytest.mark.parametrize("name", long_except(["power_loss"], sorted(VARIANTS.values())))
+def test_a_round_passes(name: str, tmp_path: Path) -> None:
+    assert_valid_also_when_checked_again(run_round(name, tmp_path))

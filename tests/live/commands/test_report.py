@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from collections.abc import Callable
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -21,12 +20,12 @@ from bench.core.timeline import FaultBegan, FaultEnded, RoundEnded
 from bench.core.verdict import Finding, Verdict, Visibility
 from bench.report.writer import write
 from bench.runs import case_file
-from bench.runs.runner import run_case, run_scenario
-from bench.runs.scenario_files import SCENARIOS
+from bench.runs.runner import run_case
 from bench.scenarios.known_bugs import BUGS
 from bench.workloads.key_value.requests import Put
 from faults.kinds import ClockJump
 from tests.live.browser import errors
+from tests.runs import run_test
 
 DEADLINE_S = 20
 CLIPPED_LABELS = """
@@ -83,8 +82,7 @@ def test_report_of_forty_rounds_opens_on_the_one_that_failed(browser: Chrome, tm
             cluster.timeline.record(RoundEnded(at_s + 1, at_s, PlannedRound("jump")))
 
     finding = Finding("fresh", Verdict.INVALID, "stale read", 29.8)
-    scenario = replace(SCENARIOS["three_nodes"], play=forty_rounds, checks=(lambda _: finding,))
-    run = run_scenario(scenario, runs=tmp_path, world="simulated")
+    run = run_test(forty_rounds, tmp_path, world="simulated", checks=(lambda _: finding,))
     write(run.stored)
     browser.get(run.stored.report.as_uri())
     assert "in round 30 of 40, jump" in find(browser, "header").text
@@ -145,7 +143,7 @@ def long_log(browser: Chrome, tmp_path: Path) -> Chrome:
         cluster.resume("n3")
         cluster.backend.pass_time(3)
 
-    run = run_scenario(replace(SCENARIOS["three_nodes"], play=pause), runs=tmp_path, world="simulated")
+    run = run_test(pause, tmp_path, world="simulated")
     lines = [(number / 1000, "n1", f"tick {number}") for number in range(3000)]
     lines += [(1.5005, "n2", "lost <b>peer</b> 3"), (1.5006, "n3", "Lost peer 2")]
     text = "".join(f"{node} {at_s:9.4f} INFO    log: {line}\n" for at_s, node, line in sorted(lines))
@@ -187,8 +185,7 @@ def test_client_values_are_never_executed(browser: Chrome, tmp_path: Path) -> No
         op = cluster.client(cluster.wait_for_leader()).call(Put(key, value))
         raise AssertionError(f"{op.request}")
 
-    scenario = replace(SCENARIOS["three_nodes"], name="hostile", play=hostile)
-    run = run_scenario(scenario, runs=tmp_path, world="simulated")
+    run = run_test(hostile, tmp_path, world="simulated")
     write(run.stored)
     browser.get(run.stored.report.as_uri())
     assert key in find(browser, "header").text

@@ -12,12 +12,11 @@ import psutil
 import pytest
 
 from bench.cluster import Cluster
-from bench.cluster.scenario import Scenario
 from bench.core.verdict import Verdict
 from bench.live.backend import LiveCluster
 from bench.live.waiting import wait_until
 from bench.report.terminal import explain
-from bench.runs.runner import Run, run_scenario
+from bench.runs.runner import Run
 from bench.workloads.key_value.requests import Put
 from faults.kinds import (
     AnyFault,
@@ -35,6 +34,7 @@ from faults.kinds import (
 )
 from faults.processes import wall_clock
 from tests.live.clusters import TOYS
+from tests.runs import run_test
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
 
@@ -181,8 +181,7 @@ def run_store(folder: Path, play: Callable[[Cluster], None], arguments: str, key
         {keys}""")
     if play is clock_jump and (reason := wall_clock.why_unavailable()):
         pytest.skip(reason)
-    scenario = Scenario(name="control", family="control", description="", play=play, nodes=nodes)
-    return run_scenario(scenario, runs=folder / "runs", world="live", system=str(system))
+    return run_test(play, folder / "runs", system=str(system), nodes=nodes)
 
 
 @pytest.mark.parametrize("name", CONTROLS)

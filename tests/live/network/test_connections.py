@@ -9,14 +9,14 @@ from pathlib import Path
 import pytest
 
 from bench.api import CLIENT, Cluster, Finding, Link, Mode, Verdict, cuts
-from bench.cluster.scenario import Scenario
 from bench.core.errors import WaitTimeoutError
 from bench.report.terminal import explain
-from bench.runs.runner import Run, run_scenario
+from bench.runs.runner import Run
 from faults.errors import UserError
 from tests.live.clusters import TOYS, time_out_when, unopened
 from tests.live.network.messenger import MESSENGER, SILENCE_S, Session, call
 from tests.plans import plan
+from tests.runs import run_test
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
 drops_packets = pytest.mark.usefixtures("packet_drops")
@@ -26,8 +26,7 @@ CLIENTS = [Link(CLIENT, "n1")]
 
 
 def run_messengers(play: Callable[[Cluster], None], runs: Path, system: str = MESSENGER) -> Run:
-    scenario = Scenario(name="connections", family="connections", description="", play=play, nodes=2)
-    return run_scenario(scenario, runs=runs, world="live", system=system)
+    return run_test(play, runs, system=system, nodes=2)
 
 
 def finding_of(run: Run, check: str) -> Finding:

@@ -7,14 +7,13 @@ from pathlib import Path
 import pytest
 
 from bench.cluster import Cluster
-from bench.cluster.scenario import Scenario
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
-from bench.runs.runner import run_scenario
 from bench.systems.spec import SystemSpec
 from faults.errors import UserError
 from faults.kinds import PacketLoss
 from tests.live.clusters import TOYS
+from tests.runs import run_test
 
 GOSSIP = f"""
 command = "{{python}} -S '{TOYS / "gossip.py"}' {{client}} {{peer}} {{peers...}} %s"
@@ -36,8 +35,7 @@ def lose_an_update(cluster: Cluster) -> None:
 @pytest.mark.parametrize(("arguments", "verdict"), [("--once", Verdict.INVALID), ("", Verdict.VALID)])
 def test_packet_loss_finds_an_update_that_is_never_repeated(arguments: str, verdict: Verdict, tmp_path: Path) -> None:
     (tmp_path / "system.toml").write_text(GOSSIP % arguments)
-    scenario = Scenario(name="loss", family="loss", description="", play=lose_an_update, nodes=3)
-    run = run_scenario(scenario, runs=tmp_path / "runs", world="live", system=str(tmp_path))
+    run = run_test(lose_an_update, tmp_path / "runs", system=str(tmp_path))
     assert run.verdict is verdict, explain(run.stored)
     assert verdict is Verdict.VALID or "n2 read no value" in run.decisive.reason
 

@@ -9,16 +9,16 @@ import pytest
 from msgspec.structs import replace
 
 from bench.cluster import Cluster
-from bench.cluster.scenario import Scenario
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
 from bench.runs import case_file
-from bench.runs.runner import Run, run_scenario
+from bench.runs.runner import Run
 from bench.scenarios import known_bugs
 from bench.search.case_result import simulate
 from faults.kinds import Bandwidth, Cut, Delay, MessageFaults
 from faults.links import Mode
 from tests.live.clusters import TOYS
+from tests.runs import run_test
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
 
@@ -98,8 +98,7 @@ def run_forwarder(folder: Path, play: Play, arguments: str = "") -> Run:
         command = "{{python}} -S '{FORWARDER}' {{client.port}} {{peer.port}} {{members...}} {arguments}"
         put = {{ path = "/{{key}}", body = "{{value}}", failed_statuses = [409] }}
         get = {{ path = "/{{key}}" }}""")
-    scenario = Scenario(name="control", family="control", description="", play=play_with_ending, nodes=2)
-    return run_scenario(scenario, runs=folder / "runs", world="live", system=str(system))
+    return run_test(play_with_ending, folder / "runs", system=str(system), nodes=2)
 
 
 @pytest.mark.parametrize("bug", CONTROLS)
@@ -204,6 +203,5 @@ def test_a_one_way_cut_drops_the_datagrams_of_a_udp_port(tmp_path: Path) -> None
         ports = { client = "clients", peer = "peers over udp" }
         ready = "listening"
     """)
-    scenario = Scenario(name="udp", family="udp", description="", play=play, nodes=2)
-    run = run_scenario(scenario, runs=tmp_path / "runs", world="live", system=str(tmp_path))
+    run = run_test(play, tmp_path / "runs", system=str(tmp_path), nodes=2)
     assert {it.verdict for it in run.findings if it.check in ("outcome", "faults_hit")} == {Verdict.VALID}, run.findings

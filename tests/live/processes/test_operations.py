@@ -11,12 +11,11 @@ import pytest
 import requests
 
 from bench.cluster import Cluster
-from bench.cluster.scenario import Scenario
-from bench.runs.runner import run_scenario
 from faults.errors import UserError
 from faults.kinds import ClockJump, Shutdown
 from tests.live.clusters import unopened
 from tests.plans import plan
+from tests.runs import run_test
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
 
@@ -102,8 +101,7 @@ def test_a_clock_jump_that_misses_a_process_is_unknown(system: str, tmp_path: Pa
     def play(cluster: Cluster) -> None:
         cluster.begin(ClockJump("n1", 60))
 
-    scenario = Scenario(name="jump", family="jump", description="", play=play, nodes=1)
-    run = run_scenario(scenario, runs=tmp_path / "runs", world="live", system=system)
+    run = run_test(play, tmp_path / "runs", system=system, nodes=1)
     if (tmp_path / "unmapped").read_text() != "0":
         pytest.skip("this kernel seals the vDSO")
     (finding,) = (finding for finding in run.findings if finding.check == "faults_hit")
@@ -129,6 +127,5 @@ def test_a_panic_in_a_log_is_a_crash(system: str, tmp_path: Path) -> None:
     def play(cluster: Cluster) -> None:
         query(cluster, "n1", "panic: oh")
 
-    scenario = Scenario(name="panic", family="panic", description="nothing happens", play=play, nodes=1)
-    run = run_scenario(scenario, runs=tmp_path / "runs", world="live", system=system)
+    run = run_test(play, tmp_path / "runs", system=system, nodes=1)
     assert (run.verdict, run.decisive.reason) == ("CRASH", "n1 logged: panic: oh")

@@ -8,9 +8,8 @@ from pathlib import Path
 import pytest
 
 from bench.cluster import Cluster
-from bench.cluster.scenario import Scenario
 from bench.core.verdict import Finding, Verdict
-from bench.runs.runner import run_scenario
+from tests.runs import run_test
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
 
@@ -34,9 +33,8 @@ def upgrade(folder: Path, description: str, versions: tuple[str, str], *, restar
             cluster.restart("n1")
 
     (system := folder / "db.toml").write_text(description)
-    scenario = Scenario(name="upgrade", family="upgrade", description="", play=play, nodes=1)
     names = ",".join(f"{system}@{version}" for version in versions)
-    run = run_scenario(scenario, runs=folder / "runs", world="live", system=names)
+    run = run_test(play, folder / "runs", system=names, nodes=1)
     return next(finding for finding in run.findings if finding.check == "faults_hit")
 
 

@@ -7,11 +7,10 @@ from pathlib import Path
 import pytest
 
 from bench.cluster import Cluster
-from bench.cluster.scenario import Scenario
 from bench.core.case import Settings
 from bench.core.verdict import Verdict
-from bench.runs.runner import run_scenario
 from tests.live.workloads.test_own_workload import describe
+from tests.runs import run_test
 
 pytestmark = [pytest.mark.long, pytest.mark.usefixtures("toxiproxy")]
 
@@ -39,9 +38,8 @@ def write_empty_value(cluster: Cluster) -> None:
 )
 def test_only_a_refusal_is_an_outage(tmp_path: Path, get: str, verdict: Verdict, words: str) -> None:
     settings = Settings(outage_after_s=5)
-    scenario = Scenario(
-        name="empty", family="empty", description="", play=write_empty_value, nodes=1, settings=settings
+    run = run_test(
+        write_empty_value, tmp_path / "runs", system=describe(tmp_path, CLIENT % get), nodes=1, settings=settings
     )
-    run = run_scenario(scenario, runs=tmp_path / "runs", world="live", system=describe(tmp_path, CLIENT % get))
     assert run.verdict is verdict, run.decisive.reason
     assert words in run.decisive.reason

@@ -7,9 +7,8 @@ import pytest
 import requests
 
 from bench.api import Access, Cluster, Verdict
-from bench.cluster.scenario import Scenario
 from bench.report.terminal import explain
-from bench.runs.runner import run_scenario
+from tests.runs import run_test
 
 pytestmark = pytest.mark.usefixtures("toxiproxy")
 
@@ -82,8 +81,7 @@ def test_the_verdict(application: Callable[[Cluster], None], verdict: Verdict, t
         cluster.put("order", "new")
         application(cluster)
 
-    scenario = Scenario(name="application", family="application", description="", play=play, nodes=1)
-    run = run_scenario(scenario, runs=tmp_path, world="live")
+    run = run_test(play, tmp_path, nodes=1)
     assert run.verdict is verdict, explain(run.stored)
     assert run.decisive.is_amiss == ("cluster.share_keys(" in run.decisive.reason) == (verdict is Verdict.UNKNOWN)
     rests_on_block = any("rests on 1 `record` block" in note for note in run.decisive.notes)

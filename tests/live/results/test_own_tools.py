@@ -11,15 +11,15 @@ import requests
 
 from bench.analysis.periods import fault_periods
 from bench.cluster import Cluster
-from bench.cluster.scenario import Scenario
 from bench.core.timeline import Signalled, Started
 from bench.core.verdict import Verdict
 from bench.live.backend import LiveCluster
 from bench.live.waiting import wait_until
 from bench.report.terminal import explain
-from bench.runs.runner import Run, run_scenario
+from bench.runs.runner import Run
 from tests.live.disks.test_controls import run_store, write
 from tests.live.systems.test_databases import require
+from tests.runs import run_test
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
 
@@ -123,8 +123,7 @@ def remove_etcd_member(cluster: Cluster) -> None:
 def run_on(system: str, folder: Path) -> Run:
     require(system)
     play = {"redis": shut_redis_down, "etcd": remove_etcd_member}[system]
-    scenario = Scenario(name="operator", family="operator", description="", play=play, nodes=3)
-    return run_scenario(scenario, runs=folder, world="live", system=system)
+    return run_test(play, folder, system=system)
 
 
 @pytest.mark.long

@@ -12,7 +12,6 @@ import pytest
 from click.testing import CliRunner, Result
 
 from bench.cluster import Cluster
-from bench.cluster.scenario import Scenario
 from bench.commands.main import cli
 from bench.core.case import Case, PlannedRound, Rounds, Settings
 from bench.core.schedule import AnyAction, Clients, Schedule
@@ -33,14 +32,15 @@ from bench.live.backend import LiveCluster
 from bench.live.waiting import wait_until
 from bench.report.terminal import explain
 from bench.runs import store
-from bench.runs.runner import Run, run_case, run_scenario
-from bench.runs.scenario_files import SCENARIOS
+from bench.runs.runner import Run, run_case
+from bench.scenarios import test_basics
 from bench.user_code.timeouts import TimeLimitError
 from faults.host import host, portable
 from faults.kinds import DamagedFile, FullDisk
 from faults.phrases import times
 from tests.docs import ROOT
 from tests.live.clusters import TOYS
+from tests.runs import run_test
 from tests.unit.bench.round_engine.test_runner import write_rounds
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
@@ -79,10 +79,9 @@ def run_toy(folder: Path, play: Play, mode: str = "", keys: str = TERMS) -> Run:
         cluster.wait_until(lambda: cluster.client("n1").put("x", "1").ok, "a write")
         play(cluster)
 
-    scenario = Scenario(
-        name="toy", family="toy", description="", play=write_and_play, nodes=3, settings=Settings(outage_after_s=5)
+    return run_test(
+        write_and_play, folder / "runs", system=describe(folder, mode, keys), settings=Settings(outage_after_s=5)
     )
-    return run_scenario(scenario, runs=folder / "runs", world="live", system=describe(folder, mode, keys))
 
 
 def case_of(system: str, *actions: AnyAction, length_s: float = 0.5) -> Case:
@@ -105,7 +104,7 @@ def bench(folder: Path, command: str, system: str) -> Result:
 
 def test_different_digests_are_invalid_in_a_scenario_and_in_a_case(tmp_path: Path) -> None:
     system, runs = describe(tmp_path, "diverges", DIGESTS), tmp_path / "runs"
-    scenario = run_scenario(SCENARIOS["three_nodes"], runs=runs, world="live", system=system)
+    scenario = run_test(test_basics.test_three_nodes, runs, system=system)
     for run in scenario, run_case(case_of(system), runs=runs, world="live"):
         assert (run.verdict, run.decisive.check) == (Verdict.INVALID, "statuses_are_consistent"), explain(run.stored)
 

@@ -9,18 +9,16 @@ import pytest
 from click.testing import CliRunner
 
 from bench.api import Cluster
-from bench.cluster.scenario import Scenario
 from bench.commands.main import cli
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
-from bench.rounds import ROUNDS
-from bench.runs.runner import run_scenario
-from bench.runs.scenario_files import SCENARIOS
+from bench.scenarios import test_basics
 from bench.scenarios.known_bugs import THIRD_PARTY_BUGS
 from bench.search.worlds import REPRODUCTION_TRIES
 from bench.systems.spec import SHIPPED, SystemSpec
 from faults.errors import UserError
 from tests.marks import long_except, skip_unless_ci_installs_it
+from tests.runs import run_round, run_test
 
 pytestmark = pytest.mark.usefixtures("toxiproxy")
 
@@ -49,8 +47,10 @@ def require(system: str) -> None:
 @pytest.mark.timeout(900)  # A release may have to be built.
 def test_a_shipped_system_serves_clients(system: str, tmp_path: Path) -> None:
     require(system)
-    name = "power_loss" if SystemSpec.parse(system).definition.why_unsupported("leader") else "three_nodes"
-    run = run_scenario((SCENARIOS | ROUNDS)[name], runs=tmp_path, world="live", system=system)
+    if SystemSpec.parse(system).definition.why_unsupported("leader"):
+        run = run_round("power_loss", tmp_path, system=system)
+    else:
+        run = run_test(test_basics.test_three_nodes, tmp_path, system=system)
     assert run.verdict is Verdict.VALID, explain(run.stored)
 
 
@@ -72,8 +72,7 @@ def leader_leaves_and_joins(cluster: Cluster) -> None:
 @pytest.mark.parametrize("system", ["consul", "etcd", "mongodb", RELEASES["nats"], "zookeeper"])
 def test_a_shipped_system_serves_while_its_leader_leaves_and_joins(system: str, tmp_path: Path) -> None:
     require(system)
-    scenario = Scenario(name="members", family="members", description="", play=leader_leaves_and_joins, nodes=3)
-    run = run_scenario(scenario, runs=tmp_path, world="live", system=system)
+    run = run_test(leader_leaves_and_joins, tmp_path, system=system)
     if run.verdict is Verdict.CRASH and "failed to find local ID in cluster members" in run.decisive.reason:
         pytest.xfail("a member of etcd 3.4 panics if a request reaches it just after its removal")
     assert run.verdict is Verdict.VALID, explain(run.stored)
@@ -94,22 +93,21 @@ def test_a_shipped_system_serves_after_a_planned_failover(system: str, tmp_path:
         pytest.skip(reason)
     if system == "consul" and SystemSpec.parse(system).definition.find_version().startswith("1.7."):
         pytest.skip("conda-forge's Consul 1.7 has no transfer")
-    scenario = Scenario(name="failover", family="failover", description="", play=leader_hands_over, nodes=3)
-    run = run_scenario(scenario, runs=tmp_path, world="live", system=system)
+    run = run_test(leader_hands_over, tmp_path, system=system)
     assert run.verdict is Verdict.VALID, explain(run.stored)
 
 
 @pytest.mark.long
 def test_a_slow_disk_hits_a_system_that_syncs_once_a_second(tmp_path: Path) -> None:
     require("redis")
-    run = run_scenario(ROUNDS["lagging_follower[slow_disk]"], runs=tmp_path, world="live", system="redis")
+    run = run_round("lagging_follower[slow_disk]", tmp_path, system="redis")
     assert run.coverage.hit["slow_disk"], explain(run.stored)
     assert run.verdict is Verdict.VALID, explain(run.stored)
 
 
 def test_a_watch_of_etcd_is_read_as_a_log(tmp_path: Path) -> None:
     require("etcd")
-    run = run_scenario(SCENARIOS["kill_leader"], runs=tmp_path, world="live", system="etcd@workload=log")
+    run = run_test(test_basics.test_kill_leader, tmp_path, system="etcd@workload=log")
     assert run.verdict is Verdict.VALID, explain(run.stored)
     (survival,) = (finding for finding in run.findings if finding.check == "acknowledged_entries_survive")
     assert survival.reason.endswith("each read back from n1, n2 and n3")
@@ -119,7 +117,7 @@ def test_a_watch_of_etcd_is_read_as_a_log(tmp_path: Path) -> None:
 @pytest.mark.timeout(900)
 def test_a_shipped_system_serves_transactions(system: str, tmp_path: Path) -> None:
     require(system)
-    run = run_scenario(SCENARIOS["kill_leader"], runs=tmp_path, world="live", system=f"{system}@workload=transactions")
+    run = run_test(test_basics.test_kill_leader, tmp_path, system=f"{system}@workload=transactions")
     assert run.verdict is Verdict.VALID, explain(run.stored)
     assert "transactions_are_isolated" in run.stored.manifest.checks
 
@@ -134,7 +132,7 @@ def test_a_shipped_system_serves_transactions(system: str, tmp_path: Path) -> No
 @pytest.mark.long
 def test_a_queue_and_an_eventual_store_survive_the_loss_of_the_leader(system: str, check: str, tmp_path: Path) -> None:
     require(system)
-    run = run_scenario(SCENARIOS["kill_leader"], runs=tmp_path, world="live", system=system)
+    run = run_test(test_basics.test_kill_leader, tmp_path, system=system)
     assert run.verdict is Verdict.VALID, explain(run.stored)
     assert {check, "linearizable"}.intersection(run.stored.manifest.checks) == {check}
 

@@ -13,12 +13,11 @@ import pytest
 import requests
 
 from bench.api import CLIENT, Cluster, Verdict
-from bench.cluster.scenario import Scenario
 from bench.report.terminal import explain
-from bench.runs.runner import run_scenario
 from bench.systems.spec import SystemSpec
 from tests.live.systems.test_databases import RELEASES, require
 from tests.marks import long_except
+from tests.runs import run_test
 
 pytestmark = pytest.mark.usefixtures("toxiproxy")
 
@@ -137,7 +136,6 @@ def test_a_cut_of_the_client_links_stops_a_driver_that_has_discovered_the_nodes(
                 assert not any(pool.map(succeeds, discovered)), "a request crossed the cut"
 
     nodes = max(SystemSpec.parse(system).definition.nodes, 3)
-    scenario = Scenario(name="discovery", family="client", description="the cut stops a driver", play=body, nodes=nodes)
-    run = run_scenario(scenario, runs=tmp_path, world="live", system=system)
+    run = run_test(body, tmp_path, system=system, nodes=nodes)
     assert run.verdict is Verdict.VALID, explain(run.stored)
     assert "bypass" not in explain(run.stored)

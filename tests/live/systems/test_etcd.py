@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import random
 from collections.abc import Callable, Iterator
-from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -20,8 +19,8 @@ from bench.core.verdict import Verdict
 from bench.live.backend import LiveCluster
 from bench.live.waiting import wait_until
 from bench.report.terminal import explain
-from bench.runs.runner import run_case, run_scenario
-from bench.runs.scenario_files import SCENARIOS
+from bench.runs.runner import run_case
+from bench.scenarios import test_basics
 from bench.systems.spec import SystemSpec
 from bench.workloads.key_value.requests import Freshness, Get, WriteRequest
 from faults.errors import UserError
@@ -29,10 +28,10 @@ from faults.kinds import Crash, Cut, FullDisk, Pause, SlowDisk
 from faults.links import Mode
 from tests.live.clusters import count_resources, leadership_of, under_one_leader, unopened
 from tests.plans import plan
+from tests.runs import run_test
 
 SYSTEM = "etcd"
 NODES = ("n1", "n2", "n3")
-ONE_WAY_CUT = "split_brain[leader_alone-nothing_out-refuse]"
 FAULTS = 20
 FAULTS_PER_S = 2
 
@@ -106,8 +105,7 @@ def test_a_member_whose_data_differs_is_detected(tmp_path: Path, toxiproxy: Path
         cluster.restart("n2")
         cluster.put("other", "v")
 
-    scenario = replace(SCENARIOS["three_nodes"], play=play)
-    run = run_scenario(scenario, runs=tmp_path, world="live", system=SYSTEM)
+    run = run_test(play, tmp_path, system=SYSTEM)
     (finding,) = (finding for finding in run.findings if finding.check == "statuses_are_consistent")
     assert (finding.verdict, "n2" in finding.nodes) == (Verdict.INVALID, True), explain(run.stored)
 
@@ -125,7 +123,10 @@ def test_clients_do_not_retry_writes(cluster: LiveCluster) -> None:
 
 @pytest.mark.long
 def test_a_one_way_cut_passes_black_box_checks(tmp_path: Path, toxiproxy: Path) -> None:
-    done = run_scenario(SCENARIOS[ONE_WAY_CUT], runs=tmp_path, world="live", system=SYSTEM)
+    def one_way_cut(cluster: Cluster) -> None:
+        test_basics.split_brain(cluster, followers=0, direction="nothing_out", mode=Mode.REFUSE)
+
+    done = run_test(one_way_cut, tmp_path, system=SYSTEM)
     assert done.verdict is Verdict.VALID, explain(done.stored)
     verdicts = {finding.check: finding.verdict for finding in done.findings}
     assert (verdicts["linearizable"], verdicts["traces_follow_raft"]) == (Verdict.VALID, Verdict.SKIPPED)

@@ -2,22 +2,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
 
+from bench.api import Mode
+from bench.cluster import Cluster
 from bench.core.operations import Outcome
 from bench.core.verdict import Verdict
 from bench.live.backend import LiveCluster
 from bench.report.terminal import explain
-from bench.runs.runner import run_scenario
-from bench.runs.scenario_files import SCENARIOS
+from bench.scenarios import test_basics
 from bench.systems.spec import SystemSpec
 from bench.workloads.key_value.requests import Freshness, Get
 from faults.errors import UserError
 from tests.live.clusters import leadership_of, under_one_leader, unopened
 from tests.plans import plan
+from tests.runs import run_test
 
 
 @pytest.fixture(scope="module")
@@ -61,9 +63,15 @@ def test_a_wiped_member_rejoins_and_catches_up(cluster: LiveCluster) -> None:
     assert cluster.client(new).call(Get("k", Freshness.STALE)).value == "kept"
 
 
-@pytest.mark.parametrize("name", ["kill_leader", "split_brain[leader_alone-nothing_in-blackhole]"])
-def test_built_in_scenarios_pass(name: str, konsul: str, tmp_path: Path, toxiproxy: Path) -> None:
-    done = run_scenario(SCENARIOS[name], runs=tmp_path, world="live", system=konsul)
+def deaf_leader(cluster: Cluster) -> None:
+    test_basics.split_brain(cluster, followers=0, direction="nothing_in", mode=Mode.BLACKHOLE)
+
+
+@pytest.mark.parametrize("scenario", [test_basics.test_kill_leader, deaf_leader])
+def test_built_in_scenarios_pass(
+    scenario: Callable[[Cluster], None], konsul: str, tmp_path: Path, toxiproxy: Path
+) -> None:
+    done = run_test(scenario, tmp_path, system=konsul)
     assert done.verdict is Verdict.VALID, explain(done.stored)
     verdicts = {finding.check: finding.verdict for finding in done.findings}
     assert (verdicts["linearizable"], verdicts["traces_follow_raft"]) == (Verdict.VALID, Verdict.SKIPPED)

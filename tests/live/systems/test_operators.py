@@ -9,16 +9,16 @@ import psutil
 import pytest
 
 from bench.cluster import Cluster
-from bench.cluster.scenario import Scenario
 from bench.core.operations import Perform
 from bench.core.timeline import Evicted, select
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
 from bench.rounds import ROUNDS
-from bench.runs.runner import Run, run_case, run_scenario
+from bench.runs.runner import Run, run_case
 from bench.search.cases import SearchSpace
 from bench.systems.spec import SystemSpec
 from faults.kinds import Damage, DamagedFile
+from tests.runs import run_test
 
 SEALED = """
 command = "sh -c 'rm -f $0/open; exec $1 -S -m http.server -b 127.0.0.1 $2' {data} {python} {client.port}"
@@ -44,8 +44,7 @@ def run(folder: Path, play: Callable[[Cluster], object], more: str = "", functio
 
     (folder / "system.toml").write_text(SEALED + more)
     (folder / "client.py").write_text(CLIENT + functions)
-    scenario = Scenario(name="sealed", family="sealed", description="", play=play_and_write, nodes=nodes)
-    return run_scenario(scenario, runs=folder / "runs", world="live", system=str(folder))
+    return run_test(play_and_write, folder / "runs", system=str(folder), nodes=nodes)
 
 
 @pytest.mark.usefixtures("toxiproxy")

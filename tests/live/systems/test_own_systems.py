@@ -17,7 +17,6 @@ import requests
 
 from bench.checkers.crashes import no_node_crashes
 from bench.cluster import Cluster
-from bench.cluster.scenario import Scenario
 from bench.commands.ci_output import reasons
 from bench.control.commands import Commands
 from bench.core.case import Case
@@ -28,16 +27,16 @@ from bench.core.timeline import Logged, select
 from bench.core.verdict import Verdict, Visibility, first_violation
 from bench.report.run_view import view_of
 from bench.report.terminal import explain
-from bench.rounds import ROUNDS
 from bench.runs import case_file, store
-from bench.runs.runner import Run, run_case, run_scenario
-from bench.runs.scenario_files import SCENARIOS
+from bench.runs.runner import Run, run_case
+from bench.scenarios import test_basics, test_extended
 from bench.systems.spec import SystemSpec
 from faults.errors import UserError
 from faults.kinds import Crash, FullDisk
 from faults.links import Mode
 from tests.live.clusters import TOYS, time_out_when, unopened
 from tests.plans import plan
+from tests.runs import run_test
 
 
 def _cut_off(found: Cluster) -> None:
@@ -53,10 +52,7 @@ def _cut_off(found: Cluster) -> None:
 
 
 def played(system: str, toxiproxy: Path, runs: Path) -> Run:
-    scenario = Scenario(
-        name="cut_off", family="cut_off", description="what was acknowledged is read", play=_cut_off, nodes=3
-    )
-    return run_scenario(scenario, runs=runs, world="live", system=system)
+    return run_test(_cut_off, runs, system=system)
 
 
 def test_a_database_that_serves_an_old_value_is_invalid(tmp_path: Path, toxiproxy: Path) -> None:
@@ -95,25 +91,24 @@ def test_a_power_loss_discards_unsynced_writes_since_the_cluster_was_ready(tmp_p
         cluster.wait_until(lambda: cluster.client("n1").put("x", "1").ok, "a write")
         cluster.power_off(["n1"])
 
-    scenario = Scenario(name="toy", family="toy", description="", play=play, nodes=2)
-    run = run_scenario(scenario, runs=tmp_path / "runs", world="live", system=str(tmp_path))
+    run = run_test(play, tmp_path / "runs", system=str(tmp_path), nodes=2)
     assert (run.folder / "nodes/n1/data/log").read_text() == "started\n" * 2, "only the second of three lines is lost"
 
 
 @pytest.mark.parametrize(
-    ("name", "toy", "reason"),
+    ("scenario", "toy", "reason"),
     [
-        ("kill_leader", "register.toml", "leader: the description does not cover finding the leader"),
-        ("older_disk", "register.toml", "leader: "),
-        ("lost_log", "etcd.toml", "lost_files: "),
-        ("power_loss", None, "workload: the description does not cover put"),
+        (test_basics.test_kill_leader, "register.toml", "leader: the description does not cover finding the leader"),
+        (test_extended.test_older_disk, "register.toml", "leader: "),
+        (test_extended.test_lost_log, "etcd.toml", "lost_files: "),
+        (test_basics.test_three_nodes, None, "workload: the description does not cover put"),
     ],
 )
 def test_a_scenario_that_the_description_rules_out_is_skipped_before_any_node_starts(
-    tmp_path: Path, toxiproxy: Path, name: str, toy: str | None, reason: str
+    tmp_path: Path, toxiproxy: Path, scenario: Callable[[Cluster], None], toy: str | None, reason: str
 ) -> None:
     system = str(TOYS / toy) if toy else str(SystemSpec.of_command("sleep 60"))
-    done = run_scenario((SCENARIOS | ROUNDS)[name], runs=tmp_path, world="live", system=system)
+    done = run_test(scenario, tmp_path, system=system)
     assert done.verdict is Verdict.SKIPPED, explain(done.stored)
     assert reason in reasons(done)
     assert not store.read(done.folder).evidence().timeline
@@ -124,7 +119,7 @@ def test_etcd_described_in_toml_passes_kill_leader(tmp_path: Path, toxiproxy: Pa
     if shutil.which("etcd") is None:
         pytest.skip("there is no etcd on PATH; Debian has it as etcd-server")
     system, world = str(TOYS / "etcd.toml"), "live"
-    done = run_scenario(SCENARIOS["kill_leader"], runs=tmp_path, world=world, system=system)
+    done = run_test(test_basics.test_kill_leader, tmp_path, world=world, system=system)
     assert done.verdict is Verdict.VALID, explain(done.stored)
     with unopened(plan(1, system=system), tmp_path, toxiproxy) as found, found:
         client = found.client(found.wait_for_leader())
@@ -207,7 +202,7 @@ def test_a_system_that_is_never_ready_is_unknown(
 ) -> None:
     time_out_when(lambda: any(tmp_path.glob("*/*/nodes/*/data/tried")), monkeypatch)
     system = web_servers(tmp_path, function)
-    run = run_scenario(SCENARIOS["three_nodes"], runs=tmp_path, world="live", nodes=2, system=system, patience=0.1)
+    run = run_test(test_basics.test_three_nodes, tmp_path, nodes=2, system=system, patience=0.1)
     assert run.verdict is Verdict.UNKNOWN
     assert f"not ready after 60 s: client.py:7: {reason}" in run.decisive.reason, "a patience below 1 has no effect"
 

@@ -7,15 +7,13 @@ from pathlib import Path
 import pytest
 
 from bench.cluster import Cluster
-from bench.cluster.scenario import Scenario
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
-from bench.runs.runner import run_scenario
-from bench.runs.scenario_files import SCENARIOS
 from bench.systems.spec import SystemSpec
 from faults.errors import UserError
 from faults.kinds import PowerLoss
 from tests.live.clusters import TOYS
+from tests.runs import run_test
 
 REGISTER = TOYS / "register.py"
 ROLES = """
@@ -55,20 +53,15 @@ def test_each_role_runs_its_own_command_and_only_servers_get_clients(tmp_path: P
             assert cluster.kill("witness") == "n3"
             cluster.wait_for_writes(6)
 
-    scenario = Scenario(name="roles", family="roles", description="", play=play, nodes=1)
-    run = run_scenario(scenario, runs=tmp_path / "runs", world="live", system=describe(tmp_path))
+    run = run_test(play, tmp_path / "runs", system=describe(tmp_path), nodes=1)
     assert run.verdict is Verdict.VALID, explain(run.stored)
     assert {operation.node for operation in run.stored.evidence().history} == {"n1", "n2"}
     assert (run.folder / "nodes/n2/peers").read_text() == "server n3/127.0.0.1 n1\nn2 server\nserver\nwitness"
 
 
-@pytest.mark.usefixtures("toxiproxy")
 def test_a_size_that_contradicts_the_roles_is_refused_with_their_line(tmp_path: Path) -> None:
-    run = run_scenario(SCENARIOS["kill_leader"], runs=tmp_path, world="live", system=describe(tmp_path), nodes=5)
-    assert (run.verdict, "system.toml:5: the roles have 3 nodes, not 5" in run.decisive.reason) == (
-        Verdict.UNKNOWN,
-        True,
-    )
+    with pytest.raises(UserError, match=r"system\.toml:5: the roles have 3 nodes, not 5"):
+        SystemSpec.parse(describe(tmp_path)).definition.check_size(5)
 
 
 @pytest.mark.parametrize(
@@ -104,7 +97,6 @@ def test_a_power_loss_needs_data_in_one_role(data: str, verdict: Verdict, tmp_pa
         clients = false
         command = "{{python}} -S -m http.server -b 127.0.0.1 {{client.port}}"
     """
-    scenario = Scenario(name="roles", family="roles", description="", play=play, nodes=1)
-    run = run_scenario(scenario, runs=tmp_path / "runs", world="live", system=describe(tmp_path, description))
+    run = run_test(play, tmp_path / "runs", system=describe(tmp_path, description), nodes=1)
     assert run.verdict is verdict, explain(run.stored)
     assert ("n3 had no file" if verdict is Verdict.VALID else "found no file") in str(run.stored.findings())

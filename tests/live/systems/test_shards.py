@@ -11,14 +11,14 @@ import pytest
 
 from bench.api import CLIENT, Link
 from bench.cluster import Cluster
-from bench.cluster.scenario import Scenario
 from bench.control.commands import Commands
 from bench.core.timeline import Bypassed, Status, select
 from bench.core.verdict import Verdict
 from bench.live.backend import LiveCluster
 from bench.report.terminal import explain
-from bench.runs.runner import Run, run_scenario
-from bench.runs.scenario_files import SCENARIOS
+from bench.runs.runner import Run
+from bench.scenarios import test_basics
+from tests.runs import run_test
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
 
@@ -44,8 +44,7 @@ def leader(db, key):
 def run(folder: Path, play: Callable[[Cluster], None]) -> Run:
     (folder / "system.toml").write_text(SYSTEM)
     (folder / "client.py").write_text(SHARDED)
-    scenario = Scenario(name="shards", family="shards", description="", play=play, nodes=3)
-    return run_scenario(scenario, runs=folder / "runs", world="live", system=str(folder))
+    return run_test(play, folder / "runs", system=str(folder))
 
 
 def test_the_leader_is_that_of_the_key_that_a_call_names(tmp_path: Path) -> None:
@@ -55,7 +54,7 @@ def test_the_leader_is_that_of_the_key_that_a_call_names(tmp_path: Path) -> None
             assert cluster.resolve("leader") == "n1", "a write does not change what the word means"
         seen = ("n3", "Leader", "b")
         cluster.wait_until(lambda: seen in [(it.node, it.role, it.key) for it in select(cluster.timeline, Status)], "")
-        SCENARIOS["three_nodes"].play(cluster)
+        test_basics.test_three_nodes(cluster)
 
     done = run(tmp_path, play)
     assert done.verdict is Verdict.VALID, explain(done.stored)

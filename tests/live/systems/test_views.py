@@ -7,7 +7,6 @@ import pytest
 from click.testing import CliRunner
 
 from bench.api import Cluster, Settings
-from bench.cluster.scenario import Scenario
 from bench.commands.main import cli
 from bench.control.commands import Commands
 from bench.core.case import Case, PlannedRound, Rounds
@@ -16,9 +15,10 @@ from bench.ending.ending import EndingMode
 from bench.live.backend import LiveCluster
 from bench.report.terminal import explain
 from bench.rounds import ROUNDS
-from bench.runs.runner import Run, run_case, run_scenario
+from bench.runs.runner import Run, run_case
 from tests.live.clusters import TOYS
 from tests.marks import long_except
+from tests.runs import run_round, run_test
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
 
@@ -36,8 +36,7 @@ CONTROLS = {
 
 def run(folder: Path, play: Callable[[Cluster], None], flaw: str = "none", patience: float = 1) -> Run:
     settings = Settings(patience=patience)
-    scenario = Scenario(name="views", family="views", description="", play=play, nodes=3, settings=settings)
-    return run_scenario(scenario, runs=folder, world="live", system=f"{SYSTEM}@flaw={flaw}")
+    return run_test(play, folder, system=f"{SYSTEM}@flaw={flaw}", settings=settings)
 
 
 def test_views_that_converge_are_valid_and_the_status_shows_them_meanwhile(tmp_path: Path) -> None:
@@ -77,7 +76,7 @@ def test_views_that_stay_split_are_an_outage(flaw: str, tmp_path: Path) -> None:
 @pytest.mark.parametrize("name", long_except(["dropped_node[cut]"], WITHOUT_WRITES))
 @pytest.mark.timeout(300)
 def test_a_round_without_writes_reaches_its_state(name: str, tmp_path: Path) -> None:
-    done = run_scenario(ROUNDS[name], runs=tmp_path, world="live", system=str(SYSTEM))
+    done = run_round(name, tmp_path, system=str(SYSTEM))
 
     assert done.verdict is Verdict.VALID, explain(done.stored)
     assert done.coverage.reached

@@ -9,14 +9,14 @@ import pytest
 
 from bench.api import ILLEGAL, linearizable_as
 from bench.cluster import Cluster
-from bench.cluster.scenario import Scenario
 from bench.core.operations import Outcome
 from bench.core.verdict import Verdict
 from bench.rounds import ROUNDS
-from bench.runs.runner import Run, run_scenario
+from bench.runs.runner import Run
 from bench.search.cases import SearchSpace
 from bench.systems.spec import SystemSpec
 from faults.errors import UserError
+from tests.runs import run_test
 from tests.unit.bench.cases import rounds_of
 
 DESCRIPTION = 'command = "{python} -S -m http.server --bind 127.0.0.1 {client.port}"\nclient = "client.py"'
@@ -55,8 +55,7 @@ def play(folder: Path, client: str) -> Run:
             with cluster.run_clients(clients=1, nodes=[node]):
                 cluster.wait_for_writes(2)
 
-    scenario = Scenario(name="tickets", family="tickets", description="", play=take_on_each_node, nodes=2)
-    return run_scenario(scenario, runs=folder / "runs", world="live", system=describe(folder, client))
+    return run_test(take_on_each_node, folder / "runs", system=describe(folder, client), nodes=2)
 
 
 @pytest.mark.usefixtures("toxiproxy")
@@ -118,5 +117,4 @@ def test_recorded_operations_reach_the_check(second: str, verdict: Verdict, tmp_
             assert [*cluster.history][-1].outcome is Outcome.UNKNOWN
 
     checks = (linearizable_as(Lock),)
-    scenario = Scenario(name="lock", family="lock", description="", play=acquire_twice, nodes=1, checks=checks)
-    assert run_scenario(scenario, runs=tmp_path, world="simulated").verdict is verdict
+    assert run_test(acquire_twice, tmp_path, world="simulated", nodes=1, checks=checks).verdict is verdict

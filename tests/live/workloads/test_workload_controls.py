@@ -8,15 +8,15 @@ from pathlib import Path
 import pytest
 
 from bench.api import Cluster
-from bench.cluster.scenario import Scenario
 from bench.core.verdict import Verdict
 from bench.core.workload import Rate
 from bench.report.terminal import explain
-from bench.runs.runner import Run, run_scenario
+from bench.runs.runner import Run
 from bench.workloads.log.requests import Append
 from bench.workloads.queue import Enqueue, Take
 from tests.live.clusters import TOYS
 from tests.marks import long_except
+from tests.runs import run_test
 
 pytestmark = pytest.mark.usefixtures("toxiproxy")
 
@@ -58,8 +58,7 @@ def play(workload: str, bug: str, folder: Path) -> Run:
         delivery = "exactly-once"
         patience = {1 if bug == "none" or workload == "log" else 0.25}  # A loss shows only after all waits.
     """)
-    scenario = Scenario(name=bug, family=bug, description="", play=PLAYS[workload], nodes=2)
-    return run_scenario(scenario, runs=folder / "runs", world="live", system=f"{folder}@workload={workload}")
+    return run_test(PLAYS[workload], folder / "runs", system=f"{folder}@workload={workload}", nodes=2)
 
 
 @pytest.mark.parametrize("bug", long_except({"timed_out_append_twice"}, CONTROLS))

@@ -27,8 +27,6 @@ from bench.core.timeline import (
 )
 from bench.core.verdict import Check, Cited, Finding, Verdict
 from bench.runs.checking import check_all
-from bench.runs.runner import run_scenario
-from bench.runs.scenario_files import SCENARIOS
 from bench.workloads.key_value.durability import acknowledged_writes_survive
 from bench.workloads.key_value.requests import Freshness, Get, Put
 from faults.kinds import (
@@ -44,6 +42,7 @@ from faults.kinds import (
     Strand,
 )
 from faults.links import Mode
+from tests.runs import run_test
 from tests.unit.bench.records import active, in_order, links
 
 STALL = BenchFailed(10.0, "Toxiproxy was restarted")
@@ -196,7 +195,7 @@ def test_a_bench_failure_decides_only_a_run_that_would_pass(
         if error:
             raise error
 
-    run = run_scenario(replace(SCENARIOS["three_nodes"], play=play), runs=tmp_path, world="simulated")
+    run = run_test(play, tmp_path, world="simulated")
     assert run.verdict == verdict
     assert STALL.detail in (run.decisive.notes[0] if error else run.decisive.reason)
 

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import json
 import re
-from dataclasses import replace
+from collections.abc import Callable
 from pathlib import Path
+from typing import Any
 
 import pytest
 from click.testing import CliRunner, Result
@@ -22,10 +23,10 @@ from bench.core.violation import KeptViolation, Situation
 from bench.runs import store
 from bench.runs.check_table import BUILT_IN_CHECKS, CheckRow
 from bench.runs.manifest import Manifest, RunKind
-from bench.runs.runner import run_scenario
-from bench.runs.scenario_files import SCENARIOS
 from bench.runs.store import Findings
+from bench.scenarios import test_basics
 from tests.plans import plan
+from tests.runs import run_test
 
 LONG = "split_brain[leader_with_minority-nothing_out-blackhole]"
 
@@ -40,9 +41,8 @@ def bench(*arguments: object) -> Result:
     return CliRunner().invoke(cli, [str(argument) for argument in arguments])
 
 
-def stored_run(runs: Path, name: str = "three_nodes", **changes: object) -> Path:
-    scenario = replace(SCENARIOS[name], **changes)  # type: ignore[arg-type]
-    return run_scenario(scenario, runs=runs, world="simulated", seed=7).folder
+def stored_run(runs: Path, play: Callable[[Cluster], None] = test_basics.test_three_nodes, **options: Any) -> Path:
+    return run_test(play, runs, world="simulated", seed=7, **options).folder
 
 
 def doomed(cluster: Cluster) -> None:
@@ -64,8 +64,8 @@ def test_runs_are_listed_newest_first_in_a_hundred_columns(runs: Path, monkeypat
     monkeypatch.setattr(output, "PIPE_WIDTH", 100)
     first, second, third = (
         stored_run(runs),
-        stored_run(runs, LONG, play=doomed),
-        stored_run(runs, "split_brain[two_halves]"),
+        stored_run(runs, doomed, name=LONG),
+        stored_run(runs, needs=["prometheus"]),
     )
     heading, *printed = bench("runs").output.splitlines()
     assert heading.split() == ["run", "name", "world", "verdict", "age", "size"]
@@ -127,7 +127,7 @@ def test_prune_reports_removed_runs_and_freed_space(runs: Path) -> None:
 
 
 def test_show_prints_findings_timeline_and_log(runs: Path) -> None:
-    folder = stored_run(runs, "kill_leader")
+    folder = stored_run(runs, test_basics.test_kill_leader, command="pytest test_mine.py")
     for name in ("last", folder.name, folder):
         result = bench("show", name)
         assert result.exit_code == 0
@@ -140,7 +140,7 @@ def test_show_prints_findings_timeline_and_log(runs: Path) -> None:
         ):
             assert text in result.output
         assert f"  {folder}" in result.output.splitlines()
-        assert result.output.rstrip().endswith(" python -m bench run kill_leader --world simulated --seeds 7-7")
+        assert result.output.rstrip().endswith(" pytest test_mine.py")
 
 
 def test_show_works_on_unfinished_run(runs: Path) -> None:
@@ -175,8 +175,8 @@ def test_missing_run_is_a_one_line_error(command: str, name: str, runs: Path) ->
     ("changes", "verdict"),
     [({}, Verdict.VALID), ({"play": doomed}, Verdict.FAILED), ({"needs": ("clock_jump",)}, Verdict.SKIPPED)],
 )
-def test_check_agrees_with_stored_verdict(changes: dict[str, object], verdict: Verdict, runs: Path) -> None:
-    result = bench("check", stored_run(runs, "three_nodes", **changes).name)
+def test_check_agrees_with_stored_verdict(changes: dict[str, Any], verdict: Verdict, runs: Path) -> None:
+    result = bench("check", stored_run(runs, **changes).name)
     assert result.exit_code == verdict.exit_status
     assert result.output.splitlines()[-1] == f"{verdict}, same as the stored findings"
 
@@ -242,7 +242,7 @@ def test_check_works_on_run_without_verdict(runs: Path) -> None:
 @pytest.mark.parametrize("file", ["history.jsonl", "timeline.jsonl", "nodes/n1/trace.jsonl"])
 @pytest.mark.parametrize("command", ["check", "show"])
 def test_a_changed_run_gets_no_verdict(command: str, file: str, runs: Path) -> None:
-    folder = stored_run(runs, "kill_leader")
+    folder = stored_run(runs, test_basics.test_kill_leader)
     lines = (folder / file).read_text().splitlines(keepends=True)
     (folder / file).write_text("".join([lines[0], lines[1][:-2] + " \n", *lines[2:]]))
     result = bench(command, "last")
@@ -276,7 +276,7 @@ def user_file(tmp_path: Path) -> Path:
 
 
 def test_check_without_a_running_cluster_names_the_run_that_it_checks(runs: Path) -> None:
-    run = stored_run(runs, "three_nodes")
+    run = stored_run(runs)
     assert f"no cluster is running; checking the last run, three_nodes {run.name}" in bench("check").output
 
 
@@ -411,7 +411,7 @@ def test_model_that_exits_gives_unknown(tmp_path: Path) -> None:
 
 
 def test_history_jsonl_can_be_checked_alone(runs: Path) -> None:
-    file = stored_run(runs, "kill_leader") / "history.jsonl"
+    file = stored_run(runs, test_basics.test_kill_leader) / "history.jsonl"
     result = bench("check", file, "--model", "kv")
     assert (result.exit_code, result.output.startswith("VALID ")) == (0, True)
     lines = file.read_text().splitlines(keepends=True)

@@ -5,7 +5,6 @@ from __future__ import annotations
 import os
 import socket
 from contextlib import closing
-from dataclasses import replace
 from pathlib import Path
 
 import pytest
@@ -19,12 +18,11 @@ from bench.core.evidence import Evidence
 from bench.core.timeline import Bypassed, Record
 from bench.core.verdict import Check, Verdict
 from bench.live.bypasses import Bypasses
-from bench.runs.runner import run_scenario
-from bench.runs.scenario_files import SCENARIOS
 from faults.kinds import Cut
 from faults.kinds.mechanisms import Hits
 from faults.links import CLIENT, Address, Link, Route, client_links, peer_links
 from faults.network.sockets import Endpoint
+from tests.runs import run_test
 from tests.unit.bench.records import active
 
 NODES = ("ada", "bo", "cy")
@@ -140,7 +138,7 @@ def test_bypass_is_a_note_on_a_failure(error: Exception, verdict: Verdict, tmp_p
             cluster.backend.timeline.record(Bypassed(cluster.now_s, Link("n1", "n2"), "here to there"))
             raise error
 
-    run = run_scenario(replace(SCENARIOS["three_nodes"], play=play), runs=tmp_path, world="simulated")
+    run = run_test(play, tmp_path, world="simulated")
     assert run.findings[0].verdict is verdict
     assert any("n1->n2 was bypassed" in note for note in run.findings[0].notes)
 

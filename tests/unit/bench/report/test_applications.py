@@ -18,12 +18,12 @@ from bench.report.drawing import svg
 from bench.report.link_matrix import summarize_links
 from bench.report.log_excerpts import log_excerpts
 from bench.report.shapes import Group
-from bench.runs.runner import run_scenario
-from bench.runs.scenario_files import SCENARIOS
 from bench.runs.store import LOG
+from bench.scenarios import test_basics
 from faults import cuts
 from faults.kinds import Crash, Cut, Pause
 from faults.links import CLIENT, Link
+from tests.runs import run_test
 from tests.unit.bench.records import NODES, active, in_order, links
 
 TIMELINE = in_order(
@@ -109,7 +109,7 @@ def test_only_a_failed_test_gets_notes_on_the_faults_of_an_application(verdict: 
 
 
 def test_the_last_lines_of_an_application_lead_the_log_of_a_failed_test(tmp_path: Path) -> None:
-    run = run_scenario(SCENARIOS["three_nodes"], runs=tmp_path, world="simulated").stored
+    run = run_test(test_basics.test_three_nodes, tmp_path, world="simulated").stored
     lines = [("n1", 1, "ready"), ("worker", 2, "count 1"), ("worker", 3, "count 2"), ("worker", 5.9, "too late")]
     (run.folder / LOG).write_text("".join(f"{name} {at_s:9.4f} INFO    log: {text}\n" for name, at_s, text in lines))
     first, _ = log_excerpts(run, EVIDENCE, FAILED).items()

@@ -8,9 +8,9 @@ from bench.core.evidence import Evidence
 from bench.core.timeline import ScenarioEnded, Started
 from bench.core.verdict import Finding, Verdict
 from bench.report.log_excerpts import log_excerpts
-from bench.runs.runner import run_scenario
-from bench.runs.scenario_files import SCENARIOS
 from bench.runs.store import LOG, StoredRun
+from bench.scenarios import test_basics
+from tests.runs import run_test
 
 LINES = [
     ("n1", 1, r'{"level":"panic","ts":"12:00","msg":"out of range","stacktrace":"raft.commitTo\n\tlog.go:326"}'),
@@ -27,7 +27,7 @@ EVIDENCE = Evidence((), {}, (Started(0, "n1"), Started(2, "n1"), ScenarioEnded(1
 
 @pytest.fixture
 def run(tmp_path: Path) -> StoredRun:
-    run = run_scenario(SCENARIOS["three_nodes"], runs=tmp_path, world="simulated").stored
+    run = run_test(test_basics.test_three_nodes, tmp_path, world="simulated").stored
     (run.folder / LOG).write_text("".join(f"{node} {at_s:9.4f} INFO    log: {text}\n" for node, at_s, text in LINES))
     return run
 

@@ -7,8 +7,9 @@ import hashlib
 import html
 import re
 import webbrowser
-from dataclasses import replace
+from collections.abc import Callable
 from pathlib import Path
+from typing import Any
 
 import pytest
 from click.testing import CliRunner, Result
@@ -24,11 +25,12 @@ from bench.report.page import describe_check
 from bench.report.writer import try_write_report, write
 from bench.runs import case_file, store
 from bench.runs.manifest import Manifest, RunKind
-from bench.runs.runner import Run, run_case, run_scenario
-from bench.runs.scenario_files import SCENARIOS
+from bench.runs.runner import Run, run_case
+from bench.scenarios import test_basics
 from bench.scenarios.known_bugs import BUGS
 from bench.workloads.key_value.requests import Put
 from tests.plans import plan
+from tests.runs import run_test
 
 
 @pytest.fixture(autouse=True)
@@ -41,9 +43,8 @@ def bench(*arguments: object) -> Result:
     return CliRunner().invoke(cli, [str(argument) for argument in arguments])
 
 
-def run_three_nodes(runs: Path, **changes: object) -> Run:
-    scenario = replace(SCENARIOS["three_nodes"], **changes)  # type: ignore[arg-type]
-    run = run_scenario(scenario, runs=runs, world="simulated", seed=7)
+def run_three_nodes(runs: Path, play: Callable[[Cluster], None] = test_basics.test_three_nodes, **options: Any) -> Run:
+    run = run_test(play, runs, world="simulated", seed=7, **options)
     write(run.stored)
     return run
 

@@ -9,8 +9,7 @@ from bench.api import Cluster, Verdict, fault_round
 from bench.core.case import Case, PlannedRound, Rounds
 from bench.core.verdict import Visibility
 from bench.round_engine.fault_round import SETTINGS
-from bench.runs.runner import Run, run_case, run_scenario
-from bench.runs.scenario_files import load
+from bench.runs.runner import Run, run_case
 from faults.errors import UserError
 
 TESTS = """
@@ -106,12 +105,6 @@ def test_its_error_is_the_only_complaint(name: str, verdict: Verdict, words: str
     (finding,) = (finding for finding in run.findings if finding.verdict.exit_status)
     assert finding.verdict is verdict
     assert words in finding.reason
-
-
-def test_alone_it_is_skipped_if_the_cluster_lacks_what_it_uses(tmp_path: Path) -> None:
-    (tmp_path / "tests.py").write_text(TESTS)
-    declared = load(tmp_path / "tests.py")["test_needs_a_wall_clock"]
-    assert run_scenario(declared, runs=tmp_path, world="simulated").verdict is Verdict.SKIPPED
 
 
 def test_each_of_its_faults_must_hit(tmp_path: Path) -> None:

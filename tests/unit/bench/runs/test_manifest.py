@@ -7,8 +7,8 @@ from pathlib import Path
 import msgspec
 import pytest
 
+from bench.cluster.scenario import Requirements
 from bench.runs.manifest import Manifest, RunKind
-from bench.runs.scenario_files import SCENARIOS
 from bench.runs.specs import spec_of
 from bench.systems.spec import SystemSpec
 from tests.plans import plan
@@ -47,6 +47,8 @@ def test_the_version_comes_from_the_name_or_description(tmp_path: Path, key: str
         (tmp_path / name).chmod(0o755)
     (tmp_path / "system.toml").write_text(f"command = 'mydb {{data}}'\nversion = '{key}'")
     manifest = spec_of(
-        SCENARIOS["three_nodes"], RunKind.SCENARIO, system=SystemSpec.parse(f"{tmp_path}{variant.format(tmp_path)}")
+        Requirements(name="test", nodes=3),
+        RunKind.TEST,
+        system=SystemSpec.parse(f"{tmp_path}{variant.format(tmp_path)}"),
     ).manifest
     assert manifest.version == version

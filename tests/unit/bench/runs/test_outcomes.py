@@ -11,7 +11,6 @@ from pathlib import Path
 import pytest
 
 from bench.api import Cluster, Evidence, Finding, UserError, Verdict, WaitTimeoutError, cuts
-from bench.cluster.scenario import Scenario
 from bench.core.errors import (
     ClusterStoppedError,
     DidNotStartError,
@@ -24,11 +23,12 @@ from bench.ending.ending import Ending
 from bench.round_engine.runner import NeverServedError
 from bench.runs import store
 from bench.runs.checking import recheck
-from bench.runs.runner import Run, run_scenario
+from bench.runs.runner import Run
 from bench.simulated import backend as simulated
 from bench.simulated.backend import SimulatedBackend, SimulatedCluster
 from bench.user_code.timeouts import TimeLimitError
 from faults.links import UP
+from tests.runs import run_test
 
 PHASES = ("open", "start", "test", "ending", "stop", "check")
 ERRORS: list[tuple[Callable[[], BaseException], Verdict | None]] = [
@@ -57,8 +57,7 @@ def run(play: Callable[[Cluster], object], runs: Path, flaw: str | None = None) 
     def test(cluster: Cluster) -> None:
         play(cluster)
 
-    scenario = Scenario(name="mine", family="mine", description="it works", play=test, nodes=3)
-    return run_scenario(scenario, runs=runs, world="simulated", flaw=flaw)
+    return run_test(test, runs, world="simulated", flaw=flaw)
 
 
 def verdict_with(
@@ -93,9 +92,8 @@ def verdict_with(
         return Finding("check", Verdict.VALID, "it holds")
 
     monkeypatch.setattr(simulated, "SimulatedBackend", FailingBackend)
-    scenario = Scenario(name="mine", family="mine", description="", play=play, nodes=1, checks=(check,))
     with suppress(KeyboardInterrupt, OSError):
-        run_scenario(scenario, runs=runs, world="simulated")
+        run_test(play, runs, world="simulated", nodes=1, checks=(check,))
     (stored,) = store.runs_in(runs).runs
     return stored.manifest.verdict
 

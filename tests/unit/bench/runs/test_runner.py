@@ -8,9 +8,8 @@ import sys
 import threading
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import replace
 from pathlib import Path
-from typing import Self
+from typing import Any, Self
 
 import msgspec
 import pytest
@@ -18,7 +17,6 @@ import pytest
 from bench.checkers.traces import transitions
 from bench.cluster import Cluster
 from bench.cluster.nemesis import Nemesis
-from bench.cluster.scenario import Scenario
 from bench.core.capabilities import NOT_SIMULATED
 from bench.core.case import Case, Settings
 from bench.core.errors import DidNotStartError, ViolationError
@@ -30,14 +28,13 @@ from bench.core.workload import FULL_SPEED, ClientGenerator, Rate
 from bench.report.page import page
 from bench.report.run_view import view_of
 from bench.report.terminal import explain
-from bench.rounds import ROUNDS
 from bench.runs import checking, runner, store
 from bench.runs.checking import recheck
 from bench.runs.outcomes import Phase
-from bench.runs.runner import Run, run_case, run_scenario
-from bench.runs.scenario_files import SCENARIOS
+from bench.runs.runner import Run, run_case
 from bench.runs.specs import LEFT_OUT
 from bench.runs.store import RunOverError, RunState
+from bench.scenarios import test_basics
 from bench.search.case_result import simulate
 from bench.search.cases import case_of
 from bench.simulated import backend as simulated
@@ -48,8 +45,8 @@ from faults.errors import UserError
 from faults.kinds import Cut, Delay, JoinAtWrongAddress, MessageFaults, SlowDisk
 from faults.links import CLIENT, Link
 from tests.plans import plan
+from tests.runs import run_round, run_test
 
-NAMES = ["three_nodes", "kill_leader", "full_disk[leader]", "lost_log"]
 THREE = ("n1", "n2", "n3")
 
 
@@ -58,16 +55,15 @@ def case(*faults: AnyAction, **fields: object) -> Case:
     return Case(seed=3, **fields, body=schedule)  # type: ignore[arg-type]
 
 
-def run(scenario: Scenario, runs: Path) -> Run:
-    return run_scenario(scenario, runs=runs, world="simulated")
+def run(test: Callable[[Cluster], None], runs: Path, **options: Any) -> Run:
+    return run_test(test, runs, world="simulated", **options)
 
 
 # Stored runs
 
 
-@pytest.mark.parametrize("name", NAMES)
-def test_recheck_agrees_with_the_run(name: str, tmp_path: Path) -> None:
-    result = run((SCENARIOS | ROUNDS)[name], tmp_path)
+def test_recheck_agrees_with_the_run(tmp_path: Path) -> None:
+    result = run_round("full_disk[leader]", tmp_path, world="simulated")
     rechecked = recheck(store.read(result.folder))
     assert (rechecked.verdict, rechecked.agrees) == (result.verdict, True)
     assert result.verdict in (Verdict.VALID, Verdict.SKIPPED)
@@ -75,20 +71,19 @@ def test_recheck_agrees_with_the_run(name: str, tmp_path: Path) -> None:
 
 def test_seed_determines_the_run(tmp_path: Path) -> None:
     first, second, other = (
-        run_scenario(SCENARIOS["kill_leader"], runs=tmp_path, world="simulated", seed=seed) for seed in (5, 5, 6)
+        run_test(test_basics.test_kill_leader, tmp_path, world="simulated", seed=seed) for seed in (5, 5, 6)
     )
     assert first.digest == second.digest != other.digest
     assert store.read(first.folder).evidence() == store.read(second.folder).evidence()
 
 
 def test_manifest_records_parameters(tmp_path: Path) -> None:
-    scenario = replace(SCENARIOS["three_nodes"], file=tmp_path / "mine.py")
-    result = run_scenario(scenario, runs=tmp_path, world="simulated", nodes=5, profile="default", seed=9)
+    result = run_test(test_basics.test_three_nodes, tmp_path, world="simulated", nodes=5, profile="default", seed=9)
     manifest = store.read(result.folder).manifest
-    assert (manifest.name, manifest.file, manifest.world) == ("three_nodes", str(scenario.file), "simulated")
+    assert (manifest.name, manifest.world) == ("three_nodes", "simulated")
     assert (manifest.profile, manifest.plan) == ("default", plan(5, profile="default", seed=9))
     assert manifest.checks == tuple(
-        check.__name__ for check in checking.checks_of_run(scenario.checks, Visibility.WHITE_BOX, WORKLOADS["keys"])
+        check.__name__ for check in checking.checks_of_run((), Visibility.WHITE_BOX, WORKLOADS["keys"])
     )
     assert (manifest.verdict, manifest.digest) == (result.verdict, result.digest)
 
@@ -229,10 +224,6 @@ def exits(_: Cluster) -> None:
     sys.exit(0)
 
 
-def doomed(play: Callable[[Cluster], None], **fields: object) -> Scenario:
-    return replace(SCENARIOS["three_nodes"], name="doomed", play=play, **fields)  # type: ignore[arg-type]
-
-
 @pytest.mark.parametrize(
     ("play", "verdict", "check"),
     [
@@ -245,7 +236,7 @@ def doomed(play: Callable[[Cluster], None], **fields: object) -> Scenario:
 def test_failed_scenario_is_stored_and_checked(
     play: Callable[[Cluster], None], verdict: Verdict, check: str, tmp_path: Path
 ) -> None:
-    result = run(doomed(play, limit_s=0.2 if play is endless else 60.0), tmp_path)
+    result = run(play, tmp_path, limit_s=0.2 if play is endless else 60.0)
     assert (result.verdict, result.findings[0].check, result.findings[0].verdict) == (verdict, check, verdict)
     assert {finding.check for finding in result.findings} > {"one_leader_at_a_time", "faults_hit"}
     stored = store.read(result.folder)
@@ -262,7 +253,7 @@ def times_out(cluster: Cluster) -> None:
 
 
 def test_client_timeout_follows_settings(tmp_path: Path) -> None:
-    result = run(doomed(times_out, settings=Settings(client_timeout_s=40.0)), tmp_path)
+    result = run(times_out, tmp_path, settings=Settings(client_timeout_s=40.0))
     assert result.findings[0].verdict is Verdict.VALID, result.findings[0].reason
 
 
@@ -273,7 +264,7 @@ def test_waiting_in_vain_for_a_fault_to_hit_is_unknown(tmp_path: Path) -> None:
         with cluster.inject(Cut(sources=(first,), targets=(second,))):
             cluster.wait_until_faults_hit(timeout_s=1)
 
-    result = run(doomed(play), tmp_path)
+    result = run(play, tmp_path)
     assert result.verdict is Verdict.UNKNOWN
     assert "a message hits a faulty link" in result.decisive.reason
 
@@ -288,7 +279,7 @@ def test_the_retries_of_an_operators_request_count_as_one_fault(tmp_path: Path) 
             False,
         ]
 
-    coverage = run(doomed(play), tmp_path).coverage
+    coverage = run(play, tmp_path).coverage
     assert (coverage.played["leave"], coverage.hit["leave"]) == (1, 1)
 
 
@@ -296,10 +287,10 @@ def test_operations_after_the_run_are_not_recorded(tmp_path: Path) -> None:
     leaked: list[Cluster] = []
 
     def play(cluster: Cluster) -> None:
-        SCENARIOS["three_nodes"].play(cluster)
+        test_basics.test_three_nodes(cluster)
         leaked.append(cluster)
 
-    result = run(doomed(play), tmp_path)
+    result = run(play, tmp_path)
     with pytest.raises(RunOverError):
         leaked[0].client("n1").put("late", "v")
     stored = store.read(result.folder)
@@ -309,7 +300,7 @@ def test_operations_after_the_run_are_not_recorded(tmp_path: Path) -> None:
 
 def test_interrupted_run_is_stored_as_unknown(tmp_path: Path) -> None:
     with pytest.raises(KeyboardInterrupt):
-        run(doomed(interrupted), tmp_path)
+        run(interrupted, tmp_path)
     (stored,) = store.runs_in(tmp_path).runs
     findings = stored.findings()
     assert findings is not None
@@ -323,8 +314,8 @@ def test_on_failure_sees_a_running_cluster(tmp_path: Path) -> None:
     def look(cluster: Cluster, finding: Finding) -> None:
         seen.append(f"{cluster.wait_for_leader()} {finding.verdict}")
 
-    for body in (failed, SCENARIOS["three_nodes"].play):
-        run_scenario(doomed(body), runs=tmp_path, world="simulated", on_failure=look)
+    for body in (failed, test_basics.test_three_nodes):
+        run_test(body, tmp_path, world="simulated", on_failure=look)
     ((_, verdict),) = (item.split() for item in seen)
     assert verdict == "FAILED"
 
@@ -334,7 +325,7 @@ def test_on_failure_is_called_for_violations(tmp_path: Path) -> None:
         raise ViolationError("no_node_crashes", "n1 has stopped by itself")
 
     seen: list[Finding] = []
-    run_scenario(doomed(breaks), runs=tmp_path, world="simulated", on_failure=lambda _, finding: seen.append(finding))
+    run_test(breaks, tmp_path, world="simulated", on_failure=lambda _, finding: seen.append(finding))
     assert [(finding.check, finding.verdict) for finding in seen] == [("no_node_crashes", Verdict.INVALID)]
 
 
@@ -384,7 +375,7 @@ def test_failure_to_start_is_unknown(
 ) -> None:
     monkeypatch.setitem(runner.LIMITS_S, Phase.START, 0.2)
     monkeypatch.setattr(simulated, "SimulatedBackend", kind)
-    result = run_scenario(SCENARIOS["three_nodes"], runs=tmp_path, world="simulated")
+    result = run_test(test_basics.test_three_nodes, tmp_path, world="simulated")
     assert result.verdict is Verdict.UNKNOWN
     assert message in result.findings[0].reason
     assert recheck(store.read(result.folder)).agrees
@@ -400,10 +391,7 @@ def test_stop_timeout_does_not_hide_a_failure(tmp_path: Path, monkeypatch: pytes
     monkeypatch.setitem(runner.LIMITS_S, Phase.STOP, 0.2)
     monkeypatch.setattr(simulated, "SimulatedBackend", HangsOnStop)
     world = "simulated"
-    verdicts = [
-        run_scenario(doomed(body), runs=tmp_path, world=world).verdict
-        for body in (failed, SCENARIOS["three_nodes"].play)
-    ]
+    verdicts = [run_test(body, tmp_path, world=world).verdict for body in (failed, test_basics.test_three_nodes)]
     assert verdicts == [Verdict.FAILED, Verdict.UNKNOWN]
 
 
@@ -464,7 +452,7 @@ def test_violation_cites_writes_at_its_indexes(tmp_path: Path) -> None:
         assert written.modify_index is not None
         raise ViolationError("committed_stays", "it does not", indexes=(written.modify_index,))
 
-    result = run_scenario(replace(SCENARIOS["three_nodes"], play=breaks), runs=tmp_path, world="simulated")
+    result = run_test(breaks, tmp_path, world="simulated")
     (violation,) = [finding for finding in result.findings if finding.check == "committed_stays"]
     assert [detail.split()[0] for detail in violation.details] == ["acknowledged:"]
     assert "put price = 10: ok, at index" in violation.details[0]
@@ -488,17 +476,17 @@ def no_writes(evidence: Evidence) -> Finding:
     return Finding("no_writes", Verdict.INVALID, "a write succeeded", at_s=write.completed_s)
 
 
-def waiting_in_vain(before: Callable[[Cluster], object]) -> Scenario:
+def waiting_in_vain(before: Callable[[Cluster], object]) -> Callable[[Cluster], None]:
     def play(cluster: Cluster) -> None:
         cluster.wait_for_leader()
         before(cluster)
         cluster.wait_until(lambda: False, "my application counts", timeout_s=1)
 
-    return Scenario(name="waits", family="waits", description="", play=play, nodes=3, checks=(no_writes,))
+    return play
 
 
 def test_every_report_lists_a_failed_wait_below_a_worse_violation(tmp_path: Path) -> None:
-    result = run(waiting_in_vain(lambda _: None), tmp_path)
+    result = run(waiting_in_vain(lambda _: None), tmp_path, name="waits", checks=[no_writes])
     text = explain(result.stored)
     assert text.splitlines()[:2] == ["waits: INVALID", "  INVALID no_writes: a write succeeded"]
     assert re.search("FAILED  outcome: .*my application counts", text)
@@ -511,6 +499,6 @@ def test_every_report_lists_a_failed_wait_below_a_worse_violation(tmp_path: Path
 def test_the_probe_after_a_failed_wait_skips_a_node_that_is_out(
     fault: Callable[[Cluster], object], tmp_path: Path
 ) -> None:
-    result = run(waiting_in_vain(fault), tmp_path)
+    result = run(waiting_in_vain(fault), tmp_path, name="waits", checks=[no_writes])
     history = result.stored.evidence().history
     assert {op.node for op in history if op.request.describe().startswith("put probe-")} == {"n2", "n3"}

@@ -32,9 +32,7 @@ def test_a_profile_changes_the_deadline_only_of_a_system_whose_timeouts_it_sets(
 ) -> None:
     system = system_with(field, tmp_path)
     required = Requirements(name="test", nodes=3)
-    specs = [
-        spec_of(required, RunKind.SCENARIO, system=SystemSpec.parse(system), profile=profile) for profile in PROFILES
-    ]
+    specs = [spec_of(required, RunKind.TEST, system=SystemSpec.parse(system), profile=profile) for profile in PROFILES]
     assert [liveness_deadline_s(spec.manifest.plan.settings) for spec in specs] == deadlines_s
 
 

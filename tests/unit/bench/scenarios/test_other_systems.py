@@ -7,16 +7,24 @@ from typing import Any
 
 import pytest
 
+from bench.api import Mode
 from bench.cluster import Cluster
+from bench.core.case import LoadSize, PlannedRound
 from bench.core.status import NodeStatus
+from bench.round_engine.runner import RoundRunner
 from bench.rounds import ROUNDS
-from bench.runs.scenario_files import SCENARIOS
+from bench.scenarios import test_basics
 from bench.simulated.backend import SimulatedBackend
+from bench.workloads import default_workload
 from tests.plans import plan
 
 
-def names(*families: str) -> list[str]:
-    return [name for name, scenario in (SCENARIOS | ROUNDS).items() if scenario.family in families]
+def completes(cluster: Cluster, name: str) -> bool:
+    """Play a round and the ending, and return whether the round has completed."""
+    runner = RoundRunner(cluster, default_workload(cluster.backend), LoadSize())
+    missed = runner.play(PlannedRound(name, seed=3), ROUNDS[name].function)
+    runner.end()
+    return not missed
 
 
 class WithoutLeases(SimulatedBackend):
@@ -38,11 +46,17 @@ class WithoutLeases(SimulatedBackend):
         return replace(status, role="Leader", leader=node)
 
 
-@pytest.mark.parametrize("name", names("split_brain", "conflicting_tails"))
-def test_correct_system_without_leases_passes(name: str) -> None:
-    scenario = (SCENARIOS | ROUNDS)[name]
-    with Cluster(WithoutLeases(plan(scenario.nodes, seed=1, profile="low-latency"))) as cluster:
-        scenario.play(cluster)
+@pytest.mark.parametrize("mode", Mode)
+@pytest.mark.parametrize("direction", ["both_ways", "nothing_out", "nothing_in"])
+@pytest.mark.parametrize(("nodes", "followers"), [(3, 0), (4, 1), (5, 1)])
+def test_correct_system_without_leases_passes(nodes: int, followers: int, direction: str, mode: Mode) -> None:
+    with Cluster(WithoutLeases(plan(nodes, seed=1, profile="low-latency"))) as cluster:
+        test_basics.split_brain(cluster, followers, direction, mode)
+
+
+def test_conflicting_tails_needs_no_leases() -> None:
+    with Cluster(WithoutLeases(plan(3, seed=1, profile="low-latency"))) as cluster:
+        assert completes(cluster, "conflicting_tails")
 
 
 LEADERLESS = ["contention", "random_schedule", "old_leader_reads[cut]", "conflicting_tails"]
@@ -50,12 +64,10 @@ LEADERLESS = ["contention", "random_schedule", "old_leader_reads[cut]", "conflic
 
 @pytest.mark.parametrize("name", LEADERLESS)
 def test_round_that_does_not_declare_a_leader_runs_without_one(name: str) -> None:
-    scenario = ROUNDS[name]
-
     class WithoutLeader(SimulatedBackend):
         def why_unsupported(self, need: str) -> str | None:
             lacks = need in ("leader", "terms", "applied_index", "lease", "join", "leave", "transfer")
             return "it reports no leader" if lacks else super().why_unsupported(need)
 
     with Cluster(WithoutLeader(plan(3, seed=1, profile="low-latency"))) as cluster:
-        scenario.play(cluster)
+        assert completes(cluster, name)

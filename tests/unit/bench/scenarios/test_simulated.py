@@ -3,13 +3,11 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable
 from pathlib import Path
-from typing import Any
 
 import pytest
 
-from bench.cluster.scenario import Scenario
+from bench.core.capabilities import NOT_SIMULATED
 from bench.core.case import Case
 from bench.core.errors import ViolationError
 from bench.core.schedule import Clients, Schedule
@@ -17,54 +15,52 @@ from bench.core.verdict import Verdict
 from bench.report.terminal import explain
 from bench.rounds import ROUNDS
 from bench.runs.checking import recheck
-from bench.runs.runner import run_case, run_scenario
-from bench.runs.scenario_files import SCENARIOS
-from bench.runs.store import read
+from bench.runs.runner import run_case
+from bench.runs.store import runs_in
 from bench.simulated import backend as simulated
 from bench.simulated.backend import SimulatedCluster
 from bench.simulated.invariants import Invariants
 from faults.kinds import ClockDrift, Cut, MessageFaults
 from node.machine.kv import KeyValueStore, Result
 from node.raft import Entry
+from tests.docs import ROOT
 from tests.plans import plan
-
-SEED = 1
-"""One seed per scenario keeps the suite fast; `python -m bench run --world simulated --seeds 0-99` tries more."""
+from tests.runs import run_round, run_test
 
 
-@pytest.mark.parametrize("name", SCENARIOS)
-def test_scenario_is_valid(name: str, tmp_path: Path) -> None:
-    finished = run_scenario(SCENARIOS[name], runs=tmp_path, world="simulated", seed=SEED)
-    assert finished.verdict in (Verdict.VALID, Verdict.SKIPPED), explain(finished.stored)
-    assert recheck(read(finished.folder)).agrees
+def test_the_built_in_scenarios_are_valid_also_when_checked_again(
+    pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("PYTHONPATH", str(ROOT))
+    options = ["--cluster-world=simulated", "--cluster-runs=runs"]
+    result = pytester.runpytest_subprocess("-p", "bench.pytest_plugin", "--pyargs", "bench.scenarios", *options)
+    result.assert_outcomes(passed=31, skipped=1)  # A simulated disk cannot lose its log.
+    for run in runs_in(pytester.path / "runs").runs:
+        assert run.manifest.verdict in (Verdict.VALID, Verdict.SKIPPED), explain(run)
+        assert recheck(run).agrees
 
 
 @pytest.mark.long
 @pytest.mark.parametrize("name", [name for name, it in ROUNDS.items() if it.weight])
 def test_round_finds_nothing_in_the_correct_node(name: str, tmp_path: Path) -> None:
-    finished = run_scenario(ROUNDS[name], runs=tmp_path, world="simulated", seed=SEED)
+    finished = run_round(name, tmp_path, world="simulated")
     assert finished.verdict in (Verdict.VALID, Verdict.SKIPPED), explain(finished.stored)
-
-
-def make_scenario(play: Callable[..., None], **more: Any) -> Scenario:
-    """Wrap a function as a three-node scenario."""
-    return Scenario(name="s", family="s", nodes=3, minimum=3, checks=(), play=play, description="", **more)
 
 
 def test_unsupported_scenario_is_skipped_with_a_reason(tmp_path: Path) -> None:
     def play(cluster: object) -> None:
         raise AssertionError("it was played")
 
-    finished = run_scenario(make_scenario(play, needs=("clock_jump",)), runs=tmp_path, world="simulated")
+    finished = run_test(play, tmp_path, needs=["prometheus"], world="simulated")
     assert (finished.verdict, finished.verdict.exit_status) == (Verdict.SKIPPED, 0)
-    assert "have no wall clock" in explain(finished.stored)
+    assert NOT_SIMULATED["prometheus"] in explain(finished.stored)
 
 
 def test_failure_reports_the_line_and_recent_events(tmp_path: Path) -> None:
     def play(cluster: object) -> None:
         raise AssertionError("the sky is green")
 
-    finished = run_scenario(make_scenario(play), runs=tmp_path, world="simulated")
+    finished = run_test(play, tmp_path, world="simulated")
     assert finished.verdict is Verdict.FAILED
     assert "the sky is green" in explain(finished.stored)
     assert "lines of n1's log" in explain(finished.stored), "the end of the log is shown"
@@ -76,7 +72,7 @@ def test_violation_between_steps_is_detected_immediately(tmp_path: Path) -> None
         cluster.client(leader).put("x", "1")
         cluster.backend.world.observer.traced(leader, {"event": "term", "at_s": 0.0, "term": 0}, 0.0)
 
-    finished = run_scenario(make_scenario(play), runs=tmp_path, world="simulated")
+    finished = run_test(play, tmp_path, world="simulated")
     assert finished.verdict is Verdict.INVALID
     assert "term_increases" in explain(finished.stored)
 
@@ -94,7 +90,7 @@ def test_scenario_cannot_suppress_a_violation(tmp_path: Path, monkeypatch: pytes
             cluster.client(cluster.wait_for_leader()).put("x", "1")
 
     monkeypatch.setattr(simulated, "Invariants", ForbidCommands)
-    finished = run_scenario(make_scenario(play), runs=tmp_path, world="simulated")
+    finished = run_test(play, tmp_path, world="simulated")
     assert finished.findings[0].check == "nobody_performs_anything"
 
 

@@ -9,10 +9,9 @@ from typing import get_args
 import pytest
 
 from bench.cluster import Cluster
-from bench.cluster.scenario import Scenario
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
-from bench.runs.runner import Run, run_scenario
+from bench.runs.runner import Run
 from bench.workloads.key_value import CLIENTS
 from faults.kinds import (
     AnyFault,
@@ -23,6 +22,7 @@ from faults.kinds import (
 )
 from node.raft import Raft
 from tests.live.disks import test_controls as live_controls
+from tests.runs import run_test
 
 
 def test_every_fault_of_nodes_has_a_control() -> None:
@@ -32,8 +32,7 @@ def test_every_fault_of_nodes_has_a_control() -> None:
 
 
 def simulate(folder: Path, play: Callable[[Cluster], None], flaw: str | None = None) -> Run:
-    scenario = Scenario(name="control", family="control", description="", play=play, nodes=3, checks=CLIENTS)
-    return run_scenario(scenario, runs=folder, world="simulated", flaw=flaw, seed=1)
+    return run_test(play, folder, world="simulated", flaw=flaw, seed=1, checks=CLIENTS)
 
 
 def read_from_frozen_leader(cluster: Cluster) -> None:

@@ -10,17 +10,17 @@ from pathlib import Path
 
 import pytest
 
-from bench.runs.scenario_files import SCENARIOS
 from bench.runs.store import runs_in
+from bench.scenarios import test_basics
 from bench.simulated.backend import SimulatedCluster
 from tests.plans import plan
 
 ROOT = Path(__file__).parents[4]
 
 
-def digest(seed: int, scenario: str = "kill_leader") -> str:
-    with SimulatedCluster(plan(SCENARIOS[scenario].nodes, seed=seed, profile="low-latency")) as cluster:
-        SCENARIOS[scenario].play(cluster)
+def digest(seed: int) -> str:
+    with SimulatedCluster(plan(3, seed=seed, profile="low-latency")) as cluster:
+        test_basics.test_kill_leader(cluster)
         cluster.play_ending()
     return cluster.backend.world.run_digest.digest()
 
@@ -32,10 +32,12 @@ def test_seed_determines_the_digest() -> None:
 
 
 def test_digest_is_independent_of_process_and_hash_seed(tmp_path: Path) -> None:
-    command = [sys.executable, "-m", "bench", "run", "kill_leader", "--world", "simulated", "--seeds", "1-1"]
+    command = [sys.executable, "-m", "pytest", "-n0", f"{test_basics.__file__}::test_kill_leader"]
+    command += ["--cluster-world=simulated", "--cluster-seeds=1-1"]
     for hash_seed in ("0", "4711"):
-        environment = {**os.environ, "PYTHONHASHSEED": hash_seed, "BENCH_RUNS": str(tmp_path / hash_seed)}
-        subprocess.run(command, cwd=ROOT, env=environment, check=True, capture_output=True)
+        environment = {**os.environ, "PYTHONHASHSEED": hash_seed}
+        runs = f"--cluster-runs={tmp_path / hash_seed}"
+        subprocess.run([*command, runs], cwd=ROOT, env=environment, check=True, capture_output=True)
     written = [run.manifest.digest for seed in ("0", "4711") for run in runs_in(tmp_path / seed).runs]
     assert written == [digest(1)] * 2
 

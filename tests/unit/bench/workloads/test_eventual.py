@@ -10,12 +10,13 @@ from bench.core.operations import Leave, Operation, Outcome, Response
 from bench.core.timeline import BenchStalled, FaultBegan, FaultEnded, Started
 from bench.core.verdict import Verdict
 from bench.live.capabilities import unsupported_here
-from bench.runs.scenario_files import SCENARIOS
+from bench.scenarios import test_basics
 from bench.systems.spec import SystemSpec
 from bench.workloads import supported_workloads
 from bench.workloads.eventual import EVENTUAL, newer_writes_win
 from bench.workloads.key_value.requests import NO_KEY, Delete, Get, Put
 from faults.kinds import ClockJump
+from tests.runs import marker_of
 from tests.unit.bench.operations import LOST, as_evidence, done, operation, read
 
 A, B = done(1, Put("x", "a"), 1), done(2, Put("x", "b"), 2, "n2")
@@ -87,9 +88,8 @@ def test_an_eventual_store_gets_nothing_that_needs_strong_consistency(is_eventua
     workloads = {workload.name for workload in supported_workloads(SystemSpec.parse(system).definition)}
     assert workloads & {"keys", "mixed", "eventual"} == ({"eventual"} if is_eventual else {"keys", "mixed"})
     without = unsupported_here(SystemSpec.parse(system))
-    families = {scenario.family for scenario in SCENARIOS.values() if without.isdisjoint(scenario.needs)}
-    assert "kill_leader" in families
-    assert ("split_brain" in families) is not is_eventual
+    assert without.isdisjoint(marker_of(test_basics.test_kill_leader)["needs"])
+    assert without.isdisjoint(marker_of(test_basics.test_split_brain)["needs"]) is not is_eventual
 
 
 def test_the_final_reads_repeat_until_all_nodes_have_the_write_and_once_more() -> None:

@@ -12,10 +12,10 @@ import pytest
 from click.testing import CliRunner
 
 from bench.commands.main import cli
-from bench.runs.runner import run_scenario
-from bench.runs.scenario_files import SCENARIOS
+from bench.scenarios import test_basics
 from faults.disk.file_system import why_unsuitable
 from faults.errors import UserError
+from tests.runs import run_test
 
 
 @pytest.fixture(params=[[], ["-o", "hard_remove"]], ids=["hides deleted files", "loses deleted files"])
@@ -49,9 +49,9 @@ def test_a_folder_that_renames_open_files_like_nfs_is_unsuitable(
 
 def test_only_live_runs_are_refused_on_fuse(fuse: Path) -> None:
     with pytest.raises(UserError, match=f"cannot keep the data of nodes in {fuse}: .*; set BENCH_RUNS to"):
-        run_scenario(SCENARIOS["three_nodes"], runs=fuse, world="live")
+        run_test(test_basics.test_three_nodes, fuse)
     assert not (fuse / "three_nodes").exists()
-    assert run_scenario(SCENARIOS["three_nodes"], runs=fuse, world="simulated").verdict.exit_status == 0
+    assert run_test(test_basics.test_three_nodes, fuse, world="simulated").verdict.exit_status == 0
 
 
 def test_doctor_reports_a_runs_folder_on_fuse(fuse: Path) -> None:

@@ -2,28 +2,28 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from typing import Any
 
 import pytest
 
 from bench.checkers.traces.rules import RULES
 from bench.checkers.traces.transitions import traces_follow_raft
+from bench.cluster import Cluster
 from bench.core.errors import ViolationError
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.timeline import (
     Record,
 )
 from bench.core.verdict import Finding, Verdict
-from bench.runs.manifest import RunKind
-from bench.runs.scenario_files import SCENARIOS
-from bench.runs.specs import spec_of
+from bench.scenarios import test_basics, test_extended
 from bench.search.cases import case_of
 from bench.simulated.backend import SimulatedCluster
 from faults.kinds import (
     ClockDrift,
     DiskLoss,
 )
+from tests.plans import plan
 from tests.unit.bench.cases import assert_recovered, play_with_ending
 from tests.unit.bench.records import active
 
@@ -370,12 +370,10 @@ def test_correct_nodes_follow_raft(seed: int) -> None:
     assert (finding.verdict, finding.details) == (Verdict.VALID, ()), finding.reason
 
 
-@pytest.mark.parametrize("name", ["kill_leader", "older_disk"])
-def test_scenarios_follow_raft(name: str) -> None:
-    scenario = SCENARIOS[name]
-    cluster = SimulatedCluster(spec_of(scenario, RunKind.SCENARIO, seed=1).manifest.plan)
-    with cluster:
-        scenario.play(cluster)
+@pytest.mark.parametrize("scenario", [test_basics.test_kill_leader, test_extended.test_older_disk])
+def test_scenarios_follow_raft(scenario: Callable[[Cluster], None]) -> None:
+    with SimulatedCluster(plan(3, seed=1, profile="low-latency")) as cluster:
+        scenario(cluster)
     assert traces_follow_raft(cluster.backend.evidence()).verdict is Verdict.VALID
 
 

@@ -10,9 +10,10 @@ from bench.control.dashboard import violations
 from bench.control.dashboard.violations import RunningChecks
 from bench.core.verdict import Verdict
 from bench.runs import case_file
-from bench.runs.runner import run_case, run_scenario
-from bench.runs.scenario_files import SCENARIOS
+from bench.runs.runner import run_case
+from bench.scenarios import test_basics
 from bench.scenarios.known_bugs import BUGS
+from tests.runs import run_test
 
 
 def test_a_new_process_finds_the_same_violation_which_stays(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -28,7 +29,7 @@ def test_a_new_process_finds_the_same_violation_which_stays(tmp_path: Path, monk
 
 
 def test_the_page_says_when_a_run_is_too_long_to_check(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    run = run_scenario(SCENARIOS["three_nodes"], runs=tmp_path, world="simulated", seed=7)
+    run = run_test(test_basics.test_three_nodes, tmp_path, world="simulated", seed=7)
     checks = RunningChecks(run.folder, run.stored.manifest.plan.system)
     assert checks.violation() is None
     monkeypatch.setattr(violations, "MAX_BYTES", 0)

@@ -12,11 +12,11 @@ from unittest.mock import Mock
 
 import pytest
 
+from bench.cluster.scenario import Requirements
 from bench.core.errors import UnsupportedError
 from bench.core.operations import Outcome, Request, Response
 from bench.runs.case_file import load
 from bench.runs.manifest import RunKind
-from bench.runs.scenario_files import SCENARIOS
 from bench.runs.specs import spec_of
 from bench.systems.described.http import DescribedConnection, build_request, parse_response
 from bench.systems.described.node import follow_version
@@ -198,7 +198,10 @@ def test_unfinished_or_deleted_version_is_installed_afresh(tmp_path: Path, monke
 def test_description_sets_the_smallest_cluster(tmp_path: Path, described: int, option: int | None, size: int) -> None:
     load_description(tmp_path, f"command = 'mydb'\nnodes = {described}")
     manifest = spec_of(
-        SCENARIOS["three_nodes"], RunKind.SCENARIO, system=SystemSpec.parse(str(tmp_path / "mydb.toml")), nodes=option
+        Requirements(name="test", nodes=3),
+        RunKind.TEST,
+        system=SystemSpec.parse(str(tmp_path / "mydb.toml")),
+        nodes=option,
     ).manifest
     assert len(manifest.plan.members) == size
 

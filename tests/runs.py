@@ -1,0 +1,65 @@
+"""Stored runs for tests that inspect a verdict, which the fixture `cluster` would turn into their own result."""
+
+from collections.abc import Callable
+from dataclasses import fields, replace
+from pathlib import Path
+from typing import Any
+
+from bench.cluster.scenario import Requirements
+from bench.core.case import Case, NodeSettings, PlannedRound, Rounds, Settings
+from bench.rounds import ROUNDS
+from bench.runs.manifest import RunKind
+from bench.runs.runner import OnFailure, Run, open_run, run_case
+from bench.runs.specs import spec_of
+from bench.systems.spec import SystemSpec
+from bench.workloads import default_workload
+
+ROUND_SETTINGS = Settings(
+    client_timeout_s=2.0, node=NodeSettings(snapshot_threshold=100, trailing_logs=20, snapshot_interval_s=0.3)
+).with_profile("low-latency")
+"""As in a search, compactions come soon, and clients give up soon."""
+ROUND_ATTEMPTS = 3
+"""A round can lose a race on a correct system, but rarely three times."""
+
+
+def run_test(
+    test: Callable[..., None],
+    runs: Path,
+    *,
+    system: str = "konsul",
+    limit_s: float | None = None,
+    on_failure: OnFailure | None = None,
+    **options: Any,
+) -> Run:
+    """Call `test` with a new cluster. `options` are those of `Requirements` and `spec_of`, and override its marker."""
+    options = {
+        "name": getattr(test, "__name__", "test").removeprefix("test_"),
+        "nodes": 3,
+        **marker_of(test),
+        **options,
+    }
+    required = {field.name: options.pop(field.name) for field in fields(Requirements) if field.name in options}
+    spec = spec_of(Requirements(**required), RunKind.TEST, system=SystemSpec.parse(system), **options)
+    with open_run(replace(spec, limit_s=limit_s or spec.limit_s), runs, on_failure) as session:
+        session.play(test)
+    return session.run
+
+
+def marker_of(test: Callable[..., None]) -> dict[str, Any]:
+    """Return the arguments of the function's `cluster` marker, if it has one."""
+    return next((mark.kwargs for mark in getattr(test, "pytestmark", ()) if mark.name == "cluster"), {})
+
+
+def run_round(name: str, runs: Path, *, world: str = "live", system: str = "konsul") -> Run:
+    """Run a case with one built-in round, and with further seeds while the round does not complete."""
+    definition = SystemSpec.parse(system).definition
+    nodes = len(definition.roles) or max(3, ROUNDS[name].minimum, definition.nodes)
+    settings = ROUND_SETTINGS.with_patience(definition.patience)
+    for seed in range(ROUND_ATTEMPTS):
+        body = Rounds(nodes=nodes, rounds=(PlannedRound(name, seed),))
+        case = Case(system=system, seed=seed, settings=settings, workload=default_workload(definition).name, body=body)
+        run = run_case(case, runs=runs, world=world, name=name)
+        missed = [ended.missed for ended in run.coverage.rounds if ended.missed]
+        if run.verdict.is_violation or not missed:
+            return run
+    raise AssertionError(f"{name} never completed: {missed}")
