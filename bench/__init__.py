@@ -24,3 +24,5 @@ __version__ = "0.1.0"
 
 PROGRAM = "raft-bench" if sys.argv and sys.argv[0].endswith("raft-bench") else "python -m bench"
 """The way the user started the bench, for suggested commands."""
+FUZZER = "python -m tools.fuzz_node"
+"""The command of the bundled node's fuzzer, which only a checkout of the repository has."""

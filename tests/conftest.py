@@ -39,7 +39,7 @@ def pytest_configure() -> None:
     # Many CI images disable the bytecode cache. Each interpreter that a test starts would compile the bench again.
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
     sys.dont_write_bytecode = False
-    gc.set_threshold(50_000)  # As in `explore`: simulations allocate much and leave few cycles.
+    gc.set_threshold(50_000)  # As in the fuzzer: simulations allocate much and leave few cycles.
 
 
 def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:

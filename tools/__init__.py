@@ -3,6 +3,7 @@
 Run one from the root of the repository, as in `python -m tools.calibrate --help`.
 
 * `references`: the pages of docs/reference that come from the code.
+* `fuzz_node`: the search for bugs of the bundled node, in the simulator.
 * `calibrate`: how soon `explore` finds the known problems of third-party systems.
 * `compare_speed`: the simulator's speed at two commits.
 * `time_sets_and_counters`, `time_transactions`: the time and memory that `check` needs for long histories.

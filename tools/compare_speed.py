@@ -1,4 +1,4 @@
-"""Compare how fast two commits explore: `python -m tools.compare_speed main HEAD`.
+"""Compare how fast two commits simulate: `python -m tools.compare_speed main HEAD`.
 
 The commits alternate, so that both see the same load on the machine. Exits with 1 if the second is more than 10%
 slower than the first. Uncommitted changes are not measured.
@@ -27,13 +27,13 @@ def export(commit: str, folder: Path) -> None:
 
 
 def speed(folder: Path, seeds: int) -> int:
-    """Explore with the code in the folder, and return virtual seconds per CPU second."""
-    command = [sys.executable, "-m", "bench", "explore", "--nodes", "5", "--seeds", str(seeds), "--jobs", "1"]
+    """Run the fuzzer with the code in the folder, and return virtual seconds per CPU second."""
+    command = [sys.executable, "-m", "tools.fuzz_node", "--nodes", "5", "--seeds", str(seeds), "--jobs", "1"]
     environment = {**os.environ, "PYTHONPATH": str(folder), "BENCH_RUNS": str(folder / "runs")}
     result = subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, check=False)
     figure = re.search(r"(\d+) times real time", result.stdout)
     if result.returncode or figure is None:
-        raise click.ClickException(f"explore failed or reported no speed:\n{result.stdout}{result.stderr}")
+        raise click.ClickException(f"the fuzzer failed or reported no speed:\n{result.stdout}{result.stderr}")
     return int(figure[1])
 
 

@@ -22,43 +22,41 @@ from bench.commands.options import (
     flaw_option,
     json_option,
     refuse,
-    world_for,
 )
 from bench.commands.output import console, print_lines
-from bench.commands.overview import overview_as_json, print_overview, replay_command
+from bench.commands.overview import overview_as_json, print_overview
 from bench.commands.progress import showing
 from bench.commands.replay import (
     follow,
     keep_case,
     keep_report,
-    prepare_world,
+    prepare_runner,
     print_case_result,
     set_aside_option,
-    with_real_processes,
 )
 from bench.commands.shrink import shrink_and_save
-from bench.commands.summary import result_text, summary_as_json, times_real_time, write_summary_page
+from bench.commands.summary import result_text, summary_as_json, write_summary_page
 from bench.core.verdict import Verdict, Visibility
 from bench.report import terminal
 from bench.round_engine.circumstances import CIRCUMSTANCES
 from bench.runs.scenario_files import known_rounds
 from bench.runs.store import CASE, SMALLEST
 from bench.search.case_result import CaseResult
-from bench.search.cases import SIMULATED_NODES, SearchSpace
+from bench.search.case_runner import CaseRunner
+from bench.search.cases import SearchSpace
 from bench.search.explore import Search
-from bench.search.reductions import size
+from bench.search.live_shrink import size
 from bench.search.seeds import count, ranges_of, select_seeds
 from bench.search.selection import CHECKSUM_ROUNDS, faults_left_out, select_rounds
-from bench.search.worlds import World
 from bench.systems.spec import DEFAULT_SYSTEM
 from faults.errors import UserError
 from faults.phrases import counted
 from faults.processes.signals import preserving_interrupt
 
 
-@click.command("explore", epilog=f"Example: {PROGRAM} explore --nodes 3 --flaw no_prev_check")
+@click.command("explore", epilog=f"Example: {PROGRAM} explore --flaw ack_on_append")
 @case_options
-@click.option("--nodes", type=click.IntRange(2, 9), help="The cluster size; by default 5 simulated, and 3 to 5 live.")
+@click.option("--nodes", type=click.IntRange(2, 9), help="The cluster size; by default 3 to 5.")
 @click.option("--seeds", default="1000", show_default=True, help="How many seeds (1000), or which (0-999 or 0,5,7-9).")
 @flaw_option
 @click.option(
@@ -71,7 +69,7 @@ from faults.processes.signals import preserving_interrupt
     "--rounds",
     default="",
     metavar="NAMES",
-    help="Live only: play only these rounds. A minus excludes one, or a circumstance. FILE.py adds your own.",
+    help="Play only these rounds. A minus excludes one, or a circumstance. FILE.py adds your own.",
 )
 @click.option("--for", "limit_ms", type=GoDuration(), help="Begin no case or round after this time, such as 10m.")
 @click.option("--keep-going", is_flag=True, help="Continue past INVALID. --dask implies this.")
@@ -79,7 +77,7 @@ from faults.processes.signals import preserving_interrupt
 @click.option("--resume", is_flag=True, help="Continue where the same command stopped, instead of starting anew.")
 @click.option("--dask", metavar="local|ADDRESS", help="Run the seeds on a Dask cluster.")
 @click.option("--no-shrink", is_flag=True, help="Report a failing case as it was found.")
-@click.option("--keep-all", is_flag=True, help="Live only: also keep the runs that pass.")
+@click.option("--keep-all", is_flag=True, help="Also keep the runs that pass.")
 @keep_option
 @click.option("--verbose", "-v", is_flag=True, help="Print every case, round and event, and all that was not tested.")
 @json_option
@@ -105,10 +103,9 @@ def explore_command(
 ) -> None:
     """Inject faults until a case is INVALID, and say what was tested.
 
-    Each seed gives one case: in the simulator a random schedule of faults, and on real processes many rounds on one
-    cluster under load. The search records each kind of CRASH and OUTAGE, and goes on. At its end it shrinks one case
-    of each kind of violation, and gives the next commands for it. The result fits on one screen, and names the changes
-    that would test most. A live search also writes a page with everything.
+    Each seed gives one case: many rounds on one cluster of real processes under load. The search records each kind of
+    CRASH and OUTAGE, and goes on. At its end it shrinks one case of each kind of violation, and gives the next commands
+    for it. The result fits on one screen, and names the changes that would test most. An HTML page has everything.
 
     With --keep, it then replays that case as `replay --keep` does.
 
@@ -118,12 +115,11 @@ def explore_command(
     if dask not in (None, "local"):
         refuse("is for this machine; a Dask cluster has its own workers", "--jobs")
     if keep:
-        options = with_real_processes(options)
         refuse("conflicts with --keep, which is interactive; leave it out", "--json")
-    space, world = _prepare(options, nodes, flaw, _names(faults), rounds)
+    space, runner = _prepare(options, nodes, flaw, _names(faults), rounds)
     search = Search(
         space,
-        replace(world, keep_all=keep_all),
+        replace(runner, keep_all=keep_all),
         selected,
         keep_going=keep_going or dask is not None,
         resume=resume,
@@ -135,7 +131,7 @@ def explore_command(
         _run(search, dask, limit_ms, shrinks=not no_shrink, verbose=verbose, wants_json=wants_json)
     if keep and search.result.kinds:
         case = search.smallest_case(search.result.kinds[0])
-        *_, last = keep_case(console(), replace(search.world, search=None), case)
+        *_, last = keep_case(console(), replace(search.runner, search=None), case)
         if not last.verdict.is_violation:
             print_lines(console(), "the violation did not recur, so no cluster was kept")
     sys.exit(search.result.verdict.exit_status)
@@ -143,29 +139,24 @@ def explore_command(
 
 def _prepare(
     options: CaseOptions, nodes: int | None, flaw: str | None, faults: list[str], rounds: str
-) -> tuple[SearchSpace, World]:
-    """Return the cases that the options select, and the world that runs them. Raises UserError."""
+) -> tuple[SearchSpace, CaseRunner]:
+    """Return the cases that the options select, and their runner. Raises UserError."""
     system = options.system or DEFAULT_SYSTEM
-    world_name = world_for(options.world, system)
-    if rounds and world_name != "live":
-        raise UserError("--rounds is for real processes; add --world live")
     space = SearchSpace(
-        nodes=nodes or SIMULATED_NODES,
         flaw=flaw,
         visibility=options.visibility or Visibility.WHITE_BOX,
         system=system,
         patience=options.patience or system.definition.patience or 1.0,
         disk=options.disk,
-        left_out=faults_left_out(faults, world_name),
+        left_out=faults_left_out(faults),
     )
     round_file, names = _file_and_names(rounds)
-    world = prepare_world(options, "explore", round_file)
-    if world_name == "live":
-        promised = faults + CHECKSUM_ROUNDS if system.definition.checksummed_files else faults
-        excluded = [name for name in CIRCUMSTANCES if f"-{name}" in names]
-        names = [name for name in names if not (name.startswith("-") and name[1:] in excluded)]
-        space = space.with_rounds(select_rounds(names, known_rounds(world.round_file), promised), nodes, excluded)
-    return space, world
+    runner = prepare_runner(options, "explore", round_file)
+    promised = faults + CHECKSUM_ROUNDS if system.definition.checksummed_files else faults
+    excluded = [name for name in CIRCUMSTANCES if f"-{name}" in names]
+    names = [name for name in names if not (name.startswith("-") and name[1:] in excluded)]
+    space = space.with_rounds(select_rounds(names, known_rounds(runner.round_file), promised), nodes, excluded)
+    return space, runner
 
 
 def _names(option: str) -> list[str]:
@@ -242,18 +233,13 @@ def _explore(out: Console, search: Search, dask: str | None, limit_s: float, *, 
 
 def _describe_progress(search: Search) -> str:
     findings = counted(len(search.found), "finding")
-    if search.space.rounds:
-        begun = search.activities.count_begun([spec.name for spec in search.space.rounds])
-        return f"exploring: {counted(begun, 'round')}, {findings}"
-    return f"exploring: {counted(count(search.done), 'schedule')}, {findings}"
+    begun = search.activities.count_begun([spec.name for spec in search.space.rounds])
+    return f"exploring: {counted(begun, 'round')}, {findings}"
 
 
 def _print_case(out: Console, search: Search, result: CaseResult, *, verbose: bool) -> None:
-    """Print every live case if `verbose`. Otherwise print only the first without a verdict: the setup may be wrong."""
-    if result.run is None:
-        if not result.is_decided:  # No stored run can say why.
-            print_lines(out, f"{result.finding.verdict:7} seed {result.case.seed}: {result.finding.reason}")
-    elif verbose or (not result.is_decided and result.run is search.totals.runs(decided=False)[0]):
+    """Print every case if `verbose`. Otherwise print only the first without a verdict: the setup may be wrong."""
+    if verbose or (not result.is_decided and result.run is search.totals.runs(decided=False)[0]):
         print_case_result(out, result)
 
 
@@ -262,19 +248,16 @@ def _announcement(search: Search, kind: str, after_s: float) -> str:
     if failure := search.result.failures.get(kind):
         verdict = failure.finding.verdict
         seed = failure.case.seed
-        name = kind if failure.is_live else terminal.kind_of(failure.finding)
     else:
         verdict = Verdict(search.proven[kind].verdict)
         seed = search.proven[kind].seed
-        name = kind
-    line = f"{verdict:8}found after {after_s:.0f} s by seed {seed}: {name}"
+    line = f"{verdict:8}found after {after_s:.0f} s by seed {seed}: {kind}"
     return line if verdict is Verdict.INVALID and not search.keep_going else f"{line}; going on"
 
 
 def _where_to_look(search: Search, kind: str) -> str:
     run = search.result.failures[kind].run
-    if run is None:
-        return f"replay: {replay_command(search.result, kind, search.world.round_file)}"
+    assert run is not None
     label = f"report of {kind}" if search.proven else "report"
     return f"{label}: {terminal.relative_path(run.stored.report)}"
 
@@ -284,7 +267,7 @@ def _shrink(out: Console, search: Search, kind: str, *, shrinks: bool) -> None:
     if search.result.failures[kind].is_shrunk:
         return
     if search.stored_failure(kind) is None:
-        if not (shrinks or search.world.IS_DETERMINISTIC):  # Live replays take too long for an explanation alone.
+        if not shrinks:  # Replays take too long for an explanation alone.
             return
         list(follow(out, search.replay(kind)))
     failure = search.stored_failure(kind)
@@ -294,19 +277,17 @@ def _shrink(out: Console, search: Search, kind: str, *, shrinks: bool) -> None:
     if shrinks and len(search.result.kinds) > 1:
         print_lines(out, f"shrinking {kind}")
     with preserving_interrupt():  # Ctrl-C saves the smallest case so far, and then ends the command.
-        smallest, replay = shrink_and_save(out, search.world, failure, None if shrinks else 0)
+        smallest, replay = shrink_and_save(out, search.runner, failure, None if shrinks else 0)
         search.keep_smallest(kind, replace(smallest, is_shrunk=shrinks), replay)
 
 
 def _print_result(out: Console, search: Search, seconds: float, *, verbose: bool, wants_json: bool) -> None:
-    page = write_summary_page(search, seconds) if search.space.rounds else None
+    page = write_summary_page(search, seconds)
     print_lines(out, result_text(search, seconds, page, verbose=verbose))
     if verbose:
-        print_overview(out, search.result, search.world.round_file)
+        print_overview(out, search.result, search.runner.round_file)
     if wants_json:
-        document = _as_json(search)
-        if page:
-            document |= {"summary": summary_as_json(search, seconds), "page": str(page)}
+        document = _as_json(search) | {"summary": summary_as_json(search, seconds), "page": str(page)}
         click.echo(json.dumps(document))
 
 
@@ -315,13 +296,11 @@ def _as_json(search: Search) -> dict[str, object]:
     failed = sorted(counting, key=lambda failure: failure.finding.verdict.rank)
     runs = list({failure.run.folder: failure.run for failure in failed if failure.run}.values())
     document: dict[str, object] = {
-        "schedules": count(search.done),
+        "cases": count(search.done),
         "not_checked": count(search.unknown),
         "done_earlier": count(search.done_earlier),
         "failed": [as_json(run) for run in runs],
     }
-    if search.totals.cpu_s:
-        document |= {"virtual_s": round(search.totals.virtual_s, 3), "times_real_time": times_real_time(search)}
     violation = None
     if runs:
         folder = runs[0].folder

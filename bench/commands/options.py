@@ -138,7 +138,6 @@ json_option = click.option("--json", "wants_json", is_flag=True, help="Print the
 class CaseOptions(NamedTuple):
     """The options of all commands that run cases. Those that the user has not given are None."""
 
-    world: str | None
     system: SystemSpec | None
     visibility: Visibility | None
     jobs: int | None
@@ -163,7 +162,6 @@ def case_options(function: Callable[..., None]) -> Callable[..., None]:
         click.option("--jobs", type=click.IntRange(1, 256), help=jobs),
         click.option("--black-box", "visibility", type=Visibility, flag_value=Visibility.BLACK_BOX, help=black_box),
         system_option,
-        world_option(None),
     ):
         command = option(command)
     return command

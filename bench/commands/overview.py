@@ -56,4 +56,4 @@ def replay_command(result: SearchResult, kind: str, round_file: Path | None) -> 
     """Return the command that replays the smallest case of this kind. `round_file` has the user's own rounds."""
     space = result.space
     file = result.case_file(runs_path(), kind)
-    return terminal.replay_command(file, space.world, space.system, space.visibility, round_file)
+    return terminal.replay_command(file, "live", space.system, space.visibility, round_file)

@@ -23,6 +23,7 @@ from bench.commands.options import (
     runs_folder,
     runs_path,
     world_for,
+    world_option,
 )
 from bench.commands.output import console, print_lines, write_report
 from bench.commands.prerequisites import fetch_programs
@@ -35,12 +36,12 @@ from bench.report.brief import brief, notable
 from bench.report.run_view import view_of
 from bench.runs import case_file
 from bench.runs.recurrence import Answer, Recurrence, with_repeat
-from bench.runs.runner import Run, run_scenario
+from bench.runs.runner import Run, run_case, run_scenario
 from bench.runs.scenario_files import select_scenarios
 from bench.runs.store import require_local_disk
 from bench.scenarios.known_bugs import BUGS, FINDINGS, THIRD_PARTY_BUGS
 from bench.search.case_result import CaseResult
-from bench.search.worlds import Live, Simulated, World
+from bench.search.case_runner import CaseRunner
 from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
 from faults.errors import UserError
 
@@ -55,6 +56,7 @@ set_aside_option = click.option(
 @click.command("replay", epilog=f"Example: {PROGRAM} replay case.json --world live --tries 10")
 @click.argument("source", metavar="CASE|RUN|BUG")
 @case_options
+@world_option(None)
 @click.option("--tries", type=click.IntRange(1), help="Live only: run it N times and count failures.")
 @keep_option
 @click.option("--keep-all", is_flag=True, help="Also keep the tries that pass, for comparison.")
@@ -80,7 +82,8 @@ def replay_command(options: CaseOptions, source: str, wants_json: bool, junit: P
     """
     replay = _Replay(console(stderr=wants_json), source, **choices)
     if replay.keep:
-        options = with_real_processes(options)
+        if replay.world == "simulated":
+            raise click.UsageError("--keep is for real processes; leave out --world")
         refuse("conflicts with --keep, which is interactive; leave it out", "--jobs", "--json", "--set-aside")
     elif (replay.tries or 1) == 1:
         refuse("is for several runs; add --tries", "--jobs")
@@ -112,6 +115,7 @@ class _Replay:
 
     out: Console
     source: str
+    world: str | None
     tries: int | None
     keep: bool
     keep_all: bool
@@ -133,18 +137,36 @@ class _Replay:
         case, name, options = find_case(str(bug.file) if bug else source, options, self.round_file)
         if self.repeat:
             case = with_repeat(case, self.repeat)
-        world = replace(prepare_world(options, source if bug else name, self.round_file), keep_all=self.keep_all)
+        needs_processes = self.keep or isinstance(case.body, Steps) or case.violation
+        default_world = "live" if needs_processes else None
+        if world_for(self.world or default_world, SystemSpec.parse(case.system)) == "simulated":
+            return self._simulate(case, name, options)
+        runner = replace(prepare_runner(options, source if bug else name, self.round_file), keep_all=self.keep_all)
         if self.keep:
-            return keep_case(self.out, world, case, tries)
-        if bug or world.IS_DETERMINISTIC or case.violation is None:
+            return keep_case(self.out, runner, case, tries)
+        if bug or case.violation is None:
             refuse("is for a live case that stores its violation; leave it out", "--set-aside")
-            return _try_case(self.out, world, case, tries)
+            return _try_case(self.out, runner, case, tries)
         if str(case.violation.situation) in self.set_aside:
             raise UserError(f"cannot set {case.violation.situation} aside: the case was kept for it; name only others")
         self.recurrence = Recurrence(case.violation, self.set_aside)
         if self.tries:
-            return map(self.recurrence.add, _try_case(self.out, world, case, tries))
-        return self.recurrence.settle(lambda: _try_once(self.out, world, case))
+            return map(self.recurrence.add, _try_case(self.out, runner, case, tries))
+        return self.recurrence.settle(lambda: _try_once(self.out, runner, case))
+
+    def _simulate(self, case: Case, name: str, options: CaseOptions) -> Iterator[Run]:
+        refuse("is for real processes; add --world live", "--tries", "--set-aside")
+        with showing(self.out, "replaying"):
+            run = run_case(
+                case,
+                runs=runs_folder(),
+                world="simulated",
+                name=name,
+                visibility=options.visibility or Visibility.WHITE_BOX,
+                round_file=Path(self.round_file).absolute() if self.round_file else None,
+            )
+        write_report(run.folder)
+        yield run
 
     def print_result(self, runs: list[Run], *, is_brief: bool) -> None:
         """Print the answer for the case's violation, if it has one. Unless `is_brief`, explain the worst run."""
@@ -168,52 +190,43 @@ class _Replay:
         return (Verdict.UNKNOWN if verdict is Verdict.SKIPPED else verdict).exit_status
 
 
-def _try_once(out: Console, world: World, case: Case) -> Run:
+def _try_once(out: Console, runner: CaseRunner, case: Case) -> Run:
     with showing(out, "replaying"):
-        result = world.run(case)
+        result = runner.run(case)
     print_case_result(console(stderr=True), result)
     keep_report(result)
     assert result.run is not None
     return result.run
 
 
-def _try_case(out: Console, world: World, case: Case, tries: int) -> Iterator[Run]:
+def _try_case(out: Console, runner: CaseRunner, case: Case, tries: int) -> Iterator[Run]:
     if tries == 1:
         with showing(out, "replaying"):
-            run = world.record(case)
+            run = runner.record(case)
         write_report(run.folder)
         yield run
-    elif world.IS_DETERMINISTIC:
-        raise UserError("--tries is for --world live: simulated runs are deterministic")
     else:
-        with world.workers() as workers:
-            for result in follow(out, workers.map(world.run, [case] * tries)):
+        with runner.workers() as workers:
+            for result in follow(out, workers.map(runner.run, [case] * tries)):
                 if result.run:
                     yield result.run
 
 
-def with_real_processes(options: CaseOptions) -> CaseOptions:
-    """Return the options for --keep. Raises a usage error for the simulator."""
-    if options.world == "simulated":
-        raise click.UsageError("--keep is for real processes; leave out --world")
-    return options._replace(world="live")
-
-
-def keep_case(out: Console, world: World, case: Case, tries: int = TRIES) -> Iterator[Run]:
+def keep_case(out: Console, runner: CaseRunner, case: Case, tries: int = TRIES) -> Iterator[Run]:
     """Play the case until it fails, and keep that cluster. Yield the run of each try."""
     print_lines(out, "replaying until the violation shows")
     keeper = Keeper()
-    for run in keeper.try_until_kept(partial(keeper.run, world.record, case), tries):
+    for run in keeper.try_until_kept(partial(keeper.run, runner.record, case), tries):
         write_report(run.folder)
         yield run
 
 
 def _try_scenario(file: Path, options: CaseOptions, tries: int, *, keep: bool) -> Iterator[Run]:
-    refuse("is not for a scenario; leave it out", "--repeat", "--jobs", "--rounds", "--black-box")
-    world = prepare_world(options, file.parent.name)
+    refuse("is not for a scenario; leave it out", "--repeat", "--jobs", "--rounds", "--black-box", "--world")
+    runner = prepare_runner(options, file.parent.name)
     run_options: dict[str, Any] = {"system": options.system, "patience": options.patience, "disk": options.disk}
     for scenario in select_scenarios([str(file)]):
-        play = partial(run_scenario, scenario, runs=world.runs, world=world.NAME, **run_options)
+        play = partial(run_scenario, scenario, runs=runner.runs, world="live", **run_options)
         print_lines(console(stderr=True), f"running on {options.system}")
         keeper = Keeper() if keep else None
         runs = keeper.try_until_kept(partial(keeper.run, play), tries) if keeper else (play() for _ in range(tries))
@@ -250,24 +263,19 @@ def find_case(source: str, options: CaseOptions, round_file: str | None) -> tupl
     case, name, visibility = case_file.find(source, options.system, runs_path())
     if round_file and not (isinstance(case.body, Rounds) and round_file.endswith(".py")):
         raise UserError("--rounds cannot choose the rounds of a case; pass only the FILE.py that defines them, if any")
-    if isinstance(case.body, Steps) or case.violation:
-        options = options._replace(world=options.world or "live")
     options = options._replace(system=SystemSpec.parse(case.system), visibility=options.visibility or visibility)
     return case.with_patience(options.patience).with_disk(options.disk), name, options
 
 
-def prepare_world(options: CaseOptions, name: str, round_file: str | None = None) -> World:
-    """Return the world for cases with these options, after fetching the programs that it needs. Raises UserError."""
+def prepare_runner(options: CaseOptions, name: str, round_file: str | None = None) -> CaseRunner:
+    """Return the runner for cases with these options, after fetching the programs that it needs. Raises UserError."""
     system = options.system or DEFAULT_SYSTEM
     visibility = options.visibility or Visibility.WHITE_BOX
-    world = world_for(options.world, system)
     runs = runs_folder().absolute()
     file = Path(round_file).absolute() if round_file else None
-    if world == "simulated":
-        return Simulated(runs, name, visibility, options.jobs, round_file=file)
     require_local_disk(runs)
     fetch_programs(system)
-    return Live(runs, name, visibility, options.jobs, round_file=file)
+    return CaseRunner(runs, name, visibility, options.jobs, round_file=file)
 
 
 def follow(out: Console, results: Iterable[CaseResult]) -> Iterator[CaseResult]:
@@ -280,10 +288,9 @@ def follow(out: Console, results: Iterable[CaseResult]) -> Iterator[CaseResult]:
 
 
 def print_case_result(out: Console, result: CaseResult) -> None:
-    """Print a line for a live run."""
+    """Print a line for the result's run."""
     run = result.run
-    if run is None or run.digest is not None:
-        return
+    assert run is not None
     played = run.as_played(result.case).body.size
     if result.violation:
         played += f": {terminal.kind_of(result.finding)}"

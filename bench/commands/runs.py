@@ -113,7 +113,7 @@ def _print_test(run: StoredRun) -> None:
     if is_found and not kept_test.tried_case(run):
         if shrink := terminal.own_shrink_command(run):
             raise UserError(f"the case of {run.id} has not been tried yet; if you trust it, first run: {shrink}")
-        options = CaseOptions(*[None] * len(CaseOptions._fields))._replace(world="live")
+        options = CaseOptions(*[None] * len(CaseOptions._fields))
         shrink_source(errors, options, str(run.folder))
     with errors.status("reading"):
         test = kept_test.as_test(run)

@@ -8,11 +8,11 @@ from pathlib import Path
 import click
 from rich.console import Console
 
-from bench import PROGRAM
+from bench import FUZZER, PROGRAM
 from bench.commands.options import CaseOptions, GoDuration, case_options, runs_path
 from bench.commands.output import console, print_lines, write_report
 from bench.commands.progress import showing
-from bench.commands.replay import find_case, follow, prepare_world, print_run, round_file_option
+from bench.commands.replay import find_case, follow, prepare_runner, print_run, round_file_option
 from bench.core.case import Case
 from bench.core.expected import limits_outages
 from bench.core.schedule import Schedule
@@ -21,16 +21,16 @@ from bench.ending.ending import EndingMode
 from bench.report import terminal
 from bench.runs import store
 from bench.runs.recurrence import find_in, with_rate
-from bench.search import worlds
+from bench.search import case_runner
 from bench.search.case_result import CaseResult
-from bench.search.live_shrink import fallbacks
-from bench.search.reductions import size
-from bench.search.shrink import ShrinkProgress
-from bench.search.worlds import Live, World
+from bench.search.case_runner import CaseRunner
+from bench.search.live_shrink import ShrinkProgress, fallbacks
 from bench.systems.spec import SystemSpec
 from faults.errors import UserError
 from faults.phrases import counted, listed
 
+SHRINK_S = 180.0
+"""The default time limit for shrinking."""
 RELIABLE = 0.5
 """The share of its replays in which a smaller case must fail."""
 
@@ -39,15 +39,13 @@ RELIABLE = 0.5
 @click.argument("source", metavar="CASE|RUN")
 @case_options
 @round_file_option
-@click.option(
-    "--for", "limit_ms", type=GoDuration(), help="Time limit, and again for the replays; by default 1m, or 3m live."
-)
+@click.option("--for", "limit_ms", type=GoDuration(), help="Time limit, and again for the replays; by default 3m.")
 def shrink_command(options: CaseOptions, source: str, round_file: str | None, limit_ms: int | None) -> None:
-    """Reduce a failing case to the faults that cause the failure.
+    """Reduce a failing case to the faults that cause the failure, on real processes.
 
     Rounds, steps, faults, nodes, clients and settings are removed while the case fails in the same way. A round becomes
     plain steps if those fail too. Each smaller case is saved at once, and Ctrl-C ends the search with the smallest so
-    far. A live case is then replayed, and stores how often it failed.
+    far. The case is then replayed, and stores how often it failed.
 
     CASE is a file; RUN is an ID from `runs`, a run's folder, or `last`.
     """
@@ -64,16 +62,19 @@ def shrink_source(
 ) -> tuple[CaseResult, str]:
     """Do what `shrink_and_save` does for a case's file or a run. Raises UserError if that does not fail."""
     case, name, options = find_case(source, options, round_file)
-    world = prepare_world(options, name, round_file)
-    failed = _stored_failure(source, case) if isinstance(world, Live) else None
+    if isinstance(case.body, Schedule):
+        advice = f"remove faults from its file by hand, or for the bundled node use: {FUZZER} CASE --shrink"
+        raise UserError(f"cannot shrink {source}: it has a schedule, and no rounds or steps; {advice}")
+    runner = prepare_runner(options, name, round_file)
+    failed = _stored_failure(source, case)
     if failed is None:
-        *_, last = follow(out, world.reproduce(case))
+        *_, last = follow(out, runner.reproduce(case))
         kept = case.violation
-        failed = last.find_repeat_of(kept) if kept and last.is_live else last
+        failed = last.find_repeat_of(kept) if kept else last
         if failed is None or not failed.violation:
             problem = f"{kept.situation} did not recur" if kept else f"the case is {last.finding.verdict}"
             raise UserError(f"nothing to shrink: {problem}; see: {PROGRAM} replay")
-    return shrink_and_save(out, world, failed, limit_ms)
+    return shrink_and_save(out, runner, failed, limit_ms)
 
 
 def _stored_failure(source: str, case: Case) -> CaseResult | None:
@@ -88,8 +89,10 @@ def _stored_failure(source: str, case: Case) -> CaseResult | None:
     return result.find_repeat_of(case.violation) if case.violation else next(iter(result.by_kind()), None)
 
 
-def shrink_and_save(out: Console, world: World, failed: CaseResult, limit_ms: int | None) -> tuple[CaseResult, str]:
-    """Shrink the case of a stored run for `limit_ms` or the world's default, and save the smallest beside that run.
+def shrink_and_save(
+    out: Console, runner: CaseRunner, failed: CaseResult, limit_ms: int | None
+) -> tuple[CaseResult, str]:
+    """Shrink the case of a stored run for `limit_ms` or `SHRINK_S`, and save the smallest beside that run.
 
     Return the result of the smallest case with a stored run, and the command that replays it.
     """
@@ -98,36 +101,37 @@ def shrink_and_save(out: Console, world: World, failed: CaseResult, limit_ms: in
     file = stored.folder / store.SMALLEST
     if failed.finding != failed.run.decisive:  # A run can have several kinds of violation.
         file = file.with_stem(f"{file.stem}-{failed.run.findings.index(failed.finding)}")
-    limit_s = world.SHRINK_S if limit_ms is None else limit_ms / 1000
+    limit_s = SHRINK_S if limit_ms is None else limit_ms / 1000
     store.write_atomically(file, failed.case.to_json())
     smallest = failed
     if limit_s:
-        world = _with_ending_for(failed, world)
-        progress = _shrink(out, world, failed, file, limit_s)
-        smallest = _most_reliable(out, world, progress, limit_s) if isinstance(world, Live) else progress.smallest
+        runner = _with_ending_for(failed, runner)
+        progress = _shrink(out, runner, failed, file, limit_s)
+        smallest = _most_reliable(out, runner, progress, limit_s)
         store.write_atomically(file, smallest.case.to_json())
-    run = smallest.run or world.record(smallest.case)
+    run = smallest.run
+    assert run is not None
     if smallest.case.violation and run is not failed.run:  # So that the ID of that run stands for the smallest case.
         store.write_atomically(run.folder / store.CASE, smallest.case.to_json())
     write_report(run.folder)
-    return replace(smallest, run=run), terminal.replay_command_for(file, stored.manifest)
+    return smallest, terminal.replay_command_for(file, stored.manifest)
 
 
-def _with_ending_for(failed: CaseResult, world: World) -> World:
+def _with_ending_for(failed: CaseResult, runner: CaseRunner) -> CaseRunner:
     """Skip the steps that only find out what ends a stall, unless an outage's length decides whether it is expected."""
-    if not (isinstance(world, Live) and failed.finding.verdict in (Verdict.OUTAGE, Verdict.CRASH)):
-        return world
+    if failed.finding.verdict not in (Verdict.OUTAGE, Verdict.CRASH):
+        return runner
     expected = SystemSpec.parse(failed.case.system).definition.expected
-    return world if limits_outages(expected) else replace(world, ending=EndingMode.QUICK)
+    return runner if limits_outages(expected) else replace(runner, ending=EndingMode.QUICK)
 
 
-def _shrink(out: Console, world: World, failed: CaseResult, file: Path, limit_s: float) -> ShrinkProgress:
+def _shrink(out: Console, runner: CaseRunner, failed: CaseResult, file: Path, limit_s: float) -> ShrinkProgress:
     """Shrink until the time limit or Ctrl-C, and write each smaller case to the file."""
     found = _describe_size(failed.case)
     best = ShrinkProgress(failed)
     with (
         suppress(KeyboardInterrupt),
-        closing(world.shrink(failed)) as steps,
+        closing(runner.shrink(failed)) as steps,
         showing(out, f"shrinking: {found}", limit_s) as progress,
     ):
         progress.detail = "Ctrl-C keeps the smallest case so far"
@@ -144,14 +148,14 @@ def _shrink(out: Console, world: World, failed: CaseResult, file: Path, limit_s:
     return best
 
 
-def _most_reliable(out: Console, world: Live, progress: ShrinkProgress, limit_s: float) -> CaseResult:
+def _most_reliable(out: Console, runner: CaseRunner, progress: ShrinkProgress, limit_s: float) -> CaseResult:
     """Return the smallest case that fails in half of its replays, or else the one that fails most, with its rate."""
     measured: list[CaseResult] = []
     with suppress(KeyboardInterrupt):
         candidates = fallbacks(progress)
         for candidate in candidates:
             is_last = candidate is candidates[-1]
-            measured.append(_measured(out, world, candidate, limit_s, may_give_up=not is_last))
+            measured.append(_measured(out, runner, candidate, limit_s, may_give_up=not is_last))
             if is_last or _rate(measured[-1]) >= RELIABLE:
                 break
             print_lines(out, f"the case of {_describe_rate(measured[-1])}; going back to a larger one")
@@ -176,13 +180,13 @@ def _describe_rate(measured: CaseResult) -> str:
     return f"{measured.case.body.size}, failed again in {violation.shown} of {counted(violation.tries, 'replay')}"
 
 
-def _measured(out: Console, world: Live, failed: CaseResult, limit_s: float, *, may_give_up: bool) -> CaseResult:
+def _measured(out: Console, runner: CaseRunner, failed: CaseResult, limit_s: float, *, may_give_up: bool) -> CaseResult:
     """Replay a case for up to about `limit_s`, and return one of its failures with the rate in its case."""
     wanted = failed.wanted
     case = failed.case.kept_for(wanted)
     runs = []
     shown = 0
-    with closing(world.replays(case)) as results, showing(out, "replaying the smallest case", limit_s) as progress:
+    with closing(runner.replays(case)) as results, showing(out, "replaying the smallest case", limit_s) as progress:
         for result in results:
             assert result.run is not None
             runs.append(result.run)
@@ -190,16 +194,12 @@ def _measured(out: Console, world: Live, failed: CaseResult, limit_s: float, *, 
                 failed = replace(result, finding=finding, other_violations=())
                 shown += 1
             progress.done = f"replaying the smallest case: {shown} of {len(runs)} failed"
-            progress.share = len(runs) / worlds.RATE_TRIES
-            is_hopeless = may_give_up and len(runs) - shown > (1 - RELIABLE) * worlds.RATE_TRIES
+            progress.share = len(runs) / case_runner.RATE_TRIES
+            is_hopeless = may_give_up and len(runs) - shown > (1 - RELIABLE) * case_runner.RATE_TRIES
             if is_hopeless or time.monotonic() > progress.deadline_s:
                 break
     return replace(failed, case=with_rate(case, runs))
 
 
 def _describe_size(case: Case) -> str:
-    body = case.body
-    nodes = counted(len(body.names.nodes), "node")
-    if isinstance(body, Schedule):
-        return f"{body.size} in {body.length_s:g} s on {nodes} and {counted(size(case).clients, 'client')}"
-    return f"{body.size} on {nodes}"
+    return f"{case.body.size} on {counted(len(case.body.names.nodes), 'node')}"

@@ -1,4 +1,4 @@
-"""The result of a search as text for one screen, and the whole summary of a live one as an HTML page and as JSON.
+"""The result of a search as text for one screen, and its whole summary as an HTML page and as JSON.
 
 Its verdict, violations, and untested faults and rounds are those of the whole search. The rest counts only the cases of
 this command.
@@ -25,7 +25,7 @@ from bench.report.run_view import view_of
 from bench.runs.store import write_atomically
 from bench.search.case_result import CaseResult
 from bench.search.explore import Search
-from bench.search.seeds import count, format_ranges
+from bench.search.seeds import count
 from bench.search.summary import (
     STAND_IN,
     best_changes,
@@ -45,11 +45,10 @@ INDENT = " " * 8
 """The width of the column of verdicts."""
 
 
-def result_text(search: Search, seconds: float, page: Path | None, *, verbose: bool = False) -> str:
+def result_text(search: Search, seconds: float, page: Path, *, verbose: bool = False) -> str:
     """Return each kind of violation, and then the summary. The worst violation gets the rows that the rest leaves."""
-    summary = summary_text(search, seconds, verbose=verbose) if search.space.rounds else _simulated_totals(search)
-    if page:
-        summary += f"\nsummary: {terminal.relative_path(page)}"
+    summary = summary_text(search, seconds, verbose=verbose)
+    summary += f"\nsummary: {terminal.relative_path(page)}"
     if not search.result.kinds:
         return summary
     worst, *others = search.result.kinds
@@ -61,7 +60,7 @@ def result_text(search: Search, seconds: float, page: Path | None, *, verbose: b
 
 
 def summary_text(search: Search, seconds: float, *, verbose: bool = False) -> str:
-    """Return the totals of a live search and the best changes. With `verbose`, add every round and every gap."""
+    """Return the totals of a search and the best changes. With `verbose`, add every round and every gap."""
     headline, *totals = _totals(search, seconds, is_whole=verbose)
     lines = [f"{search.result.verdict:8}{headline}"]
     lines += [INDENT + line for line in totals]
@@ -82,39 +81,19 @@ def summary_text(search: Search, seconds: float, *, verbose: bool = False) -> st
     return "\n".join(lines)
 
 
-def _simulated_totals(search: Search) -> str:
-    result = search.result
-    lines = [f"{result.verdict:8}{counted(count(result.done), 'schedule')} of {search.space.nodes} nodes"]
-    if result.unknown:
-        lines[0] += f"; no verdict for seeds {format_ranges(result.unknown)}"
-    lines += [INDENT + line for line in result.describe_set_aside()]
-    if search.has_only_earlier_cases:
-        lines.append(INDENT + _describe_earlier_result(search))
-    if result.why_unknown:
-        lines.append(INDENT + result.why_unknown)
-    if search.totals.cpu_s:
-        speed = f"{times_real_time(search)} times real time on each core"
-        lines.append(f"{INDENT}{search.totals.virtual_s:.0f} s of virtual time, {speed}")
-    return "\n".join(lines)
-
-
 def _describe_earlier_result(search: Search) -> str:
     cases = counted(count(search.done_earlier), "case")
-    folder = terminal.relative_path(search.result.file(search.world.runs).parent)
+    folder = terminal.relative_path(search.result.file(search.runner.runs).parent)
     return f"no case ran now: this is the result of {cases} of an identical search; to run it again, delete {folder}"
-
-
-def times_real_time(search: Search) -> int:
-    return round(search.totals.virtual_s / search.totals.cpu_s)
 
 
 def write_summary_page(search: Search, seconds: float) -> Path:
     """Write the page into the folder of the search's runs, and return its path. Raises OSError."""
-    folder = search.world.runs / search.world.name
+    folder = search.runner.runs / search.runner.name
     violations = []
     for kind in search.result.kinds:
         failure = search.result.failures[kind]
-        target = _report_of(failure) or search.result.case_file(search.world.runs, kind)
+        target = _report_of(failure) or search.result.case_file(search.runner.runs, kind)
         link = urllib.parse.quote(os.path.relpath(target, folder))
         violations.append((kind, _with_occurrences(search, kind), link, _replay_command(search, kind)))
     page = template("search.html").render(
@@ -190,10 +169,8 @@ def _describe_violation(search: Search, kind: str, rows: float) -> list[str]:
     """Return the violation with evidence for `rows`. With 0, or without a run, return only its notes and commands."""
     run = search.result.failures[kind].run
     replay = _replay_command(search, kind)
-    commands = []
-    if search.space.rounds:
-        commands += terminal.as_test_lines(run.stored, search.result.failures[kind].case) if run else []
-        commands.append(f"set aside: --set-aside {shlex.quote(kind)}")
+    commands = terminal.as_test_lines(run.stored, search.result.failures[kind].case) if run else []
+    commands.append(f"set aside: --set-aside {shlex.quote(kind)}")
     has_report = run is not None and run.stored.report.exists()  # A run without one cannot be explained either.
     if run and has_report and rows:
         finding = _with_occurrences(search, kind, names_round=False)
@@ -224,7 +201,7 @@ def _replay_command(search: Search, kind: str) -> str:
         return search.replay_commands[kind]
     if run := search.result.failures[kind].run:
         return terminal.repeat_command(run.stored)
-    return replay_command(search.result, kind, search.world.round_file)
+    return replay_command(search.result, kind, search.runner.round_file)
 
 
 def _report_of(failure: CaseResult) -> str:

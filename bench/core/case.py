@@ -299,7 +299,9 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, tag_field="version", tag=V
     def schedule(self) -> Schedule:
         """The body, for code that works only on schedules. Raises UserError for another kind."""
         if not isinstance(self.body, Schedule):
-            raise UserError(f"cannot use a case of {self.body.ENTRY}s as a schedule; add --world live")
+            raise UserError(
+                f"cannot use a case of {self.body.ENTRY}s as a schedule; shrink it with the bench's command `shrink`"
+            )
         return self.body
 
     @property

@@ -18,6 +18,7 @@ from markupsafe import Markup
 from bench.analysis import periods
 from bench.checkers.traces import transitions
 from bench.checkers.traces.rules import BY_NAME
+from bench.core.case import Rounds
 from bench.core.timeline import RoundEnded
 from bench.core.verdict import (
     Finding,
@@ -114,9 +115,8 @@ def _next_commands(view: RunView, attached: Path | None) -> Iterator[tuple[str, 
         yield "to check the run", terminal.command("check", run.folder)
     if view.has_steps:
         yield "to keep it as a test", terminal.command("show", run.folder, "--as-test")
-    elif attached is not None and first_violation(view.findings):
-        options = terminal.world_options(manifest.world, manifest.system)
-        yield "to shrink the case", terminal.command("shrink", attached, *options)
+    elif attached and view.case and isinstance(view.case.body, Rounds) and first_violation(view.findings):
+        yield "to shrink the case", terminal.shrink_command_for(attached, manifest)
 
 
 def _finding_view(finding: Finding, view: RunView) -> FindingView:

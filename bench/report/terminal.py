@@ -288,25 +288,31 @@ def _run_command(manifest: Manifest) -> str:
 
 def replay_command_for(file: Path, manifest: Manifest) -> str:
     """Return the command that replays the case with the manifest's world, system and visibility."""
-    round_file = relative_path(Path(manifest.file)) if manifest.file else None
-    return replay_command(file, manifest.world, manifest.system, manifest.visibility, round_file)
+    return replay_command(file, manifest.world, manifest.system, manifest.visibility, _round_file(manifest))
 
 
-def world_options(world: str, system: SystemSpec) -> list[str]:
-    """Return the options of `replay` and `shrink` that select this world and system."""
-    if system != DEFAULT_SYSTEM:
-        return ["--system", str(system)]
-    return ["--world", "live"] if world == "live" else []
+def shrink_command_for(file: Path, manifest: Manifest) -> str:
+    """Return the command that shrinks the case with the manifest's system and visibility."""
+    return command("shrink", file, *_case_options(manifest.system, manifest.visibility, _round_file(manifest)))
 
 
 def replay_command(file: Path, world: str, system: SystemSpec, visibility: Visibility, round_file: Path | None) -> str:
     """Return the command that replays the case. `round_file` has the user's own rounds."""
-    options = world_options(world, system)
+    options = ["--world", "live"] if world == "live" and system == DEFAULT_SYSTEM else []
+    return command("replay", file, *options, *_case_options(system, visibility, round_file))
+
+
+def _round_file(manifest: Manifest) -> Path | None:
+    return relative_path(Path(manifest.file)) if manifest.file else None
+
+
+def _case_options(system: SystemSpec, visibility: Visibility, round_file: Path | None) -> list[str]:
+    options = [] if system == DEFAULT_SYSTEM else ["--system", str(system)]
     if round_file:
         options += ["--rounds", str(round_file)]
     if visibility is Visibility.BLACK_BOX and system == DEFAULT_SYSTEM:  # Other systems have only this visibility.
         options.append("--black-box")
-    return command("replay", file, *options)
+    return options
 
 
 def command(name: str, file: Path, *options: str) -> str:
@@ -330,7 +336,7 @@ def own_shrink_command(run: StoredRun) -> str:
     """Return the command that shrinks a run with the user's own code, or "". A run must not choose the code itself."""
     if not run.manifest.file and run.manifest.system.is_shipped:
         return ""
-    return repeat_command(run).replace(" replay ", " shrink ", 1)
+    return shrink_command_for(run.folder / CASE, run.manifest)
 
 
 def relative_path(path: Path) -> Path:

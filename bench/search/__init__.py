@@ -1,11 +1,11 @@
 """The search for failing cases: seed -> random case -> violation -> minimal case.
 
-* `cases` generates the case of each seed: a random schedule in the simulator, and rounds on real processes.
+* `cases` generates the case of each seed: rounds on one cluster of real processes.
   `selection` chooses the rounds that apply, and `order` the one that a case plays next.
-* `worlds` runs one case, simulated or live, and returns its `case_result`.
+* `case_runner` runs one case, and returns its `case_result`.
 * `explore` runs many `seeds` on many workers, and adds each case to the `search_result`, which is stored for --resume.
   `progress` follows one command's cases, by their events and their results.
-  `summary` says what a live search has tested, and `changes` ranks the ways to test more.
-* `pool` and `dask_cluster` start the workers, and `load` chooses their number. `remote` runs live cases elsewhere.
-* `shrink` tries the smaller cases that `reductions` proposes.
+  `summary` says what a search has tested, and `changes` ranks the ways to test more.
+* `pool` and `dask_cluster` start the workers, and `load` chooses their number. `remote` runs cases elsewhere.
+* `live_shrink` reduces a case that has failed.
 """

@@ -1,8 +1,7 @@
-"""The result of one case, simulated or live."""
+"""The result of one case."""
 
 from __future__ import annotations
 
-import time
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field, replace
 
@@ -10,19 +9,17 @@ from bench import PROGRAM
 from bench.checkers.fault_coverage import coverage_of
 from bench.core.case import Case
 from bench.core.coverage import Coverage
-from bench.core.verdict import Finding, Fingerprint, Verdict, Visibility, by_precedence, distinct_violations
+from bench.core.verdict import Finding, Verdict, distinct_violations
 from bench.core.violation import KeptViolation
-from bench.runs.checking import CRASHED
 from bench.runs.recurrence import distinct_situations, kept_violation, similar_findings, situation
-from bench.runs.runner import Run, open_run
-from bench.runs.specs import prepare_case
+from bench.runs.runner import Run
 from bench.runs.store import StoredRun
 from faults.errors import UserError
 
 
 @dataclass(frozen=True)
 class CaseResult:
-    """A case and the result of running it once, either in memory or as a stored `run`."""
+    """A case and the result of running it once."""
 
     case: Case
     finding: Finding
@@ -30,19 +27,12 @@ class CaseResult:
     other_violations: tuple[Finding, ...] = ()
     """The first violation of each further kind."""
     is_shrunk: bool = False
-
-    # Only for a stored run
     run: Run | None = None
+    """None for a failure that an earlier command has stored."""
     set_aside: tuple[str, ...] = ()
     """The names of the violations that its search has set aside."""
     files: Mapping[str, bytes] = field(default_factory=dict)
     """The files of `run`, on their way from another machine."""
-
-    # Only for a run in memory
-    digest: str | None = None
-    """A digest of all simulated events; a replay gives the same one."""
-    virtual_s: float = 0.0
-    cpu_s: float = field(default=0.0, compare=False)
 
     @classmethod
     def of(cls, case: Case, run: Run) -> CaseResult:
@@ -70,21 +60,13 @@ class CaseResult:
         return self.finding.verdict not in (Verdict.UNKNOWN, Verdict.SKIPPED)
 
     @property
-    def fingerprint(self) -> Fingerprint | None:
-        return self.violation.fingerprint if self.violation else None
-
-    @property
-    def is_live(self) -> bool:
-        return self.run is not None and self.run.digest is None
-
-    @property
     def kind(self) -> str:
-        """The name under which a search files the violation: its situation, or in the simulator its fingerprint."""
-        return str(situation(self.finding) if self.is_live else self.finding.fingerprint)
+        """The name under which a search files the violation: its situation."""
+        return str(situation(self.finding))
 
     def beside(self, set_aside: Collection[str]) -> CaseResult:
-        """Return a live result with a violation for each situation. One that is set aside then hides no other."""
-        if not (self.run and self.is_live and self.violation):
+        """Return the result with a violation for each situation. One that is set aside then hides no other."""
+        if not (self.run and self.violation):
             return self
         first, *others = distinct_situations(self.run.findings, set_aside)
         return replace(self, finding=first, other_violations=tuple(others), set_aside=tuple(set_aside))
@@ -94,9 +76,9 @@ class CaseResult:
         return [self._only(violation) for violation in (self.violation, *self.other_violations) if violation]
 
     def _only(self, violation: Finding) -> CaseResult:
-        """Return the result with this violation alone. A live case is then kept for that."""
+        """Return the result with this violation alone. Its case is then kept for that."""
         case = self.case
-        if self.run and self.is_live:
+        if self.run:
             case = case.kept_for(kept_violation(violation, self.run.coverage, self.set_aside))
         return replace(self, case=case, finding=violation, other_violations=())
 
@@ -111,30 +93,8 @@ class CaseResult:
 
     @property
     def wanted(self) -> KeptViolation:
-        """The violation of this failure, as further live runs look for it."""
+        """The violation of this failure, as further runs look for it."""
         return kept_violation(self.finding, self.run.coverage if self.run else Coverage(), self.set_aside)
 
 
 RunCase = Callable[[Case], CaseResult]
-
-
-def simulate(case: Case, visibility: Visibility = Visibility.WHITE_BOX) -> CaseResult:
-    """Simulate the case in memory. Raises LookupError for an unknown flaw, and RuntimeError for a bug of the bench."""
-    began_s = time.process_time()
-    spec, test = prepare_case(case, world="simulated", visibility=visibility)
-    with open_run(spec, runs=None) as session:
-        session.play(test)
-    for finding in session.findings:
-        if finding.rule == CRASHED:  # No stored run would keep the traceback.
-            raise RuntimeError("\n".join((f"cannot simulate seed {case.seed}:", *finding.details, finding.reason)))
-    cluster = session.simulated_cluster
-    findings = by_precedence(session.findings)
-    violations = distinct_violations(findings)
-    return CaseResult(
-        case,
-        findings[0],
-        other_violations=tuple(violations[1:]),
-        digest=cluster.backend.world.run_digest.digest(),
-        virtual_s=cluster.now_s,
-        cpu_s=time.process_time() - began_s,
-    )

@@ -6,15 +6,12 @@ import random
 from collections.abc import Collection, Iterable, Sequence
 from typing import Any, NamedTuple
 
-import msgspec
-
 from bench.core.case import Case, LoadSize, NodeSettings, Rounds, Settings
 from bench.core.verdict import Visibility
 from bench.live.capabilities import unsupported_here, why_unsupported_here
 from bench.round_engine.circumstances import CIRCUMSTANCES
 from bench.rounds import Round
 from bench.runs.scenario_files import check_unsupported
-from bench.scenarios.random_schedules import generate
 from bench.search.order import plan_rounds
 from bench.search.selection import RoundSpec, fitting
 from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
@@ -23,26 +20,8 @@ from faults.disk.data_loss import DiskModel
 from faults.errors import UserError
 from faults.phrases import counted
 
-LENGTHS_S = (9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 24.0)
-"""Most schedules are short; some are long (`bench.scenarios.random_schedules.LONG_S`)."""
-WORKLOAD_WEIGHTS = (
-    ("mixed", 6),
-    ("register", 3),
-    ("batches", 2),
-    ("append", 2),
-    ("counter", 1),
-    ("set", 1),
-    ("keys", 1),
-)
-"""Workloads and their weights."""
-RATES_PER_S = (None, None, 2.0, 10.0)
-"""Choices for `Schedule.rate_per_s`."""
-RETRY_PROBABILITY = 0.75
-"""The share of cases with `Schedule.retries`. The others leave the outcome of a failed request unknown."""
-SIMULATED_NODES = 5
-"""The default size of a simulated cluster."""
 SIZES = (3, 3, 5, 3, 3, 4, 3)
-"""The sizes of live clusters, which seeds take in turn."""
+"""The sizes of clusters, which seeds take in turn."""
 FULL_DISK_EVERY = 4
 """A disk that can fill up slows every write. So few clusters have one, and those have the smallest size.
 
@@ -55,16 +34,15 @@ VALUE_BYTES = (0, 600, 5000)
 
 
 class SearchSpace(NamedTuple):
-    """The parameters for generating and checking cases. With `rounds`, they are cases for real processes."""
+    """The parameters for generating and checking cases. `with_rounds` completes them."""
 
-    nodes: int = SIMULATED_NODES
     flaw: str | None = None
     visibility: Visibility = Visibility.WHITE_BOX
     without: frozenset[str] = frozenset()
     """Capabilities that cases must not require (`bench.core.capabilities`)."""
     system: SystemSpec = DEFAULT_SYSTEM
     patience: float = 1.0
-    """The factor for deadlines. It also stretches schedules, so that faults outlast a slow failover."""
+    """The factor for deadlines."""
     disk: DiskModel | None = None
     left_out: frozenset[str] = frozenset()
     """The faults that the user has excluded."""
@@ -76,14 +54,10 @@ class SearchSpace(NamedTuple):
     settings: tuple[str, ...] = ()
     """The fields of `NodeSettings` that affect the system."""
 
-    @property
-    def world(self) -> str:
-        return "live" if self.rounds else "simulated"
-
     def with_rounds(
         self, rounds: Iterable[Round], nodes: int | None = None, excluded: Collection[str] = ()
     ) -> SearchSpace:
-        """Return the live cases with the rounds and circumstances that the system supports here. Raises UserError.
+        """Return the cases with the rounds and circumstances that the system supports here. Raises UserError.
 
         The circumstances that are `excluded` are left out too.
         """
@@ -134,17 +108,6 @@ class SearchSpace(NamedTuple):
             why += ", and a round for a cluster without data must declare needs_writes=False"
         return f"{why}; {advice}"
 
-    def case_of(self, seed: int) -> Case:
-        if self.rounds:
-            case = self._live_case(seed)
-        else:
-            case = case_of(seed, self.nodes, self.flaw)
-            schedule = case.schedule.without(self.without | self.left_out)
-            if self.patience != 1:
-                schedule = schedule.stretched(self.patience)
-            case = msgspec.structs.replace(case, body=schedule)
-        return case.with_patience(self.patience).with_disk(self.disk)
-
     def _size_of(self, seed: int) -> int:
         return self.sizes[seed % len(self.sizes)]
 
@@ -153,7 +116,7 @@ class SearchSpace(NamedTuple):
         rest = range(seed, seed - seed % FULL_DISK_EVERY + FULL_DISK_EVERY)
         return [other for other in rest if self._size_of(other) == min(self.sizes)] == [seed]
 
-    def _live_case(self, seed: int) -> Case:
+    def case_of(self, seed: int) -> Case:
         rng = random.Random(f"{seed}/life")  # Another text would give every seed another case.
         size = self._size_of(seed)
         rounds = fitting(self.rounds, size)
@@ -163,7 +126,7 @@ class SearchSpace(NamedTuple):
             system=str(self.system),
             flaw=self.flaw,
             seed=seed,
-            settings=self._live_settings(rng),
+            settings=self._settings(rng).with_patience(self.patience).with_disk(self.disk),
             workload=rng.choice([name for name in self.workloads if name != "keys"] or self.workloads),
             body=Rounds(
                 nodes=size,
@@ -173,7 +136,7 @@ class SearchSpace(NamedTuple):
             ),
         )
 
-    def _live_settings(self, rng: random.Random) -> Settings:
+    def _settings(self, rng: random.Random) -> Settings:
         """Return short timeouts and frequent snapshots, as far as the system follows the settings."""
         drawn: dict[str, Any] = {
             "snapshot_threshold": rng.choice((50, 100)),
@@ -186,43 +149,3 @@ class SearchSpace(NamedTuple):
         if "heartbeat_timeout_s" in self.settings:
             drawn["heartbeat_timeout_s"] = rng.choice((0.3, 0.4, 0.5))
         return Settings(client_timeout_s=rng.choice((2.0, 4.0)), node=NodeSettings(**drawn))
-
-
-def settings_of(seed: int) -> Settings:
-    """Return random settings with small limits, so that short runs exercise snapshots, chunking and flow control."""
-    rng = random.Random(f"{seed}/settings")
-    limits: dict[str, Any] = {
-        "entries_per_message": rng.choice((1, 3, 64)),
-        "entries_in_flight": rng.choice((4, 1024)),
-        "bytes_per_message": rng.choice((200, 2000, 256 * 1024)),
-        "bytes_in_flight": rng.choice((2000, 1024 * 1024)),
-        "entries_applied_at_once": rng.choice((2, 128, 128)),
-        "snapshot_chunk_bytes": rng.choice((100, 1000, 128 * 1024)),
-    }
-    profile = rng.choice(("default", "low-latency"))
-    threshold = rng.choice((5, 15, 50))
-    trailing_logs = rng.choice((0, 3, 20))
-    unanswered_bytes, waiting_messages = rng.choice(((1024 * 1024, 1024), (2048, 16)))
-    client_timeout_s = rng.choice((0.1, 0.5, 8.0))
-    node = NodeSettings(
-        **limits,
-        snapshot_threshold=threshold,
-        trailing_logs=trailing_logs,
-        unanswered_bytes=unanswered_bytes,
-        waiting_messages=waiting_messages,
-        snapshot_interval_s=rng.choice((120.0, 120.0, 1.0)),
-        clock_spread=0.05,
-        start_s=0.0,
-    )
-    return Settings(client_timeout_s=client_timeout_s, node=node).with_profile(profile)
-
-
-def case_of(seed: int, nodes: int, flaw: str | None = None, length_s: float | None = None) -> Case:
-    """Return the seed's case. The length of its schedule is random unless given."""
-    rng = random.Random(f"{seed}/workload")
-    schedule_rng = random.Random(f"{seed}/schedule")
-    default_s = schedule_rng.choice(LENGTHS_S)
-    (workload,) = rng.choices([name for name, _ in WORKLOAD_WEIGHTS], [weight for _, weight in WORKLOAD_WEIGHTS])
-    schedule = generate(schedule_rng, nodes, length_s=length_s or default_s)
-    case = Case(flaw=flaw, seed=seed, workload=workload, settings=settings_of(seed), body=schedule)
-    return case.with_body(rate_per_s=rng.choice(RATES_PER_S), retries=rng.random() < RETRY_PROBABILITY)

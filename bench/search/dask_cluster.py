@@ -14,13 +14,14 @@ import msgspec
 from bench.round_engine.search_context import CaseEvent
 from bench.runs.manifest import code_digest
 from bench.search.pool import WorkerPool
-from bench.search.worlds import World
 from faults.errors import UserError
+from faults.host import host
 from faults.phrases import counted
 from faults.processes.signals import handled
 
 T = TypeVar("T")
 
+CORES_PER_WORKER = 2
 LOCAL = "local"
 LOOPBACK = ("127.0.0.1", "::1", "localhost")
 RESPONSE_TIMEOUT_S = 20.0
@@ -42,8 +43,8 @@ Dask's defaults wait five minutes for a frozen worker, and spend 2 to 3% of a co
 
 
 @contextmanager
-def dask_workers(address: str, world: World, report: Callable[[str], None]) -> Iterator[WorkerPool]:
-    """Connect to a scheduler, or start one with the world's `jobs` on loopback if `address` is `LOCAL`.
+def dask_workers(address: str, jobs: int | None, report: Callable[[str], None]) -> Iterator[WorkerPool]:
+    """Connect to a scheduler, or start one with `jobs` workers on loopback if `address` is `LOCAL`.
 
     `report` receives the dashboard's address and changes among the workers. Raises UserError.
     """
@@ -52,9 +53,10 @@ def dask_workers(address: str, world: World, report: Callable[[str], None]) -> I
     except ImportError as error:
         raise UserError("--dask needs Dask; install the extra `dask`, or: pip install distributed bokeh") from error
     report("starting Dask" if address == LOCAL else f"connecting to {address}")
+    default_jobs = max(1, int(host.cores() // CORES_PER_WORKER))
     with ExitStack() as stack:
         try:
-            connection = _local_cluster(world.worker_count) if address == LOCAL else Client(address)
+            connection = _local_cluster(jobs or default_jobs) if address == LOCAL else Client(address)
             client = stack.enter_context(connection)
         except (OSError, ValueError, TypeError, RuntimeError) as error:
             raise UserError(f"cannot use --dask {address}: {error}; see docs/guides/long-searches.md") from error
@@ -68,7 +70,7 @@ def dask_workers(address: str, world: World, report: Callable[[str], None]) -> I
         remote = _DaskWorker(topic=f"cases of {client.id}")  # Dask logs its own events under the bare ID.
         client.subscribe_topic(remote.topic, lambda stamped: events.append(CaseEvent(*stamped[1])))
         try:
-            yield WorkerPool(executor, lambda _: executor.poll() * world.TASKS_PER_WORKER, events, remote)
+            yield WorkerPool(executor, lambda _: executor.poll(), events, remote)
         except KilledWorker as error:
             raise UserError("several workers died on the same seeds; see their logs, then add --resume") from error
 

@@ -1,8 +1,8 @@
-"""Random search, the same in both worlds: runs the case of each seed on any `concurrent.futures` executor."""
+"""Random search: runs the case of each seed on any `concurrent.futures` executor."""
 
 import math
 import time
-from collections.abc import Callable, Generator, Iterable, Iterator
+from collections.abc import Callable, Generator, Iterator
 from concurrent.futures import FIRST_COMPLETED, Future, wait
 from contextlib import AbstractContextManager
 from dataclasses import replace
@@ -14,22 +14,20 @@ from bench.round_engine.search_context import CaseEvent, SearchContext
 from bench.runs import case_file
 from bench.runs.manifest import code_digest
 from bench.search.case_result import CaseResult, RunCase
+from bench.search.case_runner import CaseRunner
 from bench.search.cases import SearchSpace
 from bench.search.dask_cluster import dask_workers, why_incompatible
+from bench.search.live_shrink import size
 from bench.search.order import Order
 from bench.search.pool import POLL_S, WorkerPool
 from bench.search.progress import Activities, Totals
-from bench.search.reductions import size
 from bench.search.remote import RemoteRunner, receive
 from bench.search.search_result import SearchResult, read
 from bench.search.seeds import Ranges, count, difference, ranges_of, union
-from bench.search.worlds import World
 from bench.systems.bundle import Bundle
 from bench.systems.files import digest_of, with_mentioned
 from faults.errors import UserError
 
-CHUNK_CPU_S = 2.0
-"""The CPU time of a task of simulated seeds: long against the cost of sending it, and little to lose with a worker."""
 SAVE_EVERY_S = 5.0
 """The progress that a search loses at most if it is killed, apart from the cases in flight."""
 FINDING_S = 5.0
@@ -52,28 +50,28 @@ class Search:
     def __init__(
         self,
         space: SearchSpace,
-        world: World,
+        runner: CaseRunner,
         seeds: Ranges,
         *,
         keep_going: bool = False,
         resume: bool = False,
         set_aside: tuple[str, ...] = (),
     ) -> None:
-        self.world = world
+        self.runner = runner
         self.keep_going = keep_going
         self._bundle = Bundle.of(space.system)
         self.result = SearchResult(
             code=code_digest(),
             system=space.system.digest(),
-            own_rounds=digest_of(with_mentioned(world.round_file)) if world.round_file else "",
+            own_rounds=digest_of(with_mentioned(runner.round_file)) if runner.round_file else "",
             space=space,
             seeds=seeds,
             set_aside=set_aside,
         )
-        file = self.result.file(world.runs)
+        file = self.result.file(runner.runs)
         if resume and file.exists():
             self.result = self.result.resumed_from(read(file))
-        self.result.save(world.runs)
+        self.result.save(runner.runs)
 
         self.done_earlier = self.result.done
         self._violated_earlier = self.result.violated
@@ -119,8 +117,8 @@ class Search:
     def workers(self, dask: str | None, report: Callable[[str], None]) -> AbstractContextManager[WorkerPool]:
         """Start workers on this machine, or use the Dask cluster at this address (`dask_workers`)."""
         if dask is None or not self.to_run:
-            return self.world.workers(self.world.TASKS_PER_WORKER)
-        return dask_workers(dask, self.world, report)
+            return self.runner.workers()
+        return dask_workers(dask, self.runner.jobs, report)
 
     def run(self, workers: WorkerPool, limit_s: float = math.inf) -> Generator[list[CaseResult], None, None]:
         """Run the seeds, and yield the results of the new cases at least every `POLL_S`.
@@ -138,7 +136,7 @@ class Search:
                     self._replace_proofs(result)
                     workers.events.extend(self._penalties(result))
                 if len(self.result.failures) > known_kinds or time.monotonic() > saved_s + SAVE_EVERY_S:
-                    self.result.save(self.world.runs)
+                    self.result.save(self.runner.runs)
                     saved_s = time.monotonic()
                 yield results
                 if self.has_stopped:
@@ -147,7 +145,7 @@ class Search:
                     problem = f"the first {count(self.unknown)} cases were all UNKNOWN"
                     raise UserError(f"giving up: {problem}; remove the cause shown above")
         finally:
-            self.result.save(self.world.runs)
+            self.result.save(self.runner.runs)
 
     def _replace_proofs(self, result: CaseResult) -> None:
         """Let the verdict of a case replace what it had reported. A pass does not undo an earlier command's proof."""
@@ -172,30 +170,27 @@ class Search:
         ]
 
     def _dispatch(self, workers: WorkerPool, limit_s: float) -> Iterator[list[CaseResult]]:
-        """Keep the workers busy with chunks of seeds. A chunk that the executor cancels is submitted again."""
+        """Keep the workers busy. A seed that the executor cancels is submitted again."""
         deadline_s = time.monotonic() + limit_s
         ends_at = time.time() + limit_s
         waiting = self.to_run
-        running: dict[Future[list[CaseResult]], range] = {}
-        # In order, the first violation is that of the lowest failing seed, however many workers there are.
-        in_order = self.world.IS_DETERMINISTIC and not self.keep_going
+        running: dict[Future[CaseResult], int] = {}
         while waiting or running:
             capacity = workers.capacity(len(running))
             while waiting and len(running) < capacity:
-                chunk = self._next_chunk(waiting, capacity)
-                waiting = difference(waiting, ranges_of(chunk))
-                running[self._submit(chunk, workers, ends_at)] = chunk
+                seed, _ = waiting[0]
+                waiting = difference(waiting, ranges_of([seed]))
+                running[self._submit(seed, workers, ends_at)] = seed
             if not running:  # There are no workers.
                 time.sleep(POLL_S)
-            awaited = list(running)[:1] if in_order else list(running)
             results: list[CaseResult] = []
-            for future in wait(awaited, POLL_S, FIRST_COMPLETED).done:
-                chunk = running.pop(future)
+            for future in wait(running, POLL_S, FIRST_COMPLETED).done:
+                seed = running.pop(future)
                 if future.cancelled():
-                    waiting = union(waiting, ranges_of(chunk))
+                    waiting = union(waiting, ranges_of([seed]))
                 else:
-                    results += [receive(result).beside(self.result.set_aside) for result in future.result()]
-            for event in self.activities.read(workers.events, [chunk[0] for chunk in running.values()]):
+                    results.append(receive(future.result()).beside(self.result.set_aside))
+            for event in self.activities.read(workers.events, running.values()):
                 if event.verdict:
                     self.result.violated = union(self.result.violated, ranges_of([event.seed]))
                 if event.finding:
@@ -208,27 +203,13 @@ class Search:
             if left_s < 0 and not capacity:  # No worker is left to finish the cases in flight.
                 return
 
-    def _next_chunk(self, waiting: Ranges, capacity: int) -> range:
-        """Return seeds for `CHUNK_CPU_S`, or a single one if their CPU time is unknown, as that of live cases is.
-
-        Chunks are smaller at the start, and at the end to spread the rest.
-        """
-        first, last = waiting[0]
-        done = count(self.done)
-        fitting = round(CHUNK_CPU_S * done / self.totals.cpu_s) if self.totals.cpu_s else 1
-        length = max(1, min(fitting, 2 * done, count(waiting) // capacity))
-        return range(first, last + 1)[:length]
-
-    def _submit(self, chunk: range, workers: WorkerPool, ends_at: float) -> Future[list[CaseResult]]:
-        run_case = self._runner(workers, ends_at)
-        goes_on = self.keep_going or bool(self.result.set_aside)
-        future = workers.executor.submit(run_chunk, code_digest(), chunk, self.space, run_case, goes_on)
-        self.totals.submitted = union(self.totals.submitted, ranges_of(chunk))
+    def _submit(self, seed: int, workers: WorkerPool, ends_at: float) -> Future[CaseResult]:
+        run_case = self._case_function(workers, ends_at)
+        future = workers.executor.submit(run_seed, code_digest(), seed, self.space, run_case)
+        self.totals.submitted = union(self.totals.submitted, ranges_of([seed]))
         return future
 
-    def _runner(self, workers: WorkerPool, ends_at: float) -> RunCase:
-        if self.world.IS_DETERMINISTIC:  # A simulated case needs no files, and leaves none.
-            return self.world.run
+    def _case_function(self, workers: WorkerPool, ends_at: float) -> RunCase:
         rounds = [ended.round for run in self.totals.runs(decided=True) for ended in run.coverage.rounds]
         points = tuple((planned.name, planned.point) for planned in rounds if planned.point)
         context = SearchContext(
@@ -241,10 +222,10 @@ class Search:
         )
         if workers.remote is None:
             context = replace(context, events=workers.events, position=self.activities.position)
-            return replace(self.world, search=context).run
-        own_rounds = self.world.round_file.read_bytes() if self.world.round_file else b""
-        world = replace(self.world, search=context)
-        return RemoteRunner(world, self._bundle, self.space.without, workers.remote, own_rounds)
+            return replace(self.runner, search=context).run
+        own_rounds = self.runner.round_file.read_bytes() if self.runner.round_file else b""
+        runner = replace(self.runner, search=context)
+        return RemoteRunner(runner, self._bundle, self.space.without, workers.remote, own_rounds)
 
     def stored_failure(self, kind: str) -> CaseResult | None:
         """Return the smallest stored run with this kind of violation, if any."""
@@ -254,11 +235,11 @@ class Search:
     def smallest_case(self, kind: str) -> Case:
         """Return the smallest case of this kind of violation. Raises UserError."""
         # A stored result may come from anybody, so its case is loaded like any other file, for the user's system.
-        return case_file.load(self.result.case_file(self.world.runs, kind), self.space.system)
+        return case_file.load(self.result.case_file(self.runner.runs, kind), self.space.system)
 
     def replay(self, kind: str) -> Iterator[CaseResult]:
         """Replay the smallest case of this kind of violation, and yield each result. Failures join the totals."""
-        for result in self.world.reproduce(self.smallest_case(kind)):
+        for result in self.runner.reproduce(self.smallest_case(kind)):
             self.totals.failed += result.by_kind()
             yield result
 
@@ -266,26 +247,15 @@ class Search:
         """Store the smallest case of this kind of violation. After shrinking, another check may be its proof."""
         self.result.failures[kind] = smallest
         self.replay_commands[kind] = replay_command
-        self.result.save(self.world.runs)
+        self.result.save(self.runner.runs)
 
 
-def run_chunk(
-    code: str, seeds: Iterable[int], space: SearchSpace, run_case: RunCase, keep_going: bool
-) -> list[CaseResult]:
-    """Run seeds on a worker, up to the first INVALID unless `keep_going`.
-
-    Raises UserError unless the worker's sources have the digest `code`.
-    """
+def run_seed(code: str, seed: int, space: SearchSpace, run_case: RunCase) -> CaseResult:
+    """Run the seed's case on a worker. Raises UserError unless the worker's sources have the digest `code`."""
     if reason := why_incompatible(code):
         raise UserError(f"a worker refuses to run seeds: {reason}")
-    results = []
-    for seed in seeds:
-        try:
-            result = run_case(space.case_of(seed))
-        except Exception as error:
-            error.add_note(f"the bench failed at seed {seed}; leave it out of --seeds to continue")
-            raise
-        results.append(result)
-        if result.finding.verdict is Verdict.INVALID and not keep_going:
-            break
-    return results
+    try:
+        return run_case(space.case_of(seed))
+    except Exception as error:
+        error.add_note(f"the bench failed at seed {seed}; leave it out of --seeds to continue")
+        raise

@@ -21,7 +21,6 @@ from bench.core.timeline import Overloaded
 from bench.core.verdict import Verdict
 from bench.runs.checking import OUTCOME
 from bench.search.case_result import CaseResult
-from bench.search.shrink import ShrinkProgress
 from faults.kinds import Stop
 
 ROUNDS_PER_TRY = 6
@@ -35,6 +34,23 @@ MANY_STEPS = 12
 """With more steps, leaving out one at a time takes too long."""
 LONG_WAIT_S = 4.0
 """A wait of at least this length is tried at half of it."""
+
+
+@dataclasses.dataclass(frozen=True)
+class ShrinkProgress:
+    """The state of shrinking after some tries."""
+
+    smallest: CaseResult
+    """The result of the smallest failing case so far."""
+    tries: int = 0
+    minimal: bool = False
+    """Whether shrinking has finished: no further reduction preserves the violation."""
+    larger: tuple[CaseResult, ...] = ()
+    """The earlier smallest ones. The last may have failed only by luck."""
+
+    @property
+    def case(self) -> Case:
+        return self.smallest.case
 
 
 def shrink_live(
@@ -57,13 +73,13 @@ def shrink_live(
     while waiting:  # A late result can bring new candidates.
         for result in run_cases(untried()):
             repeat = result.find_repeat_of(wanted)
-            if repeat and _is_sound(repeat) and _size(repeat.case) < _size(progress.case):
+            if repeat and _is_sound(repeat) and size(repeat.case) < size(progress.case):
                 progress = ShrinkProgress(repeat, progress.tries, larger=(*progress.larger, progress.smallest))
                 waiting[:] = _candidates(repeat)
             progress = dataclasses.replace(progress, tries=progress.tries + 1)
             yield progress
             running.discard(result.case.kept_for(None))
-            if not waiting and all(_size(case) >= _size(progress.case) for case in running):
+            if not waiting and all(size(case) >= size(progress.case) for case in running):
                 break  # The tries that still run can no longer win.
     yield dataclasses.replace(progress, minimal=True)
 
@@ -104,7 +120,7 @@ def _is_sound(repeat: CaseResult) -> bool:
     return all(finding.verdict is Verdict.VALID for finding in repeat.run.findings if finding.check == OUTCOME)
 
 
-def _size(case: Case) -> tuple[float, ...]:
+def size(case: Case) -> tuple[float, ...]:
     """Return the size, by which any steps are smaller than any rounds."""
     body = case.body
     if isinstance(body, Steps):
@@ -174,7 +190,7 @@ def _without_circumstances(case: Case, body: Rounds) -> Iterator[Case]:
 def _as_steps(failed: CaseResult, case: Case, body: Rounds) -> Iterator[Case]:
     """Yield the round as plain steps. Each comes with two seeds, because it has only one chance in a try."""
     assert failed.run is not None
-    if not failed.is_live or failed.finding.at_s is None:
+    if failed.finding.at_s is None:
         return
     derived = candidate_steps(failed.finding, failed.run.stored.evidence(), case)
     candidates = [_tidied(found) or found for found in derived if found]

@@ -14,7 +14,7 @@ LONG_PLAY_S = 20.0
 
 
 class Activities:
-    """The rounds of the live cases, as far as their events have been read. `earlier` are those before --resume."""
+    """The rounds of the cases, as far as their events have been read. `earlier` are those before --resume."""
 
     def __init__(self, earlier: Plays) -> None:
         self.plays = earlier
@@ -57,25 +57,18 @@ class Totals:
         self.submitted: Ranges = ()
         self.returned: Ranges = ()
         self.played: list[CaseResult] = []
-        """The live cases. Simulated ones are too many to keep."""
         self.failed: list[CaseResult] = []
         """The stored runs with a violation, once for each kind."""
         self.found_s: dict[str, float] = {}
         """The seconds until each kind of violation was first reported."""
-        self.virtual_s = 0.0
-        self.cpu_s = 0.0
         self._began_s = time.monotonic()
 
     def add(self, result: CaseResult) -> None:
         self.returned = union(self.returned, ranges_of([result.case.seed]))
-        if result.is_decided:
-            self.virtual_s += result.virtual_s
-            self.cpu_s += result.cpu_s
-        if result.run:
-            self.played.append(result)
-            for failure in result.by_kind():
-                self.failed.append(failure)
-                self.note_found(failure.kind)
+        self.played.append(result)
+        for failure in result.by_kind():
+            self.failed.append(failure)
+            self.note_found(failure.kind)
 
     def note_found(self, kind: str) -> None:
         self.found_s.setdefault(kind, time.monotonic() - self._began_s)
@@ -86,10 +79,10 @@ class Totals:
         return difference(self.submitted, self.returned)
 
     def runs(self, *, decided: bool) -> list[Run]:
-        """Return the runs of the live cases that have a verdict, or of those that have none."""
+        """Return the runs of the cases that have a verdict, or of those that have none."""
         return [played.run for played in self.played if played.run and played.is_decided == decided]
 
     def overhead_s(self) -> float:
-        """Return the mean time of a live case's start and ending so far, or 0."""
+        """Return the mean time of a case's start and ending so far, or 0."""
         times_ms = [played.run.coverage.milliseconds for played in self.played if played.run]
         return sum(parts["starts"] + parts["endings"] for parts in times_ms) / 1000 / max(1, len(times_ms))

@@ -11,8 +11,8 @@ from bench.core.case import Case
 from bench.live.capabilities import unsupported_here
 from bench.runs import store
 from bench.search.case_result import CaseResult
+from bench.search.case_runner import CaseRunner
 from bench.search.pool import POLL_S, RemoteWorker
-from bench.search.worlds import World
 from bench.systems.bundle import Bundle
 from bench.systems.spec import SystemSpec
 from faults.errors import UserError
@@ -22,7 +22,7 @@ from faults.errors import UserError
 class RemoteRunner:
     """A `RunCase` for a thread of another machine's worker. Pass its results to `receive`. Raises UserError."""
 
-    world: World
+    runner: CaseRunner
     bundle: Bundle
     without: frozenset[str]
     """The capabilities that the search does not use. The worker must have all others."""
@@ -33,25 +33,25 @@ class RemoteRunner:
     def __call__(self, case: Case) -> CaseResult:
         multiprocessing.current_process().daemon = False  # A daemon, such as Dask's worker, may not have children.
         with tempfile.TemporaryDirectory(dir=self.worker.scratch()) as scratch:
-            world = replace(self.world, runs=Path(scratch, "runs"), jobs=1)
+            runner = replace(self.runner, runs=Path(scratch, "runs"), jobs=1)
             if self.rounds:
                 file = Path(scratch, "rounds.py")
                 file.write_bytes(self.rounds)
-                world = replace(world, round_file=file)
+                runner = replace(runner, round_file=file)
             system = self.bundle.unpack(Path(scratch, "system"))
-            result = self._play(world, case, system)
+            result = self._play(runner, case, system)
             assert result.run is not None
             folder = result.run.folder
-            run = replace(result.run, folder=self.world.runs / folder.relative_to(world.runs))
-            files = store.pack(folder, case.system, self.world.round_file) if folder.exists() else {}
+            run = replace(result.run, folder=self.runner.runs / folder.relative_to(runner.runs))
+            files = store.pack(folder, case.system, self.runner.round_file) if folder.exists() else {}
             return replace(result, case=result.case.on(case.system), run=run, files=files)
 
-    def _play(self, world: World, case: Case, system: SystemSpec) -> CaseResult:
+    def _play(self, runner: CaseRunner, case: Case, system: SystemSpec) -> CaseResult:
         """Run the case in a child process, and pass its events on to the search."""
-        assert world.search is not None
-        with world.workers() as workers:
-            world = replace(world, search=replace(world.search, events=workers.events, position=0))
-            future = workers.executor.submit(_run, world, case, system, self.without)
+        assert runner.search is not None
+        with runner.workers() as workers:
+            runner = replace(runner, search=replace(runner.search, events=workers.events, position=0))
+            future = workers.executor.submit(_run, runner, case, system, self.without)
             sent = 0
             while True:
                 has_ended = bool(wait([future], POLL_S).done)
@@ -62,7 +62,7 @@ class RemoteRunner:
                     return future.result()
 
 
-def _run(world: World, case: Case, system: SystemSpec, without: frozenset[str]) -> CaseResult:
+def _run(runner: CaseRunner, case: Case, system: SystemSpec, without: frozenset[str]) -> CaseResult:
     try:
         for version in system.versions:
             version.definition.fetch(lambda _: None)
@@ -70,7 +70,7 @@ def _run(world: World, case: Case, system: SystemSpec, without: frozenset[str]) 
             raise UserError(f"it lacks {', '.join(sorted(missing))}; run `doctor` there")
     except UserError as error:
         raise UserError(f"the worker on {platform.node()} cannot run the cases: {error}") from None
-    return world.run(case.on(str(system)))
+    return runner.run(case.on(str(system)))
 
 
 def receive(result: CaseResult) -> CaseResult:

@@ -19,11 +19,12 @@ import msgspec
 
 from bench import PROGRAM
 from bench.core.case import PlannedRound
+from bench.core.schedule import Schedule
 from bench.core.verdict import Verdict, worst
 from bench.runs import store
 from bench.search.case_result import CaseResult
 from bench.search.cases import SearchSpace
-from bench.search.reductions import size
+from bench.search.live_shrink import size
 from bench.search.seeds import Ranges, count, difference, ranges_of, union
 from bench.search.selection import circumstances_of
 from bench.systems.spec import DEFAULT_SYSTEM
@@ -33,9 +34,9 @@ from faults.phrases import counted, listed
 
 FILE = "search.json"
 BASIC_FAULTS = tuple(name for name, kind in KINDS.items() if kind.is_basic)
-"""The faults that must have hit for a live VALID, if the chosen rounds have them."""
+"""The faults that must have hit for VALID, if the chosen rounds have them."""
 MIN_ROUNDS = 10
-"""The different rounds that must have reached their state for a live VALID. Half of the chosen ones also suffice."""
+"""The different rounds that must have reached their state for VALID. Half of the chosen ones also suffice."""
 MAX_NAME_LENGTH = 200
 """The limit for a violation's name in its file's name, which Linux limits to 255 bytes."""
 
@@ -57,7 +58,7 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     unknown: Ranges = ()
     """The seeds that ran without a verdict. A resumed search tries them again."""
     violated: Ranges = ()
-    """The seeds whose live case showed a violation while it ran, but was interrupted or ended without a verdict."""
+    """The seeds whose case showed a violation while it ran, but was interrupted or ended without a verdict."""
     failures: dict[str, CaseResult] = {}
     """The smallest case of each kind of violation."""
     failing_seeds: dict[str, Ranges] = {}
@@ -65,7 +66,7 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     set_aside: tuple[str, ...] = ()
     """The kinds that the user knows. They are in `failures` too, but count for no verdict."""
     faults_hit: frozenset[str] = frozenset()
-    """The kinds of faults that have hit in the live cases that are done."""
+    """The kinds of faults that have hit in the cases that are done."""
     rounds_reached: frozenset[str] = frozenset()
     """The rounds that have reached their state in those cases."""
     rounds_played: dict[str, tuple[int, float]] = {}
@@ -80,6 +81,8 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
             raise ValueError("a violation lacks its seeds or its case")
         if any(failure.case.system != str(self.space.system) for failure in self.failures.values()):
             raise ValueError("a case names another system than its search")
+        if any(isinstance(failure.case.body, Schedule) for failure in self.failures.values()):
+            raise ValueError("a case has a schedule, which no search generates")
 
     # The verdict
 

@@ -1,15 +1,15 @@
-"""The rounds of a live search: those that the system supports and the user wants."""
+"""The rounds of a search: those that the system supports and the user wants."""
 
 from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
 from bench import PROGRAM
 from bench.cluster.scenario import find
-from bench.core.capabilities import NOT_LIVE, NOT_SIMULATED, OPERATOR_ACTIONS
+from bench.core.capabilities import NOT_LIVE, OPERATOR_ACTIONS
 from bench.round_engine.circumstances import CIRCUMSTANCES
 from bench.rounds import Round
 from bench.rounds.random_faults import draw_schedule, random_schedule
-from bench.scenarios.random_schedules import generate, needs_drawn_by
+from bench.scenarios.random_schedules import needs_drawn_by
 from faults.errors import UserError, require_known
 from faults.kinds import KINDS
 
@@ -33,20 +33,16 @@ class RoundSpec(NamedTuple):
         return self.name.partition("[")[0]
 
 
-def faults_left_out(names: Sequence[str], world: str) -> frozenset[str]:
-    """Return the faults of a world that --faults excludes: those with a minus, and any that it omits.
+def faults_left_out(names: Sequence[str]) -> frozenset[str]:
+    """Return the faults that --faults excludes: those with a minus, and any that it omits.
 
-    Raises UserError for a fault that is unknown or that the world lacks, and if none is left.
+    Raises UserError for a fault that is unknown or that real processes lack, and if none is left.
     """
-    lacking = NOT_LIVE
-    if world != "live":
-        undrawn = [name for name in FAULT_NAMES if name not in needs_drawn_by(generate)]
-        lacking = dict.fromkeys(undrawn, "the simulator's random schedules lack it") | NOT_SIMULATED
     for name in names:
         require_known("fault", name.removeprefix("-"), FAULT_NAMES)
-        if name in lacking:
-            raise UserError(f"cannot inject {name}: {lacking[name]}; leave it out, or choose the other --world")
-    possible = [name for name in FAULT_NAMES if name not in lacking]
+        if name in NOT_LIVE:
+            raise UserError(f"cannot inject {name}: {NOT_LIVE[name]}; leave it out")
+    possible = [name for name in FAULT_NAMES if name not in NOT_LIVE]
     wanted = [name for name in names if name in FAULT_NAMES] or possible
     excluded = {name[1:] for name in names if name not in FAULT_NAMES}
     if "crash" in excluded:

@@ -13,6 +13,7 @@ import pytest
 
 from tests.conftest import FIRST_FILES
 from tests.docs import ROOT
+from tests.unit.bench.searches import SHORT_SEARCH
 
 ADVICE = "needs Linux; use the container"
 PYTEST = ("-m", "pytest", "-p", "bench.pytest_plugin")
@@ -116,8 +117,8 @@ def test_a_simulated_run_can_be_listed_checked_and_shown(python: Python) -> None
         assert ("kill_leader" if command == "list" else "VALID") in done.stdout
 
 
-def test_a_simulated_search_has_worker_processes(python: Python) -> None:
-    done = bench(python, "explore --world simulated --nodes 2 --seeds 0-1 --jobs 2")
+def test_a_search_has_worker_processes(python: Python) -> None:
+    done = bench(python, f"{SHORT_SEARCH} --seeds 1 --jobs 1")
     assert (done.returncode, "Traceback" in done.stderr) == (0, False), done.stderr
 
 
@@ -127,7 +128,7 @@ def test_doctor_passes_and_names_what_needs_linux(python: Python) -> None:
     assert ADVICE in done.stdout
 
 
-@pytest.mark.parametrize("options", ["--system etcd", "--world live --rounds power_loss"])
+@pytest.mark.parametrize("options", ["--system etcd", "--rounds power_loss"])
 def test_a_search_that_needs_linux_is_refused_in_one_line(options: str, python: Python) -> None:
     done = bench(python, f"explore {options}")
     (line,) = done.stderr.splitlines()

@@ -15,10 +15,10 @@ import pytest
 from bench.core.case import Case
 from bench.report.explain import replay_with_causes
 from bench.scenarios import known_bugs
-from bench.search.case_result import simulate
-from bench.search.cases import SearchSpace
 from tests.marks import long_except
 from tests.unit.bench.cases import detect
+from tools.fuzz_node.cases import case_of
+from tools.fuzz_node.simulation import simulate
 
 DATA = Path(__file__).parent / "testdata" / "regression"
 CASES = sorted((Path(known_bugs.__file__).parent / "cases").glob("*.json"))
@@ -47,7 +47,7 @@ def compare(request: pytest.FixtureRequest) -> Compare:
 @pytest.mark.parametrize("seeds", long_except([2], [2, 150]))
 def test_each_seed_has_its_recorded_digest(nodes: int, seeds: int, compare: Compare) -> None:
     for seed in range(seeds):
-        result = simulate(SearchSpace(nodes).case_of(seed))
+        result = simulate(case_of(seed, nodes))
         assert result.violation is None, seed
         compare("digests.json", f"{nodes} nodes, seed {seed}", result.digest)
 

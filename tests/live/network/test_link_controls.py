@@ -14,11 +14,11 @@ from bench.report.terminal import explain
 from bench.runs import case_file
 from bench.runs.runner import Run
 from bench.scenarios import known_bugs
-from bench.search.case_result import simulate
 from faults.kinds import Bandwidth, Cut, Delay, MessageFaults
 from faults.links import Mode
 from tests.live.clusters import TOYS
 from tests.runs import run_test
+from tools.fuzz_node.simulation import simulate
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import os
 import shutil
 import signal
 import subprocess
@@ -18,23 +19,22 @@ from bench.live.waiting import wait_until
 from bench.runs import store
 from bench.runs.manifest import ROOT, SOURCES
 from bench.runs.scenario_files import known_rounds
+from bench.search.case_runner import CaseRunner
 from bench.search.cases import SearchSpace
 from bench.search.dask_cluster import dask_workers
 from bench.search.explore import Search
-from bench.search.pool import this_process
 from bench.search.summary import round_rows
-from bench.search.worlds import Live, Simulated
 from bench.systems.spec import SystemSpec
 from tests.live.clusters import TOYS, find_by_env
 from tests.live.shell import BASE
 from tests.marks import require_tool
 from tests.unit.bench.round_engine.test_runner import write_rounds
+from tests.unit.bench.searches import FAILING_SEARCH
 
 require_tool("distributed")
 
 pytestmark = pytest.mark.long
 
-SEARCH = SearchSpace(2, "count_own_vote_twice")
 
 Start = Callable[[str, Path], subprocess.Popen[str]]
 
@@ -45,7 +45,10 @@ def python(tmp_path: Path) -> Iterator[Start]:
     with ExitStack() as stack:
 
         def start(command: str, sources: Path) -> subprocess.Popen[str]:
-            argv, env = [sys.executable, "-m", *command.split()], {"PYTHONPATH": str(sources), "TMPDIR": str(tmp_path)}
+            argv, env = (
+                [sys.executable, "-m", *command.split()],
+                {**os.environ, "BENCH_RUNS": "runs", "PYTHONPATH": str(sources), "TMPDIR": str(tmp_path)},
+            )
             process = stack.enter_context(subprocess.Popen(argv, cwd=tmp_path, env=env, text=True))
             stack.callback(process.kill)
             return process
@@ -67,8 +70,10 @@ def test_search_survives_a_lost_worker_and_skips_one_with_other_sources(
     first = python(worker, ROOT)
     python(worker, other)
     reports: list[str] = []
-    search, expected = (Search(SEARCH, Simulated(tmp_path / runs), ((0, 29),), keep_going=True) for runs in "ab")
-    with dask_workers(address, search.world, reports.append) as workers:
+    own = write_rounds(tmp_path)
+    space = SearchSpace().with_rounds([known_rounds(own)["once"]], 3)
+    search = Search(space, CaseRunner(tmp_path / "runs", round_file=own), ((0, 0),))
+    with dask_workers(address, search.runner.jobs, reports.append) as workers:
         wait_until(lambda: workers.capacity(0) and "install the same version" in str(reports), "both workers", 60)
         results = search.run(workers)
         first.send_signal(signal.SIGSTOP)
@@ -76,8 +81,7 @@ def test_search_survives_a_lost_worker_and_skips_one_with_other_sources(
         first.kill()
         python(worker, ROOT)
         list(results)
-    list(expected.run(this_process()))
-    assert search.result == expected.result
+    assert search.result.done == ((0, 0),)
 
 
 def test_description_reaches_a_worker_by_content_and_the_failing_run_comes_back(
@@ -90,9 +94,9 @@ def test_description_reaches_a_worker_by_content_and_the_failing_run_comes_back(
     (toys / "panic.sh").write_text('echo "panic: at every start"; exec "$@"')
     own = write_rounds(tmp_path)
     space = SearchSpace(system=SystemSpec.parse(str(description))).with_rounds([known_rounds(own)["once"]], 3)
-    search = Search(space, Live(tmp_path / "runs", jobs=1, round_file=own), ((1, 1),), keep_going=True)
+    search = Search(space, CaseRunner(tmp_path / "runs", jobs=1, round_file=own), ((1, 1),), keep_going=True)
     shutil.rmtree(toys)
-    with dask_workers("local", search.world, lambda _: None) as workers:
+    with dask_workers("local", search.runner.jobs, lambda _: None) as workers:
         list(search.run(workers))
     (run,) = store.runs_in(tmp_path / "runs").runs
     worst = search.result.failures[search.result.kinds[0]]
@@ -104,7 +108,7 @@ def test_description_reaches_a_worker_by_content_and_the_failing_run_comes_back(
 
 
 def test_local_cluster_listens_on_loopback_and_dies_with_the_bench(python: Start, tmp_path: Path) -> None:
-    bench = psutil.Process(python("bench explore --dask local --jobs 1 --flaw forget_vote --seeds 1000000", ROOT).pid)
+    bench = psutil.Process(python(f"bench {FAILING_SEARCH} --dask local --jobs 1", ROOT).pid)
     wait_until(lambda: list(tmp_path.glob("runs/searches/*/*.case.json")), "the first violation", 60)
     children = bench.children(recursive=True)
     sockets = [socket for process in (bench, *children) for socket in process.net_connections()]

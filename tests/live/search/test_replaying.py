@@ -20,7 +20,6 @@ from bench.core.case import Case, LoadSize, PlannedRound, Rounds, Settings
 from bench.core.timeline import EndingFinished, StallOutcome
 from bench.live.waiting import wait_until
 from bench.runs import case_file, store
-from bench.search.cases import case_of
 from tests.docs import ROOT
 from tests.live.clusters import TOYS, run_pytest
 from tests.live.results.test_results import DIGESTS, describe
@@ -32,8 +31,8 @@ RELIABLE_CASE = ROOT / "bench" / "scenarios" / "known_bugs" / "cases" / "forget_
 FORGETFUL = TOYS / "forgetful.toml"
 MAIN = """
 import runpy
-from bench.search import worlds
-worlds.RATE_TRIES = 1
+from bench.search import case_runner
+case_runner.RATE_TRIES = 1
 runpy.run_module("bench", run_name="__main__")
 """
 """The CLI, which replays a live failure only once. The failures here recur every time."""
@@ -125,22 +124,24 @@ def test_live_search_stops_only_at_invalid_unless_it_keeps_going(
 def test_live_search_gives_up_if_no_cluster_starts(bench: Start, tmp_path: Path, interceptor: None) -> None:
     description = tmp_path / "exits.toml"
     description.write_text(FORGETFUL.read_text().replace("{python}", "false"))
-    explore = bench("explore", "--world", "live", "--nodes", "2", "--system", description)
+    explore = bench("explore", "--nodes", "2", "--system", description)
     output, _ = explore.communicate(timeout=100)
     assert explore.returncode == 2, output
     assert "did not start" in output
     assert "giving up: the first 10 cases" in output
 
 
-def fewest_faults(runs: Path) -> float:
-    return min((len(case_file.read(file).schedule.faults) for file in runs.glob("*/*/smallest.json")), default=math.inf)
+def fewest_rounds(runs: Path) -> float:
+    return min((len(case_file.read(file).body.entries) for file in runs.glob("*/*/smallest.json")), default=math.inf)
 
 
 def test_ctrl_c_ends_shrinking_with_the_smallest_case_so_far(bench: Start, tmp_path: Path) -> None:
-    case, file = case_of(25, 3, "no_prev_check"), tmp_path / "large.json"
+    rounds = (PlannedRound("harmless"), PlannedRound("once"))
+    case = Case(flaw="commit_old_term", settings=Settings().with_profile("low-latency"), body=Rounds(rounds=rounds))
+    file = tmp_path / "large.json"
     file.write_bytes(case.to_json())
-    shrink = bench("shrink", file, "--jobs", "1")
-    wait_until(lambda: fewest_faults(tmp_path) < len(case.schedule.faults), "a smaller case is saved", 60)
+    shrink = bench("shrink", file, "--rounds", write_rounds(tmp_path), "--jobs", "1")
+    wait_until(lambda: fewest_rounds(tmp_path) == 1, "a smaller case is saved", 60)
     os.killpg(shrink.pid, signal.SIGINT)
     output, _ = shrink.communicate(timeout=60)
     assert (shrink.returncode, "may reduce it further" in output) == (130, True), output
@@ -150,7 +151,7 @@ def test_ctrl_c_ends_shrinking_with_the_smallest_case_so_far(bench: Start, tmp_p
 def test_lost_writes_in_toy_database_are_found_shrunk_replayed_and_kept_as_a_test(
     bench: Start, tmp_path: Path, interceptor: None
 ) -> None:
-    search = "explore --world live --nodes 2 --seeds 9-99 --rounds full_restart --jobs 1"
+    search = "explore --nodes 2 --seeds 9-99 --rounds full_restart --jobs 1"
     explore = bench(*search.split(), "--system", describe(tmp_path, "hoards", ""))
     output, _ = explore.communicate()
     assert (explore.returncode, "shrunk to " in output) == (1, True), output

@@ -14,7 +14,7 @@ from bench.core.verdict import Verdict
 from bench.report.terminal import explain
 from bench.scenarios import test_basics
 from bench.scenarios.known_bugs import THIRD_PARTY_BUGS
-from bench.search.worlds import REPRODUCTION_TRIES
+from bench.search.case_runner import REPRODUCTION_TRIES
 from bench.systems.spec import SHIPPED, SystemSpec
 from faults.errors import UserError
 from tests.marks import long_except, skip_unless_ci_installs_it

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import random
 
-import pytest
-
 from bench.checkers.crashes import no_node_crashes
 from bench.checkers.liveness import service_recovers
 from bench.cluster import Cluster
@@ -14,9 +12,8 @@ from bench.core.case import Case, Rounds
 from bench.core.evidence import Evidence
 from bench.core.verdict import Finding, Verdict, Visibility
 from bench.ending.ending import Ending
+from bench.report.explain import replay_with_causes
 from bench.scenarios.random_schedules import generate
-from bench.search.case_result import CaseResult, simulate
-from bench.search.cases import LENGTHS_S
 from bench.simulated.backend import SimulatedCluster
 from bench.workloads import WORKLOADS
 
@@ -26,11 +23,6 @@ PASSED = Finding("outcome", Verdict.VALID, "no violation")
 def rounds_of(case: Case) -> Rounds:
     assert isinstance(case.body, Rounds)
     return case.body
-
-
-def shorten_schedules(monkeypatch: pytest.MonkeyPatch, length_s: float) -> None:
-    """Give this length to the random schedules of a search in this process, so that it takes less time."""
-    monkeypatch.setattr("bench.search.cases.LENGTHS_S", (float(length_s),) * len(LENGTHS_S))
 
 
 def play_with_ending(cluster: Cluster, case: Case) -> None:
@@ -55,13 +47,9 @@ def under_random_faults(workload: str, *, seed: int) -> Evidence:
     return cluster.backend.evidence()
 
 
-def detect(case: Case) -> tuple[Visibility, CaseResult] | None:
-    """Return the visibility that detects the case's violation and its result, trying traces before white-box checks.
-
-    Raises LookupError for an unknown flaw.
-    """
+def detect(case: Case) -> tuple[Visibility, Finding] | None:
+    """Return the visibility that detects the case's violation, and that violation. Traces come before invariants."""
     for visibility in (Visibility.TRACES, Visibility.WHITE_BOX):
-        result = simulate(case, visibility)
-        if result.violation:
-            return visibility, result
+        if explanation := replay_with_causes(case, visibility).explanation:
+            return visibility, explanation.finding
     return None

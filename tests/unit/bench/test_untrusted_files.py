@@ -18,7 +18,7 @@ from click.testing import CliRunner, Result
 from bench import PROGRAM
 from bench.by_hand.player import play_steps
 from bench.commands.main import cli
-from bench.core.case import Case
+from bench.core.case import Case, PlannedRound
 from bench.core.steps import Spawn, Steps
 from bench.runs import case_file, store
 from bench.scenarios.known_bugs import BUGS
@@ -27,6 +27,7 @@ from bench.systems.spec import SystemSpec
 from faults.errors import UserError
 from tests.docs import ROOT
 from tests.live.clusters import run_pytest
+from tests.unit.bench.searches import FAILING_SEARCH, SHORT_SEARCH, simulate_clusters
 
 CASE = Case.from_json(BUGS["startup_read"].case_file.read_bytes())
 SPAWN = Spawn("alice", ("./program",))
@@ -89,7 +90,7 @@ def forged_run(plan: dict[str, object] | None = None, **fields: object) -> Path:
 @pytest.mark.parametrize("command", ["replay", "shrink"])
 @pytest.mark.parametrize("system", REFUSED)
 def test_a_case_cannot_name_a_path_a_command_or_an_option(command: str, system: str) -> None:
-    result = bench(command, write_case(system), "--world", "live")
+    result = bench(command, write_case(system))
     (line,) = result.output.splitlines()
     assert result.exit_code == 2
     assert "pass it with --system" in line
@@ -143,7 +144,7 @@ def test_the_installed_command_imports_nothing_from_the_working_folder() -> None
     shutil.copy("notes.py", "multiprocessing.py")
     script = Path("mydb/raft-bench")
     script.write_text("from bench.__main__ import main\nif __name__ == '__main__': main()")
-    arguments = ["explore", "--seeds", "0-0", "--nodes", "2", "--jobs", "2"]  # One job needs no child.
+    arguments = shlex.split(f"{SHORT_SEARCH} --seeds 1 --jobs 1")
     done = subprocess.run([sys.executable, script, *arguments], env={**os.environ, "PYTHONPATH": str(ROOT)})
     assert (done.returncode, Path("executed").exists()) == (0, False)
 
@@ -155,7 +156,7 @@ def test_a_run_is_shown_and_checked_from_its_folder_alone(system: str) -> None:
         assert bench(*arguments).exit_code == 0, arguments
     assert "same as the stored findings" in bench("check", run).output
     assert f"--system {system}" in bench("show", run).output
-    assert len(re.findall(f"(replay|shrink) .* --system {system}", (run / store.REPORT).read_text())) == 2
+    assert re.search(f"replay .* --system {system}", (run / store.REPORT).read_text())
 
 
 @pytest.mark.parametrize("claims", [{}, {"leaders": "one-at-a-time"}])
@@ -211,18 +212,24 @@ def test_text_in_a_run_does_not_become_markup() -> None:
     assert [element for element in picture.iter() if "onload" in element.attrib] == []
 
 
-def test_a_stored_search_cannot_bring_a_system() -> None:
-    explore = ("explore", "--flaw", "ack_on_append", "--seeds", "0-3", "--keep-going", "--no-shrink", "--jobs", "1")
-    bench(*explore)
+@pytest.fixture
+def explore(monkeypatch: pytest.MonkeyPatch) -> list[str]:
+    """The arguments of a search that has stored a violation without shrinking it."""
+    simulate_clusters(monkeypatch)
+    monkeypatch.setattr("bench.search.live_shrink.LOAD_ALONE", (PlannedRound("short"),))  # The real one is slow.
+    arguments = shlex.split(f"{FAILING_SEARCH} --seeds 1 --keep-going")
+    bench(*arguments, "--no-shrink")
+    return arguments
+
+
+def test_a_stored_search_cannot_bring_a_system(explore: list[str]) -> None:
     (file,) = Path("runs").rglob("search.json")
     file.write_text(file.read_text().replace('"system":"konsul"', '"system":"notes.py"'))
     result = bench(*explore, "--resume")
     assert (result.exit_code, "another system than its search" in result.output) == (2, True)
 
 
-def test_a_stored_search_cannot_name_a_folder_to_write_to() -> None:
-    explore = ("explore", "--nodes", "2", "--flaw", "forget_vote", "--seeds", "1", "--no-shrink", "--jobs", "1")
-    bench(*explore)
+def test_a_stored_search_cannot_name_a_folder_to_write_to(explore: list[str]) -> None:
     (file,) = Path("runs").rglob("search.json")
     run = '{"name":"","folder":"mydb","findings":[],"seconds":0,"digest":null}'
     file.write_text(file.read_text().replace('"run":null', f'"run":{run}'))
@@ -230,9 +237,7 @@ def test_a_stored_search_cannot_name_a_folder_to_write_to() -> None:
     assert (result.exit_code, "cannot read" in result.output) == (2, True)
 
 
-def test_a_resumed_search_is_shrunk_on_the_system_of_the_command_line() -> None:
-    explore = ("explore", "--nodes", "2", "--flaw", "forget_vote", "--seeds", "1", "--keep-going")
-    bench(*explore, "--no-shrink", "--jobs", "1")
+def test_a_resumed_search_is_shrunk_on_the_system_of_the_command_line(explore: list[str]) -> None:
     (file,) = Path("runs").rglob("search.json")
     file.write_text(file.read_text().replace('"konsul"', '"notes.py"'))
     result = bench(*explore, "--jobs", "1", "--resume")

@@ -21,7 +21,6 @@ from bench.core.timeline import (
     Record,
 )
 from bench.core.verdict import Finding, Verdict
-from bench.search.cases import case_of
 from bench.simulated.backend import SimulatedCluster
 from bench.workloads.key_value.linearizability import MODELS, calls_of, kv, linearizable
 from bench.workloads.key_value.log_order import linearizes_in_log_order
@@ -36,6 +35,7 @@ from faults.kinds import (
 from tests.unit.bench.brute_force import FUNCTIONS, MODEL_OF, compare, cross_check, history
 from tests.unit.bench.cases import assert_recovered, play_with_ending
 from tests.unit.bench.records import active
+from tools.fuzz_node.cases import case_of
 
 clients = itertools.count()
 

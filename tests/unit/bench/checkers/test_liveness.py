@@ -39,8 +39,6 @@ from bench.core.timeline import (
 from bench.core.verdict import Finding, Verdict, distinct_violations
 from bench.core.workload import OpGenerator, Rate
 from bench.runs.checking import check_all
-from bench.search.case_result import simulate
-from bench.search.cases import case_of
 from bench.simulated.backend import SimulatedCluster
 from bench.simulated.observer import Observer
 from bench.workloads.key_value.generators import distinct_writes
@@ -68,6 +66,8 @@ from tests.plans import plan
 from tests.unit.bench.cases import play_with_ending
 from tests.unit.bench.checkers.expectations import entries, suggested
 from tests.unit.bench.records import active, in_order, links
+from tools.fuzz_node.cases import case_of
+from tools.fuzz_node.simulation import simulate
 
 OK = Response(Outcome.OK)
 LOST = Response(Outcome.UNKNOWN, "no response")

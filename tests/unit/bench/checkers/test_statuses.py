@@ -20,7 +20,6 @@ from bench.core.timeline import (
     Status,
 )
 from bench.core.verdict import Verdict
-from bench.search.cases import case_of
 from bench.simulated.backend import SimulatedCluster
 from bench.systems.konsul import KonsulDefinition
 from faults.kinds import (
@@ -31,6 +30,7 @@ from node.flaws import Parts
 from node.raft import Raft, Role
 from tests.unit.bench.cases import play_with_ending
 from tests.unit.bench.records import active
+from tools.fuzz_node.cases import case_of
 
 
 def status(

@@ -9,8 +9,8 @@ from click.testing import CliRunner
 from bench.commands.main import cli
 from bench.runs import case_file
 from bench.scenarios import known_bugs
-from bench.search.case_result import simulate
 from node import flaws
+from tools.fuzz_node.simulation import simulate
 
 
 def test_third_party_cases_name_their_systems() -> None:

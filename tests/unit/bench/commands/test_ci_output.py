@@ -16,10 +16,10 @@ from click.testing import CliRunner, Result
 
 from bench.commands.ci_output import JunitCase, writing_junit
 from bench.commands.main import cli
-from bench.core.verdict import Verdict
+from bench.core.verdict import Finding, Verdict
 from bench.scenarios.known_bugs import BUGS
-from bench.search.cases import case_of
-from tests.unit.bench.cases import shorten_schedules
+from tests.unit.bench.searches import FAILING_SEARCH, SHORT_SEARCH, simulate_clusters
+from tools.fuzz_node.cases import case_of
 
 FILE = """
 import sys
@@ -235,9 +235,9 @@ def test_initial_junit_file_marks_scenarios_as_not_run(run_file: RunFile, tmp_pa
 @pytest.mark.parametrize(
     ("command", "status", "types"),
     [
-        ("explore --seeds 1 --nodes 3 --jobs 1", 2, ["UNKNOWN"]),
-        ("explore --seeds 3 --nodes 3 --jobs 1", 0, []),
-        ("explore --flaw ack_on_append --jobs 1 --no-shrink", 1, ["INVALID"]),
+        (f"{SHORT_SEARCH} --seeds 1", 2, ["UNKNOWN"]),
+        (f"{SHORT_SEARCH} --seeds 1", 0, []),
+        (f"{FAILING_SEARCH} --no-shrink", 1, ["INVALID"]),
         ("replay case.json", 1, ["INVALID"]),
         ("replay missing.json", 2, ["UNKNOWN"]),
     ],
@@ -246,8 +246,9 @@ def test_junit_of_explore_and_replay_agrees_with_the_exit_status(
     command: str, status: int, types: list[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
-    if "--seeds 1 " in command:
-        shorten_schedules(monkeypatch, 1)  # Too short for a verdict.
+    simulate_clusters(monkeypatch)
+    if types == ["UNKNOWN"]:
+        simulate_clusters(monkeypatch, lambda _: Finding("outcome", Verdict.UNKNOWN, "too slow"))
     Path("case.json").write_bytes(BUGS["forget_vote"].case_file.read_bytes())
     result = CliRunner().invoke(cli, f"{command} --junit junit.xml", env={"BENCH_RUNS": str(tmp_path)})
     (case,) = ET.parse("junit.xml").iter("testcase")

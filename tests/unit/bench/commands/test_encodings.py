@@ -10,9 +10,9 @@ from click.testing import CliRunner
 
 from bench.commands.main import cli
 from bench.runs import case_file
-from bench.search.cases import SearchSpace
 from bench.systems.described.schema import read
 from faults.errors import UserError
+from tools.fuzz_node.cases import case_of
 
 HISTORY = """{:process 0 :type :invoke :f :write :value "ü"}
 {:process 0 :type :ok :f :write :value "ü"}
@@ -44,7 +44,7 @@ def test_description_is_read_and_its_errors_located_in_any_encoding(tmp_path: Pa
 
 @each_encoding
 def test_case_is_read_in_any_encoding(tmp_path: Path, encoding: str) -> None:
-    case = SearchSpace().case_of(1)
+    case = case_of(1, 5)
     (file := tmp_path / "case.json").write_text(case.to_json().decode(), encoding)
     assert case_file.load(file) == case
 

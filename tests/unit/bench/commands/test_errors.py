@@ -81,8 +81,8 @@ def test_meaningless_options_are_refused(command: str) -> None:
     "command",
     [
         "run kill_leader --world simulated --disk=posix",
-        "explore --disk=ext4",
-        "explore --keep-all",
+        "replay forget_vote --disk=ext4",
+        "replay forget_vote --keep-all",
         "measure writes --fault=kill",
         "replay etcd_old_database --jobs=2",
         "replay dqlite_retry --repeat=2",

@@ -1,4 +1,4 @@
-"""`replay` and `shrink` in virtual time."""
+"""`replay` in virtual time."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ from bench.commands.main import cli
 from bench.core.case import Case, NodeSettings, Settings
 from bench.core.schedule import Clients, Schedule
 from bench.core.verdict import Visibility
-from bench.runs import case_file, store
+from bench.runs import store
 from faults.kinds import Crash
 
 NODES = ("n1", "n2", "n3")
@@ -68,20 +68,11 @@ def test_repeat_plays_the_schedule_again(tmp_path: Path) -> None:
     assert (result.exit_code, "4 faults in 8 s" in result.output) == (0, True)
 
 
-def test_shrink_stores_smallest_case_and_marks_the_run(tmp_path: Path, runs: Path) -> None:
-    result = bench("shrink", write_case(CASE, tmp_path), "--jobs", "1")
-    (file,) = runs.glob("*/*/smallest.json")
-    assert (result.exit_code, str(file) in result.output) == (0, True)
-    assert len(case_file.load(file).schedule.faults) < len(CASE.schedule.faults)
-    assert bench("replay", file).exit_code == 1
-    assert [line.split()[0] for line in bench("runs").output.splitlines() if "(shrunk)" in line] == [file.parent.name]
-
-
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
-        ("shrink CASE", "nothing to shrink: the case is VALID"),
-        ("replay CASE --tries 2", "--tries is for --world live"),
+        ("shrink CASE", "tools.fuzz_node CASE --shrink"),
+        ("replay CASE --tries 2", "--tries is for real processes"),
         ("replay CASE --system etcd --world simulated", "add --world live"),
         ("replay gone.json", "gone.json: No such file"),
         ("replay last", "there is no run 'last'"),

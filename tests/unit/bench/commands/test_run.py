@@ -1,4 +1,4 @@
-"""The output of `run` and `explore` in the simulator."""
+"""The output of `run` in the simulator."""
 
 from __future__ import annotations
 
@@ -15,13 +15,10 @@ from bench.cluster.scenario import Scenario, scenarios_of
 from bench.commands import run
 from bench.commands.main import cli
 from bench.core.capabilities import NOT_SIMULATED
-from bench.core.case import Case
 from bench.rounds import ROUNDS
 from bench.runs import store
 from bench.runs.runner import Run
 from bench.runs.scenario_files import SCENARIOS
-from bench.search.case_result import CaseResult
-from tests.unit.bench.cases import PASSED
 
 
 @scenario(nodes=3)
@@ -159,23 +156,6 @@ def test_list_groups_families_unless_all_is_given() -> None:
     assert "split_brain (27)" in short
     assert "split_brain[two_halves-both_ways-hold]" in whole
     assert len(whole.splitlines()) == len(SCENARIOS) + len(ROUNDS) + 1
-
-
-def test_interrupted_explore_reports_progress(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    def interrupted(case: Case, _: object) -> CaseResult:
-        if case.seed == 17:
-            raise KeyboardInterrupt
-        return CaseResult(case, PASSED)
-
-    monkeypatch.setenv("BENCH_RUNS", str(tmp_path))
-    monkeypatch.setattr("bench.search.worlds.simulate", interrupted)
-    result = CliRunner().invoke(cli, ["explore", "--jobs", "1"])
-    assert (result.exit_code, "VALID   17 schedules" in result.output) == (130, True)
-
-
-def test_piped_explore_starts_with_verdict() -> None:
-    result = CliRunner().invoke(cli, ["explore", "--seeds", "1", "--jobs", "1", "--nodes", "3"])
-    assert result.stdout.startswith("VALID   1 schedule of 3 nodes")
 
 
 @pytest.mark.parametrize(

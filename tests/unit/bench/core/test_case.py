@@ -13,11 +13,11 @@ from bench.core.case import PROFILES, Case, LoadSize, NodeSettings, PlannedRound
 from bench.core.operations import Leave
 from bench.core.schedule import Admin, Clients, Schedule
 from bench.core.steps import Steps, Wait
-from bench.search.cases import case_of
 from faults.errors import UserError
 from faults.kinds import Crash, MessageFaults, SlowDisk
 from node.raft import FlowLimits, Timing
 from tests.plans import plan
+from tools.fuzz_node.cases import case_of
 
 FAULTS = (
     Clients(at_s=0, for_s=5, number=2),

@@ -9,13 +9,13 @@ from bench.core.case import Case
 from bench.core.operations import Join
 from bench.core.schedule import Admin, Schedule
 from bench.scenarios.random_schedules import LONG_S, generate
-from bench.search.cases import case_of
 from faults.errors import UserError
 from faults.kinds import (
     Crash,
     Cut,
 )
 from faults.links import Link
+from tools.fuzz_node.cases import case_of
 
 NODES = ("n1", "n2", "n3")
 

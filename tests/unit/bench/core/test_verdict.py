@@ -11,7 +11,6 @@ from bench.core.verdict import NO_BENCH_FAILURE, Finding, Verdict, Visibility, a
 from bench.report.run_view import view_of
 from bench.runs.runner import run_case
 from bench.scenarios import known_bugs
-from bench.search.case_result import simulate
 
 TIMEOUT = Finding("timeout", Verdict.OUTAGE, "", 20.0, since_s=0.0)
 EARLY, LATE = Finding("early", Verdict.INVALID, "", 1.0), Finding("late", Verdict.INVALID, "", 30.0)
@@ -38,14 +37,13 @@ def test_a_failure_of_the_bench_precedes_the_errors_that_it_may_have_caused() ->
 
 
 @pytest.mark.long
-def test_headline_explanation_and_shrinking_take_the_divergence_and_not_its_timeout(tmp_path: Path) -> None:
+def test_headline_and_explanation_take_the_divergence_and_not_its_timeout(tmp_path: Path) -> None:
     case = Case.from_json((Path(known_bugs.__file__).parent / "cases" / "no_prev_check.json").read_bytes())
     run = run_case(case, runs=tmp_path, world="simulated", visibility=Visibility.TRACES)
     assert "service_recovers" in {finding.check for finding in run.findings if finding.verdict is Verdict.OUTAGE}
     explanation = view_of(run.stored).explanation
     assert explanation is not None
     assert run.decisive.check == explanation.finding.check == "traces_follow_raft"
-    assert simulate(case, Visibility.TRACES).fingerprint == run.decisive.fingerprint
 
 
 def test_verdicts_from_worst_to_best_have_their_exit_statuses() -> None:

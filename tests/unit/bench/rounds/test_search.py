@@ -5,35 +5,27 @@ from __future__ import annotations
 import html
 import json
 import re
-from contextlib import nullcontext
+import shlex
 from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from click.testing import CliRunner
 
-from bench.commands.main import cli
 from bench.core.case import PlannedRound
 from bench.report.brief import height
 from bench.runs import case_file
 from bench.scenarios.known_bugs import THIRD_PARTY_BUGS
-from bench.search.pool import this_process
-from bench.search.worlds import Live
 from tests.docs import PROGRESS
 from tests.unit.bench.cases import rounds_of
 from tests.unit.bench.round_engine.test_runner import FAILING, case_of, write_rounds
-from tests.unit.bench.search.test_search_result import bench
+from tests.unit.bench.searches import FAILING_SEARCH, bench, simulate_clusters
 
-EXPLORE = "explore --world live --black-box --nodes 3 --no-shrink --json"
+EXPLORE = "explore --black-box --nodes 3 --no-shrink --json"
 
 
 @pytest.fixture(autouse=True)
 def simulated(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Live, "NAME", "simulated")
-    monkeypatch.setattr(Live, "workers", lambda *_, **__: nullcontext(this_process()))
-    monkeypatch.setattr("bench.commands.replay.fetch_programs", lambda _: None)
-    monkeypatch.setattr("bench.search.worlds.RATE_TRIES", 1)
-    monkeypatch.setattr("bench.search.live_shrink.ROUNDS_PER_TRY", 1)
+    simulate_clusters(monkeypatch)
     monkeypatch.chdir(write_rounds(tmp_path).parent)
 
 
@@ -83,7 +75,7 @@ def test_a_resumed_search_keeps_its_verdict_only_while_its_rounds_are_the_same(t
     with (tmp_path / "rounds.py").open("a") as rounds:
         rounds.write("# changed")
     changed = json.loads(bench(tmp_path, command).stdout)
-    assert (changed["schedules"], changed["done_earlier"]) == (1, 0)
+    assert (changed["cases"], changed["done_earlier"]) == (1, 0)
 
 
 def test_a_round_is_credited_once_it_has_failed_alone(tmp_path: Path) -> None:
@@ -95,7 +87,7 @@ def test_a_round_is_credited_once_it_has_failed_alone(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("options", ["--no-shrink", "--keep-going --for 1ms"])
 def test_a_search_with_a_finding_fits_on_one_screen_and_shows_its_headline_once(options: str, tmp_path: Path) -> None:
-    command = f"explore --world live --black-box --nodes 3 --seeds 4 --flaw ack_on_append --rounds {FAILING} --json"
+    command = f"explore --black-box --nodes 3 --seeds 4 --flaw ack_on_append --rounds {FAILING} --json"
     result = bench(tmp_path, f"{command} {options}")
     document = json.loads(result.stdout)
     worst, *_ = document["summary"]["violations"]
@@ -115,19 +107,28 @@ def test_a_finding_is_shrunk_to_one_round_that_fails_again(tmp_path: Path, monke
     (tmp_path / "long.json").write_bytes(
         case_of("harmless", "hopeless", FAILING, "harmless", flaw="ack_on_append").to_json()
     )
-    result = bench(tmp_path, "shrink long.json --world live --black-box --rounds rounds.py")
+    result = bench(tmp_path, "shrink long.json --black-box --rounds rounds.py")
     (smallest,) = map(case_file.read, tmp_path.rglob("smallest.json"))
     assert ([turn.name for turn in rounds_of(smallest).rounds], rounds_of(smallest).repeat) == ([FAILING], 1)
     *_, command = re.findall("bench (replay .*)", result.output)
     assert "--rounds rounds.py" in command
     assert bench(tmp_path, command).exit_code == 1
+    assert bench(tmp_path, "runs").output.count("(shrunk)") == 1
+
+
+def test_a_case_that_passes_is_not_shrunk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("bench.search.case_runner.REPRODUCTION_TRIES", 1)
+    (tmp_path / "passing.json").write_bytes(case_of("harmless").to_json())
+    result = bench(tmp_path, "shrink passing.json --rounds rounds.py")
+    assert result.exit_code == 2
+    assert "nothing to shrink: the case is VALID" in result.output
 
 
 def test_a_finding_that_is_set_aside_is_counted_and_the_search_goes_on(tmp_path: Path) -> None:
-    command = f"{EXPLORE} --seeds 0-1 --flaw ack_on_append --rounds {FAILING}"
+    command = f"{FAILING_SEARCH} --seeds 0-1 --no-shrink --json"
     first = json.loads(bench(tmp_path, command).stdout)["search"]
     name = first["violations"][0]["name"]
-    result = CliRunner().invoke(cli, [*command.split(), "--set-aside", name], env={"BENCH_RUNS": str(tmp_path)})
+    result = bench(tmp_path, f"{command} --set-aside {shlex.quote(name)}")
     search = json.loads(result.stdout)["search"]
     assert name not in [violation["name"] for violation in search["violations"]]
     assert (first["done"], search["done"]) == ([[0, 0]], [[0, 1]])
@@ -170,7 +171,6 @@ def test_the_summary_of_a_resumed_search_has_its_earlier_violations(tmp_path: Pa
         ("--faults cut,-cut", "leaves no fault"),
         ("--rounds -two_vote", "there is no round 'two_vote'; did you mean two_votes"),
         ("--rounds two_votes+then_lead", "cannot select then_lead: the search draws the circumstances"),
-        ("--rounds two_votes --world simulated", "--rounds is for real processes"),
     ],
 )
 def test_a_mistake_in_the_options_is_named(options: str, words: str, tmp_path: Path) -> None:
@@ -187,6 +187,6 @@ def test_a_known_bug_takes_the_options_of_a_case(tmp_path: Path, monkeypatch: py
 
 def test_shrink_takes_the_options_of_explore(tmp_path: Path) -> None:
     (tmp_path / "found.json").write_bytes(case_of(FAILING, flaw="ack_on_append").to_json())
-    bench(tmp_path, "shrink found.json --world live --for 0s --patience 2 --disk posix")
+    bench(tmp_path, "shrink found.json --for 0s --patience 2 --disk posix")
     (smallest,) = map(case_file.read, tmp_path.rglob("smallest.json"))
     assert (smallest.settings.patience, smallest.settings.disk) == (2, "posix")

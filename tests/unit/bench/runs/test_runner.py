@@ -35,8 +35,6 @@ from bench.runs.runner import Run, run_case
 from bench.runs.specs import LEFT_OUT
 from bench.runs.store import RunOverError, RunState
 from bench.scenarios import test_basics
-from bench.search.case_result import simulate
-from bench.search.cases import case_of
 from bench.simulated import backend as simulated
 from bench.simulated.backend import SimulatedBackend
 from bench.simulated.clients import SimulatedClientGroup
@@ -46,6 +44,8 @@ from faults.kinds import Cut, Delay, JoinAtWrongAddress, MessageFaults, SlowDisk
 from faults.links import CLIENT, Link
 from tests.plans import plan
 from tests.runs import run_round, run_test
+from tools.fuzz_node.cases import case_of
+from tools.fuzz_node.simulation import simulate
 
 THREE = ("n1", "n2", "n3")
 

@@ -12,36 +12,32 @@ import pytest
 from bench.core import steps
 from bench.core.case import Case, LoadSize, PlannedRound, Rounds
 from bench.core.coverage import Coverage
-from bench.core.schedule import Schedule
 from bench.core.steps import Steps
 from bench.core.timeline import RoundEnded
 from bench.core.verdict import Anomaly, Finding, Verdict
 from bench.core.violation import Situation
 from bench.runs.runner import Run
 from bench.search.case_result import CaseResult
-from bench.search.live_shrink import fallbacks
+from bench.search.case_runner import CaseRunner
+from bench.search.live_shrink import ShrinkProgress, fallbacks
 from bench.search.pool import WorkerPool, this_process
-from bench.search.shrink import ShrinkProgress
-from bench.search.worlds import Live
-from faults.kinds import Crash, FullDisk, Pause
+from faults.kinds import FullDisk, Pause
 from tests.unit.bench.cases import rounds_of
 
-NODES = ("n1", "n2", "n3")
-FAULTS = (Pause(at_s=1, for_s=1, node="n1"), Crash(at_s=2, for_s=1, node="n2"), Pause(at_s=3, for_s=1, node="n3"))
-CASE = Case(body=Schedule(nodes=NODES, members=NODES, length_s=5, faults=FAULTS))
 PLANNED = tuple(map(PlannedRound, "abcdef"))
+CASE = Case(body=Rounds(rounds=PLANNED))
 LOST_WRITE = Finding("lost_write", Verdict.INVALID, "", situation=Situation("lost write", faults=("full_disk", "cut")))
 OTHER_BUG = Finding("other", Verdict.CRASH, "")
 Fails = Callable[[Case], bool]
 Shrink = Callable[[Case, Fails], ShrinkProgress]
 
 
-def scripted(fails: Fails, folder: Path) -> Live:
-    """Return a world with a lost write that shows only in the ending, and a crash in every run."""
+def scripted(fails: Fails, folder: Path) -> CaseRunner:
+    """Return a runner with a lost write that shows only in the ending, and a crash in every run."""
 
-    class Scripted(Live):
+    class Scripted(CaseRunner):
         @contextmanager
-        def workers(self, tasks_per_worker: int = 1) -> Iterator[WorkerPool]:
+        def workers(self) -> Iterator[WorkerPool]:
             yield this_process()
 
         def record(self, case: Case, on_failure: object = None) -> Run:
@@ -59,16 +55,11 @@ def scripted(fails: Fails, folder: Path) -> Live:
 @pytest.fixture
 def shrink(tmp_path: Path) -> Shrink:
     def shrink_with(case: Case, fails: Fails) -> ShrinkProgress:
-        world = scripted(fails, tmp_path)
-        *_, smallest = world.shrink(CaseResult(case, LOST_WRITE, run=world.record(case)))
+        runner = scripted(fails, tmp_path)
+        *_, smallest = runner.shrink(CaseResult(case, LOST_WRITE, run=runner.record(case)))
         return smallest
 
     return shrink_with
-
-
-def test_a_schedule_keeps_the_fault_it_needs(shrink: Shrink) -> None:
-    smallest = shrink(CASE, lambda case: any(isinstance(fault, Crash) for fault in case.schedule.faults))
-    assert ([type(fault) for fault in smallest.case.schedule.faults], smallest.minimal) == ([Crash], True)
 
 
 def test_an_intermittent_failure_keeps_the_round_it_needs(shrink: Shrink) -> None:
@@ -138,9 +129,9 @@ def test_steps_lose_a_fault_with_its_heal_and_keep_a_wait_as_long_as_it_is_neede
 
 def test_a_case_that_does_not_recur_as_found_is_played_more_often(tmp_path: Path) -> None:
     case = Case(body=Rounds(rounds=PLANNED[:1]))
-    world = scripted(lambda case: rounds_of(case).repeat > 1, tmp_path)
+    runner = scripted(lambda case: rounds_of(case).repeat > 1, tmp_path)
     kept = case.kept_for(CaseResult(case, LOST_WRITE).wanted)
-    assert [result.finding.verdict for result in world.reproduce(kept)] == ["CRASH", "CRASH", "INVALID"]
+    assert [result.finding.verdict for result in runner.reproduce(kept)] == ["CRASH", "CRASH", "INVALID"]
 
 
 def finding(verdict: Verdict, symptom: str, place: str = "", *faults: str) -> Finding:

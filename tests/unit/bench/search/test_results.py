@@ -1,8 +1,7 @@
-"""The effect of each verdict on a search, a replay and shrinking."""
+"""The effect of each verdict on a search and a replay."""
 
 from __future__ import annotations
 
-import json
 from pathlib import Path
 
 import pytest
@@ -10,34 +9,32 @@ from msgspec.structs import replace
 
 from bench.core.case import Case
 from bench.core.verdict import Finding, Verdict
+from bench.rounds import ROUNDS
 from bench.runs import case_file
 from bench.runs.runner import run_case
 from bench.scenarios.known_bugs import BUGS
-from bench.search.case_result import CaseResult, simulate
+from bench.search.case_result import CaseResult
+from bench.search.case_runner import CaseRunner
 from bench.search.cases import SearchSpace
 from bench.search.explore import Search
-from bench.search.reductions import size
+from bench.search.pool import this_process
 from bench.search.search_result import SearchResult
 from bench.search.seeds import count, ranges_of
-from bench.search.worlds import Simulated
-from node.machine.kv import KeyValueStore
-from tests.marks import long_except
-from tests.unit.bench.cases import shorten_schedules
-from tests.unit.bench.search.test_explore import as_node_code
-from tests.unit.bench.search.test_search_result import bench
+from tools.fuzz_node.simulation import simulate
 
 
 def search_with(monkeypatch: pytest.MonkeyPatch, runs: Path, results: str) -> SearchResult:
     """Search seeds that have these results in turn, such as "VALID CRASH:rule"."""
 
-    def run(world: Simulated, case: Case) -> CaseResult:
+    def run(runner: CaseRunner, case: Case) -> CaseResult:
         verdict, _, rule = results.split()[case.seed].partition(":")
-        return CaseResult(case, Finding(verdict.lower(), Verdict(verdict), "", rule=rule), cpu_s=0.001)
+        return CaseResult(case, Finding(verdict.lower(), Verdict(verdict), "", rule=rule))
 
-    monkeypatch.setattr(Simulated, "run", run)
-    search = Search(SearchSpace(3), Simulated(runs, jobs=1), ranges_of(range(len(results.split()))))
-    with search.world.workers() as workers:
-        list(search.run(workers))
+    monkeypatch.setattr(CaseRunner, "run", run)
+    space = SearchSpace().with_rounds([ROUNDS["contention"]])
+    search = Search(space, CaseRunner(runs), ranges_of(range(len(results.split()))))
+    search.result.rounds_reached = frozenset({"contention"})
+    list(search.run(this_process()))
     return search.result
 
 
@@ -66,25 +63,6 @@ def test_a_search_has_one_entry_for_each_kind(monkeypatch: pytest.MonkeyPatch, t
         "crash (b)": 1,
         "outage": 1,
     }
-
-
-@pytest.mark.parametrize("verdict", long_except(["CRASH"], ["CRASH", "OUTAGE"]))
-def test_a_crash_or_an_outage_is_shrunk_and_replayed(
-    verdict: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    def die(*_: object) -> None:
-        raise KeyError
-
-    if verdict == "CRASH":
-        monkeypatch.setattr(KeyValueStore, "apply", as_node_code(die))
-    shorten_schedules(monkeypatch, 1)
-    flaw = "--flaw unconfirmed_reads" if verdict == "OUTAGE" else ""
-    explored = bench(tmp_path, f"explore --jobs 1 --nodes 2 --seeds 1 --json {flaw}")
-    violation = json.loads(explored.stdout)["violation"]
-    assert (explored.exit_code, violation["verdict"]) == (3, verdict)
-    assert size(case_file.load(Path(violation["file"]))).faults == 0
-    replayed = bench(tmp_path, f"replay {violation['file']}")
-    assert (replayed.exit_code, verdict in replayed.output) == (3, True)
 
 
 @pytest.mark.parametrize("timeout_s", [8.0, 0.5])

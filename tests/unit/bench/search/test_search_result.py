@@ -4,43 +4,48 @@ from __future__ import annotations
 
 import json
 import os
+import shlex
 import signal
 import subprocess
 import sys
 from concurrent.futures import Executor
+from contextlib import nullcontext
 from pathlib import Path
 from typing import Any
 
 import pytest
-from click.testing import CliRunner, Result
 from hypothesis import given
 from hypothesis import strategies as st
 
-from bench.commands.main import cli
-from bench.core.case import Case
-from bench.core.verdict import Finding, Verdict, Visibility
+from bench.core.verdict import Finding, Verdict
 from bench.live.waiting import wait_until
-from bench.search.case_result import CaseResult, simulate
+from bench.search.case_runner import CaseRunner
 from bench.search.cases import SearchSpace
-from bench.search.explore import Search, run_chunk
+from bench.search.explore import Search, run_seed
 from bench.search.pool import WorkerPool
 from bench.search.search_result import read
 from bench.search.seeds import count, difference, ranges_of, union
-from bench.search.worlds import Live
 from bench.systems.spec import SystemSpec
 from faults.errors import UserError
-from tests.unit.bench.cases import shorten_schedules
+from tests.unit.bench.cases import PASSED
+from tests.unit.bench.searches import FAILING_SEARCH, SHORT_SEARCH, bench, simulate_clusters
 
-EXPLORE = "explore --jobs 1 --nodes 2 --json"
+EXPLORE = f"{SHORT_SEARCH} --no-shrink --json"
+SAVING_AT_ONCE = """
+import pytest
+from bench.commands.main import main
+from bench.search import explore
+from tests.unit.bench.searches import simulate_clusters
+
+simulate_clusters(pytest.MonkeyPatch())
+explore.SAVE_EVERY_S = 0
+main()
+"""
 
 
 @pytest.fixture(autouse=True)
-def short_schedules(monkeypatch: pytest.MonkeyPatch) -> None:
-    shorten_schedules(monkeypatch, 2)
-
-
-def bench(runs: Path, command: str) -> Result:
-    return CliRunner().invoke(cli, command, env={"BENCH_RUNS": str(runs)})
+def simulated(monkeypatch: pytest.MonkeyPatch) -> None:
+    simulate_clusters(monkeypatch)
 
 
 def output(runs: Path, command: str) -> Any:
@@ -57,20 +62,21 @@ def test_ranges_behave_like_sets(first: set[int], second: set[int]) -> None:
 
 @pytest.mark.parametrize("options", ["", "--keep-going"])
 def test_interrupted_search_resumes(tmp_path: Path, options: str) -> None:
-    def interrupt_at_second_seed(case: Case, visibility: Visibility) -> CaseResult:
-        if case.seed == 1:
+    def interrupt_at_second_seed(seed: int) -> Finding:
+        if seed == 1:
             raise KeyboardInterrupt
-        return simulate(case, visibility)
+        return PASSED
 
     command = f"{EXPLORE} --seeds 3 {options}"
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("bench.search.worlds.simulate", interrupt_at_second_seed)
+        simulate_clusters(patch, interrupt_at_second_seed)
         interrupted = bench(tmp_path, command)
     assert (interrupted.exit_code, "the same command with --resume" in interrupted.stderr) == (130, True)
+    assert "1 passed" in interrupted.stderr
     resumed = bench(tmp_path, f"{command} --resume")
     assert "with 1 of 3 seeds done earlier: 2 to run" in resumed.stderr
     document = json.loads(resumed.stdout)
-    assert (resumed.exit_code, document["schedules"], document["search"]["done"]) == (0, 2, [[0, 2]])
+    assert (resumed.exit_code, document["cases"], document["search"]["done"]) == (0, 2, [[0, 2]])
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL])
@@ -79,48 +85,47 @@ def test_killed_search_resumes(tmp_path: Path, number: int) -> None:
         return sum(count(read(file).done) for file in tmp_path.rglob("search.json"))
 
     command = f"{EXPLORE} --seeds 100000"
-    main = "import bench.search.explore as search, bench.commands.main as cli; search.SAVE_EVERY_S = 0; cli.main()"
     environment = {**os.environ, "BENCH_RUNS": str(tmp_path)}
-    with subprocess.Popen([sys.executable, "-c", main, *command.split()], env=environment) as process:
+    with subprocess.Popen([sys.executable, "-c", SAVING_AT_ONCE, *shlex.split(command)], env=environment) as process:
         try:
             wait_until(done, "a seed is stored as done", 60)
         finally:
             process.send_signal(number)
     stored_seeds = done()
     resumed = output(tmp_path, f"{command} --resume --for 1ms")
-    assert (resumed["done_earlier"], resumed["schedules"]) == (stored_seeds, 1)
+    assert (resumed["done_earlier"], resumed["cases"]) == (stored_seeds, 1)
 
 
 @pytest.mark.parametrize("options", ["", "--keep-going"])
 def test_repeated_command_starts_anew(tmp_path: Path, options: str) -> None:
-    def fail(case: Case, _: Visibility) -> CaseResult:
-        return CaseResult(case, Finding("since_repaired", Verdict.INVALID, ""))
+    def fail(seed: int) -> Finding:
+        return Finding("since_repaired", Verdict.INVALID, "")
 
     command = f"{EXPLORE} --seeds 2 {options}"
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("bench.search.worlds.simulate", fail)
+        simulate_clusters(patch, fail)
         assert bench(tmp_path, command).exit_code == 1
     repeated = output(tmp_path, command)
-    assert (repeated["schedules"], repeated["done_earlier"], repeated["search"]["verdict"]) == (2, 0, "VALID")
+    assert (repeated["cases"], repeated["done_earlier"], repeated["search"]["verdict"]) == (2, 0, "VALID")
 
 
 def test_resumed_search_continues_past_its_invalid_only_with_keep_going(tmp_path: Path) -> None:
-    command = f"{EXPLORE} --seeds 3 --flaw forget_vote --no-shrink --resume"
+    command = f"{FAILING_SEARCH} --seeds 3 --json --no-shrink --resume"
     assert "nothing to resume" in bench(tmp_path, command).stderr
     stopped = bench(tmp_path, command)
-    assert (stopped.exit_code, json.loads(stopped.stdout)["schedules"]) == (1, 0)
+    assert (stopped.exit_code, json.loads(stopped.stdout)["cases"]) == (1, 0)
     assert "it ended at an INVALID" in stopped.stderr
     assert "no case ran now" in stopped.stderr
-    assert output(tmp_path, f"{command} --keep-going")["schedules"] == 2
+    assert output(tmp_path, f"{command} --keep-going")["cases"] == 2
 
 
 def test_other_options_or_sources_start_another_search(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     command = f"{EXPLORE} --seeds 1 --resume"
     bench(tmp_path, command)
-    assert output(tmp_path, f"{command} --black-box")["schedules"] == 1
+    assert output(tmp_path, f"{command} --black-box")["cases"] == 1
     for module in ("explore", "dask_cluster"):
         monkeypatch.setattr(f"bench.search.{module}.code_digest", lambda: "changed")
-    assert output(tmp_path, command)["schedules"] == 1
+    assert output(tmp_path, command)["cases"] == 1
 
 
 def test_another_build_of_the_program_is_another_search(tmp_path: Path) -> None:
@@ -130,35 +135,35 @@ def test_another_build_of_the_program_is_another_search(tmp_path: Path) -> None:
     ids = []
     for build in ("first", "first", "second"):
         (tmp_path / "mydb").write_text(build)
-        ids.append(Search(space, Live(tmp_path), ((0, 0),)).result.id)
+        ids.append(Search(space, CaseRunner(tmp_path), ((0, 0),)).result.id)
     assert ids[0] == ids[1] != ids[2]
 
 
 def test_search_that_ran_nothing_does_not_pass_on_other_seeds(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     assert bench(tmp_path, f"{EXPLORE} --seeds 0-0").exit_code == 0
-    monkeypatch.setattr("bench.search.worlds.this_process", lambda: WorkerPool(Executor(), lambda _: 0))
+    monkeypatch.setattr(CaseRunner, "workers", lambda _: nullcontext(WorkerPool(Executor(), lambda _: 0)))
     monkeypatch.setattr("bench.search.explore.POLL_S", 0)
     result = bench(tmp_path, f"{EXPLORE} --seeds 1-1 --resume --for 1ms")
     assert (result.exit_code, "none of the seeds was run" in result.output) == (2, True)
 
 
 def test_seed_without_a_verdict_is_not_done_and_runs_again(tmp_path: Path) -> None:
-    def starve_odd_seeds(case: Case, _: Visibility) -> CaseResult:
-        return CaseResult(case, Finding("outcome", Verdict.UNKNOWN if case.seed % 2 else Verdict.VALID, ""))
+    def starve_odd_seeds(seed: int) -> Finding:
+        return Finding("outcome", Verdict.UNKNOWN if seed % 2 else Verdict.VALID, "")
 
     command = f"{EXPLORE} --seeds 3 --keep-going"
     with pytest.MonkeyPatch.context() as patch:
-        patch.setattr("bench.search.worlds.simulate", starve_odd_seeds)
+        simulate_clusters(patch, starve_odd_seeds)
         first = output(tmp_path, command)["search"]
         assert bench(tmp_path, f"{EXPLORE} --seeds 1-1 --keep-going").exit_code == 2
     assert (first["done"], first["unknown"], first["not_run"]) == ([[0, 0], [2, 2]], [[1, 1]], [])
     second = output(tmp_path, f"{command} --resume")
-    assert (second["schedules"], second["search"]["done"], second["search"]["unknown"]) == (1, [[0, 2]], [])
+    assert (second["cases"], second["search"]["done"], second["search"]["unknown"]) == (1, [[0, 2]], [])
 
 
-def test_worker_with_other_sources_refuses_a_chunk() -> None:
+def test_worker_with_other_sources_refuses_a_seed() -> None:
     with pytest.raises(UserError, match="not 0123; install the same version"):
-        run_chunk("0123", range(1), SearchSpace(), simulate, keep_going=True)
+        run_seed("0123", 0, SearchSpace(), CaseRunner().run)
 
 
 @pytest.mark.parametrize("damage", [(b"}\n", b""), (b"seeds", b"sedes"), (b"[0,0]", b"[9,0]")])

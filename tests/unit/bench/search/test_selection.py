@@ -35,7 +35,7 @@ DEFAULT = {name for name, it in ROUNDS.items() if it.family not in ("empty_voter
 
 
 def space_of(system: str = "etcd", faults: str = "", nodes: int | None = None) -> SearchSpace:
-    space = SearchSpace(system=SystemSpec.parse(system), left_out=faults_left_out(faults.split(), "live"))
+    space = SearchSpace(system=SystemSpec.parse(system), left_out=faults_left_out(faults.split()))
     return space.with_rounds(select_rounds([], ROUNDS), nodes)
 
 
@@ -169,29 +169,9 @@ def test_a_fault_that_is_left_out_takes_its_rounds_with_it(names: str, left_out:
     assert needs_in(space) & {"cut", "pause", *left_out} == {"cut", "pause"}
 
 
-@pytest.mark.parametrize(
-    ("names", "expected"),
-    [
-        ("cut", {"cut"}),
-        ("join", {"join"}),
-        ("moves", {"moves"}),
-        ("message_faults clock_drift -clock_drift", {"message_faults"}),
-    ],
-)
-def test_simulated_schedules_have_only_the_chosen_faults(names: str, expected: set[str]) -> None:
-    space = SearchSpace(left_out=faults_left_out(names.split(), "simulated"))
-    assert {need for seed in range(20) for need in space.case_of(seed).body.needs} == expected
-
-
-@pytest.mark.parametrize(("name", "world"), [("clock_drift", "live"), ("strand", "simulated"), ("reset", "simulated")])
-def test_a_fault_that_the_search_cannot_inject_is_refused(name: str, world: str) -> None:
-    with pytest.raises(UserError, match=f"cannot inject {name}: .*--world"):
-        faults_left_out(["cut", name], world)
-
-
-def test_a_simulated_search_can_leave_out_each_fault_of_its_schedules() -> None:
-    drawn = {need for seed in range(100) for need in SearchSpace().case_of(seed).body.needs}
-    assert faults_left_out(["cut"], "simulated") == drawn - {"cut"}
+def test_a_fault_that_the_search_cannot_inject_is_refused() -> None:
+    with pytest.raises(UserError, match="cannot inject clock_drift"):
+        faults_left_out(["cut", "clock_drift"])
 
 
 def test_the_rounds_inject_all_live_faults_but_those_of_scenarios() -> None:

@@ -23,11 +23,11 @@ from bench.round_engine.search_context import CaseEvent
 from bench.rounds import ROUNDS
 from bench.runs.runner import Run
 from bench.search.case_result import CaseResult
+from bench.search.case_runner import CaseRunner
 from bench.search.cases import SearchSpace
 from bench.search.explore import Search
 from bench.search.pool import WorkerPool, this_process
 from bench.search.summary import best_changes, not_tested, round_rows, total_coverage, where_it_showed
-from bench.search.worlds import Live
 from bench.systems.spec import SystemSpec
 from tests.unit.bench.cases import PASSED
 
@@ -50,17 +50,19 @@ COVERAGE = Coverage(
 @pytest.fixture
 def search(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Search:
     monkeypatch.setattr(Run, "stored", SimpleNamespace(report="report.html"))
-    return Search(SearchSpace(system=SystemSpec.parse("etcd")).with_rounds(ROUNDS.values()), Live(tmp_path), ((0, 9),))
+    return Search(
+        SearchSpace(system=SystemSpec.parse("etcd")).with_rounds(ROUNDS.values()), CaseRunner(tmp_path), ((0, 9),)
+    )
 
 
 def play(search: Search, cases: list[list[Finding] | None], coverage: Coverage = COVERAGE) -> str:
     """Run cases at once that end with these findings, and return the summary. A case without findings never ends."""
 
-    def submit(_: object, code: str, seeds: range, *arguments: object) -> Future[list[CaseResult]]:
-        future = Future[list[CaseResult]]()
-        if findings := cases[seeds[0]]:
-            run = Run("case", search.world.runs / str(seeds[0]), tuple(findings), 1, None, coverage)
-            future.set_result([CaseResult.of(search.space.case_of(seeds[0]), run)])
+    def submit(_: object, code: str, seed: int, *arguments: object) -> Future[CaseResult]:
+        future = Future[CaseResult]()
+        if findings := cases[seed]:
+            run = Run("case", search.runner.runs / str(seed), tuple(findings), 1, None, coverage)
+            future.set_result(CaseResult.of(search.space.case_of(seed), run))
         return future
 
     executor = cast("Executor", SimpleNamespace(submit=submit))
@@ -118,7 +120,9 @@ def test_the_missing_faults_of_messages_are_listed_as_not_tested(peers: str, tmp
         get = {{ path = "/{{key}}" }}
     """)
     search = Search(
-        SearchSpace(system=SystemSpec.parse(str(tmp_path))).with_rounds(ROUNDS.values()), Live(tmp_path), ((0, 9),)
+        SearchSpace(system=SystemSpec.parse(str(tmp_path))).with_rounds(ROUNDS.values()),
+        CaseRunner(tmp_path),
+        ((0, 9),),
     )
     gaps = " ".join(not_tested(search))
     assert "duplication and reordering of messages within a TCP connection" in gaps
@@ -167,10 +171,10 @@ def test_a_search_that_is_interrupted_after_a_violation_says_so_and_is_not_valid
 
 def play_with_proof(search: Search, findings: list[Finding] | None) -> None:
     """Run the case of seed 0, which reports an INVALID and then ends with these findings, or is interrupted."""
-    future = Future[list[CaseResult]]()
+    future = Future[CaseResult]()
     if findings:
-        run = Run("case", search.world.runs / "0", tuple(findings), 1, None, COVERAGE)
-        future.set_result([CaseResult.of(search.space.case_of(0), run)])
+        run = Run("case", search.runner.runs / "0", tuple(findings), 1, None, COVERAGE)
+        future.set_result(CaseResult.of(search.space.case_of(0), run))
     executor = cast("Executor", SimpleNamespace(submit=lambda *_: future))
     proof = CaseEvent(0, "the checks", Verdict.INVALID, 0.0, finding="stale read")
     with closing(search.run(WorkerPool(executor, lambda _: 1, events=[proof]))) as batches:
@@ -182,7 +186,7 @@ def test_a_proof_outlasts_a_case_without_a_verdict_and_a_later_pass(
     findings: list[Finding] | None, search: Search
 ) -> None:
     play_with_proof(search, findings)
-    resumed = Search(search.space, search.world, search.result.seeds, resume=True)
+    resumed = Search(search.space, search.runner, search.result.seeds, resume=True)
     assert "seed 0 had a violation" in play(resumed, [[PASSED]] * 10)
     assert resumed.result.verdict is Verdict.UNKNOWN
 
@@ -220,8 +224,8 @@ def test_the_cause_of_many_missing_verdicts_is_the_first_advice(search: Search, 
     assert f"1. {first}" in play(search, [bypassed, *[[PASSED]] * passing])
 
 
-class FourRounds(Live):
-    """A world in which each case plays the first four rounds of its order, and needs no cluster."""
+class FourRounds(CaseRunner):
+    """A runner in which each case plays the first four rounds of its order, and needs no cluster."""
 
     def run(self, case: Case) -> CaseResult:
         assert self.search is not None
@@ -245,8 +249,8 @@ def test_a_resumed_search_goes_on_with_other_rounds(tmp_path: Path) -> None:
     assert len(set(played)) == len(played) >= 9
 
 
-class FirstRoundFails(Live):
-    """A world in which each case plays one round for 4 s, and that of seed 0 has an outage in `power_loss`."""
+class FirstRoundFails(CaseRunner):
+    """A runner in which each case plays one round for 4 s, and that of seed 0 has an outage in `power_loss`."""
 
     points: tuple[str, ...] = ()
 
@@ -269,13 +273,15 @@ class OneCrashPointFails(FirstRoundFails):
     points = ("create tmp", "sync tmp", "rename tmp snap", "sync .")
 
 
-@pytest.mark.parametrize(("world", "returns_in"), [(FirstRoundFails, range(120, 200)), (OneCrashPointFails, range(90))])
+@pytest.mark.parametrize(
+    ("runner", "returns_in"), [(FirstRoundFails, range(120, 200)), (OneCrashPointFails, range(90))]
+)
 def test_a_round_that_gave_a_finding_rests_and_then_plays_again(
-    world: type[Live], returns_in: range, tmp_path: Path
+    runner: type[CaseRunner], returns_in: range, tmp_path: Path
 ) -> None:
     space = SearchSpace(system=SystemSpec.parse("etcd")).with_rounds(ROUNDS.values(), nodes=3)
     workers = this_process()
-    list(Search(space, world(tmp_path), ((0, 199),)).run(workers))
+    list(Search(space, runner(tmp_path), ((0, 199),)).run(workers))
     plays = [event.seed for event in workers.events if event.activity == "power_loss" and event.seconds is None]
     assert plays[1] in returns_in  # Two cores play about 200 rounds in ten minutes.
 

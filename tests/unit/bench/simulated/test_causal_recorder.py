@@ -11,7 +11,6 @@ from bench.core.verdict import Visibility
 from bench.report.explain import replay_with_causes
 from bench.runs import case_file
 from bench.scenarios.known_bugs import BUGS
-from bench.search.case_result import simulate
 from bench.simulated.causal_recorder import CausalRecorder
 from bench.simulated.disk import Save
 from bench.simulated.requests import ClientCall
@@ -19,6 +18,7 @@ from bench.text.events import EVENTS
 from bench.workloads.key_value.requests import Put
 from node.raft import Entry, EntryKind
 from tests.unit.bench.cases import detect
+from tools.fuzz_node.simulation import simulate
 
 
 def log(*terms: int) -> Iterator[Entry]:

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-import json
 import os
+import re
 import subprocess
 import sys
 from pathlib import Path
@@ -45,14 +45,14 @@ def test_digest_is_independent_of_process_and_hash_seed(tmp_path: Path) -> None:
 @pytest.mark.long
 def test_exploration_is_reproducible_across_processes(tmp_path: Path) -> None:
     """The digest covers crashes, cuts, membership changes and client requests."""
-    arguments = "explore --seeds 99 --jobs 1 --flaw no_prev_check --no-shrink --json"
-    command = [sys.executable, "-m", "bench", *arguments.split()]
-    violations = []
+    arguments = "--seeds 99 --jobs 1 --flaw no_prev_check --no-shrink"
+    command = [sys.executable, "-m", "tools.fuzz_node", *arguments.split()]
+    digests = []
     for hash_seed in ("0", "4711"):
         environment = {**os.environ, "PYTHONHASHSEED": hash_seed, "BENCH_RUNS": str(tmp_path)}
         result = subprocess.run(command, cwd=ROOT, env=environment, check=False, capture_output=True)
-        violations.append(json.loads(result.stdout)["violation"])
-    assert violations[0]["digest"] == violations[1]["digest"]
+        digests += re.findall(rb"digest: (\w+)", result.stdout)
+    assert digests[0] == digests[1]
 
 
 def test_random_generators_are_independent() -> None:

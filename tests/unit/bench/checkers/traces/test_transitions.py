@@ -17,7 +17,6 @@ from bench.core.timeline import (
 )
 from bench.core.verdict import Finding, Verdict
 from bench.scenarios import test_basics, test_extended
-from bench.search.cases import case_of
 from bench.simulated.backend import SimulatedCluster
 from faults.kinds import (
     ClockDrift,
@@ -26,6 +25,7 @@ from faults.kinds import (
 from tests.plans import plan
 from tests.unit.bench.cases import assert_recovered, play_with_ending
 from tests.unit.bench.records import active
+from tools.fuzz_node.cases import case_of
 
 Line = tuple[str, TraceRecord]
 """A node and its next trace record."""

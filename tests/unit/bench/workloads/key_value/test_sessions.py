@@ -18,7 +18,6 @@ from bench.core.timeline import (
     Started,
 )
 from bench.core.verdict import Verdict
-from bench.search.cases import case_of
 from bench.simulated.backend import SimulatedCluster
 from bench.workloads.key_value.requests import Cas, Delete, DeleteAll, Freshness, Item, Put, SetAll
 from bench.workloads.key_value.sessions import (
@@ -43,6 +42,7 @@ from tests.unit.bench.operations import (
     violation_in,
 )
 from tests.unit.bench.records import active
+from tools.fuzz_node.cases import case_of
 
 FIRST, SECOND = done(1, Put("k", "a"), 5), done(2, Put("k", "b"), 7)
 SEEDS = 100

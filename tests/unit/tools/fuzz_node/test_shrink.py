@@ -12,13 +12,13 @@ from bench.core.case import Case, NodeSettings, Settings
 from bench.core.operations import Leave, Transfer
 from bench.core.schedule import Admin, Clients, Schedule
 from bench.core.verdict import Finding, Verdict
-from bench.search.case_result import CaseResult, simulate
-from bench.search.cases import case_of
-from bench.search.reductions import Size, remove_one, size
-from bench.search.shrink import CaseRunner, shrink
-from bench.search.worlds import Simulated
 from bench.workloads import WORKLOADS
 from faults.kinds import Crash, Cut, MessageFaults, Pause
+from tests.unit.bench.cases import PASSED
+from tools.fuzz_node.cases import case_of
+from tools.fuzz_node.reductions import Size, remove_one, size
+from tools.fuzz_node.shrink import shrink
+from tools.fuzz_node.simulation import SimulateAll, Simulation, simulate, workers
 
 NODES = ("n1", "n2", "n3", "n4", "n5")
 LARGE = Case(
@@ -44,13 +44,13 @@ LARGE = Case(
 )
 
 
-def violation_of(case: Case, check: str = "property", at_s: float | None = None) -> CaseResult:
-    return CaseResult(case, Finding(check, Verdict.INVALID, "it is broken", at_s))
+def violation_of(case: Case, check: str = "property", at_s: float | None = None) -> Simulation:
+    return Simulation(case, Finding(check, Verdict.INVALID, "it is broken", at_s))
 
 
-def fake_tries(fails: Callable[[Case], bool]) -> CaseRunner:
+def fake_tries(fails: Callable[[Case], bool]) -> SimulateAll:
     """Return a stand-in for the simulator that reports a violation whenever `fails` is true."""
-    return lambda cases: (violation_of(case) if fails(case) else None for case in cases)
+    return lambda cases: (violation_of(case) if fails(case) else Simulation(case, PASSED) for case in cases)
 
 
 def smallest(fails: Callable[[Case], bool], case: Case = LARGE) -> Case:
@@ -90,8 +90,8 @@ def test_result_has_no_removable_fault_node_or_client() -> None:
 
 @pytest.mark.parametrize("other", [{"check": "another property"}, {"rule": "another kind"}])
 def test_one_bug_never_turns_into_another(other: dict[str, Any]) -> None:
-    def another(cases: Iterable[Case]) -> Iterator[CaseResult]:
-        return (CaseResult(case, replace(violation_of(case).finding, **other)) for case in cases)
+    def another(cases: Iterable[Case]) -> Iterator[Simulation]:
+        return (Simulation(case, replace(violation_of(case).finding, **other)) for case in cases)
 
     *_, last = shrink(violation_of(LARGE), another)
     assert last.case == LARGE
@@ -106,10 +106,10 @@ def test_times_become_shorter_and_round() -> None:
 def test_case_is_first_truncated_at_the_violation() -> None:
     tried: list[Case] = []
 
-    def tries(cases: Iterable[Case]) -> Iterator[CaseResult | None]:
+    def tries(cases: Iterable[Case]) -> Iterator[Simulation]:
         for case in cases:
             tried.append(case)
-            yield None
+            yield Simulation(case, PASSED)
 
     *_, last = shrink(violation_of(LARGE, at_s=2.2), tries)
     assert kinds(tried[0]) == ["Clients", "Crash", "MessageFaults", "Cut"]
@@ -161,8 +161,9 @@ def test_result_is_independent_of_job_count() -> None:
     assert failed.violation
     results = []
     for jobs in (1, 2):
-        *_, last = Simulated(jobs=jobs).shrink(failed)
+        with workers(jobs) as simulate_all:
+            *_, last = shrink(failed, simulate_all)
         results.append(last)
     assert results[0] == results[1]
-    assert results[0].smallest.fingerprint == failed.fingerprint
+    assert results[0].smallest.violated_rule == failed.violated_rule
     assert results[0].case.schedule.faults == ()

@@ -13,7 +13,7 @@ from typing import Any, NamedTuple, TypeVar
 import msgspec
 
 from bench.core.case import Case, Settings, changed_fields
-from bench.core.schedule import Admin, AnyAction, Clients, Schedule
+from bench.core.schedule import Admin, AnyAction, Clients
 from bench.workloads import WORKLOADS
 from faults.errors import UserError
 
@@ -38,23 +38,20 @@ class Size(NamedTuple):
     """The size of a case, compared lexicographically."""
 
     faults: int
-    """The faults of the schedule, or the rounds."""
     nodes: int
-    clients: int = 0
-    non_defaults: int = 0
+    clients: int
+    non_defaults: int
     """The number of non-default settings and fault fields, plus the complexity of the workload."""
-    seconds: float = 0.0
+    seconds: float
     """Schedule length plus fault durations. Each decimal place costs a second, so shrinking prefers 2 to 1.937."""
-    ambiguity: int = 0
+    ambiguity: int
     """See `ROLE_AMBIGUITY`."""
 
 
 def size(case: Case) -> Size:
     complexity = SIMPLEST_FIRST.index(case.workload) if case.workload in WORKLOADS else 0
     non_defaults = _count_non_defaults(case.settings) + _count_non_defaults(case.settings.node) + complexity
-    if not isinstance(case.body, Schedule):
-        return Size(len(case.body.entries), len(case.body.names.nodes), non_defaults=non_defaults)
-    schedule = case.body
+    schedule = case.schedule
     faults = schedule.faults
     durations = [schedule.length_s, *(fault.for_s for fault in faults)]
     starts = [fault.at_s for fault in faults]
@@ -259,8 +256,6 @@ PASSES: Sequence[Reduce] = (
     _less_ambiguous,
     remove_one,
 )
-LIVE_PASSES = (_fewer_faults, _earlier_end, _fewer_clients)
-"""The passes for a schedule on real processes, which are too slow for all."""
 
 
 # Helpers

@@ -1,68 +1,57 @@
-"""Shrinking of a failing case, by trying the variants from `bench.search.reductions`.
+"""Shrinking of a failing case, by trying the variants from `tools.fuzz_node.reductions`.
 
-A variant is accepted only if its violation has the same `Fingerprint`, so one bug never turns into another. A removal
-also shifts later random choices, which can hide the bug, so it is retried with a few other seeds.
+A variant is accepted only if it violates the same rule of the same check, so one bug never turns into another. A
+removal also shifts later random choices, which can hide the bug, so it is retried with a few other seeds.
 
 The result is a local minimum: no single reduction preserves the violation. The caller supplies the function that runs
 cases.
 """
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, replace
 from functools import partial
 
 import msgspec
 
 from bench.core.case import Case
-from bench.search.case_result import CaseResult
-from bench.search.reductions import PASSES, Reduce, remove_one, size, truncate_at
-
-CaseRunner = Callable[[Iterable[Case]], Iterator[CaseResult | None]]
-"""Runs cases and yields each one's result in order, or None for a live one that does not repeat the violation.
-
-It may run ahead of the consumer.
-"""
+from tools.fuzz_node.reductions import PASSES, Reduce, remove_one, size, truncate_at
+from tools.fuzz_node.simulation import SimulateAll, Simulation
 
 SEEDS = (0, 1, 2)
 """Seeds to try in addition to the case's own. That is slow, so only the pass `remove_one` does it."""
 
 
 @dataclass(frozen=True)
-class ShrinkProgress:
+class Shrinking:
     """The state of shrinking after some tries."""
 
-    smallest: CaseResult
+    smallest: Simulation
     """The result of the smallest failing case so far."""
     tries: int = 0
     minimal: bool = False
     """Whether shrinking has finished: no further reduction preserves the violation."""
-    larger: tuple[CaseResult, ...] = ()
-    """The earlier smallest ones of a live case. The last may have failed only by luck."""
 
     @property
     def case(self) -> Case:
         return self.smallest.case
 
 
-def shrink(
-    original: CaseResult, run_cases: CaseRunner, seeds: Iterable[int] = SEEDS, passes: Sequence[Reduce] = PASSES
-) -> Iterator[ShrinkProgress]:
+def shrink(original: Simulation, simulate_all: SimulateAll) -> Iterator[Shrinking]:
     """Shrink a case, yielding the progress after each try. The caller can stop at any time and keep the last result."""
-    progress = ShrinkProgress(original)
+    progress = Shrinking(original)
     rejected = {original.case}
-    seeds = tuple(seeds)
     while not progress.minimal:
         before = progress.smallest
-        for reduce in (_truncate_at(before), *passes):
-            other_seeds = seeds if reduce is remove_one else ()
-            for step in _apply_reduction(progress, reduce, run_cases, other_seeds, rejected):
+        for reduce in (_truncate_at(before), *PASSES):
+            other_seeds = SEEDS if reduce is remove_one else ()
+            for step in _apply_reduction(progress, reduce, simulate_all, other_seeds, rejected):
                 progress = step
                 yield progress
         progress = replace(progress, minimal=progress.smallest is before)
     yield progress
 
 
-def _truncate_at(failed: CaseResult) -> Reduce:
+def _truncate_at(failed: Simulation) -> Reduce:
     """Return the reduction that ends a schedule one millisecond after the violation."""
     violation_s = failed.finding.at_s
     if violation_s is None:
@@ -71,8 +60,8 @@ def _truncate_at(failed: CaseResult) -> Reduce:
 
 
 def _apply_reduction(
-    progress: ShrinkProgress, reduce: Reduce, run_cases: CaseRunner, seeds: Iterable[int], rejected: set[Case]
-) -> Iterator[ShrinkProgress]:
+    progress: Shrinking, reduce: Reduce, simulate_all: SimulateAll, seeds: Iterable[int], rejected: set[Case]
+) -> Iterator[Shrinking]:
     """Apply one reduction until it makes no more progress."""
     offset: int | None = 0
     while offset is not None:
@@ -80,9 +69,9 @@ def _apply_reduction(
         # Resume at the position of the last success: the variants before it are likely to be rejected again.
         candidates = [case for case in (*smaller[offset:], *smaller[:offset]) if case not in rejected]
         offset = None
-        for case, result in zip(candidates, run_cases(candidates), strict=False):
+        for case, result in zip(candidates, simulate_all(candidates), strict=False):
             progress = replace(progress, tries=progress.tries + 1)
-            if result is not None and (result.is_live or result.fingerprint == progress.smallest.fingerprint):
+            if result.violated_rule == progress.smallest.violated_rule:
                 progress = replace(progress, smallest=result)
                 offset = smaller.index(case)
                 yield progress

@@ -1,0 +1,121 @@
+"""Runs the cases of a search, of shrinking and of a replay on real processes."""
+
+import signal
+import threading
+import time
+from collections.abc import Generator, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, replace
+from functools import partial
+from pathlib import Path
+
+from bench.core.case import Case, Rounds
+from bench.core.verdict import Verdict, Visibility
+from bench.ending.ending import EndingMode
+from bench.round_engine.search_context import SearchContext
+from bench.runs import store
+from bench.runs.runner import OnFailure, Run, run_case
+from bench.search.case_result import CaseResult
+from bench.search.live_shrink import ROUNDS_PER_TRY, ShrinkProgress, shrink_live
+from bench.search.load import ClusterCount, most_clusters
+from bench.search.pool import WorkerPool, processes, shared_events
+from bench.systems.forkserver import preload
+from faults.processes.lifeline import die_with_parent
+from faults.processes.managed import launch
+from faults.processes.signals import interrupting
+
+REPRODUCTION_TRIES = 10
+"""The most replays of a case, whose failure recurs only with some probability."""
+TRIES_AS_FOUND = 2
+"""The further ones of those replays repeat the case's rounds."""
+MAX_REPEAT = 100
+RATE_TRIES = 6
+"""The replays that measure how often a case fails."""
+
+
+@dataclass(frozen=True)
+class CaseRunner:
+    """Runs cases, `jobs` at once, and stores their runs in `runs` under `name`. Workers receive it as a pickle."""
+
+    runs: Path = Path("runs")
+    name: str = "explore"
+    visibility: Visibility = Visibility.WHITE_BOX
+    jobs: int | None = None
+    keep_all: bool = False
+    """Whether to keep the runs of cases that pass."""
+    round_file: Path | None = None
+    """The user's own rounds."""
+    search: SearchContext | None = None
+    """The search that the cases belong to. Without it, a case plays all its rounds."""
+    ending: EndingMode = EndingMode.FULL
+
+    def record(self, case: Case, on_failure: OnFailure | None = None) -> Run:
+        """Run the case in this process, and store its run whatever the verdict. `on_failure` is that of `open_run`."""
+        return run_case(
+            case,
+            runs=self.runs,
+            world="live",
+            name=self.name,
+            visibility=self.visibility,
+            round_file=self.round_file,
+            ending=self.ending,
+            search=self.search,
+            on_failure=on_failure,
+        )
+
+    def run(self, case: Case) -> CaseResult:
+        """Run the case in this process. A failure may not recur, so only a run that passes is removed."""
+        with interrupting():
+            if _terminated.is_set():
+                raise KeyboardInterrupt
+            run = self.record(case)
+        if run.verdict in (Verdict.VALID, Verdict.SKIPPED) and not self.keep_all:
+            store.remove(run.folder)
+        result = CaseResult.of(run.as_played(case) if self.search else case, run)
+        for failure in result.by_kind()[:1]:
+            store.write_atomically(run.folder / store.CASE, (case if case.violation else failure.case).to_json())
+        return result
+
+    @contextmanager
+    def workers(self) -> Iterator[WorkerPool]:
+        """Start workers on this machine. Leaving the block interrupts them. Raises UserError if one dies."""
+        # Each cluster needs a process of its own, because a time limit can only interrupt a main thread.
+        jobs = self.jobs or most_clusters()
+        capacity = (lambda _: jobs) if self.jobs else ClusterCount(jobs)
+        with shared_events() as events, processes(jobs, _start_worker, capacity) as pool:
+            yield replace(pool, events=events)
+
+    def reproduce(self, case: Case) -> Iterator[CaseResult]:
+        """Yield stored runs of the case, until one shows its violation, or any if it has none, or they are futile."""
+        cases = [case] * REPRODUCTION_TRIES
+        if isinstance(case.body, Rounds):
+            times = max(2 * case.body.repeat, ROUNDS_PER_TRY // len(case.body.rounds))
+            cases[TRIES_AS_FOUND:] = [case.repeated(min(times, MAX_REPEAT))] * (REPRODUCTION_TRIES - TRIES_AS_FOUND)
+        with self.workers() as workers:
+            for result in workers.map(self.run, cases):
+                repeat = result.find_repeat_of(case.violation) if case.violation else next(iter(result.by_kind()), None)
+                yield repeat or result
+                if repeat:
+                    return
+
+    def shrink(self, failed: CaseResult) -> Generator[ShrinkProgress, None, None]:
+        """Shrink rounds or steps that have failed, and yield the progress after each try."""
+        with self.workers() as workers:
+            yield from shrink_live(failed, partial(workers.map, self.run))
+
+    def replays(self, case: Case) -> Generator[CaseResult, None, None]:
+        """Yield enough runs of the case for the rate of its violation, each as it ends."""
+        with self.workers() as workers:
+            yield from workers.map(self.run, [case] * RATE_TRIES)
+
+
+_terminated = threading.Event()
+
+
+def _start_worker() -> None:
+    die_with_parent()
+    # An idle worker must not die of SIGTERM: it would keep the queue's lock, and the others would wait for ever.
+    signal.signal(signal.SIGTERM, lambda *_: _terminated.set())
+    preload()
+    # Wait for the forkserver's imports. On a busy machine they would use up Toxiproxy's startup timeout.
+    launch(time.sleep, (0,), name="first").join()

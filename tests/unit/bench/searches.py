@@ -1,0 +1,43 @@
+"""Helpers that make `explore` and `shrink` cheap, by running their cases on simulated clusters in this process."""
+
+import shlex
+from collections.abc import Callable
+from contextlib import nullcontext
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+from click.testing import CliRunner, Result
+
+from bench.commands.main import cli
+from bench.core.case import Case
+from bench.core.verdict import Finding
+from bench.runs.runner import Run, run_case
+from bench.search.case_runner import CaseRunner
+from bench.search.pool import this_process
+
+SHORT_ROUND_FILE = shlex.quote(str(Path(__file__).parent / "rounds" / "short.py"))
+SHORT_SEARCH = f"explore --nodes 3 --faults pause --rounds {SHORT_ROUND_FILE}::short"
+"""A search whose cases have one round, and pass."""
+FAILING_SEARCH = f"{SHORT_SEARCH} --flaw commit_old_term"
+"""The same search, in which every case is INVALID."""
+
+
+def bench(runs: Path, command: str) -> Result:
+    return CliRunner().invoke(cli, command, env={"BENCH_RUNS": str(runs)})
+
+
+def simulate_clusters(monkeypatch: pytest.MonkeyPatch, finding_of: Callable[[int], Finding] | None = None) -> None:
+    """Replace real processes. `finding_of` gets the seed of each case, and replaces the findings of its run."""
+
+    def run_simulated(case: Case, **options: Any) -> Run:
+        run = run_case(case, **options | {"world": "simulated"})
+        return replace(run, findings=(finding_of(case.seed),)) if finding_of else run
+
+    monkeypatch.setattr("bench.search.case_runner.run_case", run_simulated)
+    monkeypatch.setattr(CaseRunner, "workers", lambda _: nullcontext(this_process()))
+    monkeypatch.setattr("bench.commands.replay.fetch_programs", lambda _: None)
+    monkeypatch.setattr("bench.search.case_runner.RATE_TRIES", 1)
+    monkeypatch.setattr("bench.search.live_shrink.ROUNDS_PER_TRY", 1)
+    monkeypatch.setattr("bench.search.live_shrink.candidate_steps", lambda *_: [])

@@ -1,0 +1,100 @@
+"""Runs cases in the simulator with the invariants. The same case always gives the same run."""
+
+import gc
+import time
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
+from dataclasses import dataclass, field, replace
+from functools import partial
+from pathlib import Path
+
+from bench.core.case import Case
+from bench.core.verdict import Finding, by_precedence
+from bench.runs.checking import CRASHED
+from bench.runs.runner import Run, open_run
+from bench.runs.specs import prepare_case
+from bench.search.pool import processes
+from bench.simulated.invariants import Invariants
+from faults.processes.lifeline import die_with_parent
+
+CASES_PER_WORKER = 3
+"""The cases in flight. Results are taken in order, so a worker needs some in reserve while another is slow."""
+GC_THRESHOLD = 100_000
+"""Allocations between garbage collections; Python's default is 700."""
+
+
+@dataclass(frozen=True)
+class Simulation:
+    """A case and the result of simulating it."""
+
+    case: Case
+    finding: Finding
+    """The finding that explains the verdict."""
+    digest: str = ""
+    """A digest of all events."""
+    virtual_s: float = 0.0
+    cpu_s: float = field(default=0.0, compare=False)
+
+    @property
+    def violation(self) -> Finding | None:
+        return self.finding if self.finding.verdict.is_violation else None
+
+    @property
+    def violated_rule(self) -> str | None:
+        """The check that failed, with its rule or anomaly. None without a violation."""
+        if self.violation is None:
+            return None
+        rule = self.violation.rule or self.violation.anomaly
+        return f"{self.violation.check} ({rule})" if rule else self.violation.check
+
+
+SimulateAll = Callable[[Iterable[Case]], Iterator[Simulation]]
+"""Simulates cases, and yields their results in order. It may run ahead of the consumer."""
+
+
+def simulate(case: Case) -> Simulation:
+    """Simulate the case in memory. Raises LookupError for an unknown flaw, and RuntimeError for a bug of the bench."""
+    began_s = time.process_time()
+    spec, test = prepare_case(case, world="simulated")
+    with open_run(replace(spec, observer=Invariants()), runs=None) as session:
+        session.play(test)
+    for finding in session.findings:
+        if finding.rule == CRASHED:  # No stored run would keep the traceback.
+            raise RuntimeError("\n".join((f"cannot simulate seed {case.seed}:", *finding.details, finding.reason)))
+    cluster = session.simulated_cluster
+    return Simulation(
+        case,
+        by_precedence(session.findings)[0],
+        digest=cluster.backend.world.run_digest.digest(),
+        virtual_s=cluster.now_s,
+        cpu_s=time.process_time() - began_s,
+    )
+
+
+def record(case: Case, runs: Path) -> Run:
+    """Simulate the case, and store its run under `runs`. Raises OSError."""
+    spec, test = prepare_case(case, world="simulated", name="fuzz_node")
+    with open_run(replace(spec, observer=Invariants()), runs) as session:
+        session.play(test)
+    return session.run
+
+
+@contextmanager
+def workers(jobs: int) -> Iterator[SimulateAll]:
+    """Yield a function that simulates `jobs` cases at a time. Leaving the block ends its processes."""
+    if jobs == 1:
+        yield partial(map, simulate)
+        return
+    with processes(jobs, _start_worker, lambda _: jobs * CASES_PER_WORKER) as pool:
+        yield partial(pool.map, simulate, in_order=True)
+
+
+def collect_garbage_rarely() -> None:
+    """Tune this process for simulations. Freezing saves 5% of their time, and the threshold another 8%."""
+    gc.freeze()
+    gc.set_threshold(GC_THRESHOLD)
+
+
+def _start_worker() -> None:
+    die_with_parent()
+    collect_garbage_rarely()
