@@ -169,21 +169,10 @@ def _node_table(rows: Iterable[Mapping[str, Any]]) -> Table:
 
 
 def watch(out: Console, statuses: Iterable[Mapping[str, Any]]) -> None:
-    """Redraw the table for each status. In a pipe, print the table once and then each new event."""
-    if out.is_terminal:
-        with Live(console=out, auto_refresh=False) as live:
-            for status in statuses:
-                live.update(cluster_table(status, with_events=True), refresh=True)
-        return
-    printed = None
-    for status in statuses:
-        if printed is None:
-            out.print(cluster_table(status), soft_wrap=True)
-        else:
-            for event in status["events"]:
-                if event not in printed:
-                    out.print(_event_line(*event))
-        printed = status["events"]
+    """Redraw the table on a terminal for each status."""
+    with Live(console=out, auto_refresh=False) as live:
+        for status in statuses:
+            live.update(cluster_table(status, with_events=True), refresh=True)
 
 
 def _event_line(at_s: float, subject: str, text: str) -> Text:

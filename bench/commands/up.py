@@ -277,7 +277,7 @@ def _serve(cluster: LiveCluster, options: UpOptions, stop_requests: StopRequests
             if out.is_terminal:
                 watch(out, _statuses_until(stop_requests, commands, announce))
             else:
-                watch(out, [commands.status()])  # Print the table once, and do not poll the nodes.
+                out.print(cluster_table(commands.status()), soft_wrap=True)
             return stop_requests.wait(announce)
         except (BrokenPipeError, SystemExit):  # rich ends the program when its reader is gone.
             return OUTPUT_CLOSED

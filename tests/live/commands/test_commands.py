@@ -162,7 +162,7 @@ def test_member_and_limit_commands_change_the_cluster(terminal: Terminal) -> Non
     def steps(leader: str) -> None:
         assert terminal.run("member", "join", "n1").returncode == 0
         assert leader == "n4" or terminal.run("member", "transfer", "n4").stdout == "n4 leads\n"
-        assert terminal.run("status", "--leader").stdout == "n4\n"
+        assert terminal.status()["leader"] == "n4"
         assert terminal.run("member", "leave", "n1").stdout == "n1 is no longer a member\n"
         again = terminal.run("member", "leave", "n1")
         assert (again.returncode, "n1 is not a member; the members are n2, n3, n4" in again.stderr) == (2, True)
@@ -210,7 +210,7 @@ def test_client_commands_use_client_links_and_are_recorded(up: Terminal) -> None
 
 def test_full_disk_stops_node_until_restart(up: Terminal) -> None:
     victim = up.succeed("disk", "follower", "full").split()[0]
-    leader = up.succeed("status", "--leader").strip()
+    leader = wait_until(lambda: up.status()["leader"], "a leader")
     url = next(row["http"] for row in up.status()["nodes"] if row["node"] == leader)
 
     def state() -> str:
@@ -271,7 +271,7 @@ def test_faults_are_injected_and_healed_from_another_terminal(up: Terminal) -> N
     (old,) = min(status["groups"], key=len)
     first, second = map(" ".join, status["groups"])
     assert up.run("status").stdout.endswith(f"\npartition: {{{first}}} | {{{second}}}\n")
-    wait_until(lambda: up.run("status", "--leader").stdout.strip() not in ("", old), "another leader")
+    wait_until(lambda: up.status()["leader"] not in (None, old), "another leader")
     assert "affected by the faults: " in up.run("heal").stdout
     assert up.status()["links"] == {}
     assert len({line.split()[0] for line in up.succeed("logs", "follower").splitlines()} - {"-"}) == 1
@@ -298,24 +298,11 @@ def test_faults_are_injected_and_healed_from_another_terminal(up: Terminal) -> N
     assert "Leader in term" in up.run("logs").stdout
 
 
-def test_watch_in_a_pipe_prints_events_until_cluster_stops(up: Terminal) -> None:
-    argv = [sys.executable, "-m", "bench", "status", "--watch"]
-    with subprocess.Popen(argv, cwd=ROOT, env=up.environment, stdout=subprocess.PIPE, text=True) as watching:
-        assert watching.stdout is not None
-        lines = watching.stdout
-        assert any(line.startswith("n3") for line in lines), "the table"
-        assert up.run("pause", "n3").returncode == 0
-        assert any("was paused" in line for line in lines)
-        assert up.run("down").returncode == 0
-        assert any("has ended" in line for line in lines)
-    assert watching.returncode == 0
-
-
 def test_missing_leader_error_lists_paused_nodes_and_resume_resumes_all(up: Terminal) -> None:
-    leader = up.succeed("status", "--leader").strip()
+    leader = wait_until(lambda: up.status()["leader"], "a leader")
     first, second = (row["node"] for row in up.status()["nodes"] if row["node"] != leader)
     assert [up.run("pause", node).returncode for node in (first, second)] == [0, 0]
-    wait_until(lambda: up.run("status", "--leader").returncode == 2, f"{leader} has stepped down")
+    wait_until(lambda: up.status()["leader"] is None, f"{leader} has stepped down")
     message = up.run("isolate", "leader").stderr
     assert message.startswith(f"bench: there is no leader right now: {first} and {second} are paused; resume, or name")
     assert up.run("resume").stdout == f"{first} is resumed\n{second} is resumed\n"
@@ -528,7 +515,6 @@ def test_invalid_command_prints_one_line_and_changes_nothing(
         ["cut", "n1"],
         ["no-such-command"],
         ["status"],
-        ["status", "--watch"],
         ["get", "k"],
         ["put", "k", "v"],
         ["delete", "k"],
