@@ -9,7 +9,6 @@ import click
 import jinja2
 
 from bench import PROGRAM
-from bench.commands.options import refuse
 from bench.systems.described.json_schema import json_schema
 from faults.errors import UserError
 from faults.host import host
@@ -25,18 +24,11 @@ NAME = re.compile(r"[A-Za-z][A-Za-z0-9_-]*")
 @click.argument("name", default="mydb")
 @click.option("--client", "has_client", is_flag=True, help="Talk to the system through Python functions, not HTTP.")
 @click.option("--no-data", is_flag=True, help="The cluster stores nothing, and only reports its members or its leader.")
-@click.option("--schema", "only_schema", is_flag=True, help="Only print the JSON Schema of descriptions, for editors.")
-def init_command(name: str, has_client: bool, no_data: bool, only_schema: bool) -> None:
+def init_command(name: str, has_client: bool, no_data: bool) -> None:
     """Write a commented description of your system, and a first test.
 
     NAME is the name of the system, and may begin with a folder. It is mydb by default. No file is overwritten.
     """
-    schema = json.dumps(json_schema(), indent=2)
-    if only_schema:
-        refuse("has no effect with --schema", "--client", "--no-data")
-        click.echo(schema)
-        return
-
     path = Path(name.removesuffix(".toml"))
     if not NAME.fullmatch(path.name):
         raise UserError(f"invalid name {name!r}: it becomes the name of files; use letters, digits, - and _")
@@ -54,7 +46,7 @@ def init_command(name: str, has_client: bool, no_data: bool, only_schema: bool) 
     fields = {"name": path.name, "client": client.name if has_client else "", "schema": SCHEMA_FILE, "program": PROGRAM}
     texts = {file: _render(template, {**fields, "has_data": not no_data}) for file, template in templates.items()}
     if not path.with_name(SCHEMA_FILE).exists():
-        texts[path.with_name(SCHEMA_FILE)] = f"{schema}\n"
+        texts[path.with_name(SCHEMA_FILE)] = json.dumps(json_schema(), indent=2) + "\n"
     path.parent.mkdir(parents=True, exist_ok=True)
     for file, text in texts.items():
         with file.open("x", encoding="utf-8") as stream:

@@ -35,7 +35,7 @@ Top-level keys must come before the first `[table]`, as TOML demands. Three term
 - An *action* is something that the bench does to one node as its operator, such as asking for the leader.
 
 An editor with TOML support can complete these keys and show their text. `init` sets that up. For an existing
-description, run `python -m bench init --schema > description.schema.json`, and make this its first line:
+description, copy the `description.schema.json` that `init` writes into its folder, and make this its first line:
 
 ```toml
 #:schema ./description.schema.json
