@@ -145,10 +145,6 @@ class Cluster:
     def __exit__(self, *failure: Any) -> None:
         self._exits.__exit__(*failure)
 
-    def close(self) -> None:
-        """Stop all processes before the cluster's block ends. A run then has no ending, and is UNKNOWN. Idempotent."""
-        self._exits.close()
-
     # State
 
     @property
@@ -216,12 +212,6 @@ class Cluster:
     def leads(self, node: str) -> bool:
         """Return whether `node` reports the role of the leader. A node that is cut off may still do so."""
         return self.role(node) == "Leader"
-
-    def lists(self, node: str, other: str) -> bool:
-        """Return whether `node` responds, and has `other` among the members that it reports."""
-        self.backend.require("members")
-        status = self.status(node)
-        return status is not None and self.resolve(other) in status.members
 
     def caught_up(self, node: str) -> bool:
         """Return whether `node` follows the leader, and has applied the log up to the leader's commit index.

@@ -71,10 +71,6 @@ class Network:
         """Silence the links' open connections while new ones pass. They deliver after the block, unless `forever`."""
         return self._injector.block(Strand(links=tuple(sorted(links)), forever=forever))
 
-    def strand(self, links: Collection[Link], *, forever: bool = False) -> None:
-        """Silence the links' open connections while new ones pass. They deliver after `heal`, unless `forever`."""
-        self._injector.begin(Strand(links=tuple(sorted(links)), forever=forever))
-
     def reset(self, links: Collection[Link]) -> None:
         """Reset the links' open connections. During a cut, this loses the bytes that TCP would deliver after it."""
         self._injector.begin(Reset(links=tuple(sorted(links))))

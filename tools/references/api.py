@@ -70,7 +70,7 @@ SECTIONS = {
 GIVEN = {"Cluster", "Network", "Client", "Process", "RoundContext", "Load", "Fault", *SECTIONS["Errors"]}
 GIVEN |= {"NodeStatus", "Sides", "FileCall", "Operation", "Evidence"}
 """Classes whose instances come from the bench, so their constructors are left out."""
-FOR_THE_BENCH = {"Cluster.close", "Link.renamed", "Rate.wait_s"}
+FOR_THE_BENCH = {"Link.renamed", "Rate.wait_s"}
 """Public methods that only the bench calls."""
 LINE_WIDTH = 80
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.api import CLIENT, Cluster, Finding, Link, Mode, Verdict, cuts
+from bench.api import CLIENT, Cluster, Finding, Link, Mode, Strand, Verdict, cuts
 from bench.core.errors import WaitTimeoutError
 from bench.report.terminal import explain
 from bench.runs.runner import Run
@@ -66,7 +66,7 @@ def test_a_connection_that_is_stranded_for_ever_stays_silent_until_a_reset(tmp_p
         with Session(n1, "bulk") as busy, Session(n1, "bulk") as idle:
             busy.call("first")
             idle.call("second")
-            cluster.network.strand(PEERS, forever=True)
+            cluster.begin(Strand(links=tuple(PEERS), forever=True))
             busy.request("lost")
             cluster.wait_until_faults_hit()
             cluster.network.heal()

@@ -159,7 +159,7 @@ def test_bypass_is_detected_on_heal_or_node_exit(bypassing: LiveCluster, end: st
         "kill": lambda: bypassing.kill("cy"),
         "kill the other": lambda: bypassing.kill("bo"),
         "stop": lambda: bypassing.shut_down("cy"),
-        "down": bypassing.close,
+        "down": lambda: bypassing.__exit__(None, None, None),
     }
     ends[end]()
 

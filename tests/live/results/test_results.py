@@ -492,9 +492,3 @@ def test_a_wrong_json_path_is_reported_with_the_response(right: str, wrong: str,
     system.write_text(system.read_text().replace(right, wrong))
     reason = run_case(case_of(str(system)), runs=tmp_path, world="live").decisive.reason
     assert ("`raft.typo`" in reason, body in reason, "--patience" in reason) == (True, True, False), reason
-
-
-def test_a_run_whose_test_has_stopped_the_cluster_is_unknown(tmp_path: Path) -> None:
-    run = run_toy(tmp_path, Cluster.close)
-    assert run.verdict is Verdict.UNKNOWN
-    assert run.decisive.reason.startswith("the ending did not finish")

@@ -44,7 +44,8 @@ def test_views_that_converge_are_valid_and_the_status_shows_them_meanwhile(tmp_p
         assert isinstance(cluster, LiveCluster)
         with cluster.network.isolated("n3"):
             cluster.wait_until_dropped("n3")
-            assert not cluster.lists("n1", "n3")
+            status = cluster.wait_until(lambda: cluster.status("n1"), "n1 reports its members")
+            assert "n3" not in status.members
             shown = Commands(cluster, on_down=print).status()["disagreements"]
             assert any("not list" in disagreement["words"] for disagreement in shown)
         cluster.wait_until_listed("n3")
