@@ -87,8 +87,6 @@ def parse_response(description: Description, request: Request, status: int, cont
         outcome = Outcome.FAILED if status in (template.failed_statuses or REDIRECTIONS) else Outcome.UNKNOWN
         redirect_to = "another node" if status in REDIRECTIONS else ""
         return Response(outcome, f"status {status}", message=_quoted(content), redirect_to=redirect_to)
-    if problem := error_in(content, template.error):
-        return Response(Outcome.UNKNOWN, f"status {status}, {problem}")
     try:
         return _parse_success(template, content)
     except (msgspec.MsgspecError, ValueError, RecursionError) as error:
@@ -120,17 +118,6 @@ def _value_in(content: bytes, template: GetRequest) -> str | None:
     if template.base64:
         return b64decode(str(value)).decode(errors="replace")
     return value if isinstance(value, str) else msgspec.json.encode(value).decode()
-
-
-def error_in(content: bytes, json_path: str) -> str:
-    """Describe the error at the path. Return "" if there is no path, or the value is missing, empty, false or 0."""
-    if not json_path or not content.lstrip().startswith((b"{", b"[")):
-        return ""
-    try:
-        error = extract(content, json_path)
-    except (msgspec.MsgspecError, ValueError, RecursionError) as malformed:
-        return f"malformed body: {malformed}"
-    return f"{json_path}: {error!s:.200}" if error else ""
 
 
 def extract(content: bytes, json_path: str) -> Any:

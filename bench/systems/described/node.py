@@ -16,7 +16,7 @@ from typing import Any
 
 from bench.core.operations import Outcome
 from bench.systems.described.functions import CallError, ClientFile, FunctionConnection
-from bench.systems.described.http import REDIRECTIONS, SUCCESSFUL, error_in, templates_of
+from bench.systems.described.http import REDIRECTIONS, SUCCESSFUL, templates_of
 from bench.systems.described.queries import Queries
 from bench.systems.described.schema import Description, LeaderAction, NodeAction, as_list
 from bench.systems.described.templates import fields_in, fill, fill_command, fill_table
@@ -277,8 +277,6 @@ class DescribedNode(ProgramProcess):
         if response.status_code not in SUCCESSFUL and type(action) is not LeaderAction:
             outcome = Outcome.FAILED if response.status_code in REDIRECTIONS else Outcome.UNKNOWN
             raise CallError(f"{url}: status {response.status_code}", outcome)
-        if problem := error_in(response.content, action.error):
-            raise CallError(f"{url}: {problem}")
         return response.content
 
     def _url(self, path: str) -> str:

@@ -95,13 +95,11 @@ class RequestSpec(_Table, frozen=True, kw_only=True):
     headers: dict[str, str] = {}
     """Further HTTP headers."""
     ok_statuses: Statuses = ()
-    """The HTTP statuses that mean success. Without this key, they are 200 to 299."""
+    """The HTTP statuses that mean success. Without this key, they are 200 to 299. If the system reports errors only
+    in the body, write a function in the client file instead of this table."""
     failed_statuses: Statuses = ()
     """The HTTP statuses that prove that the request had no effect. Without this key, they are 300 to 399. After any
     other error, the bench assumes that a write may have happened."""
-    error: str = ""
-    """The JSON path at which a response can report an error despite a successful status, as in `"results.0.error"`.
-    After such an error, the bench assumes that a write may have happened."""
     index: JsonPath = ""
     """The JSON path of the key's version in the response. Versions must grow with each write to any key, like etcd's
     revision. `[cas]` needs it."""
@@ -149,8 +147,6 @@ class NodeAction(_Table, frozen=True, kw_only=True):
     """The HTTP method."""
     body: dict[str, Any] | None = None
     """The request's body, which is sent as JSON."""
-    error: str = ""
-    """The JSON path at which a response can report an error despite a successful status."""
     command: str = ""
     """A command to run. Its output is the result, and an exit status other than 0 is a failure."""
     client: str = ""
@@ -608,7 +604,7 @@ class Description(_Table, frozen=True, kw_only=True):
         for name, table in {"put": self.put, "get": self.get, "cas": self.cas, **self.actions}.items():
             if table is None:
                 continue
-            for path in filter(None, (table.error, *table.paths.values())):
+            for path in table.paths.values():
                 try:
                     jmespath.compile(to_jmespath(path))
                 except jmespath.exceptions.JMESPathError:

@@ -278,30 +278,6 @@ def test_a_value_may_be_empty_or_not_text(tmp_path: Path, options: str, body: by
     assert parse_response(load_description(tmp_path, tables), Get("k"), 200, body) == Response(Outcome.OK, result=value)
 
 
-@pytest.mark.parametrize("request_", [Put("k", "v"), Get("k")])
-@pytest.mark.parametrize(
-    ("path", "body", "outcome"),
-    [
-        ("error", b'{"error": "no majority"}', Outcome.UNKNOWN),
-        ("error", b'{"error": {"code": 14}}', Outcome.UNKNOWN),
-        ("error", b'{"error": "no maj', Outcome.UNKNOWN),
-        ("results[0].error", b'{"results": [{"error": "not leader"}]}', Outcome.UNKNOWN),
-        ("code", b'{"code": 7}', Outcome.UNKNOWN),
-        ("code", b'{"code": 0}', Outcome.OK),
-        ("errors", b'{"errors": []}', Outcome.OK),
-        ("error", b'{"error": null}', Outcome.OK),
-        ("error", b"", Outcome.OK),
-        ("error", b"plain text", Outcome.OK),
-    ],
-)
-def test_error_field_overrides_a_successful_status(
-    tmp_path: Path, request_: Request, path: str, body: bytes, outcome: Outcome
-) -> None:
-    table = f"{{ path = '/', error = '{path}' }}"
-    description = load_description(tmp_path, f"command = 'mydb'\nput = {table}\nget = {table}")
-    assert parse_response(description, request_, 200, body).outcome is outcome
-
-
 # Lookup
 
 
