@@ -156,7 +156,7 @@ class Settings(msgspec.Struct, omit_defaults=True, frozen=True, kw_only=True, fo
     """The factor on every deadline for the cluster: to start, elect a leader, converge and serve again. A factor below
     1 shortens only the time after which a stall counts as an outage or a loss."""
     disk: DiskModel | None = None
-    """The model for a power loss of a live node. None means the model in the system's description."""
+    """The model for a power loss of a live node. None means ``"ext4"``."""
     node: NodeSettings = NodeSettings()
     """The timeouts, limits and compaction of the nodes."""
 

@@ -50,7 +50,7 @@ class LiveNode(LiveProgram):
         self._timeline = timeline
         self._lifecycle = lifecycle
         self._on_hang = on_hang
-        self.synced = SyncTracker(plan.data, cluster_plan.settings.disk or system.definition.disk)
+        self.synced = SyncTracker(plan.data, cluster_plan.settings.disk or "ext4")
         self.watcher = FileWatcher(plan.data)
         self.plan = replace(plan, synced=self.synced, watcher=self.watcher)
         self.disk_hits = Counter[str]()

@@ -27,7 +27,7 @@ from bench.search.changes import (
 from bench.search.explore import Search
 from bench.search.seeds import count
 from bench.search.selection import CHECKSUM_ROUNDS, faults_of
-from bench.systems.described.capabilities import COMPACTIONS, FOLDER_SYNCS
+from bench.systems.described.capabilities import COMPACTIONS
 from bench.workloads import supported_workloads
 from faults.phrases import counted
 
@@ -245,8 +245,8 @@ def _untested_setups(search: Search) -> Iterator[Gap]:
     if system.compacts_after(space.case_of(0).plan) is None:
         reason = f"it is unknown whether one happened; {COMPACTIONS.advice}"
         yield Gap("compactions", reason, COMPACTIONS.advice, weight=FEATURE_WEIGHT)
-    if "power_loss" in faults_hit and (space.disk or system.disk) != "posix":
-        yield _setup_gap("missing syncs of folders", FOLDER_SYNCS.advice)
+    if "power_loss" in faults_hit and space.disk != "posix":
+        yield _setup_gap("missing syncs of folders", "search again with --disk posix")
 
 
 def _setup_gap(name: str, change: str) -> Gap:

@@ -143,8 +143,6 @@ class SystemDefinition(abc.ABC):
     """The ports that have the same number on every node. If there are any, each node has its own loopback address."""
     patience: float | None = None
     """The default for --patience."""
-    disk: DiskModel = "ext4"
-    """The default for --disk."""
     nodes = 1
     """The size of the smallest cluster."""
     guarantees: Mapping[str, str] = {}

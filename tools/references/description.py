@@ -4,7 +4,7 @@ import json
 from collections.abc import Iterator, Mapping
 
 from bench.core.capabilities import CAPABILITIES
-from bench.systems.described.capabilities import COMPACTIONS, FOLDER_SYNCS, REQUIREMENTS
+from bench.systems.described.capabilities import COMPACTIONS, REQUIREMENTS
 from bench.systems.described.json_schema import WITH_FIELD, Schema, json_schema
 from bench.systems.described.schema import Description
 from bench.workloads import FUNCTIONS
@@ -50,7 +50,7 @@ SECTIONS = {
         "[The contract](contract.md#claims) has the rule for each claim. A claim may name an option, as in "
         '`isolation = "{level}"`.',
     ),
-    "disk": ("Files and logs", ""),
+    "compacts_after": ("Files and logs", ""),
     "requires": ("Installation and versions", ""),
 }
 """The title and the introduction of each group of top-level keys, by the first key of the group."""
@@ -110,7 +110,7 @@ the round out, and the scenario is SKIPPED. `doctor --system` names the addition
 
 A name on the left is a top-level key, a key of `[status]`, or a function of the client file. A capability that appears
 in several rows needs all of them. `unsupported` switches any capability off."""
-SEARCHES = {COMPACTIONS: "a search that reaches compactions", FOLDER_SYNCS: "a search for missing syncs of folders"}
+SEARCHES = {COMPACTIONS: "a search that reaches compactions"}
 
 
 def page() -> str:

@@ -92,11 +92,10 @@ def _may_drop_peers(definition: Defined) -> bool:
 
 _LEADER = _keys("leader", "leader", "finding the leader", "add [leader] or a function leader")
 
-# These two widen a search, but no scenario needs them.
+# This widens a search, but no scenario needs it.
 COMPACTIONS = Requirement(
     "`compacts_after`", (), "make the system compact early, and add compacts_after = 100 to the description"
 )
-FOLDER_SYNCS = Requirement('`disk = "posix"`', (), 'use --disk posix, or add disk = "posix" to the description')
 
 REQUIREMENTS = (
     Requirement(
@@ -190,7 +189,6 @@ REQUIREMENTS = (
     _keys("konsul_metrics", "prometheus", "Konsul's metrics, which the alerts need"),
     _keys("data_files", "lost_files", "data files", "add data_files"),
     COMPACTIONS,
-    FOLDER_SYNCS,
     Requirement("", ("traces",), "it writes no trace, so only black-box checks apply"),
     Requirement("", ("flaws",), "it has no seeded bugs"),
     Requirement("", ("deduplication",), "the description does not cover idempotent retries"),

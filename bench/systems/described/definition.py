@@ -52,7 +52,6 @@ class Definition(SystemDefinition):
         self.udp_ports = description.udp_ports
         self.fixed_ports = description.fixed_ports
         self.patience = description.patience
-        self.disk = description.disk
         self.log_patterns = description.log
         self.expected = description.expected
         self.forgets_after_s = description.forgets_after

@@ -29,7 +29,6 @@ from bench.systems.described.extending import with_base
 from bench.systems.described.templates import fields_in, settings_fields
 from bench.workloads import FUNCTIONS
 from bench.workloads.transactions.workload import RUN_LEVELS
-from faults.disk.data_loss import DiskModel
 from faults.errors import UserError
 from faults.kinds.base import ANY, ROLES
 
@@ -379,9 +378,6 @@ class Description(_Table, frozen=True, kw_only=True):
 
     # Files and logs
 
-    disk: DiskModel = "ext4"
-    """The model of the disk in a power loss. `"posix"` also reorders unsynced blocks, and undoes changes to a folder
-    that was not synced. `--disk` overrides it."""
     compacts_after: Count | str = ""
     """The number of writes after which the system compacts its log, or an option such as `"{entries}"`. Rounds that
     need a snapshot write that much."""

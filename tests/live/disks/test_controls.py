@@ -18,6 +18,7 @@ from bench.live.waiting import wait_until
 from bench.report.terminal import explain
 from bench.runs.runner import Run
 from bench.workloads.key_value.requests import Put
+from faults.disk.data_loss import DiskModel
 from faults.kinds import (
     AnyFault,
     ClockJump,
@@ -138,6 +139,7 @@ class Control(NamedTuple):
     keys: str = ""
     nodes: int = 1
     verdict: Verdict = Verdict.INVALID
+    disk: DiskModel = "ext4"
 
 
 LOST = "unsynced bytes of log"
@@ -154,7 +156,7 @@ CONTROLS = {
     "power loss, in place": Control(power_loss, "no_sync", LOST, "InPlace"),
     "power loss, mmap": Control(power_loss, "no_sync", LOST, "Mapped"),
     "torn write": Control(power_loss_during_fsync, "torn_tail", "n1 exited with status 1", verdict=Verdict.CRASH),
-    "undone rename": Control(power_loss, "no_folder_sync", "of log [posix model]", "Renamed", 'disk = "posix"'),
+    "undone rename": Control(power_loss, "no_folder_sync", "of log [posix model]", "Renamed", disk="posix"),
     "uncommitted rename": Control(power_loss, "no_folder_sync", "of log, new [ext4 model]", "Renamed"),
     "range of an msync": Control(power_loss, "short_msync", LOST, "Mapped"),
     "short write": Control(partial(write_to_full_disk, value="v" * 5000), "ignores_short_write", "b = 'vvv"),
@@ -172,7 +174,14 @@ CONTROLS = {
 }
 
 
-def run_store(folder: Path, play: Callable[[Cluster], None], arguments: str, keys: str = "", nodes: int = 1) -> Run:
+def run_store(
+    folder: Path,
+    play: Callable[[Cluster], None],
+    arguments: str,
+    keys: str = "",
+    nodes: int = 1,
+    disk: DiskModel = "ext4",
+) -> Run:
     (system := folder / "store.toml").write_text(f"""
         command = "{{python}} -S '{STORE}' {{client.port}} {arguments} --peers {{peers...}}"
         ports = {{ client = "clients and peers" }}
@@ -181,15 +190,15 @@ def run_store(folder: Path, play: Callable[[Cluster], None], arguments: str, key
         {keys}""")
     if play is clock_jump and (reason := wall_clock.why_unavailable()):
         pytest.skip(reason)
-    return run_test(play, folder / "runs", system=str(system), nodes=nodes)
+    return run_test(play, folder / "runs", system=str(system), nodes=nodes, disk=disk)
 
 
 @pytest.mark.parametrize("name", CONTROLS)
 def test_the_fault_finds_its_bug(name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    play, bug, symptom, layout, keys, nodes, verdict = CONTROLS[name]
+    play, bug, symptom, layout, keys, nodes, verdict, disk = CONTROLS[name]
     if bug == "stop_hangs":
         monkeypatch.setattr("bench.live.node.STOP_DEADLINE_S", 0.1)
-    run = run_store(tmp_path, play, f"{{data}} --layout {layout} --bug {bug}", keys, nodes)
+    run = run_store(tmp_path, play, f"{{data}} --layout {layout} --bug {bug}", keys, nodes, disk)
     assert run.verdict is verdict, explain(run.stored)
     assert symptom in "\n".join((run.decisive.reason, *run.decisive.notes))
     if name == "torn write":
@@ -203,7 +212,9 @@ def test_the_fault_finds_its_bug(name: str, tmp_path: Path, monkeypatch: pytest.
 @pytest.mark.parametrize("name", CONTROLS)
 def test_the_corrected_store_passes(name: str, tmp_path: Path) -> None:
     control = CONTROLS[name]
-    run = run_store(tmp_path, control.play, f"{{data}} --layout {control.layout}", control.keys, control.nodes)
+    run = run_store(
+        tmp_path, control.play, f"{{data}} --layout {control.layout}", control.keys, control.nodes, control.disk
+    )
     assert run.verdict is Verdict.VALID, explain(run.stored)
 
 
