@@ -32,12 +32,6 @@ class IncomingRequest(NamedTuple):
     to: Any
 
 
-class ViolationLogLine(str):
-    """A log line that reports a peer's violation of the protocol."""
-
-    __slots__ = ()
-
-
 class ConnectionChanged(NamedTuple):
     """A notice that the connection to `peer` broke or was restored."""
 

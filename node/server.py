@@ -62,7 +62,6 @@ from node.rounds import (
     PeerUnreachable,
     RoundOutput,
     Stop,
-    ViolationLogLine,
 )
 from node.snapshots import SnapshotDraft, SnapshotPolicy, Snapshots, SnapshotWritten
 from node.status import NO_FOLLOWERS, Status
@@ -280,7 +279,7 @@ class Server:
             try:
                 receive(message, now)
             except ProtocolViolationError as error:
-                self._log_lines.append(ViolationLogLine(f"refused a message: {error}"))
+                self._log_lines.append(f"refused a message: {error}")
         if origin.sender not in peers.member_origins and peers.note_unlisted_leader(origin, envelope.messages):
             self._status_stale = True
 

@@ -40,6 +40,32 @@ jobs:
           sudo sysctl kernel.apparmor_restrict_unprivileged_userns=0
           .venv/bin/python -m tools.network.compare --kernel
 
+  fuzz:
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 30
+    strategy:
+      fail-fast: false
+      matrix:
+        nodes: [3, 5]
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.11"
+      - run: python -m venv .venv && .venv/bin/pip install -q -r requirements.txt
+      - name: Fuzz the bundled node with new seeds
+        run: >-
+          .venv/bin/python -m tools.fuzz_node --nodes ${{ matrix.nodes }} --for 20m
+          --seeds "${GITHUB_RUN_NUMBER}000000-${GITHUB_RUN_NUMBER}999999"
+      - uses: actions/upload-artifact@v4
+        if: failure()
+        with:
+          name: fuzz-${{ matrix.nodes }}-nodes
+          path: runs
+
   examples:
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04

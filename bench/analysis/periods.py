@@ -17,7 +17,7 @@ from bench.core.timeline import (
     Stopped,
     select,
 )
-from bench.core.verdict import Finding, Verdict, Visibility
+from bench.core.verdict import Finding, Verdict
 from faults.kinds import Fault, Reset, Stop, Strand, Target
 from faults.kinds.mechanisms import Hits
 from faults.links import Link
@@ -177,7 +177,7 @@ def _shown_s(finding: Finding) -> float:
 
 def shows_in_ending(finding: Finding, rounds: Sequence[RoundEnded]) -> bool:
     """Return whether the violation first showed after the last round. Any round, or none, may have caused it."""
-    if not rounds or finding.detected_by is Visibility.WHITE_BOX:  # An invariant ends a run in the middle of a round.
+    if not rounds:
         return False
     if finding.verdict is Verdict.FAILED:  # Only a round asserts anything.
         return False

@@ -229,7 +229,7 @@ class Backend(abc.ABC):
         self.client_timeouts_s: dict[int, float] = {}
         """The timeout of each live client that does not use the one in the settings."""
         self.violation: ViolationError | None = None
-        """The first violated invariant, kept in case the scenario catches it. Only the simulator has invariants."""
+        """The first violated invariant, kept in case the scenario catches it. Only the fuzzer has invariants."""
 
     def evidence(self) -> Evidence:
         """Return the evidence so far. That of a live cluster lacks the traces, which its nodes write to disk."""

@@ -144,7 +144,7 @@ def _prepare(
     system = options.system or DEFAULT_SYSTEM
     space = SearchSpace(
         flaw=flaw,
-        visibility=options.visibility or Visibility.WHITE_BOX,
+        visibility=options.visibility or Visibility.TRACES,
         system=system,
         patience=options.patience or system.definition.patience or 1.0,
         disk=options.disk,

@@ -74,8 +74,8 @@ def replay_command(options: CaseOptions, source: str, wants_json: bool, junit: P
     A case from a live search stores its violation. It is tried until that shows, or until it can count as gone. The
     exit status is then that of the violation, or 0. It is 125 if the fix is untested or another violation has shown.
 
-    BUG is a name from `bugs`. A seeded bug runs on the bundled node. A third-party bug runs live on the affected
-    version, and then on the fixed one, if any.
+    BUG is a name from `bugs`. A seeded bug runs on the bundled node, unless it needs the fuzzer's invariants.
+    A third-party bug runs live on the affected version, and then on the fixed one, if any.
 
     With --keep, the case runs on real processes until its violation shows, up to 10 times or --tries. The cluster then
     stays up with its faults, like one from `up`.
@@ -162,7 +162,7 @@ class _Replay:
                 runs=runs_folder(),
                 world="simulated",
                 name=name,
-                visibility=options.visibility or Visibility.WHITE_BOX,
+                visibility=options.visibility or Visibility.TRACES,
                 round_file=Path(self.round_file).absolute() if self.round_file else None,
             )
         write_report(run.folder)
@@ -270,7 +270,7 @@ def find_case(source: str, options: CaseOptions, round_file: str | None) -> tupl
 def prepare_runner(options: CaseOptions, name: str, round_file: str | None = None) -> CaseRunner:
     """Return the runner for cases with these options, after fetching the programs that it needs. Raises UserError."""
     system = options.system or DEFAULT_SYSTEM
-    visibility = options.visibility or Visibility.WHITE_BOX
+    visibility = options.visibility or Visibility.TRACES
     runs = runs_folder().absolute()
     file = Path(round_file).absolute() if round_file else None
     require_local_disk(runs)

@@ -55,19 +55,16 @@ class Verdict(StrEnum):
 
 
 class Visibility(StrEnum):
-    """The level of access that checks have to the nodes. Each level includes the ones below it."""
+    """The level of access that checks have to the nodes."""
 
-    WHITE_BOX = "white-box"
-    """Each node's internal state after every event. Simulation only."""
     TRACES = "traces"
-    """The nodes' traces. This is the highest level for a live run."""
+    """The nodes' traces, and everything of `BLACK_BOX`."""
     BLACK_BOX = "black-box"
     """Client responses, status responses, and the times at which nodes started and stopped."""
 
     @property
     def description(self) -> str:
         return {
-            Visibility.WHITE_BOX: "an invariant (white-box)",
             Visibility.TRACES: "the nodes' traces (white-box)",
             Visibility.BLACK_BOX: "responses to clients and status requests (black-box)",
         }[self]
@@ -152,7 +149,7 @@ class Finding:
     details: tuple[str, ...] = ()
     """Lines of evidence: the failed assertion, node statuses, or conflicting operations and records."""
     detected_by: Visibility | None = field(default=None, compare=False)
-    """None for findings of a user's own scenario or check."""
+    """None for findings of an invariant, or of a user's own scenario or check."""
     rule: str = field(default="", compare=False)
     """The violated rule, if the check has several."""
     notes: tuple[str, ...] = ()

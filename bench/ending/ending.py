@@ -100,7 +100,7 @@ class Ending:
         """Run the whole ending, record its result, and return whether the cluster is back in service.
 
         With `precedes_restart`, the caller restarts all nodes next.
-        Raises ViolationError for an invariant of the simulator.
+        Raises ViolationError for an invariant of the fuzzer.
         """
         backend = self._backend
         for group in backend.client_groups:

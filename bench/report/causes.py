@@ -1,8 +1,8 @@
 """The explanation of a violation: the events of a run that led to it. Pure.
 
-A finding names nodes, terms and log indexes. Also relevant are the terms of the entries at those indexes, the latest
-term of each named node, and the term of the preceding leader. The explanation keeps the events of
-these terms and indexes, all membership changes, and the faults that hit a node between two kept events.
+A finding names nodes, terms and log indexes. Also relevant are the latest term of each named node, and the term of the
+preceding leader. The explanation keeps the events of these terms and indexes, the operators' requests, and the faults
+that hit a node between two kept events.
 
 No single event causes a liveness violation. Its explanation also summarises the longest period without new faults.
 """
@@ -31,14 +31,12 @@ WIDTH = 100
 MAX_LINES_PER_EVENT = 4
 """A longer event is cut, so that it cannot bury the others."""
 ELECTIONS = (EventKind.CAMPAIGN, EventKind.VOTE, EventKind.ELECTED, EventKind.STEPPED_DOWN)
-ALWAYS_SHOWN = (EventKind.CONFIG_CHANGE, EventKind.DIVERGED, EventKind.OPERATOR, EventKind.REFUSED, EventKind.SUMMARY)
+ALWAYS_SHOWN = (EventKind.DIVERGED, EventKind.OPERATOR, EventKind.SUMMARY)
 FAULT_STARTS = (EventKind.DOWN, EventKind.FAULT)
 FAULT_ENDS = (EventKind.UP, EventKind.HEALED)
 CAUSAL_ORDER = (
     EventKind.CAMPAIGN,
     EventKind.ELECTED,
-    EventKind.LOG_WRITE,
-    EventKind.CONFIG_CHANGE,
     EventKind.COMMIT,
     EventKind.STEPPED_DOWN,
     EventKind.DIVERGED,
@@ -48,7 +46,7 @@ ORDER = {
     EventKind.DOWN: -1,
     **{kind: position for position, kind in enumerate((*CAUSAL_ORDER, EventKind.SUMMARY), start=1)},
 }
-"""The order of simultaneous events, in which a crash precedes the restart and a write precedes its commit."""
+"""The order of simultaneous events, in which a crash precedes the restart and an election precedes its commits."""
 
 
 @dataclass(frozen=True)
@@ -150,15 +148,6 @@ def _relevant(finding: Finding, events: Sequence[Event]) -> Iterator[Event]:
     """Yield the events that concern the finding's terms and indexes."""
     indexes = set(finding.indexes)
     terms = set(finding.terms)
-    for event in reversed(events):
-        # Skip snapshots (events without terms), or every entry that they cover would become relevant.
-        if (
-            event.kind in (EventKind.LOG_WRITE, EventKind.CONFIG_CHANGE)
-            and event.terms
-            and not indexes.isdisjoint(event.entries)
-        ):
-            indexes.update(event.entries)
-            terms.update(event.terms)
     latest_terms = {node: max(event.terms) for event in events if event.terms for node in event.who}
     terms.update(latest_terms[node] for node in finding.nodes if node in latest_terms)
     if not terms or not (finding.nodes or finding.terms):
@@ -189,7 +178,7 @@ def _with_faults(events: Sequence[Event], kept: Sequence[Event], outside: set[st
     faulty_since_s: dict[str, float] = {}
     leader = ""
     for event in (*events, violation):
-        for node in (*event.who, *event.unreached):
+        for node in event.who:
             if id(event) in kept_ids:
                 since_s.setdefault(node, faulty_since_s.get(node, event.at_s))
                 until_s[node] = event.at_s

@@ -17,7 +17,7 @@ from bench.report import node_lanes
 from bench.report.client_lanes import ClientLanes
 from bench.report.link_lanes import link_lanes
 from bench.report.log_panel import log_lanes
-from bench.report.shapes import Chart, Group, Lane, Message, Pin, Span, closest
+from bench.report.shapes import Chart, Group, Lane, Pin, Span, closest
 
 MAX_OPERATIONS = 1500
 """The operations that are drawn individually. Each is an element of the SVG, so a limit keeps the page small."""
@@ -40,7 +40,6 @@ def chart_of(
     members: Sequence[str],
     findings: Sequence[Finding] = (),
     *,
-    messages: Sequence[Message] = (),
     log: Sequence[LogLine] = (),
     final_burst_s: tuple[float, float] | None = None,
     from_s: float = 0.0,
@@ -48,7 +47,7 @@ def chart_of(
 ) -> Chart:
     """Build the chart for the evidence since `from_s`.
 
-    `messages` are the messages between nodes, if known. `final_burst_s` is the period that led to the first violation.
+    `final_burst_s` is the period that led to the first violation.
     `now_s` is the current time of a run in progress.
     """
     violations = distinct_violations(findings)
@@ -63,7 +62,7 @@ def chart_of(
     all_violations = [finding for finding in findings if finding.verdict.is_violation]
     clients = ClientLanes(evidence, [*violations, *all_violations], from_s, to_s)
     drawn_operations = closest([op.invoked_s for op in clients.background], instants, MAX_OPERATIONS)
-    sent = messages or tuple(node_lanes.votes(evidence.traces))
+    sent = tuple(node_lanes.votes(evidence.traces))
     drawn_messages = closest([message.sent_s for message in sent], instants, MAX_MESSAGES)
 
     lanes = [*_round_lanes(evidence, first_violation(violations)), *upper, *clients.lanes(frozenset(drawn_operations))]
@@ -72,7 +71,7 @@ def chart_of(
     lanes.sort(key=lambda lane: list(Group).index(lane.group))
     cited_s = [op.invoked_s for op, _ in clients.cited]
     omissions = list(_omissions(len(clients.background), len(sent)))
-    if sent and not messages:
+    if sent:
         omissions.append("the only known messages are the votes that elected a leader")
     return Chart(
         from_s=from_s,

@@ -37,8 +37,6 @@ IDLE_SHARE = 0.05
 """The width of a skipped period, as a fraction of the time that is not skipped."""
 MIN_SHAPE_WIDTH = 0.001
 """The width of a shape without a duration, because SVG omits an empty shape."""
-LOST_ARROW_SHARE = 0.4
-"""The part of the way to its recipient that a lost message is drawn."""
 
 # A node's lane, in units from its top.
 ROLE_TOP = 2
@@ -95,10 +93,9 @@ LEGEND_TEXTS = {
     "order": "operator action or snapshot",
     "commits": "commit index",
     "message": "a message (zoom in); the dot marks its arrival",
-    "lost": "a lost message",
 }
 """The legend text for each CSS class."""
-LEGEND_LINE_LENGTHS = {"vote": 0, "start": 0, "order": 0, "opened": 0, "closed": 0, "message": 10, "lost": 10}
+LEGEND_LINE_LENGTHS = {"vote": 0, "start": 0, "order": 0, "opened": 0, "closed": 0, "message": 10}
 """The CSS classes that the legend shows as a line instead of a box. Length 0 draws a dot."""
 
 
@@ -333,17 +330,14 @@ class _Drawing:
             from_y = tops[message.source] + (ROLE_BOTTOM if goes_down else ROLE_TOP)
             to_y = tops[message.target] + (ROLE_TOP if goes_down else ROLE_BOTTOM)
             yield self._message(message, from_y, to_y)
-            if message.arrived_s is not None:
-                heads.append(f"M{self.x(message.arrived_s)} {to_y}h0")
+            heads.append(f"M{self.x(message.arrived_s)} {to_y}h0")
         if heads:
             yield f'<path class="heads" d="{"".join(heads)}"/>'
         yield "</g>"
 
     def _message_window_s(self) -> float:
         """Return the widest zoom window that still shows message arrows."""
-        latencies_s = [
-            message.arrived_s - message.sent_s for message in self.chart.messages if message.arrived_s is not None
-        ]
+        latencies_s = [message.arrived_s - message.sent_s for message in self.chart.messages]
         if not latencies_s:
             return 0.0
         return min(
@@ -352,15 +346,9 @@ class _Drawing:
         )
 
     def _message(self, message: Message, from_y: int, to_y: int) -> str:
-        sent = self.x(message.sent_s)
-        if message.arrived_s is None:
-            kind = "lost"
-            segment = f"V{from_y + (to_y - from_y) * LOST_ARROW_SHARE:g}"
-        else:
-            kind = "message"
-            segment = f"L{self.x(message.arrived_s)} {to_y}"
-        self.kinds.add(kind)
-        return f'<path class="{kind}" d="M{sent} {from_y}{segment}">{_title(message.text)}</path>'
+        self.kinds.add("message")
+        line = f"M{self.x(message.sent_s)} {from_y}L{self.x(message.arrived_s)} {to_y}"
+        return f'<path class="message" d="{line}">{_title(message.text)}</path>'
 
     # Labels
 

@@ -37,7 +37,6 @@ from bench.report.stacks import stuck_nodes
 from bench.runs import checking
 from bench.runs.store import RunState
 from bench.scenarios.known_bugs import BUGS
-from bench.simulated import invariants
 from bench.simulated.flaws import about
 
 STATIC = Path(__file__).with_name("static")
@@ -138,10 +137,7 @@ def _finding_view(finding: Finding, view: RunView) -> FindingView:
 
 def describe_check(check: str) -> str:
     """Return the first paragraph of a built-in check's docstring, or "" for other names."""
-    modules = [module for module in vars(invariants).values() if inspect.ismodule(module)]
-    invariant = next((vars(module)[check] for module in modules if check in vars(module)), None)
-    function = checking.find(check) or invariant
-    docstring = inspect.getdoc(function) or ""
+    docstring = inspect.getdoc(checking.find(check)) or ""
     first_paragraph = docstring.partition("\n\n")[0]
     return " ".join(first_paragraph.split())
 

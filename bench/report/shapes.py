@@ -89,8 +89,7 @@ class Message(_Shape, frozen=True):
     source: str
     sent_s: float
     target: str
-    arrived_s: float | None
-    """None if it never arrived."""
+    arrived_s: float
     text: str
 
 

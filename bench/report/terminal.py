@@ -7,7 +7,7 @@ from pathlib import Path
 
 from rich.filesize import decimal
 
-from bench import PROGRAM
+from bench import FUZZER, PROGRAM
 from bench.analysis.periods import active_faults
 from bench.by_hand.as_test import write_steps
 from bench.checkers import views
@@ -288,6 +288,8 @@ def _run_command(manifest: Manifest) -> str:
 
 def replay_command_for(file: Path, manifest: Manifest) -> str:
     """Return the command that replays the case with the manifest's world, system and visibility."""
+    if manifest.has_invariants:
+        return f"{FUZZER} {shlex.quote(str(relative_path(file)))}"
     return replay_command(file, manifest.world, manifest.system, manifest.visibility, _round_file(manifest))
 
 

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from bench import PROGRAM
+from bench import FUZZER, PROGRAM
 from bench.core.case import Case
 from bench.core.steps import SetVersion
 from bench.core.verdict import Visibility
@@ -73,7 +73,18 @@ def find(source: str, system: SystemSpec | None, runs: Path) -> tuple[Case, str,
                 raise UserError(f"{run.id} has no case file; `show {source}` prints the command that repeats it")
             case = _trusted(by_hand.case_of(run), run.folder, system)
             return case, run.manifest.name, run.manifest.visibility
-    if not (file.parent / store.HISTORY).exists():  # The file is not in a run's folder.
-        return load(file, system), file.stem, Visibility.WHITE_BOX
-    manifest = store.read(file.parent).manifest
-    return load(file, system), manifest.name, manifest.visibility
+    case = load(file, system)
+    is_in_run = (file.parent / store.HISTORY).exists()
+    manifest = store.read(file.parent).manifest if is_in_run else None
+    if _needs_invariants(case) or (manifest and manifest.has_invariants):
+        advice = f"in a checkout of the repository, run: {FUZZER} {case.flaw if manifest is None else file}"
+        raise UserError(f"cannot check this case: it needs the fuzzer's invariants; {advice}")
+    if manifest is None:
+        return case, file.stem, Visibility.TRACES
+    return case, manifest.name, manifest.visibility
+
+
+def _needs_invariants(case: Case) -> bool:
+    """Return whether this is the case of a seeded bug, and would pass the bench's own checks."""
+    bug = BUGS.get(case.flaw or "")
+    return bug is not None and bug.needs_invariants and case == read(bug.case_file)

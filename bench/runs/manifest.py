@@ -83,7 +83,9 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     workload: str = "keys"
     checks: tuple[str, ...] = ()
     """The names of the offline checks (`bench.runs.checking`)."""
-    visibility: Visibility = Visibility.WHITE_BOX
+    visibility: Visibility = Visibility.TRACES
+    has_invariants: bool = False
+    """Whether the fuzzer has made the run. A replay without its invariants could pass."""
     guarantees: dict[str, str] = {}
     expected: tuple[Expected, ...] = ()
     machine: Machine = msgspec.field(default_factory=this_machine)

@@ -16,7 +16,7 @@ from bench.core.errors import (
 )
 from bench.core.operations import Outcome
 from bench.core.timeline import PortTaken, ScenarioFailed, select
-from bench.core.verdict import Finding, Verdict, Visibility, amiss, cite
+from bench.core.verdict import Finding, Verdict, amiss, cite
 from bench.round_engine.runner import NeverServedError
 from bench.runs.checking import CRASHED, OUTCOME
 from bench.runs.manifest import Manifest, RunKind
@@ -138,5 +138,4 @@ def _violation(cluster: Cluster, error: ViolationError) -> Finding:
         at_s=cluster.now_s if finding.at_s is None else finding.at_s,
         details=details,
         operations=cite([*acknowledged, *pending]),
-        detected_by=Visibility.WHITE_BOX,
     )

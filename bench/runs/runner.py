@@ -15,7 +15,6 @@ from typing import Any
 from bench.checkers.client_errors import unless_client_error
 from bench.checkers.fault_coverage import coverage_of
 from bench.checkers.notes import with_notes
-from bench.checkers.traces.transitions import traces_follow_raft
 from bench.cluster import Cluster
 from bench.cluster.scenario import LIMIT_S, Scenario
 from bench.core.case import Case
@@ -26,7 +25,6 @@ from bench.core.timeline import Occasion, Record, Remark, RoundsStopped, select
 from bench.core.verdict import (
     Finding,
     Verdict,
-    Visibility,
     amiss,
     by_precedence,
     combined,
@@ -37,13 +35,12 @@ from bench.ending.obligations import finished_ending
 from bench.live.backend import LiveCluster
 from bench.round_engine.search_context import CaseEvent, SearchContext
 from bench.runs import checking, store
-from bench.runs.check_table import AnyCheck
 from bench.runs.checking import OUTCOME
 from bench.runs.manifest import RunKind
 from bench.runs.outcomes import FAILED_WAIT, NEVER_SERVED, TIME_LIMIT, Phase, classify, timeout_fails_test
 from bench.runs.specs import RunSpec, Test, prepare_case, spec_of
 from bench.runs.store import Findings, Recording, StoredRun
-from bench.simulated.backend import SimulatedCluster, observer_for
+from bench.simulated.backend import SimulatedCluster
 from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
 from bench.text import event_listing
 from bench.user_code.timeouts import TimeLimitError, time_limit
@@ -195,8 +192,7 @@ class Session:
         plan = spec.manifest.plan
         options: dict[str, Any] = {"needs": spec.needs, "left_out": spec.left_out, "on_error": self._keeps_faults_after}
         if spec.manifest.world != "live":
-            observer = spec.observer or observer_for(spec.manifest.visibility)
-            return SimulatedCluster(plan, self._recording, observer=observer, **options)
+            return SimulatedCluster(plan, self._recording, observer=spec.observer, **options)
         assert self._recording is not None
         server = find_server(lambda _: None)
         return LiveCluster(plan, self._recording, server=server, **options)
@@ -367,33 +363,24 @@ class Session:
         """
         recording = self._recording
         if recording is None:
-            self.findings = (self._skipped or self._check_in_memory()).all
+            self.findings = (self._skipped or self._check(self._backend.evidence())).all
             return
         digest = _collect(self._cluster, recording)
         findings = self._skipped or Findings()
         coverage = Coverage()
         if not self._skipped and recording.evidence_bytes <= self._spec.max_checked_bytes:
             evidence = recording.evidence()
-            findings = self._check(self._spec.checks, evidence)
+            findings = self._check(evidence)
             coverage = _coverage(self._spec, findings, evidence)
         recording.finish(findings, digest)
         self.findings = findings.all
         seconds = recording.manifest.seconds or 0.0
         self.run = Run(recording.manifest.name, recording.folder, findings.all, seconds, digest, coverage)
 
-    def _check_in_memory(self) -> Findings:
-        backend = self.simulated_cluster.backend
-        checks = list(self._spec.checks)
-        visibility = self._spec.manifest.visibility
-        if visibility is Visibility.WHITE_BOX:
-            checks.remove(traces_follow_raft)  # Its rules were checked during the run.
-        evidence = backend.black_box_evidence() if visibility is Visibility.BLACK_BOX else backend.evidence()
-        return self._check(checks, evidence)
-
-    def _check(self, checks: Iterable[AnyCheck], evidence: Evidence) -> Findings:
+    def _check(self, evidence: Evidence) -> Findings:
         outcomes = [with_notes(outcome, evidence) for outcome in self._final_outcomes(evidence)]
         outcomes = [unless_client_error(outcome, evidence) for outcome in outcomes]
-        checked = checking.check_run(self._spec.manifest.kind, checks, evidence)
+        checked = checking.check_run(self._spec.manifest.kind, self._spec.checks, evidence)
         if combined(outcomes) is Verdict.SKIPPED and not first_violation(checked):
             checked = ()
         return Findings(online=(*self._spec.skipped, *outcomes), offline=checked)

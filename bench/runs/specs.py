@@ -79,7 +79,7 @@ class RunSpec:
     on_slow_start: Callable[[str], None] | None = None
     """Gets each reason why the cluster is not ready yet."""
     observer: Observer | None = None
-    """The observer of a simulated cluster, in place of the one for the manifest's visibility."""
+    """The observer of a simulated cluster, such as the fuzzer's invariants."""
 
 
 def spec_of(
@@ -119,7 +119,7 @@ def spec_of(
     )
     workload = checking.workload_of(required.checks, definition)
     spec = _new_spec(manifest, definition, required.checks, workload)
-    wanted = checking.checks_of_run(required.checks, Visibility.WHITE_BOX, workload)
+    wanted = checking.checks_of_run(required.checks, Visibility.TRACES, workload)
     dropped = [checking.name_of(check) for check in wanted if check not in spec.checks]
     skipped = tuple(Finding(name, Verdict.SKIPPED, str(definition.why_unsupported("traces"))) for name in dropped)
     return replace(
@@ -130,13 +130,11 @@ def spec_of(
 def _new_spec(
     manifest: Manifest, definition: SystemDefinition, own_checks: Sequence[Check], workload: Workload | None
 ) -> RunSpec:
-    """Select the checks that the system and the world allow, and add them and the system's claims to the manifest."""
+    """Select the checks that the system allows, and add them and the system's claims to the manifest."""
     check_unsupported(definition)
     visibility = manifest.visibility
     if definition.why_unsupported("traces") is not None:
         visibility = Visibility.BLACK_BOX
-    elif manifest.world == "live" and visibility is Visibility.WHITE_BOX:
-        visibility = Visibility.TRACES
     checks = checking.checks_of_run(own_checks, visibility, workload)
     manifest = msgspec.structs.replace(
         manifest,
@@ -158,7 +156,7 @@ def prepare_case(
     *,
     world: str,
     name: str = "case",
-    visibility: Visibility = Visibility.WHITE_BOX,
+    visibility: Visibility = Visibility.TRACES,
     round_file: Path | None = None,
     search: SearchContext | None = None,
     ending: EndingMode = EndingMode.FULL,

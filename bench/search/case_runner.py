@@ -39,7 +39,7 @@ class CaseRunner:
 
     runs: Path = Path("runs")
     name: str = "explore"
-    visibility: Visibility = Visibility.WHITE_BOX
+    visibility: Visibility = Visibility.TRACES
     jobs: int | None = None
     keep_all: bool = False
     """Whether to keep the runs of cases that pass."""

@@ -37,7 +37,7 @@ class SearchSpace(NamedTuple):
     """The parameters for generating and checking cases. `with_rounds` completes them."""
 
     flaw: str | None = None
-    visibility: Visibility = Visibility.WHITE_BOX
+    visibility: Visibility = Visibility.TRACES
     without: frozenset[str] = frozenset()
     """Capabilities that cases must not require (`bench.core.capabilities`)."""
     system: SystemSpec = DEFAULT_SYSTEM

@@ -21,6 +21,6 @@ Modules
 * `world`: the whole simulation.
 * `backend`, `clients`: the `Backend` and the workload clients that scenarios use.
 * `mechanisms`: its processes, disks and links, as faults see them.
-* `observer`: hooks for every event. `invariants` checks events; `causal_recorder` collects them for explanations.
+* `observer`: hooks for every event, which the invariants in tools/fuzz_node use.
 * `digest`: the hash of a run. `flaws`: the seeded bugs.
 """

@@ -17,11 +17,9 @@ from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Request
 from bench.core.status import NodeStatus
 from bench.core.timeline import Status
-from bench.core.verdict import Visibility
 from bench.core.workload import ClientState, Rate
 from bench.ending.convergence import has_converged
 from bench.simulated.clients import SimulatedClientGroup
-from bench.simulated.invariants import Invariants
 from bench.simulated.mechanisms import SimulatedDisks, SimulatedLinks, SimulatedProcesses
 from bench.simulated.observer import Observer
 from bench.simulated.world import VirtualWorld
@@ -38,10 +36,6 @@ POLL_S = 0.02
 """Maximum interval between checks of a condition. It is also checked after every state change."""
 NEGLIGIBLE_DELAY_MS = 20
 """The final check does not wait for messages that arrive within this time. Healthy links always have some."""
-
-
-def observer_for(visibility: Visibility) -> Observer:
-    return Invariants() if visibility is Visibility.WHITE_BOX else Observer()
 
 
 def why_not_simulated(need: str) -> str | None:
@@ -116,8 +110,8 @@ class SimulatedBackend(Backend):
         )
 
     def poll_statuses(self, *, at_once: bool = False) -> None:
-        """Record each status that leads or has changed, unless the invariants check each one as it is published."""
-        if not at_once and isinstance(self.world.observer, Invariants):
+        """Record each status that leads or has changed, unless the observer checks each one as it is published."""
+        if not at_once and self.world.observer.checks_statuses:
             return
         for node in self.nodes:
             status = self._poll_status(node)
@@ -149,14 +143,6 @@ class SimulatedBackend(Backend):
     def evidence(self) -> Evidence:
         traces = {name: tuple(node.records) for name, node in self.world.nodes.items()}
         return replace(super().evidence(), traces=traces)
-
-    def black_box_evidence(self) -> Evidence:
-        """Return the evidence with only the start and stop records of the traces."""
-        evidence = self.evidence()
-        lifecycles = {}
-        for name, trace in evidence.traces.items():
-            lifecycles[name] = tuple(record for record in trace if record["event"] in ("start", "stop"))
-        return replace(evidence, traces=lifecycles)
 
     def check_final_state(self) -> None:
         settled_s = self.world.network.settled_s()

@@ -23,7 +23,7 @@ from faults.active import ActiveFaults
 from faults.kinds.mechanisms import Disks, Hits, Links, Processes
 from faults.links import CLIENT, Address, Link, LinkState
 from faults.nodes import DOWN, HEALTHY, NodeState
-from node.raft import Entry, Raft
+from node.raft import Raft
 
 NODE_PACKAGE = Path(inspect.getfile(Raft)).parents[1]
 
@@ -88,8 +88,6 @@ class SimulatedProcesses(Processes):
         """The ID of each booting node's latest boot. Earlier boots are ignored."""
         self._boots = itertools.count()
         self._address_counter = itertools.count(1)
-        self.crash_indexes: tuple[int, ...] = ()
-        """The log index that a node was handling when it last raised an exception, if known."""
 
     def is_running(self, node: str) -> bool:
         return node in self._booting or self._nodes[node].running
@@ -256,14 +254,10 @@ class SimulatedProcesses(Processes):
     def _crash_at(self, error: Exception) -> bool:
         """Stop the node whose code raised the error. Return False if it came from elsewhere."""
         where = traceback.extract_tb(error.__traceback__)[-1]
-        scopes = [frame.f_locals for frame, _ in traceback.walk_tb(error.__traceback__)]
-        receivers = [scope.get("self") for scope in scopes]
+        receivers = [frame.f_locals.get("self") for frame, _ in traceback.walk_tb(error.__traceback__)]
         owners = [receiver for receiver in receivers if isinstance(receiver, SimulatedProcess | SimulatedNode)]
         if NODE_PACKAGE not in Path(where.filename).parents or not owners:
             return False
-        entry = scopes[-1].get("entry")
-        index = entry.index if isinstance(entry, Entry) else scopes[-1].get("index")
-        self.crash_indexes = (index,) if isinstance(index, int) else ()
         node = owners[0].raft.id if isinstance(owners[0], SimulatedProcess) else owners[0].name
         printed = f"{type(error).__name__} in {where.name}, line {where.lineno}: {error}".removesuffix(": ")
         self._backend.timeline.record(Exited(self._backend.now_s, node, printed=printed))

@@ -36,7 +36,7 @@ CONNECTION_LOG_LINES = {
 
 
 class ObservedMachine(StateMachine):
-    """A state machine that reports each applied entry to the observer."""
+    """A state machine that reports each applied command to the observer."""
 
     def __init__(self, name: str, world: Environment) -> None:
         super().__init__(world.parts.store)
@@ -45,11 +45,8 @@ class ObservedMachine(StateMachine):
 
     def apply(self, entry: Entry) -> Result | None:
         result = super().apply(entry)
-        observer = self._world.observer
-        now_s = self._world.engine.now
-        observer.applied(self._name, entry, self.digest, now_s)
         if result is not None:
-            observer.performed(self._name, entry, result, self.store, now_s)
+            self._world.observer.performed(self._name, entry, result, self.store, self._world.engine.now)
         return result
 
 

@@ -29,6 +29,9 @@ class Observer:
     `raft` and `clock` are the node's own objects. They are read-only here and stay current until the node crashes.
     """
 
+    checks_statuses = False
+    """Whether `published` checks each status, so that the backend need not poll them."""
+
     def started(self, name: str, raft: Raft, clock: DriftingClock, at_s: float) -> None:
         """Handle a node's start or restart."""
 
@@ -64,12 +67,6 @@ class Observer:
 
     def published(self, name: str, status: Status, at_s: float) -> None:
         """Handle a new status. The trace records that precede it have already been reported."""
-
-    def logged(self, name: str, line: str, at_s: float) -> None:
-        """Handle a log line for the operator."""
-
-    def applied(self, name: str, entry: Entry, digest: bytes, at_s: float) -> None:
-        """Handle an applied entry. `digest` is the hash chain of all entries up to it."""
 
     def performed(self, name: str, entry: Entry, result: Result, store: KeyValueStore, at_s: float) -> None:
         """Handle the result of a command. `store` is read-only and already includes its effect."""

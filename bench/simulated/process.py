@@ -209,7 +209,6 @@ class SimulatedProcess:
             self.disk.compact(output.first_kept)
         for line in output.log_lines:
             world.log_line(self.name, line)
-            world.observer.logged(self.name, line, world.engine.now)
         if output.ended:
             for answer in self.server.fail_all():
                 host.answer(answer)

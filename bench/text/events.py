@@ -30,19 +30,12 @@ class EventKind(StrEnum):
     VOTE = "vote"
     ELECTED = "elected"
     STEPPED_DOWN = "stepped_down"
-    LOG_WRITE = "log_write"
-    CONFIG_CHANGE = "config_change"
-    """A leader appended a configuration entry."""
-    RECEIVED = "received"
-    """A node received a message about another node's log."""
     COMMIT = "commit"
     RESPONSE = "response"
     OPERATOR = "operator"
     """An operator's request, such as a change of the members or a leadership transfer."""
-    LOST = "lost"
     DIVERGED = "diverged"
     """The first divergence between state machines."""
-    REFUSED = "refused"
     SUMMARY = "summary"
     """A summary of a node's state or of a long period."""
     DOWN = "down"
@@ -66,8 +59,6 @@ class Event(NamedTuple):
     terms: Collection[int] = ()
     entries: Collection[int] = ()
     """The log indexes that it concerns."""
-    unreached: Collection[str] = ()
-    """The recipients of a lost message."""
     is_essential: bool = False
     """Whether an explanation shows it however old it is, and however few rows there are."""
 
@@ -99,7 +90,7 @@ EVENTS: Mapping[str, Wording] = {
     "applied": Wording("applied entries up to {index}"),
     "membership": Wording("adopted the configuration of entry {index} (voters: {voters})"),
     "snapshot_taken": Wording("took a snapshot of entries up to {index}"),
-    "snapshot_installed": Wording("installed a snapshot of entries up to {index}", EventKind.LOG_WRITE),
+    "snapshot_installed": Wording("installed a snapshot of entries up to {index}"),
     # Derived from several records
     "stands": Wording("stood for election in term {term}", EventKind.CAMPAIGN),
     "diverged": Wording("had applied a different log up to entry {index} than {nodes}", EventKind.DIVERGED),
@@ -112,7 +103,6 @@ CLAUSES: Mapping[str, str] = {
     "others": " (learners: {others})",
     "votes": " with the votes of {votes}",
     "electorate": " (voters: {electorate})",
-    "replaced": " in place of its log up to {replaced}",
     "earlier_vote": ", although it had voted for {earlier_vote}",
     "earlier_term": ", although it had been in term {earlier_term}",
     "earlier_commit": ", although it had committed up to {earlier_commit}",

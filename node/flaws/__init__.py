@@ -6,7 +6,7 @@ has a flaw.
 
 Simulated and live nodes are both built from the result of `load`. Select a flaw by name:
 
-    python -m bench explore --flaw forget_vote
+    python -m tools.fuzz_node --flaw forget_vote
     python -m bench run kill_leader --flaw forget_vote
 """
 

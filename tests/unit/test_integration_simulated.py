@@ -23,9 +23,10 @@ WITHOUT_HTTP = ["test_elections.py", "test_membership.py", "test_requests.py", "
 
 def test_the_tests_that_need_no_http_pass_and_are_valid(tmp_path: Path) -> None:
     files = [str(ROOT / "tests/integration" / name) for name in WITHOUT_HTTP]
-    (tmp_path / "pytest.ini").write_text("[pytest]\nfilterwarnings = error:UNKNOWN\n")
+    (tmp_path / "pytest.ini").write_text("[pytest]\nfilterwarnings = error:UNKNOWN\nusefixtures = invariants\n")
+    options = ["-c", "pytest.ini", "--noconftest", "-p", "tests.unit.conftest"]
 
-    output = run_pytest(tmp_path, "-c", "pytest.ini", "--noconftest", "--cluster-world=simulated", *files)
+    output = run_pytest(tmp_path, *options, "--cluster-world=simulated", *files)
 
     summary = output.splitlines()[-1]
     assert " passed, 1 skipped in " in summary, output  # A simulated disk has no file to damage.

@@ -13,12 +13,13 @@ from pathlib import Path
 import pytest
 
 from bench.core.case import Case
-from bench.report.explain import replay_with_causes
+from bench.report.run_view import view_of
+from bench.runs.runner import run_case
 from bench.scenarios import known_bugs
+from bench.text.events import EVENTS
 from tests.marks import long_except
-from tests.unit.bench.cases import detect
 from tools.fuzz_node.cases import case_of
-from tools.fuzz_node.simulation import simulate
+from tools.fuzz_node.simulation import Simulation, record, simulate
 
 DATA = Path(__file__).parent / "testdata" / "regression"
 CASES = sorted((Path(known_bugs.__file__).parent / "cases").glob("*.json"))
@@ -53,16 +54,39 @@ def test_each_seed_has_its_recorded_digest(nodes: int, seeds: int, compare: Comp
 
 
 @pytest.mark.parametrize("file", long_except(QUICK, CASES), ids=lambda file: file.stem)
-def test_a_seeded_bug_has_its_recorded_fingerprint_and_explanation(file: Path, compare: Compare) -> None:
+def test_a_seeded_bug_has_its_recorded_violation_and_explanation(file: Path, compare: Compare, tmp_path: Path) -> None:
     case = Case.from_json(file.read_bytes())
-    detected = detect(case)
-    assert detected is not None
-    visibility, violation = detected
-    explanation = replay_with_causes(case, visibility).explanation
+    run = run_case(case, runs=tmp_path, world="simulated")
+    needs_invariants = not run.verdict.is_violation
+    assert known_bugs.BUGS[file.stem].needs_invariants == needs_invariants
+    if needs_invariants:
+        run = record(case, tmp_path)
+    explanation = view_of(run.stored).explanation
     assert explanation is not None
     events = [
         f"{event.at_s:.4f} {event.kind} {','.join(sorted(event.who))} "
         f"terms={sorted(event.terms)} indexes={sorted(event.entries)}"
         for event in explanation.events
     ]
-    compare("bugs.json", file.stem, {"fingerprint": str(violation.fingerprint), "events": events})
+    violated_rule = Simulation(case, explanation.finding).violated_rule
+    compare("bugs.json", file.stem, {"violation": violated_rule, "events": events})
+
+
+@pytest.mark.parametrize("file", CASES, ids=lambda file: file.stem)
+def test_the_fuzzer_detects_a_seeded_bug(file: Path) -> None:
+    assert simulate(Case.from_json(file.read_bytes())).violation
+
+
+def test_rewording_the_event_table_changes_neither_explanation_nor_digest(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path
+) -> None:
+    def replay() -> object:
+        run = record(Case.from_json(known_bugs.BUGS["vote_twice"].case_file.read_bytes()), tmp_path)
+        explanation = view_of(run.stored).explanation
+        assert explanation is not None
+        return [event._replace(text="") for event in explanation.events], run.digest
+
+    before = replay()
+    for name, row in EVENTS.items():
+        monkeypatch.setitem(EVENTS, name, row._replace(phrase=f"then {row.phrase.replace('{', '#{')}"))
+    assert replay() == before

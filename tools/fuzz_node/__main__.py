@@ -1,7 +1,6 @@
 """The command `python -m tools.fuzz_node`."""
 
 import math
-import shlex
 import sys
 import time
 from collections.abc import Iterable
@@ -13,14 +12,14 @@ from rich.console import Console
 
 from bench import FUZZER
 from bench.commands.errors import reporting_errors
-from bench.commands.options import GoDuration, flaw_option, refuse, runs_folder
+from bench.commands.options import GoDuration, refuse, runs_folder
 from bench.commands.output import console, print_lines
 from bench.commands.progress import showing
 from bench.commands.replay import print_run
 from bench.core.case import Case
 from bench.core.verdict import Verdict, worst
-from bench.report.terminal import relative_path
-from bench.runs import case_file, store
+from bench.report.terminal import repeat_command
+from bench.runs import case_file
 from bench.scenarios.known_bugs import BUGS
 from bench.search.seeds import select_seeds
 from faults.host import host
@@ -39,7 +38,7 @@ MAX_UNKNOWN_SHARE = 0.25
 @click.argument("source", metavar="[CASE|BUG]", required=False)
 @click.option("--seeds", default="1000", show_default=True, help="How many seeds (1000), or which (0-999 or 0,5,7-9).")
 @click.option("--nodes", type=click.IntRange(2, 9), default=5, show_default=True, help="The cluster size.")
-@flaw_option
+@click.option("--flaw", type=click.Choice(list(BUGS)), metavar="BUG", help="Switch on this seeded bug.")
 @click.option("--for", "limit_ms", type=GoDuration(), help="End the search after this time, such as 10m.")
 @click.option("--jobs", type=click.IntRange(1, 256), help="The number of cases at a time; by default one per core.")
 @click.option("--shrink/--no-shrink", "shrinks", default=None, help="By default a search shrinks, and a replay not.")
@@ -124,8 +123,7 @@ def _shrink(out: Console, failed: Simulation, simulate_all: SimulateAll) -> Case
 def _explain(out: Console, case: Case, runs: Path) -> Verdict:
     """Store a run of the case, print its findings with the events that led to them, and return its verdict."""
     run = record(case, runs)
-    file = relative_path(run.folder / store.CASE)
-    print_run(out, run, f"{FUZZER} {shlex.quote(str(file))}")
+    print_run(out, run, repeat_command(run.stored))
     return run.verdict
 
 

@@ -8,14 +8,17 @@ from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
 
+import msgspec
+
+from bench.checkers.traces.transitions import traces_follow_raft
 from bench.core.case import Case
 from bench.core.verdict import Finding, by_precedence
 from bench.runs.checking import CRASHED
 from bench.runs.runner import Run, open_run
-from bench.runs.specs import prepare_case
+from bench.runs.specs import RunSpec, Test, prepare_case
 from bench.search.pool import processes
-from bench.simulated.invariants import Invariants
 from faults.processes.lifeline import die_with_parent
+from tools.fuzz_node.invariants import Invariants
 
 CASES_PER_WORKER = 3
 """The cases in flight. Results are taken in order, so a worker needs some in reserve while another is slow."""
@@ -55,8 +58,10 @@ SimulateAll = Callable[[Iterable[Case]], Iterator[Simulation]]
 def simulate(case: Case) -> Simulation:
     """Simulate the case in memory. Raises LookupError for an unknown flaw, and RuntimeError for a bug of the bench."""
     began_s = time.process_time()
-    spec, test = prepare_case(case, world="simulated")
-    with open_run(replace(spec, observer=Invariants()), runs=None) as session:
+    spec, test = _prepare(case)
+    # The invariants include the rules for traces, so a second pass would only cost time.
+    checks = tuple(check for check in spec.checks if check is not traces_follow_raft)
+    with open_run(replace(spec, checks=checks), runs=None) as session:
         session.play(test)
     for finding in session.findings:
         if finding.rule == CRASHED:  # No stored run would keep the traceback.
@@ -73,10 +78,16 @@ def simulate(case: Case) -> Simulation:
 
 def record(case: Case, runs: Path) -> Run:
     """Simulate the case, and store its run under `runs`. Raises OSError."""
-    spec, test = prepare_case(case, world="simulated", name="fuzz_node")
-    with open_run(replace(spec, observer=Invariants()), runs) as session:
+    spec, test = _prepare(case)
+    with open_run(spec, runs) as session:
         session.play(test)
     return session.run
+
+
+def _prepare(case: Case) -> tuple[RunSpec, Test]:
+    spec, test = prepare_case(case, world="simulated", name="fuzz_node")
+    manifest = msgspec.structs.replace(spec.manifest, has_invariants=True)
+    return replace(spec, manifest=manifest, observer=Invariants()), test
 
 
 @contextmanager

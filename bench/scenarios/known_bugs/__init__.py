@@ -1,7 +1,7 @@
 """The bugs that `bugs` lists: those seeded into the bundled node, and those of third-party systems.
 
 A seeded bug is modelled on a bug of a real system. catalogue.toml lists them, `node.flaws` has the broken code, and
-cases/ has a small case for each, which `explore` found and shrank.
+cases/ has a small case for each, which the fuzzer in tools/fuzz_node found and shrank.
 
 A third-party bug is in an unmodified release. The repository's findings/ has its case or scenario.
 """
@@ -19,10 +19,12 @@ class SeededBug(NamedTuple):
     rule: str
     source: str
     case_file: Path
+    needs_invariants: bool = False
+    """Whether only the fuzzer's invariants detect the bug in that case."""
 
 
 BUGS = {
-    name: SeededBug(topic, fields["symptom"], fields["rule"], fields["source"], FOLDER / "cases" / f"{name}.json")
+    name: SeededBug(topic, case_file=FOLDER / "cases" / f"{name}.json", **fields)
     for topic, bugs in tomllib.loads((FOLDER / "catalogue.toml").read_text(encoding="utf-8")).items()
     for name, fields in bugs.items()
 }

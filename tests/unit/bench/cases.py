@@ -10,9 +10,8 @@ from bench.cluster import Cluster
 from bench.cluster.nemesis import Nemesis
 from bench.core.case import Case, Rounds
 from bench.core.evidence import Evidence
-from bench.core.verdict import Finding, Verdict, Visibility
+from bench.core.verdict import Finding, Verdict
 from bench.ending.ending import Ending
-from bench.report.explain import replay_with_causes
 from bench.scenarios.random_schedules import generate
 from bench.simulated.backend import SimulatedCluster
 from bench.workloads import WORKLOADS
@@ -45,11 +44,3 @@ def under_random_faults(workload: str, *, seed: int) -> Evidence:
     with cluster.backend.opened():
         play_with_ending(cluster, case)
     return cluster.backend.evidence()
-
-
-def detect(case: Case) -> tuple[Visibility, Finding] | None:
-    """Return the visibility that detects the case's violation, and that violation. Traces come before invariants."""
-    for visibility in (Visibility.TRACES, Visibility.WHITE_BOX):
-        if explanation := replay_with_causes(case, visibility).explanation:
-            return visibility, explanation.finding
-    return None

@@ -17,7 +17,6 @@ from bench.core.operations import Leave
 from bench.core.schedule import AnyAction, Clients, Schedule
 from bench.core.timeline import FaultEnded, select
 from bench.simulated.backend import SimulatedBackend, SimulatedCluster
-from bench.simulated.invariants import Invariants
 from faults import cuts
 from faults.kinds import (
     AnyFault,
@@ -37,6 +36,7 @@ from faults.kinds.mechanisms import Hits
 from faults.links import CLIENT, UP, Link, LinkState, Mode
 from tests.plans import plan
 from tests.unit.bench.cases import assert_recovered, play_with_ending
+from tools.fuzz_node.invariants import Invariants
 
 LINK, BACK = Link("n1", "n2"), Link("n2", "n1")
 NODES = ("n1", "n2", "n3")

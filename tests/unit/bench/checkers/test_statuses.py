@@ -183,4 +183,4 @@ def simulate(seed: int, core: type[Raft]) -> Evidence:
     cluster = SimulatedCluster(case.plan, parts=Parts(raft=core))
     with contextlib.suppress(ViolationError), cluster.backend.opened():
         play_with_ending(cluster, case)
-    return cluster.backend.black_box_evidence()
+    return cluster.backend.evidence()

@@ -49,7 +49,7 @@ def write_case(case: Case, folder: Path) -> Path:
 def test_a_failure_is_explained_and_recurs_with_the_same_digest(tmp_path: Path, runs: Path) -> None:
     for source in (write_case(CASE, tmp_path), "last"):
         result = bench("replay", source)
-        assert (result.exit_code, "INVALID state_is_persisted" in result.output) == (1, True)
+        assert (result.exit_code, "events before the violation" in result.output) == (1, True)
     first, second = store.runs_in(runs).runs
     assert first.manifest.digest == second.manifest.digest
     assert f"digest: {first.manifest.digest}" in result.output

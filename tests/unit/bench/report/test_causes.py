@@ -118,23 +118,6 @@ def test_restart_reports_lost_vote() -> None:
     ]
 
 
-def test_all_leaders_that_wrote_the_index_are_shown() -> None:
-    saves = [
-        Event(2.0, ("n1",), "appended entry 7", EventKind.LOG_WRITE, (2,), (7,)),
-        Event(4.0, ("n2",), "appended entry 7 too", EventKind.LOG_WRITE, (3,), (7,)),
-        Event(5.0, ("n2",), "appended entry 8", EventKind.LOG_WRITE, (3,), (8,)),
-    ]
-    lines = lines_of(
-        violation(indexes=(7,)), n1=(voted(1.0, "n1"), led(1.0)), n2=(voted(3.0, "n2", 3), led(3.0, 3)), also=saves
-    )
-    assert lines == [
-        "n1 became Leader in term 2 with the votes of n1",
-        "n1 appended entry 7",
-        "n2 became Leader in term 3 with the votes of n2",
-        "n2 appended entry 7 too",
-    ]
-
-
 def test_equal_events_and_link_cuts_are_merged() -> None:
     isolated = cut(1.0, names=["n1->n3", "n3->n1", "n2->n3", "n3->n2", "client->n3"])
     events = of_faults([*isolated, *cut(2.0, names=["n1->n2"]), ScenarioEnded(3.0)])
@@ -143,9 +126,7 @@ def test_equal_events_and_link_cuts_are_merged() -> None:
         "client could no longer send to n3",
         "n1 could no longer send to n2",
     ]
-    saves = [
-        Event(2.0 + index, (node,), "was there", EventKind.LOG_WRITE, (), (7,)) for index, node in enumerate(NODES)
-    ]
+    saves = [Event(2.0 + index, (node,), "was there", EventKind.COMMIT, (), (7,)) for index, node in enumerate(NODES)]
     assert lines_of(violation(indexes=(7,)), also=saves) == ["n1, n2 and n3 were there"]
 
 
@@ -162,11 +143,6 @@ def test_only_one_earlier_leadership_is_shown() -> None:
     leaderships = [record for term in (2, 3, 4) for record in (voted(term, "n1", term), led(term, term))]
     lines = lines_of(violation(terms=(4,)), n1=tuple(leaderships))
     assert lines == [f"n1 became Leader in term {term} with the votes of n1" for term in (3, 4)]
-
-
-def test_membership_changes_are_always_shown() -> None:
-    change = Event(2.0, ("n1",), "let n3 go", EventKind.CONFIG_CHANGE, (2,), (5,))
-    assert "n1 let n3 go" in lines_of(violation(terms=(7,)), also=[change])
 
 
 def test_non_voter_vote_is_not_counted() -> None:
@@ -250,7 +226,7 @@ def test_no_link_recovers_at_the_end_of_a_reset_or_of_a_strand_for_ever() -> Non
 
 def test_rewording_a_finding_leaves_the_events_of_its_explanation_unchanged() -> None:
     trace = tuple(record for term in range(2, 8) for record in (voted(term, "n1", term), led(term, term)))
-    events = [*of_traces({"n1": trace}), Event(8.0, ("n2",), "appended entry 7", EventKind.LOG_WRITE, (7,), (7,))]
+    events = [*of_traces({"n1": trace}), Event(8.0, ("n2",), "appended entry 7", EventKind.COMMIT, (7,), (7,))]
     finding = violation(terms=(3,))
     reworded = replace(finding, reason="n2 read entry 7 in term 6 at 5.0", details=("n1 in term 5",))
     before, after = (explain(events, variant).events[:-1] for variant in (finding, reworded))
@@ -260,8 +236,7 @@ def test_rewording_a_finding_leaves_the_events_of_its_explanation_unchanged() ->
 
 def test_decisive_period_is_the_final_burst() -> None:
     saves = [
-        Event(at_s, ("n1",), f"did {at_s}", EventKind.LOG_WRITE, (), (7,))
-        for at_s in (1.0, 1.5, 4.0, 6.0, 6.001, 6.002)
+        Event(at_s, ("n1",), f"did {at_s}", EventKind.COMMIT, (), (7,)) for at_s in (1.0, 1.5, 4.0, 6.0, 6.001, 6.002)
     ]
     waited = Event(9.0, ("n1",), "had waited", EventKind.SUMMARY)
     assert explain([*saves, waited], violation(indexes=(7,))).final_burst_s == (6.0, 6.002)

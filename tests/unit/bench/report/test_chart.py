@@ -6,6 +6,7 @@ import itertools
 import math
 import xml.etree.ElementTree as ET
 
+import msgspec
 import pytest
 
 from bench.core.case import PlannedRound
@@ -264,15 +265,15 @@ def test_ticks_are_few_round_and_within_the_picture(from_s: float, to_s: float) 
     assert steps <= {"1", "2", "5"}
 
 
-def test_delivered_and_lost_messages_are_drawn() -> None:
-    messages = Message("n1", 1.0, "n2", 1.5, "heard"), Message("n2", 2.0, "n1", None, "lost")
-    picture = drawn(chart_of(Evidence((), {}, (ScenarioEnded(3.0),)), ["n1", "n2"], messages=messages))
+def test_a_message_is_drawn() -> None:
+    chart = chart_of(Evidence((), {}, (ScenarioEnded(3.0),)), ["n1", "n2"])
+    picture = drawn(msgspec.structs.replace(chart, messages=(Message("n1", 1.0, "n2", 1.5, "a vote"),)))
     kinds = {
         path.get("class"): path
         for path in ET.fromstring(picture).iter(f"{SVG}path")
         if path.find(f"{SVG}title") is not None
     }
-    assert set(kinds) == {"message", "lost"}
+    assert set(kinds) == {"message"}
 
 
 def test_label_that_does_not_fit_is_hidden() -> None:

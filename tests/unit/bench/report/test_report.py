@@ -62,7 +62,7 @@ def test_report_describes_explains_and_reproduces_violation(
     result = run_case(case_file.load(BUGS["no_prev_check"].case_file), runs=runs, world="simulated", name="bug")
     write(result.stored)
     page = page_of(result.folder)
-    (violation,) = [finding for finding in result.findings if finding.verdict is Verdict.INVALID]
+    violation = result.decisive
     assert f'data-at="{violation.at_s}">{violation.reason}</a>' in page
     assert describe_check(violation.check) in page
     assert "without checking the term of the preceding entry" in page, "the seeded bug"
@@ -72,7 +72,7 @@ def test_report_describes_explains_and_reproduces_violation(
     assert Case.from_json(base64.b64decode(address)) == case_file.load(BUGS["no_prev_check"].case_file), (
         "to be saved from it"
     )
-    assert 'class="lost"' in page, "messages, which only another run of the case shows"
+    assert "the only known messages are the votes that elected a leader" in page
 
 
 def test_one_event_gives_one_headline_and_other_checks_are_folded(runs: Path) -> None:
@@ -113,25 +113,6 @@ def test_seeded_bug_shows_consequence_and_raft_rule(runs: Path) -> None:
     assert "Raft requires: §5.4.2: entries of previous terms are never" in page
 
 
-def test_run_from_other_code_version_is_not_replayed(runs: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    result = run_case(case_file.load(BUGS["no_prev_check"].case_file), runs=runs, world="simulated", name="bug")
-    monkeypatch.setattr("bench.report.run_view.code_digest", lambda: "another")
-    assert bench("show", result.folder, "--svg", runs / "run.svg").exit_code == 0
-    assert 'class="lost"' not in page_of(result.folder)
-
-
-@pytest.mark.parametrize("limit", ["MAX_REPLAY_OPERATIONS", "REPLAY_LIMIT_S"])
-def test_long_run_is_not_replayed_and_notes_missing_messages(
-    runs: Path, monkeypatch: pytest.MonkeyPatch, limit: str
-) -> None:
-    result = run_case(case_file.load(BUGS["no_prev_check"].case_file), runs=runs, world="simulated", name="bug")
-    monkeypatch.setattr(f"bench.report.run_view.{limit}", 0)
-    assert bench("show", result.folder, "--svg", runs / "run.svg").exit_code == 0
-    page = page_of(result.folder)
-    assert 'class="lost"' not in page
-    assert "the only known messages are the votes that elected a leader" in page
-
-
 def test_page_is_self_contained_and_allows_one_script(runs: Path) -> None:
     page = (run_three_nodes(runs).folder / "report.html").read_text()
     (script,) = re.findall(r"<script type=\"module\">(.*?)</script>", page, re.DOTALL)
@@ -153,8 +134,7 @@ def test_markup_in_keys_and_values_is_escaped(runs: Path) -> None:
     assert html.escape(key) in page
 
 
-def test_checks_and_invariants_have_descriptions() -> None:
-    assert describe_check("log_matching").startswith("Log Matching")
+def test_checks_have_descriptions() -> None:
     assert describe_check("linearizable").startswith("Check that")
     assert describe_check("service_recovers")
     assert describe_check("no_node_crashes")

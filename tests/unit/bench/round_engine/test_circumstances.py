@@ -30,7 +30,7 @@ SAMPLE = {f"weakest_majority[cut] + {name}" for name in NAMES}
 
 
 def play_correct(pair: str, nodes: int, runs: Path) -> Run:
-    return play(pair, Control(None, nodes, COMPACTING, Visibility.WHITE_BOX), 0, runs)
+    return play(pair, Control(None, nodes, COMPACTING, Visibility.TRACES, needs_invariants=True), 0, runs)
 
 
 @pytest.mark.parametrize("pair", long_except(SAMPLE, PAIRS))

@@ -3,6 +3,7 @@
 The other rounds have their controls in tests/live/search/test_rounds.py.
 """
 
+import dataclasses
 from collections.abc import Iterable
 from pathlib import Path
 from typing import NamedTuple
@@ -14,11 +15,13 @@ from bench.core.capabilities import NOT_SIMULATED
 from bench.core.case import Case, NodeSettings, PlannedRound, Rounds, Settings
 from bench.core.verdict import Verdict, Visibility
 from bench.rounds import ROUNDS
-from bench.runs.runner import Run, run_case
+from bench.runs.runner import Run, open_run, run_case
+from bench.runs.specs import prepare_case
 from node.rounds import Delivery, RoundOutput
 from node.server import Server
 from tests.marks import long_except
 from tests.round_orders import planned_round
+from tools.fuzz_node.invariants import Invariants
 
 SETTINGS = Settings(
     client_timeout_s=2,
@@ -44,7 +47,9 @@ class Control(NamedTuple):
     settings: Settings = SETTINGS
     """By default without snapshots, which repair a diverged node before a client can notice it."""
     visibility: Visibility = Visibility.BLACK_BOX
-    """By default that of a third-party system. Invariants detect many bugs without any fault."""
+    """By default that of a third-party system."""
+    needs_invariants: bool = False
+    """Whether the fuzzer's invariants run too. They detect many bugs without any fault."""
 
 
 CONTROLS = {
@@ -55,15 +60,15 @@ CONTROLS = {
     "empty_voter": Control(None),  # Raft itself does not survive this round.
     "lagging_follower[bandwidth]": Control("erase_on_stale_append"),
     "leaders_take_turns": Control("stamp_new_term"),
-    "conflicting_tails": Control("wal_resurrect", visibility=Visibility.WHITE_BOX),
+    "conflicting_tails": Control("wal_resurrect", needs_invariants=True),
     "longer_log": Control("vote_by_length"),
     "figure_8": Control("commit_old_term"),
     "late_append": Control("match_not_reset", nodes=5),
     "term_changes_during_sync": Control("stamp_new_term", settings=COMPACTING),
     "half_dead[deaf]": Control("deaf_leader"),
     "leader_without_majority": Control("deaf_leader", nodes=5),
-    "interrupted_handover": Control("transfer_without_catchup", visibility=Visibility.WHITE_BOX),
-    "leadership_transfer[healthy] + many_writes": Control("transfer_without_catchup", visibility=Visibility.WHITE_BOX),
+    "interrupted_handover": Control("transfer_without_catchup", needs_invariants=True),
+    "leadership_transfer[healthy] + many_writes": Control("transfer_without_catchup", needs_invariants=True),
     "flapping_network": Control("ack_on_append"),
     "uncommitted_change": Control("two_changes_at_once"),
     "rolling_restart[crash]": Control("applied_index_split", settings=COMPACTING),
@@ -82,13 +87,19 @@ def play(name: str, control: Control, seed: int, runs: Path) -> Run:
         body=Rounds(nodes=control.nodes, left_out=("full_restart",) if control.flaw else (), rounds=(planned,)),
     )
     file = None if planned.name in ROUNDS else IDLE
-    return run_case(case, runs=runs, world="simulated", visibility=control.visibility, round_file=file)
+    spec, test = prepare_case(case, world="simulated", visibility=control.visibility, round_file=file)
+    if control.needs_invariants:
+        spec = dataclasses.replace(spec, observer=Invariants())
+    with open_run(spec, runs) as session:
+        session.play(test)
+    return session.run
 
 
 @pytest.mark.parametrize("nodes", long_except({3}, SIZES))
 @pytest.mark.parametrize("name", SIMULATED)
+@pytest.mark.usefixtures("invariants")
 def test_the_round_reaches_its_state_on_the_correct_node(name: str, nodes: int, tmp_path: Path) -> None:
-    run = play(name, Control(None, max(nodes, ROUNDS[name].minimum), COMPACTING, Visibility.WHITE_BOX), nodes, tmp_path)
+    run = play(name, Control(None, max(nodes, ROUNDS[name].minimum), COMPACTING, Visibility.TRACES), nodes, tmp_path)
     if name == "empty_voter":
         assert run.verdict is Verdict.INVALID
     else:

@@ -45,7 +45,7 @@ from faults.links import CLIENT, Link
 from tests.plans import plan
 from tests.runs import run_round, run_test
 from tools.fuzz_node.cases import case_of
-from tools.fuzz_node.simulation import simulate
+from tools.fuzz_node.simulation import record, simulate
 
 THREE = ("n1", "n2", "n3")
 
@@ -83,7 +83,7 @@ def test_manifest_records_parameters(tmp_path: Path) -> None:
     assert (manifest.name, manifest.world) == ("three_nodes", "simulated")
     assert (manifest.profile, manifest.plan) == ("default", plan(5, profile="default", seed=9))
     assert manifest.checks == tuple(
-        check.__name__ for check in checking.checks_of_run((), Visibility.WHITE_BOX, WORKLOADS["keys"])
+        check.__name__ for check in checking.checks_of_run((), Visibility.TRACES, WORKLOADS["keys"])
     )
     assert (manifest.verdict, manifest.digest) == (result.verdict, result.digest)
 
@@ -94,7 +94,7 @@ def test_manifest_records_parameters(tmp_path: Path) -> None:
 def test_explored_case_replays_identically(tmp_path: Path) -> None:
     results = (simulate(case_of(seed, 3, "vote_twice")) for seed in range(50))
     explored = next(tried for tried in results if tried.violation)
-    result = run_case(explored.case, runs=tmp_path, world="simulated")
+    result = record(explored.case, tmp_path)
     assert (result.verdict, result.digest) == (explored.finding.verdict, explored.digest)
     findings = [(item.check, item.verdict, item.reason, item.at_s) for item in result.findings]
     assert (
@@ -459,8 +459,8 @@ def test_violation_cites_writes_at_its_indexes(tmp_path: Path) -> None:
 
 
 def test_violation_reports_its_visibility(tmp_path: Path) -> None:
-    """It matters because third-party systems have no white-box invariants."""
-    by_flaw = {"count_own_vote_twice": Visibility.WHITE_BOX, "stuck_terms": Visibility.BLACK_BOX}
+    """It matters because third-party systems have no traces."""
+    by_flaw = {"count_own_vote_twice": Visibility.TRACES, "stuck_terms": Visibility.BLACK_BOX}
     for flaw, detected_by in by_flaw.items():
         result = run_case(case_of(0, 5, flaw), runs=tmp_path, world="simulated")
         assert detected_by in {item.detected_by for item in result.findings if item.verdict.is_violation}

@@ -17,15 +17,16 @@ from bench.rounds import ROUNDS
 from bench.runs.checking import recheck
 from bench.runs.runner import run_case
 from bench.runs.store import runs_in
-from bench.simulated import backend as simulated
 from bench.simulated.backend import SimulatedCluster
-from bench.simulated.invariants import Invariants
 from faults.kinds import ClockDrift, Cut, MessageFaults
 from node.machine.kv import KeyValueStore, Result
 from node.raft import Entry
 from tests.docs import ROOT
 from tests.plans import plan
 from tests.runs import run_round, run_test
+from tools.fuzz_node.invariants import Invariants
+
+pytestmark = pytest.mark.usefixtures("invariants")
 
 
 def test_the_built_in_scenarios_are_valid_also_when_checked_again(
@@ -89,7 +90,7 @@ def test_scenario_cannot_suppress_a_violation(tmp_path: Path, monkeypatch: pytes
         with contextlib.suppress(Exception):
             cluster.client(cluster.wait_for_leader()).put("x", "1")
 
-    monkeypatch.setattr(simulated, "Invariants", ForbidCommands)
+    monkeypatch.setattr("bench.simulated.world.Observer", ForbidCommands)
     finished = run_test(play, tmp_path, world="simulated")
     assert finished.findings[0].check == "nobody_performs_anything"
 

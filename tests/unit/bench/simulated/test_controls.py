@@ -24,6 +24,8 @@ from node.raft import Raft
 from tests.live.disks import test_controls as live_controls
 from tests.runs import run_test
 
+pytestmark = pytest.mark.usefixtures("invariants")
+
 
 def test_every_fault_of_nodes_has_a_control() -> None:
     """A module imports only the classes that it uses."""

@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 
 from bench.simulated.backend import SimulatedCluster
-from bench.simulated.invariants import Invariants
 from faults.kinds import (
     FailedFsync,
 )
 from tests.plans import plan
+from tools.fuzz_node.invariants import Invariants
 
 
 def make_cluster() -> SimulatedCluster:

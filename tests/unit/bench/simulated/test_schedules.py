@@ -10,13 +10,13 @@ from bench.core.case import Case, NodeSettings, Settings
 from bench.core.operations import Leave, Outcome
 from bench.core.schedule import Admin, AnyAction, Clients, Schedule
 from bench.simulated.backend import SimulatedCluster
-from bench.simulated.invariants import Invariants
 from bench.simulated.world import VirtualWorld
 from bench.workloads.key_value.requests import Cas, Delete, Put, SetAll, WriteRequest
 from faults.kinds import Bandwidth, Crash, Cut, Delay, FullDisk, JoinAtWrongAddress, Move, Pause, SlowDisk
 from faults.links import Link, Mode
 from node.raft import Role
 from tests.unit.bench.cases import assert_recovered, play_with_ending
+from tools.fuzz_node.invariants import Invariants
 
 NODES = ("n1", "n2", "n3")
 

@@ -1,4 +1,4 @@
-"""Minimal reproductions of bugs that `explore` found in the core."""
+"""Minimal reproductions of bugs that the fuzzer found in the core."""
 
 from __future__ import annotations
 

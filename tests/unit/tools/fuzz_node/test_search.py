@@ -29,6 +29,7 @@ from node.machine.kv import Command, Decision, KeyValueStore, Result, Session
 from node.machine.state_machine import FrozenState, StateMachine
 from tests.marks import long_except
 from tests.unit.bench.cases import PASSED
+from tests.unit.bench.searches import bench
 from tools.fuzz_node.__main__ import main
 from tools.fuzz_node.cases import case_of
 from tools.fuzz_node.simulation import Simulation, simulate
@@ -189,7 +190,7 @@ def test_violation_is_printed_with_working_replay_command() -> None:
 
 def test_violation_is_shrunk_and_fits_on_one_screen() -> None:
     result = fuzz(["--seeds", "1", "--flaw", "commit_old_term"])
-    assert re.search("shrunk to 0 faults .* from [1-9][0-9]* faults", result.output)
+    assert re.search("shrunk to 0 faults, from [1-9][0-9]* faults", result.output)
     assert "no fault is needed: it fails as soon as the cluster of" in result.output
     (headline,) = re.findall(r"(?m)^INVALID \w+: (n1 .*)", result.output)
     assert result.output.count(headline) == 1
@@ -251,6 +252,17 @@ def test_a_failure_counts_even_if_its_stored_run_passes(monkeypatch: pytest.Monk
     result = fuzz(["--nodes", "3"])
     assert result.exit_code == 2
     assert timeout.reason in result.output
+
+
+@pytest.mark.parametrize("source", ["match_regress", "last"])
+def test_the_bench_refers_a_case_that_needs_invariants_to_the_fuzzer(source: str, tmp_path: Path) -> None:
+    fuzz(["match_regress"])
+    refused = bench(tmp_path, f"replay {source}")
+    assert refused.exit_code == 2
+    (arguments,) = re.findall(r"python -m tools.fuzz_node (.+)", refused.stderr)
+    replayed = fuzz(shlex.split(arguments))
+    assert replayed.exit_code == 1
+    assert "note: the invariant: " in replayed.output
 
 
 def test_a_search_ends_at_its_time_limit() -> None:

@@ -2,10 +2,10 @@
 
 from collections.abc import Iterator
 
-from bench.simulated.invariants.ledger import Ledger, ServerStep
-from bench.simulated.invariants.violation import listed, violated
 from node.raft.quorum import has_majority
 from node.raft.transitions import Committed, MembershipChanged, Role, RoleChanged
+from tools.fuzz_node.invariants.ledger import Ledger, ServerStep
+from tools.fuzz_node.invariants.violation import listed, violated
 
 
 def committed_is_on_a_majority(ledger: Ledger, step: ServerStep) -> None:

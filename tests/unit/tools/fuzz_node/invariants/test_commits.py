@@ -5,9 +5,8 @@ from __future__ import annotations
 import pytest
 
 from bench.core.errors import ViolationError
-from bench.simulated.invariants import Ledger, commits
 from node.raft.transitions import Role
-from tests.unit.bench.simulated.invariants.steps import (
+from tests.unit.tools.fuzz_node.invariants.steps import (
     assert_violated,
     commit,
     disks,
@@ -16,6 +15,7 @@ from tests.unit.bench.simulated.invariants.steps import (
     server,
     step,
 )
+from tools.fuzz_node.invariants import Ledger, commits
 
 
 def test_detects_leader_without_a_committed_entry() -> None:

@@ -11,7 +11,7 @@ A step is checked once it is durable, because until then a crash can undo it.
 Reports quote the first paragraph of an invariant's docstring, so that paragraph must state the property.
 """
 
-from bench.simulated.invariants.ledger import Ledger
-from bench.simulated.invariants.watch import Invariants
+from tools.fuzz_node.invariants.ledger import Ledger
+from tools.fuzz_node.invariants.watch import Invariants
 
 __all__ = ["Invariants", "Ledger"]

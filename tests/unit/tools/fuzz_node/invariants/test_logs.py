@@ -8,11 +8,9 @@ import msgspec
 import pytest
 
 from bench.simulated.disk import Save
-from bench.simulated.invariants import Ledger, logs
-from bench.simulated.invariants.ledger import Disk
 from node.raft import Configuration, HardState, Log, Snapshot, SnapshotMeta
 from node.raft.transitions import Role
-from tests.unit.bench.simulated.invariants.steps import (
+from tests.unit.tools.fuzz_node.invariants.steps import (
     NOTHING,
     assert_violated,
     check_and_record,
@@ -23,6 +21,8 @@ from tests.unit.bench.simulated.invariants.steps import (
     server,
     step,
 )
+from tools.fuzz_node.invariants import Ledger, logs
+from tools.fuzz_node.invariants.ledger import Disk
 
 
 def test_detects_unpersisted_vote() -> None:

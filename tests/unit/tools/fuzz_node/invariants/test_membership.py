@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from bench.checkers.traces.state import TracedNode
-from bench.simulated.invariants import Ledger, membership
 from node.raft import Configuration, EntryKind
 from node.raft.transitions import Role
-from tests.unit.bench.simulated.invariants.steps import ABC, assert_violated, disks, entry, members, server, step
+from tests.unit.tools.fuzz_node.invariants.steps import ABC, assert_violated, disks, entry, members, server, step
+from tools.fuzz_node.invariants import Ledger, membership
 
 
 def test_detects_configuration_missing_from_the_log() -> None:

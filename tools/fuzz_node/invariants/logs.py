@@ -2,9 +2,9 @@
 
 from collections.abc import Sequence
 
-from bench.simulated.invariants.ledger import Disk, Ledger, ServerStep
-from bench.simulated.invariants.violation import violated
 from node.raft import Entry, Raft, Role, Snapshot
+from tools.fuzz_node.invariants.ledger import Disk, Ledger, ServerStep
+from tools.fuzz_node.invariants.violation import violated
 
 
 def state_is_persisted(ledger: Ledger, step: ServerStep) -> None:

@@ -4,10 +4,10 @@ from collections.abc import Callable, Mapping
 from typing import Any
 
 from bench.core.operations import Join, Leave, TakeSnapshot
-from bench.simulated.invariants.ledger import Disk, Ledger, ServerStep
-from bench.simulated.invariants.violation import violated
 from bench.simulated.requests import ClientCall
 from node.raft import Suffrage, TimeoutNow
+from tools.fuzz_node.invariants.ledger import Disk, Ledger, ServerStep
+from tools.fuzz_node.invariants.violation import violated
 
 
 def join_is_committed(ledger: Ledger, name: str, request: ClientCall, value: Any) -> None:

@@ -8,12 +8,12 @@ import msgspec
 import pytest
 
 from bench.core.errors import ViolationError
-from bench.simulated.invariants import Invariants, Ledger, liveness
 from bench.simulated.requests import ClientCall
 from bench.workloads.key_value.requests import Get
 from node.client_requests import AddServer, ClientRequest, Consistency, MakeSnapshot, Read, TransferLeadership, Write
 from node.raft import Entry, Role, TimeoutNow
-from tests.unit.bench.simulated.invariants.steps import NOTHING, assert_violated, entries, server
+from tests.unit.tools.fuzz_node.invariants.steps import NOTHING, assert_violated, entries, server
+from tools.fuzz_node.invariants import Invariants, Ledger, liveness
 
 
 def run_steps(steps: int, *, each_s: float, stored: Sequence[Entry] = ()) -> None:

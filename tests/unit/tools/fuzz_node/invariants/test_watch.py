@@ -7,9 +7,9 @@ import pytest
 
 from bench.core.errors import ViolationError
 from bench.simulated.disk import Save
-from bench.simulated.invariants import Invariants
 from node.raft import Configuration
-from tests.unit.bench.simulated.invariants.steps import CLOCK, INITIAL_STATUS, raft
+from tests.unit.tools.fuzz_node.invariants.steps import CLOCK, INITIAL_STATUS, raft
+from tools.fuzz_node.invariants import Invariants
 
 
 def test_step_is_checked_only_once_it_is_durable() -> None:

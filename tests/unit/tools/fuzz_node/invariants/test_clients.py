@@ -7,11 +7,11 @@ import math
 import pytest
 
 from bench.core.errors import ViolationError
-from bench.simulated.invariants import Invariants, Ledger, clients
 from bench.workloads.key_value.requests import Freshness
 from node.client_requests import ClientResponse
 from node.machine.kv import Command, Decision, DeleteKey, KeyValueStore, Result, SetKey
-from tests.unit.bench.simulated.invariants.steps import assert_violated, entry, server
+from tests.unit.tools.fuzz_node.invariants.steps import assert_violated, entry, server
+from tools.fuzz_node.invariants import Invariants, Ledger, clients
 
 
 class CheckedStore:

@@ -7,11 +7,11 @@ from typing import Any
 import pytest
 
 from bench.core.operations import Join, Leave, Request, TakeSnapshot
-from bench.simulated.invariants import Ledger, admin_requests
-from bench.simulated.invariants.ledger import Disk, ServerStep
 from bench.simulated.requests import ClientCall
 from node.raft import Configuration, EntryKind, TimeoutNow
-from tests.unit.bench.simulated.invariants.steps import ABC, assert_violated, disks, entries, entry, step
+from tests.unit.tools.fuzz_node.invariants.steps import ABC, assert_violated, disks, entries, entry, step
+from tools.fuzz_node.invariants import Ledger, admin_requests
+from tools.fuzz_node.invariants.ledger import Disk, ServerStep
 
 FIRST = Configuration.first([("a", "a:1"), ("b", "b:1"), ("c", "c:1")])
 

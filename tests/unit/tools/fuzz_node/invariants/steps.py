@@ -12,13 +12,13 @@ import pytest
 from bench.core.errors import ViolationError
 from bench.simulated.clock import DriftingClock
 from bench.simulated.disk import Save
-from bench.simulated.invariants import Ledger
-from bench.simulated.invariants.ledger import Disk, ServerState, ServerStep
 from node.machine.state_machine import StateMachine
 from node.raft import Effects, Entry, EntryKind, FlowLimits, HardState, Log, Raft, Timing
 from node.raft.transitions import Committed, MembershipChanged, Role, RoleChanged, Transition
 from node.server import Server
 from node.snapshots import SnapshotPolicy
+from tools.fuzz_node.invariants import Ledger
+from tools.fuzz_node.invariants.ledger import Disk, ServerState, ServerStep
 
 ABC = ("a", "b", "c")
 NOTHING = Effects(hard_state=None, snapshot=None, entries=(), messages=(), committed=(), reads=(), transitions=())

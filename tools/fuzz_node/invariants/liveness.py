@@ -1,9 +1,9 @@
 """Invariants against message storms and dropped requests. `bench.checkers.liveness` checks progress."""
 
-from bench.simulated.invariants.ledger import Ledger
-from bench.simulated.invariants.violation import violated
 from node.client_requests import ClientRequest, Consistency, MakeSnapshot, Read, TransferLeadership
 from node.raft import Role
+from tools.fuzz_node.invariants.ledger import Ledger
+from tools.fuzz_node.invariants.violation import violated
 
 MAX_IDLE_STEPS = 20_000
 """Limit on an idle server's message-sending steps per `STORM_WINDOW_S`. A correct server takes hundreds, or

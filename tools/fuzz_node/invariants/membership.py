@@ -2,10 +2,10 @@
 
 import math
 
-from bench.simulated.invariants.ledger import Ledger, ServerStep
-from bench.simulated.invariants.violation import violated
 from node.raft import EntryKind
 from node.raft.transitions import MembershipChanged, Role
+from tools.fuzz_node.invariants.ledger import Ledger, ServerStep
+from tools.fuzz_node.invariants.violation import violated
 
 
 def configuration_is_in_log(ledger: Ledger, step: ServerStep) -> None:

@@ -1,8 +1,8 @@
 """The invariant on the status that a node reports."""
 
-from bench.simulated.invariants.ledger import Ledger
-from bench.simulated.invariants.violation import violated
 from node.status import Status
+from tools.fuzz_node.invariants.ledger import Ledger
+from tools.fuzz_node.invariants.violation import violated
 
 
 def status_matches_trace(ledger: Ledger, name: str, status: Status) -> None:

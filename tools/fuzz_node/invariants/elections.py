@@ -1,11 +1,11 @@
 """Invariants for pre-votes and leader stickiness. Both depend on messages, which traces do not record."""
 
-from bench.simulated.invariants.ledger import Ledger, ServerState, ServerStep, accepts
-from bench.simulated.invariants.violation import listed, violated
 from node.raft import Message, PreVote, RequestVote, RequestVoteResponse, SteppedDown
 from node.raft.quorum import has_majority
 from node.raft.transitions import MembershipChanged, Role, RoleChanged, TermChanged, Voted
 from node.rounds import PeerUnreachable
+from tools.fuzz_node.invariants.ledger import Ledger, ServerState, ServerStep, accepts
+from tools.fuzz_node.invariants.violation import listed, violated
 
 EPSILON_S = 1e-6
 """The allowance for rounding. A deferred vote is granted exactly when the timeout expires."""

@@ -8,8 +8,6 @@ import msgspec
 import pytest
 
 from bench.core.errors import ViolationError
-from bench.simulated.invariants import Invariants, Ledger, elections
-from bench.simulated.invariants.ledger import Disk
 from node.raft import (
     AppendEntries,
     AppendEntriesResponse,
@@ -23,7 +21,9 @@ from node.raft import (
 )
 from node.raft.transitions import Role, RoleChanged, TermChanged, Transition, Voted
 from node.rounds import PeerUnreachable
-from tests.unit.bench.simulated.invariants.steps import CLOCK, NOTHING, assert_violated, raft, server, step
+from tests.unit.tools.fuzz_node.invariants.steps import CLOCK, NOTHING, assert_violated, raft, server, step
+from tools.fuzz_node.invariants import Invariants, Ledger, elections
+from tools.fuzz_node.invariants.ledger import Disk
 
 
 def granted(to: str, term: int) -> RequestVoteResponse:

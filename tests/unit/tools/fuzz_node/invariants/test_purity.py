@@ -8,7 +8,7 @@ from types import MappingProxyType
 
 import pytest
 
-from bench.simulated import invariants
+from tools.fuzz_node import invariants
 
 PACKAGE = Path(invariants.__file__).parent
 SUPPORT_MODULES = {"__init__", "ledger", "violation", "watch"}

@@ -5,11 +5,11 @@ The values that clients receive are checked after the run, by the workload's che
 
 import math
 
-from bench.simulated.invariants.ledger import AppliedCommand, Ledger
-from bench.simulated.invariants.violation import violated
 from bench.workloads.key_value.requests import Freshness
 from node.client_requests import ClientResponse
 from node.machine.kv import Decision, KeyValueStore, Result
+from tools.fuzz_node.invariants.ledger import AppliedCommand, Ledger
+from tools.fuzz_node.invariants.violation import violated
 
 # State machines
 

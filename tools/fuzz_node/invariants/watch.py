@@ -9,9 +9,6 @@ from bench.core.errors import ViolationError
 from bench.core.evidence import TraceRecord
 from bench.simulated.clock import DriftingClock
 from bench.simulated.disk import Content, Save
-from bench.simulated.invariants import admin_requests, clients, commits, elections, liveness, logs, membership
-from bench.simulated.invariants.ledger import AppliedCommand, Ledger, ServerStep
-from bench.simulated.invariants.status import status_matches_trace
 from bench.simulated.observer import Observer, PeerItem
 from bench.simulated.requests import ClientCall
 from bench.workloads.key_value.requests import Freshness, Get, GetAll
@@ -23,6 +20,9 @@ from node.raft.effects import NOTHING
 from node.raft.snapshot import Data
 from node.records import Leased
 from node.status import Status
+from tools.fuzz_node.invariants import admin_requests, clients, commits, elections, liveness, logs, membership
+from tools.fuzz_node.invariants.ledger import AppliedCommand, Ledger, ServerStep
+from tools.fuzz_node.invariants.status import status_matches_trace
 
 ELECTION_MESSAGES = frozenset((RequestVoteResponse, PreVoteResponse, TimeoutNow))
 
@@ -62,6 +62,8 @@ def check_step(ledger: Ledger, step: ServerStep) -> None:
 
 class Invariants(Observer):
     """An observer that raises ViolationError from the event that violates an invariant or a trace rule."""
+
+    checks_statuses = True
 
     def __init__(self) -> None:
         self.ledger = Ledger()
