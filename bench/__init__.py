@@ -1,6 +1,6 @@
 """A local test bench for Raft and other replicated systems.
 
-A run opens a cluster, executes a scenario (a Python function) or a case (rounds or a fault schedule, with a workload),
+A run opens a cluster, executes a pytest test or a case (rounds or a fault schedule, with a workload),
 and checks the evidence. `bench.core.verdict.Verdict` lists the results.
 
 * `api`: everything that your tests import.

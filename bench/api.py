@@ -1,9 +1,9 @@
-"""The public API: everything that your tests, scenarios and rounds import. Other modules may change without notice.
+"""The public API: everything that your tests and rounds import. Other modules may change without notice.
 
 A pytest test needs no import, because the fixture `cluster` is a `Cluster`. Start reading there.
 
 * Your own programs: `Cluster.spawn` returns a `Process`, as `Cluster.process` does for a node.
-* Declaring: `scenario`, `fault_round` with its `RoundContext`, `Load` and `Sides`, and `Settings` with its
+* Declaring: `fault_round` with its `RoundContext`, `Load` and `Sides`, and `Settings` with its
   `NodeSettings`. The fixture `play_rounds` takes a `PlannedRound`.
 * Faults, for `Cluster.inject` and `Cluster.begin`: `Crash`, `Pause`, `SlowDisk`, `Cut` and the others, and `Trigger`.
 * Links: `Link`, `CLIENT`, `Mode`, and the sets of links from `peer_links` and `cuts`.
@@ -13,13 +13,12 @@ A pytest test needs no import, because the fixture `cluster` is a `Cluster`. Sta
 * Errors: `UserError`, and its subclasses `WaitTimeoutError` and `DidNotStartError`.
 * Your own checks: functions from `Evidence` to a `Finding` with a `Verdict`, or `linearizable_as` with your model.
 
-docs/guides/scenarios.md is the guide.
+docs/guides/pytest.md is the guide.
 """
 
 from bench.checkers.models import ILLEGAL
 from bench.cluster import Cluster
 from bench.cluster.process import Process
-from bench.cluster.scenario import scenario
 from bench.core.case import NodeSettings, PlannedRound, Settings
 from bench.core.errors import DidNotStartError, WaitTimeoutError
 from bench.core.evidence import Evidence
@@ -115,5 +114,4 @@ __all__ = [
     "fault_round",
     "linearizable_as",
     "peer_links",
-    "scenario",
 ]

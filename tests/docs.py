@@ -37,9 +37,9 @@ def write_files(page: str, folder: Path) -> None:
 
 
 def commands(page: str, marker: str) -> Iterator[tuple[list[str], list[str]]]:
-    """Yield the arguments and the shown output of each command."""
+    """Yield the arguments and the shown output of each command. Those of pytest begin with "pytest"."""
     for block in re.findall(rf"(?s)<!-- {marker} -->\n```console\n(.*?)```", PAGES[page]):
-        for example in re.split(r"\$ python -m bench ", block)[1:]:
+        for example in re.split(r"\$ (?:python -m bench |(?=pytest ))", block)[1:]:
             command, *shown = example.splitlines()
             yield shlex.split(command), shown
 

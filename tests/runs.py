@@ -5,18 +5,17 @@ from dataclasses import fields, replace
 from pathlib import Path
 from typing import Any
 
-from bench.cluster.scenario import Requirements
 from bench.core.case import Case, NodeSettings, PlannedRound, Rounds, Settings
 from bench.rounds import ROUNDS
 from bench.runs.manifest import RunKind
 from bench.runs.runner import OnFailure, Run, open_run, run_case
-from bench.runs.specs import spec_of
+from bench.runs.specs import Requirements, spec_of
 from bench.systems.spec import SystemSpec
 from bench.workloads import default_workload
 
 ROUND_SETTINGS = Settings(
     client_timeout_s=2.0, node=NodeSettings(snapshot_threshold=100, trailing_logs=20, snapshot_interval_s=0.3)
-).with_profile("low-latency")
+)
 """As in a search, compactions come soon, and clients give up soon."""
 ROUND_ATTEMPTS = 3
 """A round can lose a race on a correct system, but rarely three times."""
@@ -54,7 +53,7 @@ def run_round(name: str, runs: Path, *, world: str = "live", system: str = "kons
     """Run a case with one built-in round, and with further seeds while the round does not complete."""
     definition = SystemSpec.parse(system).definition
     nodes = len(definition.roles) or max(3, ROUNDS[name].minimum, definition.nodes)
-    settings = ROUND_SETTINGS.with_patience(definition.patience)
+    settings = definition.effective_settings(ROUND_SETTINGS, profile="low-latency")
     for seed in range(ROUND_ATTEMPTS):
         body = Rounds(nodes=nodes, rounds=(PlannedRound(name, seed),))
         case = Case(system=system, seed=seed, settings=settings, workload=default_workload(definition).name, body=body)

@@ -2,9 +2,8 @@
 
 `bench.api` exports what users need of this.
 
-* `cluster`: `Cluster`, which pytest tests, scenarios, rounds and commands use. `network`, `client`, `process` and
+* `cluster`: `Cluster`, which pytest tests, rounds and commands use. `network`, `client`, `process` and
   `restarts` are parts of it.
-* `scenario`: the decorator that declares a test as a function of a `Cluster`.
 * `nemesis`: the runner of a schedule of faults.
 """
 

@@ -1,4 +1,4 @@
-"""The synchronous client of scenarios and tests."""
+"""The synchronous client of tests and rounds."""
 
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager

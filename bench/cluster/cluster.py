@@ -1,4 +1,4 @@
-"""`Cluster`, which pytest tests, scenarios, rounds and the commands on a running cluster all use."""
+"""`Cluster`, which pytest tests, rounds and the commands on a running cluster all use."""
 
 import contextlib
 import itertools
@@ -74,7 +74,7 @@ CLOCK_UNITS = ("weeks", "days", "hours", "minutes", "seconds", "milliseconds", "
 class Cluster:
     """A running cluster, of real processes or simulated.
 
-    A pytest test gets it as the fixture `cluster`, and a scenario or a round as its first argument:
+    A pytest test gets it as the fixture `cluster`, and a round as its first argument:
 
         def test_a_write_survives_a_partition(cluster):
             cluster.put("price", "10")

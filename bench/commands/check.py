@@ -21,7 +21,7 @@ from bench.commands.output import VERDICT_COLOURS, console, describe_split_brain
 from bench.control import registry
 from bench.control.client import find, send_command
 from bench.core.encodings import decode
-from bench.core.verdict import Check, Verdict, distinct_violations
+from bench.core.verdict import Verdict, distinct_violations
 from bench.report import terminal
 from bench.runs import by_hand, store
 from bench.runs.checking import recheck
@@ -55,7 +55,6 @@ def _default_run(name: str) -> str:
 
 @click.command("check", epilog=f"Example: {PROGRAM} check history.edn --model register")
 @click.argument("run", metavar="[RUN|FILE]", required=False)
-@click.option("--scenarios", type=click.Path(path_type=Path), metavar="FILE", help="The file with your own checks.")
 @system_option
 @click.option("--model", help=f"The model for a FILE: {MODEL_NAMES} or FILE.py::NAME. The default is kv.")
 @click.option("--isolation", metavar="LEVEL", help=f"The level for {LIST_APPEND}: {', '.join(transactions.LEVELS)}.")
@@ -64,7 +63,6 @@ def _default_run(name: str) -> str:
 @name_option
 def check_command(
     run: str | None,
-    scenarios: Path | None,
     system: SystemSpec | None,
     model: str | None,
     isolation: str | None,
@@ -88,7 +86,7 @@ def check_command(
         levels = ", ".join(transactions.LEVELS)
         raise UserError(f"--model {LIST_APPEND} and --isolation need each other; pass both, with one of {levels}")
     if is_file or to:
-        refuse("is for checking a stored run; leave it out", "--scenarios", "--system")
+        refuse("is for checking a stored run; leave it out", "--system")
     if not is_file or to or isolation:
         refuse("is for checking a file for linearizability; leave it out", "--for")
     if to is not None:
@@ -104,17 +102,15 @@ def check_command(
     elif model is not None:
         raise UserError(f"--model is for a file with a history, and {run} is not a file")
     else:
-        verdict = _check_run(store.find(runs_path(), run), scenarios, system)
+        verdict = _check_run(store.find(runs_path(), run), system)
     sys.exit(verdict.exit_status)
 
 
-def _check_run(run: StoredRun, scenarios: Path | None, system: SystemSpec | None) -> Verdict:
+def _check_run(run: StoredRun, system: SystemSpec | None) -> Verdict:
     state = run.state
     if state is RunState.RUNNING and run.manifest.kind is not RunKind.UP:
         raise UserError(f"{run.id} is {terminal.outcome(run)}; check it when it has ended")
-    own_checks = _checks_of(scenarios, run.manifest.name) if scenarios else ()
-    if system:
-        own_checks += default_workload(system.definition).all_checks
+    own_checks = default_workload(system.definition).all_checks if system else ()
     out = console()
     with out.status("checking"):
         result = recheck(run, own_checks)
@@ -155,15 +151,6 @@ def _leaders_note(run: StoredRun) -> str:
         f"note: {split_brain}; to see whether data was lost, run `heal`, wait until one leader is left, "
         "read back with `get KEY --consistency consistent`, and `check` again"
     )
-
-
-def _checks_of(file: Path, name: str) -> tuple[Check, ...]:
-    from bench.runs.scenario_files import load  # Slow to import.
-
-    scenarios = load(file.absolute())
-    if name not in scenarios:
-        raise UserError(f"{file} has no scenario {name!r}; see: {PROGRAM} list {file}")
-    return scenarios[name].checks
 
 
 def _check_history(file: str, model: Model, seconds: float) -> Verdict:

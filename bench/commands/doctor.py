@@ -105,7 +105,7 @@ def _toxiproxy() -> object:
     try:
         return installed_server()
     except UnavailableError as error:
-        return f"the first `up` or `run` will fetch it\n{error}"
+        return f"the first cluster will fetch it\n{error}"
 
 
 def _kernel_features() -> Iterator[Prerequisite]:
@@ -120,7 +120,7 @@ def _kernel_features() -> Iterator[Prerequisite]:
 
 
 def _environment() -> list[Prerequisite]:
-    """Check the folders and variables that `up` and `run` need."""
+    """Check the folders and variables that a cluster needs."""
     return [
         _probe("version", lambda: f"sources {code_digest()[:8]}, Python {platform.python_version()}"),
         _probe("runs folder", lambda: require_local_disk(runs_folder().absolute())),

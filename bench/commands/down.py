@@ -54,7 +54,7 @@ def _stop(name: str, options: str) -> None:
 
     def has_stopped() -> bool:
         if run.manifest.kind is not RunKind.UP:
-            # The process of `run --keep` outlives its cluster.
+            # The process of `replay --keep` outlives its cluster.
             return run.state is not RunState.RUNNING
         if not registry.is_taken(name):
             return True

@@ -39,7 +39,7 @@ from bench.commands.summary import result_text, summary_as_json, write_summary_p
 from bench.core.verdict import Verdict, Visibility
 from bench.report import terminal
 from bench.round_engine.circumstances import CIRCUMSTANCES
-from bench.runs.scenario_files import known_rounds
+from bench.runs.round_files import known_rounds
 from bench.runs.store import CASE, SMALLEST
 from bench.search.case_result import CaseResult
 from bench.search.case_runner import CaseRunner

@@ -55,16 +55,14 @@ GROUPS = {
         "workload": ("clients", "Start or stop background clients."),
         "member": ("clients", "Add or remove a node, transfer leadership, take a snapshot."),
     },
-    "Scenarios": {
-        "list": ("run", "List the scenarios."),
-        "run": ("run", "Run scenarios and check them."),
+    "Measurements": {
         "measure": ("measure", "Measure failover, start, latency and throughput."),
     },
     "Search": {
         "explore": ("explore", "Search for bugs by injecting faults under load."),
         "shrink": ("shrink", "Reduce a failing case."),
         "replay": ("replay", "Run a case again and explain it."),
-        "bugs": ("bugs", "List the known bugs."),
+        "list": ("listing", "List the rounds, or the known bugs."),
     },
     "Runs": {
         "runs": ("runs", "List or prune stored runs."),
@@ -106,7 +104,7 @@ class _LazyGroup(click.Group):
     cls=_LazyGroup,
     context_settings={"help_option_names": HELP},
     epilog="Exit status: 0 done, VALID or SKIPPED; 1 INVALID or FAILED; 2 UNKNOWN or an error; 3 CRASH or OUTAGE; "
-    "130 Ctrl-C; 143 SIGTERM. If this machine can run none of the chosen scenarios, `run` exits with 2.\n\n"
+    "130 Ctrl-C; 143 SIGTERM.\n\n"
     f"Example: {PROGRAM} up 3",
 )
 @click.version_option(__version__, message="raft-bench %(version)s")
@@ -120,8 +118,6 @@ def _starts_nodes(arguments: Sequence[str]) -> bool:
             return False
         case ["up" | "measure", *_]:
             return True
-        case ["run", *more]:
-            return "simulated" not in more
     return False
 
 

@@ -118,7 +118,7 @@ def system_option(command: F) -> F:
 flaw_option = click.option(
     "--flaw",
     callback=lambda _context, _option, name: None if name is None else require_known("flaw", name, BUGS),
-    help="Switch on this known bug in the bundled node; `bugs` lists the names.",
+    help="Switch on this known bug in the bundled node; `list --bugs` lists the names.",
 )
 disk_option = click.option(
     "--disk",

@@ -36,8 +36,7 @@ from bench.report.brief import brief, notable
 from bench.report.run_view import view_of
 from bench.runs import case_file
 from bench.runs.recurrence import Answer, Recurrence, with_repeat
-from bench.runs.runner import Run, run_case, run_scenario
-from bench.runs.scenario_files import select_scenarios
+from bench.runs.runner import Run, run_case
 from bench.runs.store import require_local_disk
 from bench.scenarios.known_bugs import BUGS, FINDINGS, THIRD_PARTY_BUGS
 from bench.search.case_result import CaseResult
@@ -74,7 +73,7 @@ def replay_command(options: CaseOptions, source: str, wants_json: bool, junit: P
     A case from a live search stores its violation. It is tried until that shows, or until it can count as gone. The
     exit status is then that of the violation, or 0. It is 125 if the fix is untested or another violation has shown.
 
-    BUG is a name from `bugs`. A seeded bug runs on the bundled node, unless it needs the fuzzer's invariants.
+    BUG is a name from `list --bugs`. A seeded bug runs on the bundled node, unless it needs the fuzzer's invariants.
     A third-party bug runs live on the affected version, and then on the fixed one, if any.
 
     With --keep, the case runs on real processes until its violation shows, up to 10 times or --tries. The cluster then
@@ -222,17 +221,17 @@ def keep_case(out: Console, runner: CaseRunner, case: Case, tries: int = TRIES) 
 
 
 def _try_scenario(file: Path, options: CaseOptions, tries: int, *, keep: bool) -> Iterator[Run]:
-    refuse("is not for a scenario; leave it out", "--repeat", "--jobs", "--rounds", "--black-box", "--world")
-    runner = prepare_runner(options, file.parent.name)
-    run_options: dict[str, Any] = {"system": options.system, "patience": options.patience, "disk": options.disk}
-    for scenario in select_scenarios([str(file)]):
-        play = partial(run_scenario, scenario, runs=runner.runs, world="live", **run_options)
-        print_lines(console(stderr=True), f"running on {options.system}")
-        keeper = Keeper() if keep else None
-        runs = keeper.try_until_kept(partial(keeper.run, play), tries) if keeper else (play() for _ in range(tries))
-        for run in runs:
-            write_report(run.folder)
-            yield run
+    from bench.commands.scenario_replay import replay_scenario  # Pytest is slow to import.
+
+    unused = ("--repeat", "--jobs", "--rounds", "--black-box", "--disk", "--world", "--set-aside")
+    refuse("is not for a scenario; leave it out", *unused)
+    assert options.system is not None
+    print_lines(console(stderr=True), f"running on {options.system}")
+    for _ in range(tries):
+        run = replay_scenario(file, options.system, runs_folder().absolute(), patience=options.patience, keep=keep)
+        yield run
+        if keep and run.verdict.exit_status:
+            return
 
 
 def _worst_run(runs: list[Run]) -> Run:

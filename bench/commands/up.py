@@ -22,7 +22,6 @@ import psutil
 from rich.console import Console
 
 from bench import PROGRAM
-from bench.cluster.scenario import Requirements
 from bench.commands.options import (
     cluster_command,
     disk_option,
@@ -49,7 +48,7 @@ from bench.runs import by_hand, store
 from bench.runs.checking import NO_ENDING
 from bench.runs.manifest import RunKind
 from bench.runs.runner import open_run
-from bench.runs.specs import RunSpec, spec_of
+from bench.runs.specs import Requirements, RunSpec, spec_of
 from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
 from faults.disk.data_loss import DiskModel
 from faults.errors import UserError, printable

@@ -82,7 +82,7 @@ class NodeSettings(msgspec.Struct, omit_defaults=True, frozen=True, kw_only=True
 
     Raises UserError for a value of the wrong type or range, and for timeouts that rule out a stable leader. They must
     satisfy ``election_timeout_s >= heartbeat_timeout_s >= leader_lease_timeout_s > heartbeat_timeout_s / 10``.
-    In a scenario or a pytest test, the profile sets these three, unless one of them differs from its default.
+    In a pytest test, the profile sets these three, unless one of them differs from its default.
     """
 
     heartbeat_timeout_s: PositiveSeconds = 1.0

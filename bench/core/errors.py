@@ -9,7 +9,7 @@ from faults.errors import UserError
 class WaitTimeoutError(UserError):
     """A wait on the cluster reached its deadline before its condition came true.
 
-    The message names the condition, and ends with the nodes' last statuses if there are any. A scenario or test that
+    The message names the condition, and ends with the nodes' last statuses if there are any. A test that
     does not catch this error is FAILED.
     """
 

@@ -30,7 +30,7 @@ class Verdict(StrEnum):
     OUTAGE = "OUTAGE"
     """A healthy majority served nothing for a deadline, or a node did not return to service."""
     FAILED = "FAILED"
-    """An assertion or a wait failed in a scenario or test that the user ran by name."""
+    """An assertion or a wait failed in the user's test or round."""
     UNKNOWN = "UNKNOWN"
     """Too little was checked, or something was wrong that the bench cannot attribute: see `Finding.is_amiss`."""
     VALID = "VALID"

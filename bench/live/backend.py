@@ -89,7 +89,7 @@ LOAD_INTERVAL_S = 5.0
 """The least time between two such records. Linux updates the load average every 5 s."""
 PROMETHEUS_BASE = 9090
 """The first port to try, which is Prometheus's default."""
-DECLARE_FULL_DISK = 'use up --full-disk, or needs=["full_disk"] in a scenario or test'
+DECLARE_FULL_DISK = 'use up --full-disk, or needs=["full_disk"] in the marker of a test'
 
 
 class LiveBackend(Backend):

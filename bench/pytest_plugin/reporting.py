@@ -42,6 +42,8 @@ def attach(item: pytest.Item, folder: Path, finding: Finding, *, has_headline: b
     if not Verdict(str(earlier)).exit_status:  # A test with several clusters keeps its first failure.
         reason = "" if verdict is Verdict.VALID else finding.reason
         item.user_properties += [("cluster_verdict", verdict.value), ("cluster_reason", reason)]
+        if verdict.exit_status or item.config.stash[OPTIONS].stores_valid_runs:
+            item.user_properties.append(("cluster_run", str(folder)))
     if verdict.exit_status:
         headline, *lines = _section(store.read(folder), finding)
         if has_headline or not headline.endswith(finding.reason):

@@ -10,7 +10,6 @@ from typing import Any, Self
 import pytest
 
 from bench.checkers.fault_coverage import REAL_PARTITIONS
-from bench.cluster.scenario import Requirements
 from bench.commands.keep import Keeper, kept
 from bench.commands.prerequisites import fetch_programs
 from bench.core.capabilities import CAPABILITIES
@@ -24,7 +23,7 @@ from bench.runs import store
 from bench.runs.manifest import RunKind
 from bench.runs.recurrence import why_not_tested
 from bench.runs.runner import Run, open_run
-from bench.runs.specs import RunSpec, spec_of
+from bench.runs.specs import Requirements, RunSpec, spec_of
 from bench.scenarios.known_bugs import BUGS
 from bench.systems import forkserver
 from bench.systems.described.threads import mute_drivers

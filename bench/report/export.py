@@ -19,7 +19,6 @@ from bench.report.run_view import RunView, view_of
 from bench.rounds import ROUNDS
 from bench.runs import case_file, store
 from bench.runs.manifest import RunKind
-from bench.runs.scenario_files import SCENARIOS
 from bench.runs.store import StoredRun
 from bench.systems.bundle import Bundle, contents_of
 from bench.systems.described import schema
@@ -31,7 +30,7 @@ from faults.errors import UserError
 SYSTEM = Path("system")
 """The export's folder for the system's description and client."""
 OWN = Path("own")
-"""The export's folder for the user's own scenario or rounds."""
+"""The export's folder for the user's own rounds."""
 SCRIPT = "replay.sh"
 BUILD_PATH = re.compile("(?<=[@=])/[^@,]+")
 """An absolute path in a system's name, which points to one of the user's own builds."""
@@ -91,7 +90,7 @@ def _why_no_replay(run: StoredRun, case: Case | None) -> str:
         return f"a replay cannot start the application {case.applications[0]}; add the test from: {as_test}"
     is_built_in_or_file = not manifest.file or (manifest.file.endswith(".py") and "/" in manifest.file)
     if manifest.kind in (RunKind.TEST, RunKind.CHECKUP) or not is_built_in_or_file:
-        return "the run is not a case or a scenario; add your test or your command"
+        return "the run is not a case; add your test or your command"
     return ""
 
 
@@ -181,8 +180,8 @@ def _copy(source: Path | None, folder: Path, part: Path) -> list[str]:
 
 
 def _summaries(own: Path | None) -> dict[str, str]:
-    """Return a line on each family of scenarios and rounds, and on each function of the user's file."""
-    summaries = {built_in.family: built_in.description for built_in in (SCENARIOS | ROUNDS).values()}
+    """Return a line on each family of rounds, and on each function of the user's file."""
+    summaries = {built_in.family: built_in.description for built_in in ROUNDS.values()}
     if own:
         for statement in ast.parse(own.read_bytes()).body:
             if isinstance(statement, ast.FunctionDef):

@@ -38,8 +38,6 @@ from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
 from bench.text import event_listing
 from faults.phrases import listed, times
 
-DEFAULT_PROFILE = "low-latency"
-"""The default profile of `run`; suggested commands omit it."""
 MAX_TIMELINE_LINES = 60
 """A longer timeline is cut to its first HEAD_LINES lines and its end."""
 HEAD_LINES = 10
@@ -249,8 +247,6 @@ def repeat_command(run: StoredRun) -> str:
             return shlex.join(["pytest", *shlex.split(manifest.command)[1:]])
         case RunKind.CHECKUP:
             return shlex.join([*PROGRAM.split(), "doctor", "--system", manifest.plan.system])
-        case RunKind.SCENARIO:
-            return _run_command(manifest)
         case RunKind.UP if case := run.case():
             if case.applications:  # A replay starts no command.
                 return command("show", run.folder, "--as-test")
@@ -258,32 +254,6 @@ def repeat_command(run: StoredRun) -> str:
         case RunKind.CASE:
             return replay_command_for(run.folder / CASE, manifest)
     return ""
-
-
-def _run_command(manifest: Manifest) -> str:
-    """Return the command that runs the manifest's scenario, with the options that differ from their defaults."""
-    plan = manifest.plan
-    name = manifest.name
-    if manifest.file is not None:
-        name = f"{relative_path(Path(manifest.file))}::{name}"
-    words = [*PROGRAM.split(), "run", name]
-    if manifest.world != "live":
-        words += ["--world", manifest.world, "--seeds", f"{plan.seed}-{plan.seed}"]
-    if manifest.nodes is not None:
-        words += ["--nodes", str(manifest.nodes)]
-    if manifest.profile is not None and manifest.profile != DEFAULT_PROFILE:
-        words += ["--profile", manifest.profile]
-    if manifest.limit_s is not None:
-        words += ["--limit", f"{manifest.limit_s:g}s"]
-    if manifest.system != DEFAULT_SYSTEM:
-        words += ["--system", plan.system]
-    if plan.settings.patience != 1:
-        words += ["--patience", f"{plan.settings.patience:g}"]
-    if plan.settings.disk:
-        words += ["--disk", plan.settings.disk]
-    if plan.flaw is not None:
-        words += ["--flaw", plan.flaw]
-    return shlex.join(words)
 
 
 def replay_command_for(file: Path, manifest: Manifest) -> str:

@@ -1,34 +1,45 @@
 """The `@fault_round` decorator."""
 
 import inspect
+import itertools
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial
-from typing import Any, overload
+from types import ModuleType
+from typing import Any, TypeVar, overload
 
-from bench.checkers.fault_coverage import some_fault_hit
 from bench.cluster.cluster import Cluster
-from bench.cluster.scenario import SCENARIOS_ATTRIBUTE, Body, Scenario, scenario, scenarios_of, value_for
+from bench.core.body import ClusterSize
 from bench.core.capabilities import STOPS
-from bench.core.case import NodeSettings, Settings
 from bench.core.timeline import FaultArmed, FaultBegan
 from bench.round_engine.circumstances import Place
 from bench.round_engine.context import RoundContext
-from bench.round_engine.runner import RoundFunction, play_alone
-from faults.arguments import converts_arguments
+from bench.round_engine.runner import RoundFunction
+from bench.workloads import check_needs
+from faults.arguments import convert, converts_arguments
 from faults.errors import UserError
 
-SETTINGS = Settings(
-    client_timeout_s=2.0, node=NodeSettings(snapshot_threshold=100, trailing_logs=20, snapshot_interval_s=0.3)
-)
-"""The settings of a round that `run` plays alone. Compactions come soon, and clients give up soon."""
+T = TypeVar("T")
+Body = TypeVar("Body", bound=Callable[..., None])
+
+ROUNDS_ATTRIBUTE = "rounds"
+"""The attribute of a decorated function that has its variants."""
+LAZY_KINDS = (inspect.iscoroutinefunction, inspect.isgeneratorfunction, inspect.isasyncgenfunction)
 
 
 @dataclass(frozen=True, kw_only=True)
-class Round(Scenario):
-    """A declared round. As a scenario, it starts a cluster that plays no other round."""
+class Round:
+    """One variant of a function that `@fault_round` has declared."""
 
+    name: str
+    family: str
+    """The function's name, which all of its variants share."""
+    description: str
     function: RoundFunction
+    needs: tuple[str, ...]
+    """The capabilities that it declares, and those that its load and the next round need."""
+    minimum: int
+    """The smallest supported cluster size."""
     sources: str
     weight: int
     place: Place
@@ -90,17 +101,58 @@ def fault_round(
             name that begins with ``test_`` can replace.
     """
 
-    def mark(function: Body) -> Body:
-        _check_parameters(function, each or {})
-        declare = scenario(
-            nodes=max(3, nodes), minimum=nodes, needs=needs, each=each, checks=[some_fault_hit], settings=SETTINGS
+    def declare(function: Callable[..., None], arguments: Mapping[str, Any]) -> Round:
+        family = function.__name__
+        labels = "-".join(map(_label, arguments.values()))
+        own_needs = convert(_value_for(needs, arguments), Sequence[str], "needs", family)
+        check_needs(family, own_needs)
+        return Round(
+            name=f"{family}[{labels}]" if arguments else family,
+            family=family,
+            description=_description_of(function),
+            function=RoundFunction(partial(_call, partial(function, **arguments)), own_needs),
+            needs=_with_implied_needs(own_needs, place, needs_writes=needs_writes),
+            minimum=convert(nodes, ClusterSize, "nodes", family),
+            sources=_value_for(sources, arguments),
+            weight=_value_for(weight, arguments),
+            place=place,
         )
-        variants = scenarios_of(declare(function))
-        rounds = (_as_round(variant, sources, weight, place, needs_writes=needs_writes) for variant in variants)
-        vars(function)[SCENARIOS_ATTRIBUTE] = tuple(rounds)
+
+    def mark(function: Body) -> Body:
+        parameters = each or {}
+        _check_declarable(function)
+        _check_parameters(function, parameters)
+        combinations = itertools.product(*parameters.values())
+        variants = [declare(function, dict(zip(parameters, values, strict=True))) for values in combinations]
+        vars(function)[ROUNDS_ATTRIBUTE] = tuple(variants)
         return function
 
     return mark(function) if function else mark
+
+
+def gather(module: ModuleType) -> dict[str, Round]:
+    """Return the rounds that a module defines (not imports), in order. Raises UserError for duplicate names."""
+    functions = [value for value in vars(module).values() if inspect.isfunction(value)]
+    own = dict.fromkeys(function for function in functions if function.__module__ == module.__name__)
+    rounds: dict[str, Round] = {}
+    for variant in itertools.chain.from_iterable(map(_variants_of, own)):
+        if variant.name in rounds:
+            raise UserError(f"two rounds are called {variant.name}; rename one of them")
+        rounds[variant.name] = variant
+    return rounds
+
+
+def _variants_of(function: object) -> tuple[Round, ...]:
+    return getattr(function, ROUNDS_ATTRIBUTE, ())
+
+
+def _check_declarable(function: Callable[..., None]) -> None:
+    """Raise UserError for an async function, a generator, or a name that a round of its module already has."""
+    if any(is_lazy(function) for is_lazy in LAZY_KINDS):
+        problem = "a call of an async function or a generator runs none of its body"
+        raise UserError(f"cannot declare {function.__name__}: {problem}; use a plain `def`, with asyncio.run in it")
+    if _variants_of(function.__globals__.get(function.__name__)) or _variants_of(function):
+        raise UserError(f"two rounds are called {function.__name__}; rename one of them")
 
 
 def _check_parameters(function: Callable[..., None], each: Mapping[str, object]) -> None:
@@ -114,30 +166,32 @@ def _check_parameters(function: Callable[..., None], each: Mapping[str, object])
         raise UserError(f"{function.__name__} cannot be a round: {problem}; {advice}")
 
 
-def _as_round(
-    variant: Scenario,
-    sources: str | Callable[..., str],
-    weight: int | Callable[..., int],
-    place: Place,
-    *,
-    needs_writes: bool,
-) -> Round:
-    assert isinstance(variant.play, partial)
-    arguments = variant.play.keywords
-    function = RoundFunction(partial(_call, variant.play), variant.needs)
-    needs = list(variant.needs)
+def _value_for(option: T | Callable[..., T], arguments: Mapping[str, Any]) -> T:
+    """Return an option of the decorator for one variant. The option may be a function of the variant's `arguments`."""
+    return option(**arguments) if callable(option) else option
+
+
+def _label(value: object) -> str:
+    return str(getattr(value, "__name__", value))
+
+
+def _description_of(function: Callable[..., None]) -> str:
+    """Return the first line of the docstring, or the words of a pytest test's name. Raises UserError."""
+    name = function.__name__
+    if summary := inspect.cleandoc(function.__doc__ or "").strip().partition("\n")[0]:
+        return summary
+    if name.startswith("test_"):
+        return name.removeprefix("test_").replace("_", " ")
+    raise UserError(f"{name} has no docstring; add one that states the property under test")
+
+
+def _with_implied_needs(declared: Sequence[str], place: Place, *, needs_writes: bool) -> tuple[str, ...]:
+    needs = list(declared)
     if place != "last" and set(STOPS).intersection(needs):
         needs.append("restart")  # The next round needs the nodes that this one has stopped.
     if needs_writes:
         needs.append("workload")
-    fields = vars(variant) | {"needs": tuple(needs), "play": partial(play_alone, variant.name, function)}
-    return Round(
-        **fields,
-        function=function,
-        sources=value_for(sources, arguments),
-        weight=value_for(weight, arguments),
-        place=place,
-    )
+    return tuple(needs)
 
 
 def _call(body: Callable[..., None], cluster: Cluster, context: RoundContext) -> None:

@@ -32,7 +32,6 @@ from bench.round_engine.context import Experience, RoundContext, usual_election_
 from bench.round_engine.load import BackgroundClients, Load, Mix
 from bench.round_engine.search_context import SearchContext
 from bench.user_code.tracebacks import without_pytest
-from bench.workloads import default_workload
 from faults.disk.file_calls import FileCall
 from faults.errors import UserError
 from faults.kinds import Crash
@@ -47,8 +46,6 @@ MIN_ROUNDS = 14
 """Otherwise a system with a quick start and slow elections would play little but first and last rounds."""
 LAST_ROUND_S = 5.0
 """The time before the end of a search at which a case turns to its last round, which is about a round's length."""
-TRIES_ALONE = 3
-"""A round can lose a race on a correct system, but rarely three times."""
 LAST_COMPARISON = 12
 """The size of the comparison of replicas after the last round, as a multiple of that after any other."""
 WARM_UP_WRITES = 3
@@ -85,8 +82,6 @@ class RoundRunner:
         """The time that the cluster took to start."""
         self.why_not_serving = ""
         """Why the cluster can play no further round, or ""."""
-        self.unsupported: UnsupportedError | None = None
-        """The last error of a round that has used a capability that the cluster lacks."""
 
         if cluster.supports("workload"):
             self._start_load()
@@ -272,7 +267,6 @@ class RoundRunner:
         if isinstance(error, WaitTimeoutError):
             return error.problem
         if isinstance(error, UnsupportedError):
-            self.unsupported = error
             return str(error)
         is_absent = isinstance(error, NoSuchNodeError) and not isinstance(error, UnknownNodeError)
         return str(error) if is_absent else ""
@@ -363,18 +357,3 @@ def _assertion_before(error: BaseException) -> AssertionError | None:
     while earlier is not None and not isinstance(earlier, AssertionError):
         earlier = earlier.__context__
     return earlier
-
-
-def play_alone(name: str, function: RoundFunction, cluster: Cluster) -> None:
-    """Play one round until it completes, and then the ending. Raises UserError if it never does, or cannot."""
-    runner = RoundRunner(cluster, default_workload(cluster.backend), LoadSize())
-    cluster.timeline.record(RoundsPlanned(cluster.now_s, 1))
-    for attempt in range(TRIES_ALONE):
-        missed = runner.play(PlannedRound(name, TRIES_ALONE * cluster.plan.seed + attempt), function)
-        if not missed or runner.why_not_serving or runner.unsupported:
-            break
-    runner.end()
-    if runner.unsupported:
-        raise runner.unsupported
-    if missed:
-        raise UserError(f"the round did not reach its state: {missed}; run it again, or raise --patience")

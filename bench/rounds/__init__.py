@@ -6,8 +6,7 @@ only `bench.api`, so any of them can be copied into a file of your own.
 Each module has the rounds of one topic. `observations` has the signs that a round has reached its state.
 """
 
-from bench.cluster.scenario import gather
-from bench.round_engine.fault_round import Round
+from bench.round_engine.fault_round import Round, gather
 from bench.rounds import (
     commits,
     connections,
@@ -22,8 +21,6 @@ from bench.rounds import (
 )
 
 MODULES = (commits, reads, logs, elections, connections, members, views, disks, crash_points, random_faults)
-ROUNDS = {
-    name: declared for module in MODULES for name, declared in gather(module).items() if isinstance(declared, Round)
-}
+ROUNDS = {name: declared for module in MODULES for name, declared in gather(module).items()}
 
 __all__ = ["ROUNDS", "Round"]

@@ -3,6 +3,6 @@
 * `runner`: the life of every run. `specs` has its inputs, and `outcomes` turns its errors into findings.
 * `checking`: the selection and execution of its checks.
 * `store`, `manifest`: its folder on disk.
-* `scenario_files`, `case_file`: the loaders of the tests that users name.
+* `round_files`, `case_file`: the loaders of the rounds and cases that users name.
 * `by_hand`, `checkup`, `benchmarks`: the runs of `up`, `doctor --system` and `measure`.
 """

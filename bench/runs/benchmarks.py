@@ -10,14 +10,13 @@ from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 
-from bench.cluster.scenario import Requirements
 from bench.core.evidence import TraceRecord
 from bench.core.operations import Operation
 from bench.core.workload import OpGenerator, Rate
 from bench.live.backend import LiveCluster
 from bench.runs.manifest import RunKind
 from bench.runs.runner import open_run
-from bench.runs.specs import spec_of
+from bench.runs.specs import Requirements, spec_of
 from bench.runs.store import require_local_disk
 from bench.systems.spec import SystemSpec
 from faults.errors import UserError

@@ -268,7 +268,7 @@ def _take(name: str, unused: list[AnyCheck]) -> AnyCheck:
             unused.remove(check)
         return check
     if name.startswith(USER_PREFIX):
-        hint = "pass its file with --scenarios, or its description with --system"
+        hint = "pass its description with --system, or run its test again"
     else:
         hint = "this version of the bench lacks it"
     return lambda _: Finding(name.removeprefix(USER_PREFIX), Verdict.UNKNOWN, f"there is no such check; {hint}")

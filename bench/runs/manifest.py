@@ -19,7 +19,7 @@ from bench.systems.spec import SystemSpec
 from faults.host import host
 from faults.unpatched import now
 
-FORMAT = 5
+FORMAT = 6
 """The version of a run's files and of the JSON output."""
 
 ROOT = Path(__file__).parents[2]
@@ -29,7 +29,6 @@ Instant = Annotated[datetime, msgspec.Meta(tz=True)]
 
 
 class RunKind(StrEnum):
-    SCENARIO = "scenario"
     CASE = "case"
     TEST = "test"
     """A pytest test, or the tests of a module that share a cluster."""
@@ -64,9 +63,9 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     format: int = FORMAT
     kind: RunKind
     name: str
-    """The name of the scenario, the case or the cluster."""
+    """The name of the test, the case or the cluster."""
     file: str | None = None
-    """The user's file that defines the scenario or the case."""
+    """The user's file that defines rounds of the case."""
     command: str | None = None
     """The command that repeats a run of the pytest plugin."""
     world: str
@@ -74,10 +73,6 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     version: str = ""
     """The version of the system with which the nodes start, if known."""
     profile: str | None = None
-    nodes: int | None = None
-    """The cluster size, if overridden."""
-    limit_s: float | None = None
-    """The time limit, if overridden."""
     patience: float | None = None
     """The patience, if overridden."""
     workload: str = "keys"

@@ -86,7 +86,7 @@ def classify(error: BaseException, phase: Phase, cluster: Cluster, manifest: Man
 
 def timeout_fails_test(manifest: Manifest) -> bool:
     """Return whether a wait that times out makes the run FAILED. The waits of a case only lead into a state."""
-    return manifest.kind in (RunKind.SCENARIO, RunKind.TEST)
+    return manifest.kind is RunKind.TEST
 
 
 def _failed(cluster: Cluster, error: BaseException) -> Finding:

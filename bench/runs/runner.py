@@ -1,4 +1,4 @@
-"""The life of a run, which is the same for scenarios, cases, pytest, `up`, `doctor`, `measure` and the simulator.
+"""The life of a run, which is the same for cases, pytest, `up`, `doctor`, `measure` and the simulator.
 
 `open_run` has all of its steps. `bench.runs.specs` specifies a run, and `bench.runs.outcomes` classifies its errors.
 """
@@ -16,7 +16,6 @@ from bench.checkers.client_errors import unless_client_error
 from bench.checkers.fault_coverage import coverage_of
 from bench.checkers.notes import with_notes
 from bench.cluster import Cluster
-from bench.cluster.scenario import LIMIT_S, Scenario
 from bench.core.case import Case
 from bench.core.coverage import Coverage
 from bench.core.errors import UnsupportedError, WaitTimeoutError
@@ -36,12 +35,10 @@ from bench.live.backend import LiveCluster
 from bench.round_engine.search_context import CaseEvent, SearchContext
 from bench.runs import checking, store
 from bench.runs.checking import OUTCOME
-from bench.runs.manifest import RunKind
 from bench.runs.outcomes import FAILED_WAIT, NEVER_SERVED, TIME_LIMIT, Phase, classify, timeout_fails_test
-from bench.runs.specs import RunSpec, Test, prepare_case, spec_of
+from bench.runs.specs import LIMIT_S, RunSpec, Test, prepare_case
 from bench.runs.store import Findings, Recording, StoredRun
 from bench.simulated.backend import SimulatedCluster
-from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
 from bench.text import event_listing
 from bench.user_code.timeouts import TimeLimitError, time_limit
 from bench.workloads.key_value.durability import acknowledged_writes_survive, count_verified
@@ -87,24 +84,6 @@ def open_run(spec: RunSpec, runs: Path | None, on_failure: OnFailure | None = No
                 session.check_and_store()
             raise
         session.check_and_store()
-
-
-def run_scenario(
-    scenario: Scenario,
-    *,
-    runs: Path,
-    world: str,
-    system: SystemSpec | str = DEFAULT_SYSTEM,
-    on_failure: OnFailure | None = None,
-    **options: Any,
-) -> Run:
-    """Run the scenario in the "live" or the "simulated" world. `options` are those of `spec_of`."""
-    if isinstance(system, str):
-        system = SystemSpec.parse(system)
-    spec = spec_of(scenario, RunKind.SCENARIO, world=world, system=system, **options)
-    with open_run(replace(spec, success=scenario.description), runs, on_failure) as session:
-        session.play(scenario.play)
-    return session.run
 
 
 def run_case(
@@ -288,7 +267,7 @@ class Session:
             raise self._backend.violation
         self._backend.check_clients()
         self._cluster.injector.check_blocks()
-        self._outcomes.append(Finding(OUTCOME, Verdict.VALID, self._spec.success))
+        self._outcomes.append(Finding(OUTCOME, Verdict.VALID, "no step raised an error"))
 
     def _keeps_faults_after(self, error: BaseException) -> bool:
         """Return whether faults outlast the blocks that this error ends. After a timeout, `play_ending` needs them."""

@@ -2,19 +2,20 @@
 
 import math
 from collections.abc import Callable, Collection, Mapping, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
+from typing import Annotated
 
 import msgspec
+from msgspec import Meta
 
 from bench.by_hand.player import play_steps
 from bench.checkers.fault_coverage import some_fault_hit
 from bench.cluster import Cluster
 from bench.cluster.nemesis import Nemesis
-from bench.cluster.scenario import LIMIT_S, Requirements
-from bench.core.body import NodeNames
-from bench.core.case import Case, Plan, Rounds
+from bench.core.body import ClusterSize, NodeNames
+from bench.core.case import Case, Plan, Rounds, Settings
 from bench.core.evidence import Evidence
 from bench.core.schedule import Admin, Schedule
 from bench.core.steps import Steps, Wait
@@ -29,16 +30,19 @@ from bench.rounds import Round
 from bench.runs import checking
 from bench.runs.check_table import AnyCheck
 from bench.runs.manifest import Manifest, RunKind
-from bench.runs.scenario_files import check_unsupported, known_rounds
+from bench.runs.round_files import check_unsupported, known_rounds
 from bench.simulated.backend import why_not_simulated
 from bench.simulated.observer import Observer
 from bench.systems.protocol import SystemDefinition
 from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
-from bench.workloads import default_workload, find_workload, needs_of
+from bench.workloads import check_needs, default_workload, find_workload, needs_of
+from faults.arguments import convert_fields
 from faults.disk.data_loss import DiskModel
 from faults.errors import UserError, require_known
 from faults.kinds import Fault
 
+LIMIT_S = 300.0
+"""The time limit of a test at a patience of 1, many times the duration of the longest built-in scenario."""
 SCHEDULE_SLACK = 3
 """A case may take this many times the length of its schedule, because real processes can fall behind."""
 ROUNDS_PER_LIMIT = 10
@@ -50,6 +54,26 @@ Test = Callable[[Cluster], None]
 
 
 @dataclass(frozen=True, kw_only=True)
+class Requirements:
+    """The cluster and the checks that a pytest test or a command requires. Raises UserError."""
+
+    name: str
+    nodes: ClusterSize
+    spare: Annotated[int, Meta(ge=0)] = 0
+    """Number of extra nodes that run outside the cluster until they join."""
+    checks: tuple[Check, ...] = ()
+    """Checks besides those of every run."""
+    needs: tuple[str, ...] = ()
+    """Required capabilities (`bench.core.capabilities`). The run is SKIPPED if one is missing."""
+    settings: Settings = field(default_factory=Settings)
+    """Node and client settings. By default, timeouts come from the profile."""
+
+    def __post_init__(self) -> None:
+        convert_fields(self)
+        check_needs(self.name, self.needs)
+
+
+@dataclass(frozen=True, kw_only=True)
 class RunSpec:
     """Everything that `bench.runs.runner.open_run` needs to start, end and check a run."""
 
@@ -58,8 +82,6 @@ class RunSpec:
     checks: tuple[AnyCheck, ...]
     workload: Workload | None
     """The source of the ending's requests. None stands for the system's first workload."""
-    success: str = "no step raised an error"
-    """The reason in the outcome of a test that has raised no error."""
     case: Case | None = None
     """The case to store with the run."""
     needs: tuple[str, ...] = ()
@@ -94,12 +116,11 @@ def spec_of(
     flaw: str | None = None,
     patience: float | None = None,
     disk: DiskModel | None = None,
-    limit_s: float | None = None,
     command: str | None = None,
 ) -> RunSpec:
     """Return the specification of a run on `system`. Raises UserError.
 
-    `nodes`, `patience`, `disk` and `limit_s` override what is `required`. The pytest `command` repeats the run.
+    `nodes`, `patience` and `disk` override what is `required`. The pytest `command` repeats the run.
     """
     definition = system.definition
     settings = definition.effective_settings(required.settings, profile=profile, patience=patience, disk=disk)
@@ -108,13 +129,10 @@ def spec_of(
     manifest = Manifest(
         kind=kind,
         name=required.name,
-        file=str(required.file.absolute()) if required.file else None,
         command=command,
         world=world,
         plan=plan,
         profile=profile,
-        nodes=nodes,
-        limit_s=limit_s,
         patience=patience,
     )
     workload = checking.workload_of(required.checks, definition)
@@ -122,9 +140,7 @@ def spec_of(
     wanted = checking.checks_of_run(required.checks, Visibility.TRACES, workload)
     dropped = [checking.name_of(check) for check in wanted if check not in spec.checks]
     skipped = tuple(Finding(name, Verdict.SKIPPED, str(definition.why_unsupported("traces"))) for name in dropped)
-    return replace(
-        spec, needs=required.needs, skipped=skipped, limit_s=limit_s or required.limit_s * settings.wait_factor
-    )
+    return replace(spec, needs=required.needs, skipped=skipped, limit_s=LIMIT_S * settings.wait_factor)
 
 
 def _new_spec(

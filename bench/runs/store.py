@@ -1,6 +1,6 @@
 """Stored runs. Only this module knows the layout of a run's folder:
 
-    runs/<scenario or case>/<UTC time>[-seed-N][-k]/
+    runs/<test or case>/<UTC time>[-seed-N][-k]/
         manifest.json        what was run, on which machine, and the verdict (`bench.runs.manifest`)
         case.json            the case, if the run has one
         smallest.json        the smallest case with the same violation, from `explore` or `shrink`

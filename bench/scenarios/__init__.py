@@ -1,10 +1,10 @@
 """The built-in scenarios, and the cases that come with the bench.
 
-A scenario is a function that takes a `Cluster` and asserts a property. The same function runs on live and simulated
-clusters. A family is a scenario with parameters: ``split_brain[leader_alone-both_ways-hold]`` selects one combination,
-and ``split_brain`` selects all.
+A scenario is a pytest test that takes the fixture `cluster`. These run on any system, and use only `bench.api`, so you
+can copy one. ``pytest --pyargs bench.scenarios`` runs them all.
 
-* `built_in`: the scenarios. They import only `bench.api`, so you can copy one.
+* `test_basics`: three nodes, the death of the leader, and a split brain.
+* `test_extended`: further partitions, and faults of disks.
 * `random_schedules`: the generator of the simulator's cases.
 * `known_bugs`: the cases of seeded bugs, and the index of findings/.
 """

@@ -11,7 +11,7 @@ from bench.core.verdict import Visibility
 from bench.live.capabilities import unsupported_here, why_unsupported_here
 from bench.round_engine.circumstances import CIRCUMSTANCES
 from bench.rounds import Round
-from bench.runs.scenario_files import check_unsupported
+from bench.runs.round_files import check_unsupported
 from bench.search.order import plan_rounds
 from bench.search.selection import RoundSpec, fitting
 from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec

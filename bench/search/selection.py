@@ -1,10 +1,11 @@
 """The rounds of a search: those that the system supports and the user wants."""
 
+import difflib
 from collections.abc import Collection, Iterable, Mapping, Sequence
+from fnmatch import fnmatchcase
 from typing import NamedTuple
 
 from bench import PROGRAM
-from bench.cluster.scenario import find
 from bench.core.capabilities import NOT_LIVE, OPERATOR_ACTIONS
 from bench.round_engine.circumstances import CIRCUMSTANCES
 from bench.rounds import Round
@@ -79,8 +80,20 @@ def _matching(patterns: Sequence[str], known: Mapping[str, Round]) -> set[str]:
         if pattern not in known and (name := pattern.rpartition("+")[2].strip()) in CIRCUMSTANCES:
             advice = f"leave it out with -{name}, or replay a case that has it (docs/guides/rounds.md#circumstances)"
             raise UserError(f"cannot select {name}: the search draws the circumstances; {advice}")
-    listing = f"{PROGRAM} list, or add your own file: --rounds FILE.py"
-    return {round_.name for pattern in patterns for round_ in find(pattern, among=known, kind="round", listing=listing)}
+    return {round_.name for pattern in patterns for round_ in find_rounds(pattern, known)}
+
+
+def find_rounds(pattern: str, known: Mapping[str, Round]) -> list[Round]:
+    """Return the rounds that match a name, a family or a glob. Raises UserError if there is none."""
+    glob = pattern.replace("[", "[[]")  # Brackets are literal, because the names of variants contain them.
+    matching = [round_ for name, round_ in known.items() if fnmatchcase(name, glob) or fnmatchcase(round_.family, glob)]
+    if matching:
+        return matching
+    if pattern == "all":
+        return list(known.values())
+    similar = difflib.get_close_matches(pattern, {*known, *(round_.family for round_ in known.values())}, n=3)
+    hint = f"; did you mean {', '.join(similar)}?" if similar else "."
+    raise UserError(f"there is no round {pattern!r}{hint} See: {PROGRAM} list, or add your own file: --rounds FILE.py")
 
 
 def circumstances_of(spec: RoundSpec, names: Iterable[str]) -> list[str]:

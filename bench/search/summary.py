@@ -11,7 +11,7 @@ from bench.core.coverage import Coverage, never_reached
 from bench.core.verdict import Finding, Verdict
 from bench.rounds.random_faults import random_schedule
 from bench.runs import case_file
-from bench.runs.scenario_files import known_rounds
+from bench.runs.round_files import known_rounds
 from bench.scenarios.known_bugs import THIRD_PARTY_BUGS
 from bench.search.case_result import CaseResult
 from bench.search.cases import SIZES, SearchSpace
@@ -53,7 +53,7 @@ class RoundRow(NamedTuple):
     sources: str
     """The public bugs that the round is modelled on. It may miss them."""
     shows: tuple[str, ...]
-    """The entries of `bugs` whose case is this round alone."""
+    """The entries of `list --bugs` whose case is this round alone."""
     has_stand_in: bool
     """Whether a random node stood in for the leader."""
 

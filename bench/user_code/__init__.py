@@ -1,1 +1,1 @@
-"""The loading, time limits and errors of a user's Python files, such as scenarios, clients and models."""
+"""The loading, time limits and errors of a user's Python files, such as rounds, clients and models."""

@@ -1,16 +1,15 @@
 """Time limits for arbitrary code. They do not count the time for which the machine stalls.
 
-A scenario is user code, and may block or loop forever. A watchdog thread sends the main thread a signal whose handler
+A user's test or round may block or loop forever. A watchdog thread sends the main thread a signal whose handler
 raises. That interrupts sleeps, waits for locks, sockets and processes, and any Python code.
 
-Some C code, such as `os.system`, cannot be interrupted; the watchdog then calls the `last_resort` callback. Nothing can
-stop C code that also holds the GIL, such as `sum(itertools.repeat(0))`.
+Some C code, such as `os.system`, cannot be interrupted. The error is then raised when that code returns.
 """
 
 import contextlib
 import signal
 import threading
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 
 from faults import stalls
 from faults.keep_on_failure import handled_errors
@@ -21,10 +20,7 @@ SIGNAL = signal.SIGUSR2
 SIGNAL_INTERVAL_S = 1.0
 """Interval between signals once the limit is reached."""
 GRACE_S = 30.0
-"""Time allowed for cleanup after the limit. The watchdog also waits this long before it calls `last_resort`."""
-_last_handled_s: list[float] = [0.0]
-"""When the main thread last handled `SIGNAL`. Shared, because only the innermost limit's handler runs."""
-_last_resort: list[Callable[[], None]] = []
+"""Time allowed for cleanup after the limit."""
 
 
 class TimeLimitError(BaseException):
@@ -36,19 +32,6 @@ class TimeLimitError(BaseException):
 
     def __str__(self) -> str:
         return f"still running after {self.seconds:g} s"
-
-
-@contextlib.contextmanager
-def last_resort(end: Callable[[], None]) -> Iterator[None]:
-    """Register `end` for the watchdog to call if it cannot interrupt the main thread within this block.
-
-    The callback should store the results so far and exit the process.
-    """
-    _last_resort.append(end)
-    try:
-        yield
-    finally:
-        _last_resort.remove(end)
 
 
 @contextlib.contextmanager
@@ -66,7 +49,6 @@ def time_limit(seconds: float) -> Iterator[None]:
     grace_ends_s = stalls.awake_s() + seconds + GRACE_S
 
     def on_signal(*_: object) -> None:
-        _last_handled_s[0] = stalls.awake_s()
         is_unwinding = any(isinstance(error, TimeLimitError) for error in handled_errors())
         may_interrupt = not is_unwinding or stalls.awake_s() > grace_ends_s
         if reached.is_set() and not ended.is_set() and may_interrupt:
@@ -114,11 +96,6 @@ def _watch(seconds: float, reached: threading.Event, ended: threading.Event) -> 
         return
     reached.set()
     main_thread_id = threading.main_thread().ident or 0
-    began_s = stalls.awake_s()
     while not ended.is_set():
         signal.pthread_kill(main_thread_id, SIGNAL)
-        unhandled_s = stalls.awake_s() - max(began_s, _last_handled_s[0])
-        if stalls.wait(ended, SIGNAL_INTERVAL_S):
-            return
-        if _last_resort and unhandled_s > GRACE_S:
-            _last_resort[-1]()
+        stalls.wait(ended, SIGNAL_INTERVAL_S)

@@ -13,7 +13,7 @@ from bench.workloads.key_value import KEY_VALUE
 from bench.workloads.log import LOG_WORKLOAD
 from bench.workloads.queue import QUEUE, TWO_STEP_QUEUE
 from bench.workloads.transactions import TRANSACTIONS
-from faults.errors import require_known
+from faults.errors import UserError, require_known
 
 WORKLOADS: dict[str, Workload] = {
     workload.name: workload for workload in (*KEY_VALUE, EVENTUAL, LOG_WORKLOAD, QUEUE, TRANSACTIONS)
@@ -84,3 +84,10 @@ def make_generator(workload: Workload, client: int, rng: random.Random, *, retri
     """Return one client's operation generator."""
     generator = workload.generator(client, rng)
     return retrying(generator, f"client-{client}") if retries else generator
+
+
+def check_needs(owner: str, needs: Iterable[str]) -> None:
+    """Raise UserError if a need of this test or round is neither a capability nor a function of a workload."""
+    known = (*CAPABILITIES, *FUNCTIONS)
+    if unknown := [need for need in needs if need not in known]:
+        raise UserError(f"{owner}: unknown capability {', '.join(unknown)}; choose from {', '.join(known)}")

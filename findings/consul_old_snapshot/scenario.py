@@ -5,15 +5,15 @@ The leader still replicates to a member that it has removed. If the member retur
 
 import contextlib
 
+import pytest
 import requests
 
-from bench.api import scenario
 from bench.core.errors import WaitTimeoutError
 from bench.live.backend import LiveCluster
 
 
-@scenario(nodes=3)
-def consul_old_snapshot(cluster: LiveCluster) -> None:
+@pytest.mark.cluster(nodes=3)
+def test_consul_old_snapshot(cluster: LiveCluster) -> None:
     """A follower that was removed while it was down, and then added again, keeps running."""
     leader = cluster.put("x", "0")
     follower = cluster.kill(cluster.followers(leader)[0])

@@ -2,13 +2,15 @@
 
 import contextlib
 
-from bench.api import Cluster, scenario
+import pytest
+
+from bench.api import Cluster
 from bench.core.errors import WaitTimeoutError
 from faults.cuts import one_way
 
 
-@scenario(nodes=3)
-def dqlite_retry(cluster: Cluster) -> None:
+@pytest.mark.cluster(nodes=3)
+def test_dqlite_retry(cluster: Cluster) -> None:
     """A value that was read and then overwritten does not return."""
     cluster.put("x", "0")
     old = cluster.wait_for_leader()

@@ -4,14 +4,16 @@ Each node assigns indexes to the keys of a batch in its own order. A compare-and
 succeeds on the leader and fails on the followers. The leader acknowledges it, and the next leader has the old value.
 """
 
-from bench.api import Cluster, Outcome, scenario
+import pytest
+
+from bench.api import Cluster, Outcome
 
 KEYS = [f"k{number}" for number in range(32)]
 """Enough keys that two nodes rarely give the first one the same index by chance."""
 
 
-@scenario(nodes=3)
-def cas_after_batch_survives_failover(cluster: Cluster) -> None:
+@pytest.mark.cluster(nodes=3)
+def test_cas_after_batch_survives_failover(cluster: Cluster) -> None:
     """A compare-and-set on one key of a batch survives a failover."""
     leader = cluster.wait_for_leader()
     client = cluster.client(leader)

@@ -1,10 +1,12 @@
 """Konsul dd7ee9f: `/metrics` breaks, so Prometheus loses the nodes and `KonsulNoLeader` fires despite a leader."""
 
-from bench.api import Cluster, scenario
+import pytest
+
+from bench.api import Cluster
 
 
-@scenario(nodes=3, needs=["leader", "prometheus"])
-def konsul_metrics(cluster: Cluster) -> None:
+@pytest.mark.cluster(nodes=3, needs=["leader", "prometheus"])
+def test_konsul_metrics(cluster: Cluster) -> None:
     """KonsulNoLeader fires while a majority is down and resolves once a leader is elected."""
     monitor = cluster.monitor(speedup=20)
     cluster.put("before", "kept")

@@ -3,11 +3,13 @@
 Replication is asynchronous, and an isolated primary accepts writes until Patroni notices that etcd has no quorum.
 """
 
-from bench.api import Cluster, scenario
+import pytest
+
+from bench.api import Cluster
 
 
-@scenario(nodes=3)
-def patroni_1411(cluster: Cluster) -> None:
+@pytest.mark.cluster(nodes=3)
+def test_patroni_1411(cluster: Cluster) -> None:
     """A write that an isolated primary acknowledges survives the failover."""
     old = cluster.put("x", "1")
     with cluster.network.isolated(old):

@@ -6,7 +6,9 @@ message the logs were never compared, so the old leader commits its own stale en
 
 import os
 
-from bench.api import Cluster, Put, cuts, scenario
+import pytest
+
+from bench.api import Cluster, Put, cuts
 from bench.core.workload import OpGenerator
 
 
@@ -15,8 +17,8 @@ def large_write(key: str) -> OpGenerator:
     yield Put(key, os.urandom(8000).hex())
 
 
-@scenario(nodes=3)
-def pysyncobj_snapshot(cluster: Cluster) -> None:
+@pytest.mark.cluster(nodes=3)
+def test_pysyncobj_snapshot(cluster: Cluster) -> None:
     """A leader that returns by snapshot does not acknowledge the write that it received while it was cut off."""
     old = cluster.put("before", "1")
     others = cluster.followers(old)

@@ -1,6 +1,8 @@
 """seaweedfs/raft 1.2.4: a restart after a compaction loses acknowledged writes."""
 
-from bench.api import Cluster, Put, scenario
+import pytest
+
+from bench.api import Cluster, Put
 from bench.core.workload import OpGenerator
 
 
@@ -8,8 +10,8 @@ def pending_write() -> OpGenerator:
     yield Put("pending", "1")
 
 
-@scenario(nodes=3)
-def leader_compacts_while_cut_off(cluster: Cluster) -> None:
+@pytest.mark.cluster(nodes=3)
+def test_leader_compacts_while_cut_off(cluster: Cluster) -> None:
     """A former leader keeps its log across a restart, even if it compacted the log while it was cut off."""
     for number in range(390):  # The library compacts at 400 entries.
         old = cluster.put("filler", str(number))

@@ -1,10 +1,12 @@
 """Redis 7.0 and Valkey 9.1: a Sentinel never ends a failover whose new master has died."""
 
-from bench.api import Cluster, scenario
+import pytest
+
+from bench.api import Cluster
 
 
-@scenario(nodes=5, needs=["leader", "workload"])
-def sentinel_stuck(cluster: Cluster) -> None:
+@pytest.mark.cluster(nodes=5, needs=["leader", "workload"])
+def test_sentinel_stuck(cluster: Cluster) -> None:
     """Five nodes accept writes after two masters in a row have died."""
     with cluster.run_clients():
         for _ in range(2):

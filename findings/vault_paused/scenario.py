@@ -1,10 +1,12 @@
 """Vault 2.0.1: an active node that was paused returns an old value."""
 
-from bench.api import Cluster, scenario
+import pytest
+
+from bench.api import Cluster
 
 
-@scenario(nodes=3, needs=["leader", "pause"])
-def vault_paused(cluster: Cluster) -> None:
+@pytest.mark.cluster(nodes=3, needs=["leader", "pause"])
+def test_vault_paused(cluster: Cluster) -> None:
     """An active node that was replaced while paused returns no old value when it resumes."""
     cluster.put("x", "old")
     old = cluster.wait_for_leader()

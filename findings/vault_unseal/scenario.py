@@ -1,10 +1,12 @@
 """Vault: a node that got the unseal key twice while it joined stays active after it has lost the leadership."""
 
-from bench.api import Cluster, scenario
+import pytest
+
+from bench.api import Cluster
 
 
-@scenario(nodes=3)
-def vault_unseal(cluster: Cluster) -> None:
+@pytest.mark.cluster(nodes=3)
+def test_vault_unseal(cluster: Cluster) -> None:
     """A node that has joined, led and been replaced returns no old value."""
     first = cluster.put("x", "1")
     with cluster.network.isolated(first):

@@ -3,7 +3,9 @@
 A follower acknowledges a new leader before it has persisted the entries that it received from it.
 """
 
-from bench.api import Evidence, Finding, Get, SlowDisk, Verdict, scenario
+import pytest
+
+from bench.api import Evidence, Finding, Get, SlowDisk, Verdict
 from bench.checkers.calls import violation
 from bench.live.backend import LiveCluster
 
@@ -18,8 +20,8 @@ def served_value_survives(evidence: Evidence) -> Finding:
     return violation("served_value_survives", "x was read before the power loss, and is gone", seen, reads[-1])
 
 
-@scenario(nodes=3, checks=[served_value_survives], needs=["power_loss", "slow_disk"])
-def zookeeper_4646(cluster: LiveCluster) -> None:
+@pytest.mark.cluster(nodes=3, checks=[served_value_survives], needs=["power_loss", "slow_disk"])
+def test_zookeeper_4646(cluster: LiveCluster) -> None:
     """A value that a leader has served is on the disks of a majority."""
     old = cluster.put("before", "1")
     others = cluster.followers(old)

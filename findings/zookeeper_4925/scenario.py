@@ -4,11 +4,13 @@ In 3.9.3, writes that a follower receives while it catches up are missing from i
 it later synchronises others from that cache, gap included.
 """
 
-from bench.api import Cluster, scenario
+import pytest
+
+from bench.api import Cluster
 
 
-@scenario(nodes=5)
-def zookeeper_4925(cluster: Cluster) -> None:
+@pytest.mark.cluster(nodes=5)
+def test_zookeeper_4925(cluster: Cluster) -> None:
     """A node gets the writes that it missed, even from a leader that had missed them too."""
     cluster.put("before", "1")
     cluster.kill("n4")

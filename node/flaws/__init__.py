@@ -7,7 +7,7 @@ has a flaw.
 Simulated and live nodes are both built from the result of `load`. Select a flaw by name:
 
     python -m tools.fuzz_node --flaw forget_vote
-    python -m bench run kill_leader --flaw forget_vote
+    python -m bench explore --flaw forget_vote
 """
 
 from __future__ import annotations

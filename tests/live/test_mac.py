@@ -111,10 +111,11 @@ def test_every_command_can_be_imported(python: Python) -> None:
 
 
 def test_a_simulated_run_can_be_listed_checked_and_shown(python: Python) -> None:
-    for command in ("list", "run kill_leader --world simulated", "check last", "show last"):
+    python(*PYTEST, "test_put.py", "--cluster-world=simulated", "--cluster-runs=runs").check_returncode()
+    for command in ("runs", "check last", "show last"):
         done = bench(python, command)
         assert done.returncode == 0, done.stderr
-        assert ("kill_leader" if command == "list" else "VALID") in done.stdout
+        assert "VALID" in done.stdout
 
 
 def test_a_search_has_worker_processes(python: Python) -> None:
@@ -167,9 +168,10 @@ def test_a_run_whose_tests_all_need_linux_is_no_success(workers: str, python: Py
     assert ADVICE in done.stdout
 
 
-def test_a_scenario_that_needs_linux_is_no_success(python: Python) -> None:
-    done = bench(python, "run power_loss")
-    assert (done.returncode, ADVICE in done.stdout) == (2, True), done.stdout
+def test_a_round_that_needs_linux_is_no_success(python: Python) -> None:
+    done = bench(python, "explore --rounds power_loss")
+    assert done.returncode == 2
+    assert ADVICE in done.stderr
 
 
 def test_a_toxiproxy_without_its_keeper_is_replaced_and_the_run_is_unknown(python: Python) -> None:

@@ -1,14 +1,17 @@
 """The list, the catalogue and the folders of findings/ agree, and every case and scenario loads."""
 
+import inspect
 import re
 
 import pytest
 
 from bench.runs import case_file
-from bench.runs.scenario_files import select_scenarios
+from bench.runs.specs import Requirements
 from bench.scenarios.known_bugs import THIRD_PARTY_BUGS
 from bench.systems.spec import SystemSpec
+from bench.user_code.loading import execute_file
 from tests.docs import PAGES, ROOT
+from tests.runs import marker_of
 
 FINDINGS = ROOT / "findings"
 FILES = [file for file in FINDINGS.glob("*/*") if file.is_file() and file.parent.name != "shared"]
@@ -37,7 +40,7 @@ def test_every_catalogued_bug_has_its_file() -> None:
 
 def test_a_case_or_scenario_outside_the_catalogue_has_its_command_on_the_page() -> None:
     for name in {*CASES, *SCENARIOS} - THIRD_PARTY_BUGS.keys():
-        command = rf"findings/{name}/(case\.json|scenario\.py) --system "
+        command = rf"findings/{name}/(case\.json --system|scenario\.py --cluster-system) "
         assert re.search(command, PAGES[f"findings/{name}/README.md"]), name
 
 
@@ -48,5 +51,8 @@ def test_a_case_loads_and_names_a_shipped_system_or_an_example(name: str) -> Non
 
 
 @pytest.mark.parametrize("name", SCENARIOS)
-def test_a_scenario_loads(name: str) -> None:
-    assert len(select_scenarios([str(FINDINGS / name / "scenario.py")])) == 1
+def test_a_scenario_has_one_test_with_a_valid_marker(name: str) -> None:
+    module = execute_file(FINDINGS / name / "scenario.py")
+    (test,) = (value for key, value in vars(module).items() if key.startswith("test"))
+    assert list(inspect.signature(test).parameters) == ["cluster"]
+    Requirements(name=name, **marker_of(test))

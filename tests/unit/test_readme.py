@@ -2,7 +2,10 @@
 
 from __future__ import annotations
 
+import os
 import re
+import subprocess
+import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -61,12 +64,21 @@ def test_links_paths_and_anchors_exist() -> None:
     assert [(page, link) for page in PAGES for link in broken_links(page)] == []
 
 
+def output_of(arguments: list[str]) -> str:
+    if arguments[0] != "pytest":
+        return CliRunner().invoke(cli, arguments, env={"BENCH_RUNS": None}, catch_exceptions=False).output
+    command = [sys.executable, "-m", *arguments, "-p", "bench.pytest_plugin"]
+    return subprocess.check_output(
+        command, env={**os.environ, "PYTHONPATH": str(ROOT), "GITHUB_STEP_SUMMARY": ""}, text=True
+    )
+
+
 @pytest.mark.parametrize("page", pages_with("run"))
 def test_examples_print_what_is_shown(page: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     write_files(page, tmp_path)
     for arguments, shown in commands(page, "run"):
-        output = CliRunner().invoke(cli, arguments, env={"BENCH_RUNS": None}, catch_exceptions=False).output
+        output = output_of(arguments)
         assert differences(shown, output) == [], output
 
 

@@ -9,5 +9,5 @@ grep --quiet 'clock jumps  *ok' "$HOME/doctor.txt"
 
 pytest="python -u -m pytest -n0 -v --assert=plain --cluster-patience 5"
 $pytest tests/live/processes/test_operations.py -k clock
-python -m bench run power_loss --system etcd --patience 5
+python -m bench explore --rounds power_loss --seeds 1 --for 2m --system etcd --patience 5
 $pytest tests/integration/test_{three_nodes,kill_leader,split_brain,latency}.py

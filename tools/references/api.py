@@ -35,7 +35,7 @@ def test_a_slow_leader_still_commits(cluster):
 ```
 
 Import everything from `bench.api`. Other modules may change without notice. A pytest test often needs no import,
-because the fixture `cluster` is a [`Cluster`](#cluster). [The guide to scenarios](../guides/scenarios.md) has more
+because the fixture `cluster` is a [`Cluster`](#cluster). [The guide to pytest](../guides/pytest.md) has more
 examples."""
 
 UNEXPORTED = {"Client": Client, "Fault": Fault, "Freshness": Freshness, "Network": Network}
@@ -51,8 +51,7 @@ def _subclasses(base: type) -> list[str]:
 
 SECTIONS = {
     "Controlling a cluster": ["Cluster", "Network", "Client", "Process", "NodeStatus", "Rate"],
-    "Declaring scenarios and rounds": [
-        "scenario",
+    "Rounds and settings": [
         "Settings",
         "NodeSettings",
         "fault_round",

@@ -4,9 +4,9 @@ import inspect
 from collections.abc import Iterator, Sequence
 from types import ModuleType
 
-from bench.cluster.scenario import gather
 from bench.core.capabilities import CAPABILITIES
 from bench.round_engine.circumstances import CIRCUMSTANCES, Circumstance
+from bench.round_engine.fault_round import gather
 from bench.rounds import MODULES, ROUNDS, Round
 from tools.references import markdown
 
@@ -16,7 +16,7 @@ A *round* is a short function that brings a cluster under load into a state in w
 on real processes plays many of them. [The guide](../guides/rounds.md) explains how, and how to write your own.
 
 ```sh
-python -m bench run figure_8 --system etcd                    # play one round alone
+python -m bench explore --system etcd --rounds figure_8       # play one round alone
 python -m bench explore --system etcd --rounds 'late_*'       # search with only these
 ```
 
@@ -62,8 +62,7 @@ def _topic(module: ModuleType) -> Iterator[str]:
     file = module.__name__.rpartition(".")[2]
     families: dict[str, list[Round]] = {}
     for declared in gather(module).values():
-        if isinstance(declared, Round):
-            families.setdefault(declared.family, []).append(declared)
+        families.setdefault(declared.family, []).append(declared)
     yield f"## {file.replace('_', ' ').capitalize()}"
     yield markdown.from_docstring(inspect.getdoc(module) or "")
     yield f"Their code is in [{file}.py](../../bench/rounds/{file}.py)."

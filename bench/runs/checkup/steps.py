@@ -5,7 +5,6 @@ from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 
-from bench.cluster.scenario import Requirements
 from bench.core.errors import DidNotStartError, UnsupportedError, WaitTimeoutError
 from bench.core.operations import Access
 from bench.core.timeline import NotFollowed, Record, Remark, select
@@ -19,7 +18,7 @@ from bench.runs.checkup.keys import KeyProbe
 from bench.runs.checkup.results import StepError, StepResult
 from bench.runs.manifest import RunKind
 from bench.runs.runner import open_run
-from bench.runs.specs import spec_of
+from bench.runs.specs import Requirements, spec_of
 from bench.systems.described.system import DescribedSystem, Stage
 from bench.systems.spec import SystemSpec
 from bench.text.phrases import without_middle

@@ -1,4 +1,4 @@
-"""The bugs that `bugs` lists: those seeded into the bundled node, and those of third-party systems.
+"""The bugs that `list --bugs` lists: those seeded into the bundled node, and those of third-party systems.
 
 A seeded bug is modelled on a bug of a real system. catalogue.toml lists them, `node.flaws` has the broken code, and
 cases/ has a small case for each, which the fuzzer in tools/fuzz_node found and shrank.

@@ -510,8 +510,7 @@ def test_invalid_command_prints_one_line_and_changes_nothing(
         ["up", "three"],
         ["up", "3", "--profile", "fast"],
         ["up", "3", "--name", "../x"],
-        ["run", "nothing_like_it"],
-        ["run", "kill_leader", "--nodes", "1"],
+        ["list", "nothing_like_it"],
         ["cut", "n1"],
         ["no-such-command"],
         ["status"],
@@ -531,7 +530,7 @@ def test_bad_input_exits_with_2_and_one_line(terminal: Terminal, arguments: list
     ("command", "variable", "value"),
     [
         ("up 1", "BENCH_RUNS", "/proc/x"),
-        ("run three_nodes --keep", "BENCH_STATE_DIR", "/proc/x"),
+        ("replay ack_on_append --keep", "BENCH_STATE_DIR", "/proc/x"),
     ],
 )
 def test_invalid_variable_is_reported_before_start(terminal: Terminal, command: str, variable: str, value: str) -> None:

@@ -39,10 +39,11 @@ def test_it(monkeypatch, cluster_factory):
     cluster.kill("n1")
 """
 LOADS_FINDINGS = """
-from bench.runs import case_file, scenario_files
+from bench.runs import case_file
+from bench.user_code.loading import execute_file
 from bench.scenarios.known_bugs import THIRD_PARTY_BUGS
 for bug in THIRD_PARTY_BUGS.values():
-    load = scenario_files.load if bug.file.suffix == ".py" else case_file.load
+    load = execute_file if bug.file.suffix == ".py" else case_file.load
     load(bug.file)
     print(bug.file)
 """
@@ -105,10 +106,12 @@ def test_an_installed_copy_is_complete_and_works_in_any_folder(tmp_path: Path) -
     assert not (site / "tests").exists()
     write_files("README.md", tmp_path)
     assert "1 passed" in run(tmp_path, site, "-m", "pytest", "test_partition.py").stdout
+    assert "3 passed" in run(tmp_path, site, "-m", "pytest", "--pyargs", "bench.scenarios.test_basics").stdout
     for name in PACKAGES:
         (tmp_path / f"{name}.py").write_text("raise SystemExit('the user has a module of this name')")
     for path in (site, f"{tmp_path}:{site}"):
-        assert "1 of 1 VALID" in run(tmp_path, path, site / "bin/raft-bench", "run", "three_nodes").stdout
+        done = run(tmp_path, path, site / "bin/raft-bench", "replay", "konsul_batch", "--system", "konsul")
+        assert "1 of 1 VALID" in done.stdout, done.stderr
 
 
 @pytest.mark.long  # Downloads the build backend.
@@ -124,4 +127,4 @@ def test_a_wheel_built_from_the_sdist_has_the_findings(tmp_path: Path) -> None:
     done = run(tmp_path, site, "-c", LOADS_FINDINGS)
     expected = [str(site / "raft_bench" / bug.file.relative_to(ROOT)) for bug in THIRD_PARTY_BUGS.values()]
     assert done.stdout.splitlines() == expected, done.stderr
-    assert "zookeeper_4925" in run(tmp_path, site, site / "bin/raft-bench", "bugs").stdout
+    assert "zookeeper_4925" in run(tmp_path, site, site / "bin/raft-bench", "list", "--bugs").stdout

@@ -178,14 +178,6 @@ def test_the_live_page_shows_and_controls_an_application(terminal: Terminal, bro
 
 SCENARIO = """
 import os
-from bench.api import scenario
-
-@scenario(nodes=1)
-def private(cluster):
-    'Fails.'
-    alice = cluster.spawn("alice", ["sh", "-c", "echo $0; sleep 60", os.environ["WORD"]])
-    alice.wait_for_line()
-    assert False
 
 def test_private(cluster):
     cluster.spawn("alice", ["echo", os.environ["WORD"]]).wait_for_line()
@@ -198,11 +190,8 @@ def test_a_failure_quotes_an_application_but_its_export_does_not(
 ) -> None:
     monkeypatch.setenv("WORD", "hunter2")
     Path("own_application.py").write_text(SCENARIO)
-    for output in (
-        run_pytest(terminal.folder, "own_application.py::test_private"),
-        bench(terminal, "run own_application.py --world live", 1),
-    ):
-        assert "hunter2" in output.partition("the last lines of alice")[2]
+    output = run_pytest(terminal.folder, "own_application.py")
+    assert "hunter2" in output.partition("the last lines of alice")[2]
     bench(terminal, "show last --export bug")
     exported = [file.read_text() for file in Path("bug").rglob("*") if file.is_file()]
     assert any("alice started" in text for text in exported)

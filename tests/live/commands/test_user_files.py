@@ -1,4 +1,4 @@
-"""User scenario files on live clusters: passing, failing, hanging, and cleanup."""
+"""A user's tests on live clusters: failing with --cluster-keep, hanging, and cleanup."""
 
 from __future__ import annotations
 
@@ -22,46 +22,23 @@ from bench.runs.checking import recheck
 from bench.runs.store import RunState, StoredRun
 from tests.docs import ROOT
 
+PYTEST = ("pytest", "-p", "bench.pytest_plugin")
 CONTENT = """
-import threading
 import time
 
-from bench.api import scenario
-
-@scenario(nodes=3)
-def kept(cluster):
-    "What is written stays."
-    cluster.put("x", "kept")
-    cluster.wait_until_converged()
-
-@scenario(nodes=3, limit_s=1)
-def hangs(cluster):
-    "It ends."
-    with cluster.run_clients(), cluster.network.isolated(cluster.wait_for_leader()):
-        time.sleep(600)
-
-@scenario(nodes=3)
-def leaves_clients(cluster):
-    "They go with their cluster."
-    load = cluster.start_clients()
+def test_leaves_clients(cluster):
+    cluster.start_clients()
     cluster.wait_for_writes(30)
     cluster.client("n1").put("k", "v")
-
-@scenario(nodes=3)
-def leaves_a_thread(cluster):
-    "It goes with the bench."
-    cluster.wait_until_converged()
-    threading.Thread(target=threading.Event().wait, name="the_left_one").start()
 """
 
 
 KEPT = """
-from bench.api import Cluster, scenario
+from bench.api import Cluster
 from faults.kinds import Pause
 from faults.links import Link
 
-@scenario(nodes=3)
-def Goes_Wrong(cluster: Cluster) -> None:
+def test_goes_wrong(cluster: Cluster) -> None:
     "It does not."
     old = cluster.put("k", "1")
     first, second = cluster.followers(old)
@@ -70,33 +47,32 @@ def Goes_Wrong(cluster: Cluster) -> None:
         with cluster.inject(Pause(second)):
             assert old == second, f"cut off is {old}, and paused {second}"
 
-@scenario(nodes=3)
-def comes_right(cluster: Cluster) -> None:
+def test_comes_right(cluster: Cluster) -> None:
     "It goes on."
     cluster.wait_until_converged()
 """
-"""The first scenario fails and keeps its cluster. The second shows that `run` continues."""
+"""The first scenario fails and keeps its cluster. The second shows that pytest continues."""
 
 
 class Kept:
-    """A `run --keep` process, and commands for its cluster."""
+    """A `pytest --cluster-keep` process, and commands for its cluster."""
 
     def __init__(self, folder: Path, toxiproxy: Path) -> None:
         (folder / "mine.py").write_text(KEPT)
         variables = {"BENCH_STATE_DIR": str(folder / "state"), "BENCH_RUNS": str(folder / "runs")}
         self.folder = folder
         self.environment = {**os.environ, "PYTHONPATH": str(ROOT), "TOXIPROXY_SERVER": str(toxiproxy), **variables}
-        self.program = self.start("run", "mine.py", "--keep")
+        self.program = self.start(*PYTEST, "mine.py", "--cluster-keep")
 
     def start(self, *arguments: str) -> subprocess.Popen[str]:
-        argv = [sys.executable, "-m", "bench", *arguments]
+        argv = [sys.executable, "-m", *arguments]
         pipe = subprocess.PIPE
         return subprocess.Popen(
             argv, cwd=self.folder, env=self.environment, stdin=pipe, stdout=pipe, stderr=subprocess.STDOUT, text=True
         )
 
     def output(self, *arguments: str) -> str:
-        result = self.start(*arguments)
+        result = self.start("bench", *arguments)
         output, _ = result.communicate(timeout=60)
         assert result.returncode == 0, output
         return output
@@ -115,7 +91,7 @@ class Kept:
         return "".join(read)
 
     def run(self) -> StoredRun:
-        (folder,) = self.folder.glob("runs/Goes_Wrong/*")
+        (folder,) = self.folder.glob("runs/test_goes_wrong/*")
         return store.read(folder)
 
 
@@ -130,7 +106,7 @@ def kept(tmp_path: Path, toxiproxy: Path) -> Iterator[Kept]:
 @pytest.mark.long
 def test_keep_leaves_failed_cluster_running_until_down(kept: Kept) -> None:
     output = kept.read_until("records nothing from here on")
-    assert "mine.py:14 cut off is n" in output
+    assert "mine.py:13 cut off is n" in output
     assert "python -m bench status\n" in output
     old, second = output.partition("cut off is ")[2].partition("\n")[0].split(", and paused ")
     status = kept.status()
@@ -145,7 +121,7 @@ def test_keep_leaves_failed_cluster_running_until_down(kept: Kept) -> None:
     assert kept.run().state is RunState.ENDED, "down returns when the run is stored"
     rest, _ = kept.program.communicate(timeout=60)
     assert rest.startswith("taken down by: python -m bench down (pid ")
-    assert "1 of 2 VALID" in rest
+    assert "1 failed, 1 passed" in rest
     assert kept.program.returncode == 1
     timeline = kept.run().evidence().timeline
     assert not any(ended.targets for ended in select(timeline, FaultEnded)), "the heal is not recorded"
@@ -160,8 +136,8 @@ def test_keep_leaves_failed_cluster_running_until_down(kept: Kept) -> None:
 @pytest.mark.parametrize(
     ("number", "status", "text"),
     [
-        ("INT", 1, "1 of 2 VALID"),
-        pytest.param("TERM", 143, "FAILED; evidence in", marks=pytest.mark.long),
+        ("INT", 1, "1 failed, 1 passed"),
+        pytest.param("TERM", 2, "terminated; evidence in", marks=pytest.mark.long),
     ],
 )
 def test_signal_stops_kept_cluster_and_stores_run(kept: Kept, number: str, status: int, text: str) -> None:
@@ -177,9 +153,7 @@ def test_signal_stops_kept_cluster_and_stores_run(kept: Kept, number: str, statu
 @pytest.mark.parametrize(
     ("name", "status", "text"),
     [
-        ("hangs", 2, "the test did not finish within 1 s"),
-        ("leaves_clients", 0, "1 of 1 VALID"),
-        ("leaves_a_thread", 0, "left threads running: the_left_one"),
+        ("leaves_clients", 0, "1 passed"),
     ],
 )
 def test_user_file_runs_and_leaves_no_processes(
@@ -187,7 +161,7 @@ def test_user_file_runs_and_leaves_no_processes(
 ) -> None:
     (tmp_path / "my_scenarios.py").write_text(CONTENT)
     result = subprocess.run(
-        [sys.executable, "-m", "bench", "run", f"my_scenarios.py::{name}"],
+        [sys.executable, "-m", *PYTEST, f"my_scenarios.py::test_{name}"],
         cwd=tmp_path,
         env={**os.environ, "PYTHONPATH": str(ROOT), "TOXIPROXY_SERVER": str(toxiproxy)},
         capture_output=True,

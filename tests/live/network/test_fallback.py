@@ -69,17 +69,16 @@ def test_a_cluster_of_up_takes_every_fault_but_strand(terminal: Terminal) -> Non
     assert NOTE in output_of(terminal.run("down"))
 
 
-def test_the_three_scenarios_are_valid_and_a_strand_is_skipped(terminal: Terminal) -> None:
-    scenarios = "three_nodes kill_leader split_brain[leader_alone-both_ways-blackhole]"
-    output = restricted(terminal, f"bench run {scenarios} forgotten_connections")
-    assert "3 of 4 VALID, 1 SKIPPED" in output
+def test_the_three_scenarios_are_valid(terminal: Terminal) -> None:
+    output = restricted(
+        terminal, "pytest -p bench.pytest_plugin --pyargs bench.scenarios.test_basics --cluster-runs runs"
+    )
+    assert "3 passed" in output
     assert NOTE in output
     for name in ("three_nodes", "kill_leader", "split_brain"):
-        (folder,) = terminal.folder.glob(f"runs/{name}*/*")
+        (folder,) = terminal.folder.glob(f"runs/test_{name}/*")
         assert NOTE in output_of(terminal.run("show", str(folder)))
         assert NOTE in output_of(terminal.run("check", str(folder)))
-    (skipped,) = terminal.folder.glob("runs/forgotten_connections/*")
-    assert REASON in output_of(terminal.run("show", str(skipped)))
 
 
 def test_pytest_warns_of_the_fallback_and_skips_a_strand(terminal: Terminal) -> None:

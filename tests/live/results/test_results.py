@@ -31,7 +31,6 @@ from bench.ending.attempt import Attempt
 from bench.live.backend import LiveCluster
 from bench.live.waiting import wait_until
 from bench.report.terminal import explain
-from bench.runs import store
 from bench.runs.runner import Run, run_case
 from bench.scenarios import test_basics
 from bench.user_code.timeouts import TimeLimitError
@@ -396,8 +395,8 @@ def test_the_history_shows_an_outage_while_a_minority_is_down(
 def test_a_failed_wait_fails_a_run(tmp_path: Path) -> None:
     """The register elects no other leader, and serves without one."""
     system = describe(tmp_path, keys=TERMS + IMPATIENT)
-    result = bench(tmp_path, "run kill_leader", system)
-    assert (result.exit_code, store.find(tmp_path / "runs", "last").manifest.verdict) == (1, "FAILED"), result.output
+    run = run_test(test_basics.test_kill_leader, tmp_path / "runs", system=system)
+    assert run.verdict is Verdict.FAILED, explain(run.stored)
 
 
 @pytest.mark.parametrize("first", ["harmless", "random_schedule", "conflicting_tails"])

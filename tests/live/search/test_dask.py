@@ -18,7 +18,7 @@ from bench.live.ports import Ports
 from bench.live.waiting import wait_until
 from bench.runs import store
 from bench.runs.manifest import ROOT, SOURCES
-from bench.runs.scenario_files import known_rounds
+from bench.runs.round_files import known_rounds
 from bench.search.case_runner import CaseRunner
 from bench.search.cases import SearchSpace
 from bench.search.dask_cluster import dask_workers

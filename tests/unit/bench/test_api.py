@@ -11,7 +11,7 @@ from bench import api, rounds
 from bench.cluster import Client
 from bench.cluster.network import Network
 from bench.round_engine.load import Load
-from bench.scenarios import built_in
+from bench.scenarios import test_basics, test_extended
 from tests.docs import PAGES
 
 ROUND_FILES = sorted(set(Path(rounds.__file__).parent.glob("*.py")) - {Path(rounds.__file__)})
@@ -42,13 +42,19 @@ def test_no_verb_exists_twice() -> None:
     assert len(verbs) == len(set(verbs))
 
 
-@pytest.mark.parametrize("file", [*ROUND_FILES, Path(built_in.__file__)], ids=lambda file: file.name)
+@pytest.mark.parametrize(
+    "file", [*ROUND_FILES, Path(test_basics.__file__), Path(test_extended.__file__)], ids=lambda file: file.name
+)
 def test_the_built_in_rounds_and_scenarios_use_only_the_api(file: Path) -> None:
     nodes = list(ast.walk(ast.parse(file.read_text())))
     assert {node.attr for node in nodes if isinstance(node, ast.Attribute)} & INTERNAL_ATTRIBUTES == set()
     modules = {str(node.module) for node in nodes if isinstance(node, ast.ImportFrom)}
     ours = {module for module in modules if module.startswith(("bench", "faults"))}
-    others = {module for module in ours if module != "bench.api" and not module.startswith("bench.rounds")}
+    others = {
+        module
+        for module in ours
+        if module != "bench.api" and not module.startswith(("bench.rounds", test_basics.__name__))
+    }
     # That round takes its faults from the simulator's generator, which is pure data.
     generator = {"bench.scenarios.random_schedules", "bench.core.schedule", "faults.kinds"}
     assert others == (generator if file.name == "random_faults.py" else set())

@@ -28,11 +28,11 @@ def test_replay_explains_a_seeded_bug(tmp_path: Path) -> None:
 
 
 def test_every_flaw_is_catalogued_and_listed() -> None:
-    assert set(known_bugs.BUGS) == set(flaws.names()) <= set(CliRunner().invoke(cli, ["bugs"]).output.split())
+    assert set(known_bugs.BUGS) == set(flaws.names()) <= set(CliRunner().invoke(cli, ["list", "--bugs"]).output.split())
 
 
 def test_the_list_leads_from_a_symptom_to_its_bugs() -> None:
-    rows = CliRunner().invoke(cli, ["bugs"]).output.splitlines()
+    rows = CliRunner().invoke(cli, ["list", "--bugs"]).output.splitlines()
     assert "serve_at_once" in [row.split()[0] for row in rows if "split brain" in row]
 
 

@@ -35,7 +35,7 @@ def bench(*arguments: str) -> Result:
 
 @pytest.fixture
 def clusters(runs: Path) -> Iterator[dict[str, Recording]]:
-    """Register one cluster from `up` and one from `run --keep`."""
+    """Register one cluster from `up` and one from `replay --keep`."""
     with (
         store.Recording(
             runs, Manifest(kind=RunKind.UP, name=f"up-{LONG_NAME}", world="live", plan=plan(3), profile="tight")

@@ -9,6 +9,7 @@ import pytest
 from click.testing import CliRunner
 
 from bench.commands.main import cli
+from bench.core.case import Case, PlannedRound, Rounds
 from bench.runs import case_file
 from bench.systems.described.schema import read
 from faults.errors import UserError
@@ -52,10 +53,10 @@ def test_case_is_read_in_any_encoding(tmp_path: Path, encoding: str) -> None:
 @pytest.mark.parametrize(
     ("folder", "command"),
     [
-        ("{}", "run three_nodes --world simulated"),
+        ("{}", "replay ack_on_append"),
         ("{}", "up 3 --detach --name latin1"),
         ("{}", "explore --seeds 1 --jobs 1"),
-        (".", "run {}/mine.py --world simulated"),
+        (".", "replay case.json --rounds {}/mine.py --world simulated"),
     ],
 )
 def test_path_that_is_not_utf8_is_refused_in_one_line(
@@ -63,9 +64,10 @@ def test_path_that_is_not_utf8_is_refused_in_one_line(
 ) -> None:
     (tmp_path / (name := os.fsdecode(b"pr\xfcfung"))).mkdir()
     (tmp_path / name / "mine.py").write_text(
-        "from bench.api import scenario\n@scenario(nodes=1, checks=[])\ndef idle(cluster): 'Nothing happens.'"
+        "from bench.api import fault_round\n@fault_round\ndef idle(cluster): 'Nothing happens.'"
     )
+    (tmp_path / "case.json").write_bytes(Case(body=Rounds(rounds=(PlannedRound("idle"),))).to_json())
     monkeypatch.chdir(tmp_path / folder.format(name))
     result = CliRunner().invoke(cli, command.format(name), env={"BENCH_RUNS": "runs"})
-    (line,) = result.output.splitlines()
+    (line,) = result.stderr.splitlines()
     assert (result.exit_code, "pr\\xfcfung" in line, "is not UTF-8; rename" in line) == (2, True, True)

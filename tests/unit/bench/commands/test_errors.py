@@ -32,7 +32,7 @@ def test_bench_refuses_to_run_without_assertions(option: str) -> None:
     assert "without assertions; unset PYTHONOPTIMIZE" in result.stderr
 
 
-@pytest.mark.parametrize("command", [("status", "--all"), ("status",), ("up", "1"), ("run", "three_nodes")])
+@pytest.mark.parametrize("command", [("status", "--all"), ("status",), ("up", "1")])
 def test_missing_home_suggests_setting_home(
     command: tuple[str, ...], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -52,9 +52,7 @@ def test_runs_folder_must_not_be_a_file(tmp_path: Path, monkeypatch: pytest.Monk
     file = tmp_path / "runs"
     file.touch()
     monkeypatch.setenv("BENCH_RUNS", str(file))
-    assert error_of("run", "three_nodes", "--world", "simulated") == (
-        f"bench: cannot write to {file} (not a folder); set BENCH_RUNS to a writable folder"
-    )
+    assert error_of("explore") == (f"bench: cannot write to {file} (not a folder); set BENCH_RUNS to a writable folder")
 
 
 def test_unusable_temp_folder_suggests_tmpdir(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -80,7 +78,7 @@ def test_meaningless_options_are_refused(command: str) -> None:
 @pytest.mark.parametrize(
     "command",
     [
-        "run kill_leader --world simulated --disk=posix",
+        "replay dqlite_retry --disk=posix",
         "replay forget_vote --disk=ext4",
         "replay forget_vote --keep-all",
         "measure writes --fault=kill",

@@ -51,7 +51,7 @@ def test_help_has_an_example(command: str) -> None:
     assert re.search(rf"Examples?:\s.*python -m bench {command}", help_of(command), re.DOTALL)
 
 
-@pytest.mark.parametrize("argv", ["run -h", "run kill_leader --help", "measure -h", "up -h", "list"])
+@pytest.mark.parametrize("argv", ["up 3 --help", "measure -h", "up -h", "list"])
 def test_help_and_list_start_no_forkserver(argv: str, monkeypatch: pytest.MonkeyPatch) -> None:
     preloaded: list[str] = []
     monkeypatch.setattr("bench.systems.forkserver.preload", lambda **_: preloaded.append(argv))

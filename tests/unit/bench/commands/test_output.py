@@ -120,7 +120,7 @@ def test_long_lines_wrap_with_hanging_indent() -> None:
 
 
 def test_paths_commands_and_piped_lines_do_not_wrap() -> None:
-    path, command = f"/a/{'very/' * 5}long/path", "python -m bench run kill_leader --seeds 7-7"
+    path, command = f"/a/{'very/' * 5}long/path", "python -m bench explore --jobs 1 --seeds 7-7"
     assert printed(f"  {path}\n  {command}") == [f"  {path}", f"  {command}"]
     assert printed("one two three four five six", "VALID  ", terminal=False) == ["VALID  one two three four five six"]
 

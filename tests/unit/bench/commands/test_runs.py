@@ -250,88 +250,16 @@ def test_a_changed_run_gets_no_verdict(command: str, file: str, runs: Path) -> N
     assert result.output.startswith(f"bench: {folder / file}: changed after the run ended")
 
 
-USER_FILE = """
-from bench.api import *
-from bench.checkers.traces.transitions import traces_follow_raft
-
-def somebody_wrote(evidence):
-    wrote = len([one for one in evidence.history if one.request == Put("k", "v")])
-    return Finding("somebody_wrote", Verdict.VALID if wrote else Verdict.INVALID, f"{wrote} writes")
-
-@scenario(nodes=3, checks=[somebody_wrote, traces_follow_raft])
-def writes(cluster):
-    "It writes."
-    cluster.client(cluster.wait_for_leader()).put("k", "v")
-    cluster.wait_until_converged()
-"""
-
-
-@pytest.fixture
-def user_file(tmp_path: Path) -> Path:
-    """Write a user's scenario file and run it."""
-    file = tmp_path / "mine.py"
-    file.write_text(USER_FILE)
-    assert bench("run", file, "--world", "simulated").exit_code == 0
-    return file
-
-
 def test_check_without_a_running_cluster_names_the_run_that_it_checks(runs: Path) -> None:
     run = stored_run(runs)
     assert f"no cluster is running; checking the last run, three_nodes {run.name}" in bench("check").output
 
 
-def test_user_check_needs_scenarios_option(user_file: Path) -> None:
-    without = bench("check", "last")
-    assert (without.exit_code, "pass its file with --scenarios" in without.output) == (2, True)
-    with_file = bench("check", "last", "--scenarios", user_file)
-    assert (with_file.exit_code, with_file.output.splitlines()[-1]) == (0, "VALID, same as the stored findings")
-
-
-SAME_NAME_CHECKS = """
-from functools import partial
-from bench.api import *
-
-def at_least(number):
-    def wrote(evidence):
-        writes = len([one for one in evidence.history if one.request == Put("k", "v")])
-        return Finding("wrote", Verdict.VALID if writes >= number else Verdict.INVALID, f"{writes} of {number} writes")
-    return wrote
-
-def led(verdict, evidence):
-    return Finding("led", verdict, "so it is said")
-
-@scenario(nodes=3, checks=[at_least(1), at_least(9), partial(led, Verdict.VALID), partial(led, Verdict.UNKNOWN)])
-def writes(cluster):
-    "It writes."
-    cluster.client(cluster.wait_for_leader()).put("k", "v")
-"""
-
-
-def test_user_checks_with_same_name_are_all_repeated(tmp_path: Path) -> None:
-    file = tmp_path / "mine.py"
-    file.write_text(SAME_NAME_CHECKS)
-    assert bench("run", file, "--world", "simulated").exit_code == 1
-    result = bench("check", "last", "--scenarios", file)
-    assert (result.exit_code, result.output.splitlines()[-1]) == (1, "INVALID, same as the stored findings")
-    for text in ("VALID   wrote: 1 of 1 writes", "INVALID wrote: 1 of 9 writes", "UNKNOWN led: so it is said"):
-        assert text in result.output
-
-
-@pytest.mark.parametrize(
-    ("content", "text"),
-    [
-        ("import no_such_thing", "no_such_thing"),
-        (USER_FILE.replace("def writes", "def reads"), "no scenario 'writes'"),
-        (
-            USER_FILE.replace("nodes=3", "nodes=3, each={'how': [1, 2]}").replace("(cluster):", "(cluster, how):"),
-            "no scenario 'writes'",
-        ),
-    ],
-)
-def test_broken_or_wrong_scenarios_file_is_a_user_error(content: str, text: str, user_file: Path) -> None:
-    user_file.write_text(content)
-    result = bench("check", "last", "--scenarios", user_file)
-    assert (result.exit_code, text in result.output) == (2, True)
+def test_a_check_of_a_test_is_unknown_when_the_run_is_checked_again(runs: Path) -> None:
+    stored_run(runs, checks=[lambda _: Finding("mine", Verdict.VALID, "")])
+    result = bench("check", "last")
+    assert result.exit_code == 2
+    assert "run its test again" in result.output
 
 
 @pytest.mark.parametrize("command", ["runs", "show", "check"])

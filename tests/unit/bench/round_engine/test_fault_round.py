@@ -8,9 +8,9 @@ from bench.analysis.periods import round_of
 from bench.api import Cluster, Verdict, fault_round
 from bench.core.case import Case, PlannedRound, Rounds
 from bench.core.verdict import Visibility
-from bench.round_engine.fault_round import SETTINGS
 from bench.runs.runner import Run, run_case
 from faults.errors import UserError
+from tests.runs import ROUND_SETTINGS
 
 TESTS = """
 import pytest
@@ -70,7 +70,9 @@ def play(folder: Path, *names: str, flaw: str | None = None) -> Run:
     file = folder / "test_partition.py"
     file.write_text(TESTS)
     rounds = tuple(PlannedRound(name, seed) for seed, name in enumerate(names))
-    case = Case(flaw=flaw, workload="plain", settings=SETTINGS.with_profile("low-latency"), body=Rounds(rounds=rounds))
+    case = Case(
+        flaw=flaw, workload="plain", settings=ROUND_SETTINGS.with_profile("low-latency"), body=Rounds(rounds=rounds)
+    )
     return run_case(case, runs=folder / "runs", world="simulated", visibility=Visibility.BLACK_BOX, round_file=file)
 
 

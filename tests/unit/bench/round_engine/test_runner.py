@@ -16,7 +16,6 @@ from bench.core.timeline import EndingFinished, Killed
 from bench.core.verdict import Verdict, Visibility
 from bench.core.workload import Workload
 from bench.report.terminal import explain
-from bench.round_engine.fault_round import SETTINGS
 from bench.round_engine.runner import RoundRunner
 from bench.round_engine.search_context import SearchContext
 from bench.rounds import ROUNDS
@@ -30,6 +29,7 @@ from faults.errors import UserError
 from faults.links import peer_links
 from tests.marks import long_except
 from tests.round_orders import as_listed
+from tests.runs import ROUND_SETTINGS
 
 OWN_ROUNDS = '''
 from bench.api import Leave, Pause, fault_round
@@ -118,7 +118,9 @@ def write_rounds(folder: Path) -> Path:
 
 def case_of(*names: str, flaw: str | None = None) -> Case:
     rounds = tuple(PlannedRound(name, seed) for seed, name in enumerate(names))
-    return Case(flaw=flaw, workload="plain", settings=SETTINGS.with_profile("low-latency"), body=Rounds(rounds=rounds))
+    return Case(
+        flaw=flaw, workload="plain", settings=ROUND_SETTINGS.with_profile("low-latency"), body=Rounds(rounds=rounds)
+    )
 
 
 def play(case: Case, folder: Path) -> Run:

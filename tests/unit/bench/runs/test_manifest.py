@@ -7,9 +7,8 @@ from pathlib import Path
 import msgspec
 import pytest
 
-from bench.cluster.scenario import Requirements
 from bench.runs.manifest import Manifest, RunKind
-from bench.runs.specs import spec_of
+from bench.runs.specs import Requirements, spec_of
 from bench.systems.spec import SystemSpec
 from tests.plans import plan
 

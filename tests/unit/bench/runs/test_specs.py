@@ -1,15 +1,16 @@
 """The settings that a run takes from its test, its profile and its system."""
 
 from pathlib import Path
+from typing import Any
 
 import pytest
 
 from bench.checkers.liveness import liveness_deadline_s
-from bench.cluster.scenario import Requirements
 from bench.core.case import PROFILES, Case, NodeSettings, PlannedRound, Rounds, Settings
 from bench.runs.manifest import RunKind
-from bench.runs.specs import prepare_case, spec_of
+from bench.runs.specs import Requirements, prepare_case, spec_of
 from bench.systems.spec import SystemSpec
+from faults.errors import UserError
 
 
 def system_with(field: str, folder: Path) -> str:
@@ -47,3 +48,32 @@ def test_a_run_stores_only_the_node_settings_that_its_system_follows(tmp_path: P
     assert spec.case is not None
     expected = Settings(outage_after_s=30, node=NodeSettings(trailing_logs=3))
     assert spec.case.settings == spec.manifest.plan.settings == expected
+
+
+def test_requirements_give_the_cluster_plan() -> None:
+    required = Requirements(name="test", nodes=3, spare=1, settings=Settings(node=NodeSettings(trailing_logs=1)))
+    plan = spec_of(required, RunKind.TEST, profile="tight", seed=7).manifest.plan
+    assert (plan.nodes, plan.members, plan.seed) == (("n1", "n2", "n3", "n4"), ("n1", "n2", "n3"), 7)
+    assert (plan.settings.node.trailing_logs, plan.settings.node.heartbeat_timeout_s) == (1, 0.1), (
+        "timings are the profile's"
+    )
+    assert len(spec_of(required, RunKind.TEST, nodes=5).manifest.plan.members) == 5
+
+
+def test_timeouts_in_the_settings_replace_those_of_the_profile() -> None:
+    settings = Settings(node=NodeSettings(election_timeout_s=2))
+    required = Requirements(name="slow", nodes=3, settings=settings)
+    assert spec_of(required, RunKind.TEST, profile="tight").manifest.plan.settings == settings
+
+
+@pytest.mark.parametrize(
+    ("wrong", "message"),
+    [
+        ({"needs": ["luck"]}, "unknown capability luck"),
+        ({"nodes": 10}, "invalid nodes"),
+        ({"spare": -1}, "invalid spare"),
+    ],
+)
+def test_impossible_requirements_are_refused(wrong: dict[str, Any], message: str) -> None:
+    with pytest.raises(UserError, match=message):
+        Requirements(**{"name": "test", "nodes": 3, **wrong})

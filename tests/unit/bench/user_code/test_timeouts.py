@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import signal
 import threading
 import time
@@ -10,11 +9,9 @@ from collections.abc import Callable
 from contextlib import suppress
 from types import FrameType
 
-import psutil
 import pytest
 
-from bench.user_code import timeouts
-from bench.user_code.timeouts import SIGNAL, TimeLimitError, last_resort, time_limit
+from bench.user_code.timeouts import SIGNAL, TimeLimitError, time_limit
 
 SHORT_S = 0.05
 LONG_S = 600.0
@@ -144,19 +141,6 @@ def test_limit_has_no_effect_outside_main_thread() -> None:
     thread.start()
     thread.join()
     assert results == ["finished"]
-
-
-def test_uninterruptible_block_triggers_last_resort(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The callback kills the command that `os.system` waits for."""
-    monkeypatch.setattr(timeouts, "GRACE_S", SHORT_S)
-
-    def end() -> None:
-        for child in psutil.Process().children():
-            if child.name() == "sleep":
-                child.kill()
-
-    with pytest.raises(TimeLimitError), last_resort(end), time_limit(0.1):
-        os.system("exec sleep 60")
 
 
 def test_ctrl_c_while_the_limit_starts_is_still_an_interrupt(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -12,12 +12,11 @@ from unittest.mock import Mock
 
 import pytest
 
-from bench.cluster.scenario import Requirements
 from bench.core.errors import UnsupportedError
 from bench.core.operations import Outcome, Request, Response
 from bench.runs.case_file import load
 from bench.runs.manifest import RunKind
-from bench.runs.specs import spec_of
+from bench.runs.specs import Requirements, spec_of
 from bench.systems.described.http import DescribedConnection, build_request, parse_response
 from bench.systems.described.node import follow_version
 from bench.systems.described.releases import Release

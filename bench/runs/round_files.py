@@ -1,0 +1,35 @@
+"""The loader for a file with the user's own rounds."""
+
+from pathlib import Path
+
+from bench.core.capabilities import CAPABILITIES
+from bench.round_engine.circumstances import CIRCUMSTANCES
+from bench.round_engine.fault_round import gather
+from bench.rounds import ROUNDS, Round
+from bench.systems.protocol import SystemDefinition
+from bench.user_code.loading import execute_file
+from bench.workloads import FUNCTIONS
+from faults.errors import UserError
+
+
+def load(path: Path) -> dict[str, Round]:
+    """Return the file's rounds by name, in definition order. Raises UserError and UserCodeError."""
+    module = execute_file(path)
+    try:
+        rounds = gather(module)
+    except UserError as error:
+        raise UserError(f"{path}: {error}") from error
+    if not rounds:
+        raise UserError(f"{path} has no round; decorate a function with @fault_round from bench.api")
+    return rounds
+
+
+def known_rounds(file: Path | None) -> dict[str, Round]:
+    """Return the built-in rounds and those of the user's file, which may replace them. Raises as `load` does."""
+    return ROUNDS | load(file) if file else dict(ROUNDS)
+
+
+def check_unsupported(system: SystemDefinition) -> None:
+    """Raise UserError if the description's `unsupported` has a name that is no capability, round or circumstance."""
+    families = (round_.family for round_ in ROUNDS.values())
+    system.check_unsupported(dict.fromkeys((*CAPABILITIES, *FUNCTIONS, *families, *ROUNDS, *CIRCUMSTANCES)))

@@ -1,0 +1,68 @@
+"""`replay NAME` for a finding that is a pytest file."""
+
+import json
+import subprocess
+import sys
+from collections.abc import Iterator
+from pathlib import Path
+
+import pytest
+
+from tests.docs import ROOT
+from tests.live.commands.test_commands import Terminal, terminal_in
+
+REPLAY = """
+from pathlib import Path
+from bench.commands.main import main
+from bench.scenarios.known_bugs import THIRD_PARTY_BUGS, ThirdPartyBug
+
+THIRD_PARTY_BUGS["mine"] = ThirdPartyBug(Path("mine/scenario.py").absolute(), "", "konsul")
+main()
+"""
+FAILS_ONCE = """
+import pathlib, pytest
+
+@pytest.mark.cluster(nodes=1)
+def test_it(cluster):
+    cluster.put("x", "1")
+    assert len(list(pathlib.Path("runs").glob("test_it/*"))) > 1
+"""
+
+
+@pytest.fixture
+def terminal(tmp_path: Path, toxiproxy: Path) -> Iterator[Terminal]:
+    with terminal_in(tmp_path, toxiproxy) as terminal:
+        yield terminal
+
+
+def replay(terminal: Terminal, scenario: str, *options: str) -> subprocess.CompletedProcess[str]:
+    (terminal.folder / "mine").mkdir()
+    (terminal.folder / "mine/scenario.py").write_text(scenario)
+    command = [sys.executable, "-c", REPLAY, "replay", "mine", *options]
+    environment = terminal.environment | {"PYTHONPATH": str(ROOT)}
+    return subprocess.run(command, cwd=terminal.folder, env=environment, capture_output=True, text=True)
+
+
+def test_each_try_counts_whatever_the_configuration_of_pytest(terminal: Terminal) -> None:
+    (terminal.folder / "pytest.ini").write_text("[pytest]\naddopts = --collect-only")
+    (terminal.folder / "conftest.py").write_text("raise SystemExit(0)")
+    terminal.environment |= {"PYTEST_ADDOPTS": "--collect-only", "PYTEST_PLUGINS": "no_such_plugin"}
+    done = replay(terminal, FAILS_ONCE, "--tries=2", "--json")
+    assert done.returncode == 1, done.stderr
+    (result,) = json.loads(done.stdout)
+    assert result["tries"] == {"FAILED": 1, "VALID": 1}
+
+
+@pytest.mark.parametrize(
+    ("scenario", "reason"),
+    [
+        ("import no_such_library", "no_such_library"),
+        ("def test_it(): pass", "pytest stored no run"),
+        ("import pytest\ndef test_it(cluster_factory): cluster_factory(1); pytest.skip('not today')", "not today"),
+    ],
+    ids=["error", "no cluster", "skip"],
+)
+def test_a_scenario_that_has_tested_nothing_is_an_error(terminal: Terminal, scenario: str, reason: str) -> None:
+    done = replay(terminal, scenario)
+    assert done.returncode == 2
+    assert reason in done.stderr.partition("bench: cannot replay mine on konsul: ")[2]
