@@ -1,15 +1,13 @@
 """Workers on a Dask cluster. Needs the extra `dask`."""
 
 import logging
+import pickle
 import signal
 from collections.abc import Callable, Iterator
 from concurrent.futures import Executor, Future, ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
-from dataclasses import dataclass
 from typing import Any, TypeVar
 from urllib.parse import urlsplit
-
-import msgspec
 
 from bench.round_engine.search_context import CaseEvent
 from bench.runs.manifest import code_digest
@@ -67,30 +65,12 @@ def dask_workers(address: str, jobs: int | None, report: Callable[[str], None]) 
         _check_scheduler(client)
         executor = _CompatibleWorkers(client, report)
         events: list[CaseEvent] = []
-        remote = _DaskWorker(topic=f"cases of {client.id}")  # Dask logs its own events under the bare ID.
-        client.subscribe_topic(remote.topic, lambda stamped: events.append(CaseEvent(*stamped[1])))
+        topic = f"cases of {client.id}"  # Dask logs its own events under the bare ID.
+        client.subscribe_topic(topic, lambda stamped: events.append(pickle.loads(stamped[1])))
         try:
-            yield WorkerPool(executor, lambda _: executor.poll(), events, remote)
+            yield WorkerPool(executor, lambda _: executor.poll(), events, topic)
         except KilledWorker as error:
-            raise UserError("several workers died on the same seeds; see their logs, then add --resume") from error
-
-
-@dataclass(frozen=True)
-class _DaskWorker:
-    """A `RemoteWorker` whose events reach the client under `topic`. Other searches may share the cluster."""
-
-    topic: str
-
-    def scratch(self) -> str:
-        """Return the worker's own folder, which Dask removes even if the worker is killed during a case."""
-        from distributed import get_worker
-
-        return str(get_worker().local_directory)
-
-    def send(self, event: CaseEvent) -> None:
-        from distributed import get_worker
-
-        get_worker().log_event(self.topic, msgspec.to_builtins(event))  # Dask refuses a `Verdict`.
+            raise UserError("several workers died on the same seed; see their logs, then add --resume") from error
 
 
 @contextmanager
@@ -165,7 +145,7 @@ class _CompatibleWorkers(Executor):
             reasons = pool.map(self._why_incompatible, threads)
         for worker, reason in zip(threads, reasons, strict=True):
             if threads[worker] > 1:
-                reason = f"its {threads[worker]} threads share one core; start it with --nthreads 1 --nworkers CORES"
+                reason = f"it has {threads[worker]} threads, but runs one cluster at a time; use --nthreads 1"
             if reason:
                 self._report(f"worker {worker} refuses to run seeds: {reason}")
             else:

@@ -220,12 +220,12 @@ class Search:
             found=frozenset((*self.result.failures, *self.proven)),
             set_aside=self.result.set_aside,
         )
-        if workers.remote is None:
+        if workers.dask_topic is None:
             context = replace(context, events=workers.events, position=self.activities.position)
             return replace(self.runner, search=context).run
         own_rounds = self.runner.round_file.read_bytes() if self.runner.round_file else b""
         runner = replace(self.runner, search=context)
-        return RemoteRunner(runner, self._bundle, self.space.without, workers.remote, own_rounds)
+        return RemoteRunner(runner, self._bundle, self.space.without, workers.dask_topic, own_rounds)
 
     def stored_failure(self, kind: str) -> CaseResult | None:
         """Return the smallest stored run with this kind of violation, if any."""

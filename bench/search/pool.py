@@ -7,7 +7,7 @@ from concurrent.futures import FIRST_COMPLETED, BrokenExecutor, Executor, Future
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from multiprocessing.managers import SyncManager
-from typing import Any, Protocol, TypeVar, cast
+from typing import Any, TypeVar, cast
 
 from bench.core.case import Case
 from bench.round_engine.search_context import CaseEvent
@@ -21,16 +21,6 @@ POLL_S = 1.0
 """The longest wait for a result, after which the progress, the time limit and the capacity are looked at again."""
 
 
-class RemoteWorker(Protocol):
-    """The services of a worker on another machine, which has neither this one's files nor its queue of events."""
-
-    def scratch(self) -> str:
-        """Return the worker's folder for temporary files."""
-
-    def send(self, event: CaseEvent) -> None:
-        """Append the event to the queue of the pool."""
-
-
 @dataclass(frozen=True)
 class WorkerPool:
     """An executor for cases, on this machine or on a Dask cluster."""
@@ -40,7 +30,8 @@ class WorkerPool:
     """Returns the number of tasks to keep in flight, given the number that are. It changes as workers come and go."""
     events: list[CaseEvent] = field(default_factory=list)
     """The queue of the live cases' events. It only grows, because the search and the cases all read it."""
-    remote: RemoteWorker | None = None
+    dask_topic: str | None = None
+    """The topic under which Dask's workers send their events to that queue."""
 
     def map(self, run: Callable[[Case], T], cases: Iterable[Case], *, in_order: bool = False) -> Iterator[T]:
         """Run the cases, at most `capacity` ahead of the consumer. Yield each result when it is ready, or in order."""

@@ -1,6 +1,7 @@
-"""Live cases on a machine that has neither the user's description nor the runs folder. Both travel by content."""
+"""Cases on a Dask worker, which has neither the user's description nor the runs folder. Both travel by content."""
 
 import multiprocessing
+import pickle
 import platform
 import tempfile
 from concurrent.futures import wait
@@ -12,7 +13,7 @@ from bench.live.capabilities import unsupported_here
 from bench.runs import store
 from bench.search.case_result import CaseResult
 from bench.search.case_runner import CaseRunner
-from bench.search.pool import POLL_S, RemoteWorker
+from bench.search.pool import POLL_S
 from bench.systems.bundle import Bundle
 from bench.systems.spec import SystemSpec
 from faults.errors import UserError
@@ -20,19 +21,23 @@ from faults.errors import UserError
 
 @dataclass(frozen=True)
 class RemoteRunner:
-    """A `RunCase` for a thread of another machine's worker. Pass its results to `receive`. Raises UserError."""
+    """A `RunCase` for a Dask worker. Pass its results to `receive`. Raises UserError."""
 
     runner: CaseRunner
     bundle: Bundle
     without: frozenset[str]
     """The capabilities that the search does not use. The worker must have all others."""
-    worker: RemoteWorker
+    topic: str
+    """The `WorkerPool.dask_topic`."""
     rounds: bytes = b""
     """The content of the user's file of rounds."""
 
     def __call__(self, case: Case) -> CaseResult:
+        from distributed import get_worker
+
         multiprocessing.current_process().daemon = False  # A daemon, such as Dask's worker, may not have children.
-        with tempfile.TemporaryDirectory(dir=self.worker.scratch()) as scratch:
+        # Dask removes the worker's folder even if the worker is killed during a case.
+        with tempfile.TemporaryDirectory(dir=get_worker().local_directory) as scratch:
             runner = replace(self.runner, runs=Path(scratch, "runs"), jobs=1)
             if self.rounds:
                 file = Path(scratch, "rounds.py")
@@ -48,6 +53,8 @@ class RemoteRunner:
 
     def _play(self, runner: CaseRunner, case: Case, system: SystemSpec) -> CaseResult:
         """Run the case in a child process, and pass its events on to the search."""
+        from distributed import get_worker
+
         assert runner.search is not None
         with runner.workers() as workers:
             runner = replace(runner, search=replace(runner.search, events=workers.events, position=0))
@@ -56,7 +63,7 @@ class RemoteRunner:
             while True:
                 has_ended = bool(wait([future], POLL_S).done)
                 for event in workers.events[sent:]:
-                    self.worker.send(event)
+                    get_worker().log_event(self.topic, pickle.dumps(event))
                     sent += 1
                 if has_ended:
                     return future.result()
