@@ -27,32 +27,32 @@ def reporting_errors() -> Iterator[None]:
             yield
     except click.UsageError as error:
         hint = f"; see {error.ctx.command_path} --help" if error.ctx else ""
-        _print_error(f"{error.format_message().rstrip('.')}{hint}")
+        print_error(f"{error.format_message().rstrip('.')}{hint}")
         sys.exit(2)
     except KeyboardInterrupt as error:
         number = error.args[0] if error.args else signal.SIGINT
         by = "" if number == signal.SIGINT else f" by {signal.Signals(number).name}"
         # After SIGHUP there may be no terminal to write to.
         with contextlib.suppress(OSError):
-            _print_error(f"interrupted{by}")
+            print_error(f"interrupted{by}")
         sys.exit(SIGNAL_EXIT_BASE + number)
     except UserCodeError as error:
         click.echo(str(error), err=True)
         sys.exit(2)
     except UserError as error:
-        _print_error(str(error))
+        print_error(str(error))
         sys.exit(2)
     except (click.exceptions.Exit, BrokenPipeError):
         raise  # click handles these.
     except Exception as error:  # noqa: BLE001  Python would exit with 1, which means INVALID.
         message = describe_os_error(error) if isinstance(error, OSError) else None
         if message:
-            _print_error(message)
+            print_error(message)
         else:
             traceback.print_exc()
         sys.exit(2)
 
 
-def _print_error(message: str) -> None:
+def print_error(message: str) -> None:
     lines = f"bench: {message}".split("\n")
     click.echo("\n".join(printable(line) for line in lines), err=True)

@@ -14,6 +14,7 @@ from rich.console import Console
 
 from bench import PROGRAM
 from bench.commands.ci_output import JunitCase, as_json, junit_option, writing_junit
+from bench.commands.errors import print_error
 from bench.commands.keep import keep_option
 from bench.commands.options import (
     CaseOptions,
@@ -127,8 +128,13 @@ def explore_command(
     )
     if resume:
         _print_progress(_describe_resumption(search))
-    with writing_junit(junit, "explore", lambda: _junit_cases(search)):
-        _run(search, dask, limit_ms, shrinks=not no_shrink, verbose=verbose, wants_json=wants_json)
+    try:
+        with writing_junit(junit, "explore", lambda: _junit_cases(search)):
+            _run(search, dask, limit_ms, shrinks=not no_shrink, verbose=verbose, wants_json=wants_json)
+    except UserError as error:
+        if not search.result.kinds:
+            raise
+        print_error(str(error))  # The status stays that of the violation, because a CI may retry after an error.
     if keep and search.result.kinds:
         case = search.smallest_case(search.result.kinds[0])
         *_, last = keep_case(console(), replace(search.runner, search=None), case)
@@ -168,7 +174,7 @@ def _print_progress(text: str) -> None:
 
 
 def _describe_resumption(search: Search) -> str:
-    if not search.done_earlier:
+    if not (search.done_earlier or search.result.failures or search.result.violated):
         return "nothing to resume: no seed is done with this system, program, rounds, options and bench; starting anew"
     done = f"{count(search.done_earlier)} of {counted(count(search.result.seeds), 'seed')} done earlier"
     rest = "it ended at an INVALID; --keep-going continues" if search.has_stopped else f"{count(search.to_run)} to run"
@@ -192,7 +198,7 @@ def _run(
         if ended_s is None and search.result.done:
             with suppress(OSError):  # After SIGHUP there may be no terminal to write to.
                 _print_progress("to continue this search, run the same command with --resume")
-    if search.to_run and not (search.result.done or search.unknown):
+    if search.to_run and not (search.result.done or search.unknown or search.result.kinds):
         raise UserError("none of the seeds was run to its end before --for was over; allow more time")
 
 
@@ -269,10 +275,12 @@ def _shrink(out: Console, search: Search, kind: str, *, shrinks: bool) -> None:
     if search.stored_failure(kind) is None:
         if not shrinks:  # Replays take too long for an explanation alone.
             return
+        if search.has_stopped and kind in search.proven:  # Another case's INVALID has interrupted this one.
+            return
         list(follow(out, search.replay(kind)))
     failure = search.stored_failure(kind)
     if failure is None:
-        print_lines(out, f"not shrinking {kind}: it did not recur in a replay")
+        print_lines(out, f"not shrinking {kind}: it did not recur under that name in a replay")
         return
     if shrinks and len(search.result.kinds) > 1:
         print_lines(out, f"shrinking {kind}")
@@ -301,12 +309,17 @@ def _as_json(search: Search) -> dict[str, object]:
         "done_earlier": count(search.done_earlier),
         "failed": [as_json(run) for run in runs],
     }
+    result = search.result
     violation = None
-    if runs:
+    if runs and failed[0].finding.verdict is result.verdict:
         folder = runs[0].folder
         file = folder / SMALLEST if (folder / SMALLEST).exists() else folder / CASE
         violation = {"seed": failed[0].case.seed, "file": str(file), **as_json(runs[0])}
-    return {**document, "violation": violation, "search": overview_as_json(search.result)}
+    elif result.kinds:  # The worst violation has no run: its case did not end, or an earlier command ran it.
+        kind = result.kinds[0]
+        file = result.case_file(search.runner.runs, kind)
+        violation = {"seed": result.failures[kind].case.seed, "file": str(file), "verdict": result.verdict}
+    return {**document, "violation": violation, "search": overview_as_json(result)}
 
 
 def _junit_cases(search: Search) -> Iterator[JunitCase]:

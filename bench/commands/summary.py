@@ -205,7 +205,7 @@ def _replay_command(search: Search, kind: str) -> str:
 
 
 def _report_of(failure: CaseResult) -> str:
-    """Return the path of the failure's report, or "" if an earlier command ran it."""
+    """Return the path of the failure's report, or "" if this command has no run of it."""
     return str(failure.run.stored.report) if failure.run else ""
 
 
@@ -230,6 +230,8 @@ def _totals(search: Search, seconds: float, *, is_whole: bool) -> Iterator[str]:
     yield from search.result.describe_set_aside()
     if search.done_earlier:
         yield f"not counted here: {counted(count(search.done_earlier), 'case')} from before --resume"
+    if search.lost_attempts:
+        yield f"not counted here: {counted(search.lost_attempts, 'attempt')} with a violation on a lost worker"
     coverage = total_coverage(search)
     undecided = [
         f"no verdict for {run.folder.name}: {run.decisive.reason}" for run in search.totals.runs(decided=False)

@@ -9,7 +9,7 @@ from bench.backend.protocol import Backend
 from bench.core.errors import WaitTimeoutError
 from bench.core.evidence import Evidence
 from bench.core.expected import limits_outages
-from bench.core.timeline import EndingFinished, Record
+from bench.core.timeline import EndingFinished, Record, RoundEnded
 from bench.core.verdict import Anomaly, Finding, Verdict
 from bench.round_engine.search_context import CaseEvent, SearchContext
 from faults.unpatched import time
@@ -66,7 +66,8 @@ class CaseChecks:
         since_s = self._backend.now_s
         cpu_s = time.thread_time()
         evidence = self._backend.evidence()
-        violations = self._find(replace(evidence, timeline=(*evidence.timeline, *pending)), self._clean_until_s)
+        evidence = replace(evidence, timeline=(*evidence.timeline, *pending))
+        violations = self._find(evidence, self._clean_until_s)
         self._violations = [found for found in violations if not found.is_secondary] or violations[:1]
         if only_final and not all(map(self._is_final, self._violations)):
             self._violations = []  # A later check finds them again.
@@ -76,7 +77,7 @@ class CaseChecks:
         spent_s = min(time.thread_time() - cpu_s, self._backend.now_s - since_s)
         self._due_s = since_s + spent_s / CHECK_SHARE
         for found in self._violations:
-            self._report_violation(found)
+            self._report_violation(found, tuple(evidence.records(RoundEnded)))
             if found.verdict is Verdict.INVALID:  # The others are likely to be its consequences.
                 break
 
@@ -103,9 +104,10 @@ class CaseChecks:
     def report(self, activity: str, seconds: float | None = None, pair: str = "") -> None:
         """Report to the search that an activity begins, or has taken `seconds`."""
         if self._search:
-            self._search.report(CaseEvent(self._backend.plan.seed, activity, self.verdict or "", seconds, pair))
+            verdict = self.verdict if self.verdict and not self.is_set_aside else ""
+            self._search.report(CaseEvent(self._backend.plan.seed, activity, verdict, seconds, pair))
 
-    def _report_violation(self, found: Finding) -> None:
+    def _report_violation(self, found: Finding, rounds: tuple[RoundEnded, ...]) -> None:
         search = self._search
         name = str(found.situation)
         if search is None or name in search.set_aside or search.has_found(name):
@@ -114,4 +116,5 @@ class CaseChecks:
         may_be_expected = found.verdict is Verdict.OUTAGE and limits_outages(self._backend.expected)
         may_be_set_aside = found.anomaly and any(other.startswith(tuple(Anomaly)) for other in search.set_aside)
         if not (may_be_expected or may_be_set_aside):  # Only the ending decides those, and it may rename an anomaly.
-            search.report(CaseEvent(self._backend.plan.seed, "the checks", found.verdict, 0.0, finding=name))
+            seed = self._backend.plan.seed
+            search.report(CaseEvent(seed, "the checks", found.verdict, 0.0, violation=found, rounds=rounds))

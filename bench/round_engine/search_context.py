@@ -6,6 +6,8 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from bench.core.case import PlannedRound, Rounds
+from bench.core.timeline import RoundEnded
+from bench.core.verdict import Finding
 
 
 class CaseEvent(NamedTuple):
@@ -15,13 +17,22 @@ class CaseEvent(NamedTuple):
     activity: str
     """The name of a round, "the ending", or the reason for a slow start."""
     verdict: str = ""
-    """The verdict of the case's violation so far, if it has one."""
+    """The verdict of the case's violation so far, if it has one that is not set aside."""
     seconds: float | None = None
     """The length of a round that has ended. With None, the activity begins."""
     pair: str = ""
     """The round with its circumstance, if it has one."""
-    finding: str = ""
-    """The name of a violation that the case has just proven."""
+    violation: Finding | None = None
+    """A violation that the case has just proven."""
+    rounds: tuple[RoundEnded, ...] = ()
+    """The rounds up to that violation, so that it can be replayed even if the case never ends."""
+    attempt: str = ""
+    """An ID that distinguishes the runs of one seed on Dask."""
+
+    @property
+    def finding(self) -> str:
+        """The name of the `violation`, or ""."""
+        return str(self.violation.situation) if self.violation else ""
 
 
 Plays = Mapping[str, tuple[int, float]]

@@ -5,6 +5,7 @@
 * `case_runner` runs one case, and returns its `case_result`.
 * `explore` runs many `seeds` on many workers, and adds each case to the `search_result`, which is stored for --resume.
   `progress` follows one command's cases, by their events and their results.
+  `attempts` keeps the violations of cases that never return a result.
   `summary` says what a search has tested, and `changes` ranks the ways to test more.
 * `pool` and `dask_cluster` start the workers, and `load` chooses their number. `remote` runs cases elsewhere.
 * `live_shrink` reduces a case that has failed.

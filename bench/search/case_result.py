@@ -11,6 +11,7 @@ from bench.core.case import Case
 from bench.core.coverage import Coverage
 from bench.core.verdict import Finding, Verdict, distinct_violations
 from bench.core.violation import KeptViolation
+from bench.round_engine.search_context import CaseEvent
 from bench.runs.recurrence import distinct_situations, kept_violation, similar_findings, situation
 from bench.runs.runner import Run
 from bench.runs.store import StoredRun
@@ -28,11 +29,13 @@ class CaseResult:
     """The first violation of each further kind."""
     is_shrunk: bool = False
     run: Run | None = None
-    """None for a failure that an earlier command has stored."""
+    """None for a failure that an earlier command has stored, or whose case did not end."""
     set_aside: tuple[str, ...] = ()
     """The names of the violations that its search has set aside."""
     files: Mapping[str, bytes] = field(default_factory=dict)
     """The files of `run`, on their way from another machine."""
+    attempt: str = ""
+    """The `CaseEvent.attempt` of its events."""
 
     @classmethod
     def of(cls, case: Case, run: Run) -> CaseResult:
@@ -50,6 +53,19 @@ class CaseResult:
         return cls.of(
             case, Run(manifest.name, stored.folder, findings.all, manifest.seconds or 0, manifest.digest, coverage)
         )
+
+    @classmethod
+    def of_event(cls, case: Case, event: CaseEvent, set_aside: tuple[str, ...]) -> CaseResult:
+        """Return the violation that the running case has reported, with the rounds that it had played by then."""
+        assert event.violation is not None
+        if event.rounds:
+            case = case.with_body(rounds=tuple(ended.round for ended in event.rounds))
+        # The final checks often rename an INVALID, so a replay that looked for this name could miss it.
+        if event.violation.verdict is not Verdict.INVALID:
+            case = case.kept_for(kept_violation(event.violation, Coverage(rounds=event.rounds), set_aside))
+        note = "its run ended without a final verdict on this, so it has no report; a replay writes one"
+        finding = replace(event.violation, notes=(*event.violation.notes, note))
+        return cls(case, finding, set_aside=set_aside)
 
     @property
     def violation(self) -> Finding | None:

@@ -2,8 +2,9 @@
 
 import math
 import time
-from collections.abc import Callable, Generator, Iterator
-from concurrent.futures import FIRST_COMPLETED, Future, wait
+from collections import defaultdict
+from collections.abc import Callable, Collection, Generator, Iterator
+from concurrent.futures import FIRST_COMPLETED, BrokenExecutor, Future, wait
 from contextlib import AbstractContextManager
 from dataclasses import replace
 
@@ -13,6 +14,7 @@ from bench.core.verdict import Verdict
 from bench.round_engine.search_context import CaseEvent, SearchContext
 from bench.runs import case_file
 from bench.runs.manifest import code_digest
+from bench.search.attempts import Attempt
 from bench.search.case_result import CaseResult, RunCase
 from bench.search.case_runner import CaseRunner
 from bench.search.cases import SearchSpace
@@ -27,6 +29,7 @@ from bench.search.seeds import Ranges, count, difference, ranges_of, union
 from bench.systems.bundle import Bundle
 from bench.systems.files import digest_of, with_mentioned
 from faults.errors import UserError
+from faults.processes.signals import postponed
 
 SAVE_EVERY_S = 5.0
 """The progress that a search loses at most if it is killed, apart from the cases in flight."""
@@ -74,12 +77,13 @@ class Search:
         self.result.save(runner.runs)
 
         self.done_earlier = self.result.done
-        self._violated_earlier = self.result.violated
         self.to_run = () if self.has_stopped else difference(self.result.seeds, self.done_earlier)
         self.activities = Activities(dict(self.result.rounds_played))
         self.totals = Totals()
         self.proven: dict[str, CaseEvent] = {}
         """The violations that running cases have reported, by name. Their results may come minutes later."""
+        self._attempts = defaultdict[tuple[int, str], Attempt](Attempt)
+        """The attempts by their seed and ID."""
         self.replay_commands: dict[str, str] = {}
         """The command for each kind of violation whose smallest case is saved beside a run."""
 
@@ -114,6 +118,12 @@ class Search:
     def unknown(self) -> Ranges:
         return difference(self.totals.returned, self.result.done)
 
+    @property
+    def lost_attempts(self) -> int:
+        """The number of attempts that reported a violation and never ended, although a retry of their seed did."""
+        ended = {seed for (seed, _), attempt in self._attempts.items() if attempt.result}
+        return sum(seed in ended and not attempt.result for (seed, _), attempt in self._attempts.items())
+
     def workers(self, dask: str | None, report: Callable[[str], None]) -> AbstractContextManager[WorkerPool]:
         """Start workers on this machine, or use the Dask cluster at this address (`dask_workers`)."""
         if dask is None or not self.to_run:
@@ -124,35 +134,45 @@ class Search:
         """Run the seeds, and yield the results of the new cases at least every `POLL_S`.
 
         After `limit_s` no case begins, and those in flight finish their round and their ending.
-        The result is saved every `SAVE_EVERY_S`, at each new kind of violation, and when the generator is closed.
+        The result is saved every `SAVE_EVERY_S`, at each new kind of violation, and when the generator ends.
+        However it ends, `result` then includes the violations of the cases that did not finish.
         """
         saved_s = time.monotonic()
+        saved_kinds = 0
         try:
             for results in self._dispatch(workers, limit_s):
-                known_kinds = len(self.result.failures)
-                for result in results:
-                    self.result.add(result)
-                    self.totals.add(result)
-                    self._replace_proofs(result)
-                    workers.events.extend(self._penalties(result))
-                if len(self.result.failures) > known_kinds or time.monotonic() > saved_s + SAVE_EVERY_S:
-                    self.result.save(self.runner.runs)
+                kinds = len(self.result.failures) + len(self.proven)
+                if kinds > saved_kinds or time.monotonic() > saved_s + SAVE_EVERY_S:
+                    self.result.with_attempts(self._attempts.values()).save(self.runner.runs)
                     saved_s = time.monotonic()
+                    saved_kinds = kinds
                 yield results
                 if self.has_stopped:
                     return
                 if not self.result.done and count(self.unknown) >= MAX_UNKNOWN_AT_START:
                     problem = f"the first {count(self.unknown)} cases were all UNKNOWN"
                     raise UserError(f"giving up: {problem}; remove the cause shown above")
+        except (UserError, BrokenExecutor):  # A case may have reported just before its worker or the scheduler died.
+            self._read_events(workers, running=())
+            raise
         finally:
-            self.result.save(self.runner.runs)
+            with postponed():
+                self.result = self.result.with_attempts(self._attempts.values())
+                self.result.save(self.runner.runs)
 
-    def _replace_proofs(self, result: CaseResult) -> None:
-        """Let the verdict of a case replace what it had reported. A pass does not undo an earlier command's proof."""
-        seed = ranges_of([result.case.seed])
-        if result.is_decided:
-            settled = seed if result.violation else difference(seed, self._violated_earlier)
-            self.result.violated = difference(self.result.violated, settled)
+    def _add_result(self, result: CaseResult, workers: WorkerPool) -> None:
+        self.result.add(result)
+        self.totals.add(result)
+        self._attempts[result.case.seed, result.attempt].result = result
+        workers.events.extend(self._penalties(result))
+
+    def _read_events(self, workers: WorkerPool, running: Collection[int]) -> None:
+        for event in self.activities.read(workers.events, running):
+            if event.verdict:
+                self._attempts[event.seed, event.attempt].events.append(event)
+            if event.finding:
+                self.proven.setdefault(event.finding, event)
+                self.totals.note_found(event.finding)
 
     def _penalties(self, result: CaseResult) -> list[CaseEvent]:
         """Charge time to the families of rounds that have given a finding, so that they make room for the others.
@@ -170,7 +190,7 @@ class Search:
         ]
 
     def _dispatch(self, workers: WorkerPool, limit_s: float) -> Iterator[list[CaseResult]]:
-        """Keep the workers busy. A seed that the executor cancels is submitted again."""
+        """Keep the workers busy, and add their results. A seed that the executor cancels is submitted again."""
         deadline_s = time.monotonic() + limit_s
         ends_at = time.time() + limit_s
         waiting = self.to_run
@@ -190,12 +210,8 @@ class Search:
                     waiting = union(waiting, ranges_of([seed]))
                 else:
                     results.append(receive(future.result()).beside(self.result.set_aside))
-            for event in self.activities.read(workers.events, running.values()):
-                if event.verdict:
-                    self.result.violated = union(self.result.violated, ranges_of([event.seed]))
-                if event.finding:
-                    self.proven.setdefault(event.finding, event)
-                    self.totals.note_found(event.finding)
+                    self._add_result(results[-1], workers)
+            self._read_events(workers, running.values())
             yield results
             left_s = deadline_s - time.monotonic()
             if left_s < self.totals.overhead_s():  # A new case would play hardly a round, and keep the search waiting.

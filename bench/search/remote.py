@@ -4,6 +4,7 @@ import multiprocessing
 import pickle
 import platform
 import tempfile
+import uuid
 from concurrent.futures import wait
 from dataclasses import dataclass, replace
 from pathlib import Path
@@ -56,6 +57,7 @@ class RemoteRunner:
         from distributed import get_worker
 
         assert runner.search is not None
+        attempt = uuid.uuid4().hex  # Not the search's choice, because Dask repeats a lost worker's task by itself.
         with runner.workers() as workers:
             runner = replace(runner, search=replace(runner.search, events=workers.events, position=0))
             future = workers.executor.submit(_run, runner, case, system, self.without)
@@ -63,10 +65,10 @@ class RemoteRunner:
             while True:
                 has_ended = bool(wait([future], POLL_S).done)
                 for event in workers.events[sent:]:
-                    get_worker().log_event(self.topic, pickle.dumps(event))
+                    get_worker().log_event(self.topic, pickle.dumps(event._replace(attempt=attempt)))
                     sent += 1
                 if has_ended:
-                    return future.result()
+                    return replace(future.result(), attempt=attempt)
 
 
 def _run(runner: CaseRunner, case: Case, system: SystemSpec, without: frozenset[str]) -> CaseResult:

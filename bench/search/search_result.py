@@ -12,16 +12,17 @@ from __future__ import annotations
 import hashlib
 import itertools
 import math
+from collections.abc import Iterable
 from dataclasses import replace
 from pathlib import Path
 
 import msgspec
 
-from bench import PROGRAM
 from bench.core.case import PlannedRound
 from bench.core.schedule import Schedule
 from bench.core.verdict import Verdict, worst
 from bench.runs import store
+from bench.search.attempts import Attempt
 from bench.search.case_result import CaseResult
 from bench.search.cases import SearchSpace
 from bench.search.live_shrink import size
@@ -58,7 +59,7 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     unknown: Ranges = ()
     """The seeds that ran without a verdict. A resumed search tries them again."""
     violated: Ranges = ()
-    """The seeds whose case showed a violation while it ran, but was interrupted or ended without a verdict."""
+    """The seeds with an attempt that `Attempt.is_inconclusive`. No later pass removes them."""
     failures: dict[str, CaseResult] = {}
     """The smallest case of each kind of violation."""
     failing_seeds: dict[str, Ranges] = {}
@@ -100,7 +101,8 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         """Why the system has been tested too little to be VALID, or which violation the result lacks, or ""."""
         if self.violated:
             seed, _ = self.violated[0]
-            return f"the case of seed {seed} had a violation, but got no verdict; find its run with: {PROGRAM} runs"
+            problem = f"the case of seed {seed} had a violation that no final check has confirmed"
+            return f"{problem}; search again with --seeds {seed}-{seed} --keep-all"
         if self.kinds:
             return ""
         if self.lacks_verdicts:
@@ -184,6 +186,19 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
                     plays, _ = self.rounds_played.get(ended.round.pair, (0, 0.0))
                     self.rounds_played[ended.round.pair] = (plays + 1, 0.0)
         self._add_seeds(done=seed, unknown=())  # Last, so that Ctrl-C cannot leave a seed done without its violation.
+
+    def with_attempts(self, attempts: Iterable[Attempt]) -> SearchResult:
+        """Return a copy with the violations that the attempts have reported, unless their results replace them."""
+        total = msgspec.structs.replace(self, failures=dict(self.failures), failing_seeds=dict(self.failing_seeds))
+        for attempt in attempts:
+            if attempt.is_inconclusive:
+                total.violated = union(total.violated, ranges_of([attempt.events[0].seed]))
+            for event in attempt.outstanding:
+                failure = CaseResult.of_event(self.space.case_of(event.seed), event, self.set_aside)
+                kind = failure.kind
+                total.failing_seeds[kind] = union(total.failing_seeds.get(kind, ()), ranges_of([event.seed]))
+                total.failures.setdefault(kind, failure)  # A finished case has more evidence.
+        return total
 
     def resumed_from(self, earlier: SearchResult) -> SearchResult:
         """Return the result of an earlier command with the same `id`, for this command's system and options."""

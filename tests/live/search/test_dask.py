@@ -14,6 +14,8 @@ from pathlib import Path
 import psutil
 import pytest
 
+from bench.core.verdict import Verdict
+from bench.ending.ending import EndingMode
 from bench.live.ports import Ports
 from bench.live.waiting import wait_until
 from bench.runs import store
@@ -25,16 +27,40 @@ from bench.search.dask_cluster import dask_workers
 from bench.search.explore import Search
 from bench.search.summary import round_rows
 from bench.systems.spec import SystemSpec
+from faults.host import host
+from faults.processes.proc import DEAD
 from tests.live.clusters import TOYS, find_by_env
 from tests.live.shell import BASE
 from tests.marks import require_tool
+from tests.unit.bench.cases import rounds_of
 from tests.unit.bench.round_engine.test_runner import write_rounds
 from tests.unit.bench.searches import FAILING_SEARCH
 
 require_tool("distributed")
 
-pytestmark = pytest.mark.long
+PANICS_ONCE = '''
+import os
+from pathlib import Path
 
+from bench.api import fault_round
+from bench.core.timeline import Logged
+
+@fault_round(needs=["crash"], place="last")
+def panics_once(cluster, context):
+    """At the first attempt, name the worker, crash a node, and never end."""
+    node = context.divide().followers[0]
+    worker = Path(os.environ["TMPDIR"], "worker")
+    cluster.kill(node)
+    if not worker.exists():
+        worker.write_text(str(os.getppid()))
+        cluster.timeline.record(Logged(cluster.now_s, node, "panic: once", panic="panic: once"))
+        with context.load.paused():
+            cluster.wait_until(lambda: False, "the worker is killed", 120)
+    cluster.wait_for_writes()
+    context.observe("a follower is down")
+'''
+NO_DASHBOARD = "--no-dashboard --dashboard-address 127.0.0.1:0"
+WORKER = f"distributed.cli.dask_worker --host 127.0.0.1 --nthreads 1 --no-nanny {NO_DASHBOARD}"
 
 Start = Callable[[str, Path], subprocess.Popen[str]]
 
@@ -56,24 +82,58 @@ def python(tmp_path: Path) -> Iterator[Start]:
         yield start
 
 
+@pytest.fixture
+def scheduler(python: Start, ports: Ports) -> str:
+    """The address of a scheduler without workers."""
+    address = f"tcp://{ports.first_free(BASE)}"
+    python(f"distributed.cli.dask_scheduler --host {address} {NO_DASHBOARD}", ROOT)
+    return address
+
+
+def test_violation_of_a_lost_worker_counts_although_the_other_worker_passes_its_seed(
+    python: Start, scheduler: str, toxiproxy: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("TOXIPROXY_SERVER", str(toxiproxy))
+    processes = [python(f"{WORKER} {scheduler}", ROOT) for _ in range(2)]
+    own = tmp_path / "rounds.py"
+    own.write_text(PANICS_ONCE)
+    space = SearchSpace().with_rounds([known_rounds(own)["panics_once"]], 3)
+    runner = CaseRunner(tmp_path / "runs", round_file=own, ending=EndingMode.QUICK)
+    search = Search(space, runner, ((0, 0),))
+
+    with dask_workers(scheduler, None, print) as workers:
+        wait_until(lambda: workers.capacity(0) == 2, "both workers", 60)
+        batches = search.run(workers)
+        while not search.found:
+            next(batches)
+        (busy,) = (process for process in processes if process.pid == int((tmp_path / "worker").read_text()))
+        descendants = psutil.Process(busy.pid).children(recursive=True)
+        busy.kill()
+        (retry,) = (result for batch in batches for result in batch)
+
+    assert retry.finding.verdict is Verdict.VALID
+    assert search.result.verdict is Verdict.CRASH
+    case = search.smallest_case("crash (panic: once)")
+    assert [planned.name for planned in rounds_of(case).rounds] == ["panics_once"]
+    wait_until(lambda: all(host.state(child.pid) in DEAD for child in descendants), "the end of the lost cluster")
+
+
+@pytest.mark.long
 def test_search_survives_a_lost_worker_and_skips_one_with_other_sources(
-    python: Start, ports: Ports, tmp_path: Path
+    python: Start, scheduler: str, tmp_path: Path
 ) -> None:
     other = tmp_path / "other"
     for package in SOURCES:
         shutil.copytree(ROOT / package, other / package)
     (other / "node" / "added.py").touch()
-    address = f"tcp://{ports.first_free(BASE)}"
-    local = "--no-dashboard --dashboard-address 127.0.0.1:0"
-    python(f"distributed.cli.dask_scheduler --host {address} {local}", ROOT)
-    worker = f"distributed.cli.dask_worker {address} --host 127.0.0.1 --nthreads 1 --no-nanny {local}"
+    worker = f"{WORKER} {scheduler}"
     first = python(worker, ROOT)
     python(worker, other)
     reports: list[str] = []
     own = write_rounds(tmp_path)
     space = SearchSpace().with_rounds([known_rounds(own)["once"]], 3)
     search = Search(space, CaseRunner(tmp_path / "runs", round_file=own), ((0, 0),))
-    with dask_workers(address, search.runner.jobs, reports.append) as workers:
+    with dask_workers(scheduler, search.runner.jobs, reports.append) as workers:
         wait_until(lambda: workers.capacity(0) and "install the same version" in str(reports), "both workers", 60)
         results = search.run(workers)
         first.send_signal(signal.SIGSTOP)
@@ -84,6 +144,7 @@ def test_search_survives_a_lost_worker_and_skips_one_with_other_sources(
     assert search.result.done == ((0, 0),)
 
 
+@pytest.mark.long
 def test_description_reaches_a_worker_by_content_and_the_failing_run_comes_back(
     toxiproxy: Path, tmp_path: Path, interceptor: None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -107,6 +168,7 @@ def test_description_reaches_a_worker_by_content_and_the_failing_run_comes_back(
     assert run.manifest.file == str(own), "the replay command names this file"
 
 
+@pytest.mark.long
 def test_local_cluster_listens_on_loopback_and_dies_with_the_bench(python: Start, tmp_path: Path) -> None:
     bench = psutil.Process(python(f"bench {FAILING_SEARCH} --dask local --jobs 1", ROOT).pid)
     wait_until(lambda: list(tmp_path.glob("runs/searches/*/*.case.json")), "the first violation", 60)

@@ -169,36 +169,9 @@ def test_a_search_that_is_interrupted_after_a_violation_says_so_and_is_not_valid
     assert "seed 0" in search.result.why_unknown
 
 
-def play_with_proof(search: Search, findings: list[Finding] | None) -> None:
-    """Run the case of seed 0, which reports an INVALID and then ends with these findings, or is interrupted."""
-    future = Future[CaseResult]()
-    if findings:
-        run = Run("case", search.runner.runs / "0", tuple(findings), 1, None, COVERAGE)
-        future.set_result(CaseResult.of(search.space.case_of(0), run))
-    executor = cast("Executor", SimpleNamespace(submit=lambda *_: future))
-    proof = CaseEvent(0, "the checks", Verdict.INVALID, 0.0, finding="stale read")
-    with closing(search.run(WorkerPool(executor, lambda _: 1, events=[proof]))) as batches:
-        next(batches)
-
-
-@pytest.mark.parametrize("findings", [None, [Finding("linearizable", Verdict.UNKNOWN, "the check did not end")]])
-def test_a_proof_outlasts_a_case_without_a_verdict_and_a_later_pass(
-    findings: list[Finding] | None, search: Search
-) -> None:
-    play_with_proof(search, findings)
-    resumed = Search(search.space, search.runner, search.result.seeds, resume=True)
-    assert "seed 0 had a violation" in play(resumed, [[PASSED]] * 10)
-    assert resumed.result.verdict is Verdict.UNKNOWN
-
-
 def test_the_result_names_a_violation_whose_case_another_invalid_has_interrupted(search: Search) -> None:
     search.result.violated = ((1, 1),)
     assert "seed 1 had a violation" in play(search, [[Finding("linearizable", Verdict.INVALID, "a lost write")], None])
-
-
-def test_an_invalid_that_the_final_reads_rename_is_found_once(search: Search) -> None:
-    play_with_proof(search, [Finding("linearizable", Verdict.INVALID, "a lost write")])
-    assert (search.has_stopped, search.found, search.result.violated) == (True, {"stale read"}, ())
 
 
 def test_a_slow_search_is_advised_to_go_on_for_longer(search: Search) -> None:

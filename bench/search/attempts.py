@@ -1,0 +1,47 @@
+"""The violations that cases report while they run.
+
+An attempt is one run of a seed's case. A seed has several if Dask loses a worker, or if a search is resumed. A failure
+may not recur, so only the result of the same attempt can replace a reported violation.
+"""
+
+from dataclasses import dataclass, field
+
+from bench.core.verdict import Verdict
+from bench.round_engine.search_context import CaseEvent
+from bench.search.case_result import CaseResult
+
+
+@dataclass
+class Attempt:
+    """One attempt's events that have a verdict, and its result. On Dask, they can arrive in any order."""
+
+    events: list[CaseEvent] = field(default_factory=list)
+    result: CaseResult | None = None
+
+    @property
+    def outstanding(self) -> list[CaseEvent]:
+        """The events with a proven violation for which the result has no replacement.
+
+        The final checks can rename a violation, so any that is at least as severe replaces it.
+        """
+        if self._has_passed:
+            return []
+        failures = self.result.by_kind() if self.result else []
+        ranks = [failure.finding.verdict.rank for failure in failures if failure.kind not in failure.set_aside]
+        return [
+            event
+            for event in self.events
+            if event.violation and not any(rank <= event.violation.verdict.rank for rank in ranks)
+        ]
+
+    @property
+    def is_inconclusive(self) -> bool:
+        """Whether the final checks contradict a proven violation, or have not decided a suspected one."""
+        proven = {event.verdict for event in self.events if event.violation}
+        if self.result and self.result.is_decided:
+            return self._has_passed and bool(proven)
+        return any(event.verdict not in proven for event in self.events)
+
+    @property
+    def _has_passed(self) -> bool:
+        return self.result is not None and self.result.finding.verdict is Verdict.VALID

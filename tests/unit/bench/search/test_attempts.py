@@ -1,0 +1,148 @@
+"""A violation that a running case has reported belongs to that attempt, whatever happens afterwards."""
+
+import json
+from concurrent.futures import Executor, Future
+from contextlib import closing, nullcontext
+from dataclasses import replace
+from pathlib import Path
+from types import SimpleNamespace
+from typing import cast
+from xml.etree import ElementTree
+
+import pytest
+
+from bench.commands.summary import summary_text
+from bench.core.verdict import Finding, Verdict
+from bench.core.violation import Situation
+from bench.round_engine.search_context import CaseEvent
+from bench.rounds import ROUNDS
+from bench.search.case_result import CaseResult
+from bench.search.case_runner import CaseRunner
+from bench.search.cases import SearchSpace
+from bench.search.explore import Search
+from bench.search.pool import WorkerPool
+from bench.search.search_result import read
+from faults.errors import UserError
+from tests.unit.bench.cases import PASSED
+from tests.unit.bench.searches import SHORT_SEARCH, bench, simulate_clusters
+
+STALE = Finding("linearizable", Verdict.INVALID, "an old value", situation=Situation("stale read"))
+LOST = replace(STALE, situation=Situation("lost write"))
+OUTAGE = Finding("service_recovers", Verdict.OUTAGE, "no write succeeded", situation=Situation("no writes"))
+UNDECIDED = Finding("linearizable", Verdict.UNKNOWN, "the check did not end")
+PROVEN = CaseEvent(0, "the checks", Verdict.INVALID, 0.0, violation=STALE, attempt="first")
+SUSPECTED = CaseEvent(0, "the ending", Verdict.OUTAGE, attempt="first")
+
+
+@pytest.fixture
+def search(tmp_path: Path) -> Search:
+    return Search(SearchSpace().with_rounds([ROUNDS["longer_log"]]), CaseRunner(tmp_path), ((0, 0),))
+
+
+def pool(event: CaseEvent, result: CaseResult | None = None) -> WorkerPool:
+    """Return a worker that reports the event, and then returns the result or never ends."""
+    future = Future[CaseResult]()
+    if result:
+        future.set_result(result)
+    return WorkerPool(cast("Executor", SimpleNamespace(submit=lambda *_: future)), lambda _: 1, [event])
+
+
+def play(search: Search, event: CaseEvent, attempt: str, finding: Finding) -> None:
+    list(search.run(pool(event, CaseResult(search.space.case_of(0), finding, attempt=attempt))))
+
+
+@pytest.fixture(autouse=True)
+def no_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("bench.search.explore.POLL_S", 0)
+
+
+@pytest.mark.parametrize(
+    ("attempt", "finding", "kinds"),
+    [
+        ("retry", PASSED, ["stale read"]),
+        ("retry", LOST, ["lost write", "stale read"]),
+        ("first", UNDECIDED, ["stale read"]),
+        ("first", OUTAGE, ["stale read", "no writes"]),
+        ("first", LOST, ["lost write"]),
+    ],
+)
+def test_only_an_equally_severe_result_of_its_attempt_replaces_a_violation(
+    search: Search, attempt: str, finding: Finding, kinds: list[str]
+) -> None:
+    play(search, PROVEN, attempt, finding)
+    assert search.result.kinds == kinds
+
+
+def test_the_summary_explains_a_violation_whose_seed_has_passed(search: Search) -> None:
+    play(search, PROVEN, "retry", PASSED)
+    assert "1 attempt with a violation on a lost worker" in summary_text(search, seconds=1)
+
+
+def test_an_invalid_that_the_final_reads_rename_is_found_once(search: Search) -> None:
+    play(search, PROVEN, "first", LOST)
+    assert search.found == {"stale read"}
+
+
+@pytest.mark.parametrize(("event", "attempt"), [(SUSPECTED, "retry"), (PROVEN, "first")])
+def test_a_pass_after_an_unconfirmed_violation_is_unknown(search: Search, event: CaseEvent, attempt: str) -> None:
+    play(search, event, attempt, PASSED)
+    assert search.result.verdict is Verdict.UNKNOWN
+    assert "seed 0 had a violation" in search.result.why_unknown
+
+
+def test_a_pass_clears_the_suspicion_of_its_own_attempt(search: Search) -> None:
+    play(search, SUSPECTED, "first", PASSED)
+    assert not search.result.violated
+
+
+def test_a_violation_is_stored_before_it_can_be_printed(search: Search, tmp_path: Path) -> None:
+    with closing(search.run(pool(PROVEN))) as batches:
+        next(batches)
+        assert read(search.result.file(tmp_path)).verdict is Verdict.INVALID
+
+
+@pytest.mark.parametrize(
+    ("error", "status"),
+    [
+        pytest.param(KeyboardInterrupt(), 130, id="Ctrl-C"),
+        pytest.param(UserError("lost the scheduler"), 1, id="an error"),
+        pytest.param(None, 1, id="no worker until the time limit"),
+    ],
+)
+def test_a_violation_outlasts_the_end_of_its_search_and_a_resumed_pass(
+    error: BaseException | None, status: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def capacity(running: int) -> int:
+        if running and error:
+            raise error
+        return 0 if running else 1
+
+    monkeypatch.setattr(CaseRunner, "workers", lambda _: nullcontext(replace(pool(PROVEN), capacity=capacity)))
+    junit = tmp_path / "junit.xml"
+    command = f"{SHORT_SEARCH} --seeds 1 --for 1ms --no-shrink --keep-going --json --junit {junit}"
+    ended = bench(tmp_path, command)
+    assert ended.exit_code == status, ended.output
+    assert Path(json.loads(ended.stdout)["violation"]["file"]).exists()
+    assert ElementTree.parse(junit).find(".//testcase[@name='stale read']/failure") is not None
+
+    simulate_clusters(monkeypatch)
+    resumed = bench(tmp_path, f"{command} --resume")
+    assert "resuming search" in resumed.stderr
+    assert json.loads(resumed.stdout)["summary"]["cases"] == {"VALID": 1}
+    assert resumed.exit_code == 1
+
+
+def test_the_case_of_a_worker_that_died_replays_its_violation(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def die(*_: object) -> None:
+        raise UserError("a worker process died")
+
+    simulate_clusters(monkeypatch)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(CaseResult, "of", die)
+        ended = bench(
+            tmp_path, "explore --nodes 3 --seeds 1 --flaw ack_on_append --rounds longer_log --black-box --json"
+        )
+    assert "a worker process died" in ended.stderr
+    assert ended.exit_code == 1
+    replayed = bench(tmp_path, f"replay --black-box {json.loads(ended.stdout)['violation']['file']}")
+    assert replayed.exit_code == 1, replayed.output
