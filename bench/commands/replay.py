@@ -70,7 +70,7 @@ def replay_command(options: CaseOptions, source: str, wants_json: bool, junit: P
     CASE is a file; RUN is an ID from `runs`, a run's folder, or `last`. A simulated run is deterministic. A live run
     skips and lists the faults that it does not support. A case of your own system needs --system.
 
-    A case from a live search stores its violation. It is tried until that shows, or until it can count as gone. The
+    A case from a search stores its violation. It is tried until that shows, or until it can count as gone. The
     exit status is then that of the violation, or 0. It is 125 if the fix is untested or another violation has shown.
 
     BUG is a name from `list --bugs`. A seeded bug runs on the bundled node, unless it needs the fuzzer's invariants.

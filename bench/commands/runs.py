@@ -68,7 +68,7 @@ def runs_command(as_json: bool, keep: int | None) -> None:
     type=click.Path(path_type=Path, file_okay=False),
     help="Write a bug report for a maintainer into this folder.",
 )
-@click.option("--as-test", is_flag=True, help="Print a finding of a live search, or a run of `up`, as a pytest file.")
+@click.option("--as-test", is_flag=True, help="Print a finding of a search, or a run of `up`, as a pytest file.")
 def show_command(name: str, in_browser: bool, svg: Path | None, folder: Path | None, as_test: bool) -> None:
     """Show a run's findings, its timeline and the end of its log.
 

@@ -25,14 +25,14 @@ LENGTH_S = 6.0
 ELECTION_S = 1.5
 """The failover time for which the patterns are written."""
 LIVE_FAULTS = 3
-"""The faults that are drawn besides, of the kinds that the simulator's schedules lack."""
+"""The faults that are drawn besides, of the kinds that the fuzzer's schedules lack."""
 
 
 @fault_round(weight=4, nodes=2, needs_writes=False)
 def random_schedule(cluster: Cluster, context: RoundContext) -> None:
     """Inject overlapping faults at random times.
 
-    The faults come from one of the simulator's schedules, stretched to this system's speed. Three faults of real
+    The faults come from a schedule of the node's fuzzer, stretched to this system's speed. Three faults of real
     processes are added, such as a power loss or a jump of the clock.
     """
     schedule = draw_schedule(context.rng, len(cluster.nodes))

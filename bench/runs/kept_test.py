@@ -1,4 +1,4 @@
-"""The pytest file that repeats a run: one by hand, or a finding of a live search (docs/guides/fixing.md)."""
+"""The pytest file that repeats a run: one by hand, or a finding of a search (docs/guides/fixing.md)."""
 
 from collections.abc import Sequence
 from pathlib import Path

@@ -1,4 +1,4 @@
-"""The order in which a live search plays its rounds: breadth first, and then each for its share of the time.
+"""The order in which a search plays its rounds: breadth first, and then each for its share of the time.
 
 Every family of rounds plays plainly first. After that most plays get a circumstance that the round has not had yet.
 

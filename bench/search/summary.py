@@ -1,4 +1,4 @@
-"""What a live search has tested, and what it has not."""
+"""What a search has tested, and what it has not."""
 
 from collections.abc import Iterator
 from functools import cache
