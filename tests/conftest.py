@@ -21,6 +21,8 @@ from faults.host import host
 from faults.install.download import find_server
 
 MAX_WORKERS = 8
+TIMEOUT_S = 120
+"""Not in tox.ini, where it would also limit the built-in scenarios and the findings on slow systems."""
 TESTS = Path(__file__).parent
 FIRST_NAMES = ("three_nodes", "kill_leader", "split_brain", "latency")
 FIRST_FILES = [TESTS / f"integration/test_{name}.py" for name in FIRST_NAMES]
@@ -47,6 +49,8 @@ def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
 
     More workers gain nothing, because each cluster then runs for longer, and its heartbeats and polls take CPU time.
     """
+    if config.getoption("pyargs"):  # The built-in scenarios, whose system may need the whole machine.
+        return 0
     per_core = 1 if all("tests/unit" in argument for argument in config.args) else 2
     return min(MAX_WORKERS, math.ceil(host.cores() * per_core))
 
@@ -63,6 +67,10 @@ def pytest_make_collect_report(collector: pytest.Collector) -> Generator[None, o
 
 
 def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+    if config.getoption("timeout", None) is None:
+        for item in items:
+            if item.path.is_relative_to(TESTS) and not item.get_closest_marker("timeout"):
+                item.add_marker(pytest.mark.timeout(TIMEOUT_S))
     if not config.getoption("--long"):
         config.hook.pytest_deselected(items=[item for item in items if item.get_closest_marker("long")])
         items[:] = [item for item in items if not item.get_closest_marker("long")]

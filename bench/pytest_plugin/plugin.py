@@ -100,13 +100,16 @@ def _has_options(config: pytest.Config) -> bool:
 
 
 def _load(config: pytest.Config) -> Options:
-    """Return the options. Raises pytest.UsageError if one is wrong, or if the bench cannot be imported."""
+    """Enable time limits and return the options. Raises pytest.UsageError for a wrong option or a hidden bench."""
     if message := conflict():
         raise pytest.UsageError(message)
     from bench.pytest_plugin.options import OPTIONS, read
+    from bench.pytest_plugin.time_limits import TIME_LIMITS, TimeLimits
 
     if OPTIONS not in config.stash:
         config.stash[OPTIONS] = read(config)
+        config.stash[TIME_LIMITS] = TimeLimits(lambda item: [run.limit_s for run in _runs_of(item)])
+        config.pluginmanager.register(config.stash[TIME_LIMITS])
     return config.stash[OPTIONS]
 
 
@@ -171,6 +174,7 @@ def _start(
     request: pytest.FixtureRequest, exits: ExitStack, system: str | Path, seed: int, /, *nodes: int, **overrides: Any
 ) -> Cluster:
     from bench.pytest_plugin.runs import ClusterRun, as_test_outcome
+    from bench.pytest_plugin.time_limits import TIME_LIMITS
 
     arguments = _marked(request, system, seed, *nodes, **overrides)
     with as_test_outcome():
@@ -178,6 +182,7 @@ def _start(
     runs = request.node.stash.setdefault(RUNS, [])
     runs.append(run)
     exits.callback(runs.remove, run)
+    request.config.stash[TIME_LIMITS].start()
     return run.cluster
 
 

@@ -3,7 +3,6 @@
 import contextlib
 import warnings
 from collections.abc import Iterator, Sequence
-from functools import partial
 from pathlib import Path
 from typing import Any, Self
 
@@ -18,6 +17,7 @@ from bench.core.errors import UnsupportedError
 from bench.core.verdict import Check, Finding, Verdict
 from bench.pytest_plugin import reporting
 from bench.pytest_plugin.options import NO_FLAW, OPTIONS
+from bench.pytest_plugin.time_limits import TIME_LIMITS
 from bench.report.writer import try_write_report
 from bench.runs import store
 from bench.runs.manifest import RunKind
@@ -97,6 +97,7 @@ class ClusterRun:
 
     def __init__(self, owner: pytest.Item | pytest.Module, *, skip_untested: bool = False, **marker: Any) -> None:
         self._spec = spec_of_marker(owner, **marker)
+        self.limit_s = self._spec.limit_s
         self._config = owner.config
         self._options = owner.config.stash[OPTIONS]
         self._is_shared = isinstance(owner, pytest.Module)
@@ -201,7 +202,11 @@ class ClusterRun:
 
 
 def keeper_of(config: pytest.Config) -> Keeper:
-    return Keeper(partial(_uncaptured, config))
+    def pause() -> contextlib.AbstractContextManager[None]:
+        config.stash[TIME_LIMITS].cancel()
+        return _uncaptured(config)
+
+    return Keeper(pause)
 
 
 def exit_if_terminated(keeper: Keeper | None, run: Run) -> None:

@@ -9,6 +9,7 @@ import traceback
 from pathlib import Path
 
 from bench.core.errors import UnsupportedError, WaitTimeoutError
+from bench.user_code.timeouts import TimeLimitError
 from faults.errors import UserError
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -108,7 +109,7 @@ def drop_own_frames(error: BaseException) -> None:
         if _is_user_file(entry.tb_frame.f_code.co_filename):
             last_user_entry = entry
         entry = entry.tb_next
-    if last_user_entry is not None and isinstance(error, UserError):
+    if last_user_entry is not None and isinstance(error, UserError | TimeLimitError):
         last_user_entry.tb_next = None
 
 

@@ -22,6 +22,13 @@ def test_it(cluster):
     cluster.pause("n1")
     os.kill(os.getpid(), signal.SIGKILL)
 """
+HANGS = """
+import threading
+import bench.runs.specs
+bench.runs.specs.LIMIT_S = 1
+def test_it(cluster):
+    threading.Event().wait()
+"""
 PATCHES = """
 import os, tempfile
 def test_it(monkeypatch, cluster_factory):
@@ -107,6 +114,10 @@ def test_an_installed_copy_is_complete_and_works_in_any_folder(tmp_path: Path) -
     write_files("README.md", tmp_path)
     assert "1 passed" in run(tmp_path, site, "-m", "pytest", "test_partition.py").stdout
     assert "3 passed" in run(tmp_path, site, "-m", "pytest", "--pyargs", "bench.scenarios.test_basics").stdout
+    (tmp_path / "test_hangs.py").write_text(HANGS)
+    output = run(tmp_path, site, "-m", "pytest", "-p", "no:timeout", "test_hangs.py").stdout
+    assert "the test did not finish within 1 s" in output
+    wait_until(lambda: not find_by_env("BENCH_RUNS", str(tmp_path / "runs")), "all processes are gone")
     for name in PACKAGES:
         (tmp_path / f"{name}.py").write_text("raise SystemExit('the user has a module of this name')")
     for path in (site, f"{tmp_path}:{site}"):

@@ -26,6 +26,12 @@ PYTEST = ("pytest", "-p", "bench.pytest_plugin")
 CONTENT = """
 import time
 
+def test_hangs(cluster_factory, monkeypatch):
+    monkeypatch.setattr("bench.runs.specs.LIMIT_S", 1)
+    cluster = cluster_factory()
+    with cluster.run_clients(), cluster.network.isolated(cluster.wait_for_leader()):
+        time.sleep(600)
+
 def test_leaves_clients(cluster):
     cluster.start_clients()
     cluster.wait_for_writes(30)
@@ -153,6 +159,7 @@ def test_signal_stops_kept_cluster_and_stores_run(kept: Kept, number: str, statu
 @pytest.mark.parametrize(
     ("name", "status", "text"),
     [
+        ("hangs", 1, "the test did not finish within 1 s"),
         ("leaves_clients", 0, "1 passed"),
     ],
 )

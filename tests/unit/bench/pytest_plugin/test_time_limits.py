@@ -1,0 +1,67 @@
+"""The time limit of tests with a cluster, which is shortened here."""
+
+import pytest
+
+import bench.pytest_plugin.runs  # noqa: F401  Pytester unloads the modules that a session imports.
+
+PREAMBLE = """
+import threading, unittest, pytest
+
+def hang():
+    threading.Event().wait()
+
+def is_limited():
+    return any(thread.name == "time limit" for thread in threading.enumerate())
+"""
+HANGING = {
+    "cluster": "def test_it(cluster): hang()",
+    "shared": "def test_it(shared_cluster): hang()",
+    "factory": "def test_it(cluster_factory): cluster_factory(); hang()",
+    "fixture": "@pytest.fixture\ndef mine(cluster): hang()\ndef test_it(mine): pass",
+    "unittest": "@pytest.mark.usefixtures('cluster')\nclass TestIt(unittest.TestCase):\n  def test_it(self): hang()",
+    "swallowed": "def test_it(cluster):\n  try: hang()\n  except BaseException: pass",
+}
+UNLIMITED = "def test_it(cluster): assert not is_limited()"
+
+
+@pytest.fixture(autouse=True)
+def isolated(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
+    monkeypatch.setenv("GITHUB_STEP_SUMMARY", "")
+    monkeypatch.delenv("BENCH_RUNS", raising=False)
+
+
+def run(pytester: pytest.Pytester, tests: str, *options: str) -> pytest.RunResult:
+    pytester.makepyfile(test_it=PREAMBLE + tests)
+    return pytester.runpytest("-p", "bench.pytest_plugin", "--cluster-world=simulated", *options)
+
+
+@pytest.mark.parametrize("name", HANGING)
+def test_a_hang_fails_after_the_limit_times_the_patience_and_the_next_test_runs(
+    name: str, pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("bench.runs.specs.LIMIT_S", 0.1)
+    result = run(pytester, HANGING[name] + "\ndef test_next(): assert not is_limited()", "--cluster-patience=2")
+    assert result.ret == pytest.ExitCode.TESTS_FAILED
+    assert result.parseoutcomes()["passed"] == 1
+    result.stdout.fnmatch_lines(["*the test did not finish within 0.2 s*"])
+
+
+@pytest.mark.parametrize(
+    ("marker", "option"), [("@pytest.mark.timeout(0)\n", "-v"), ("", "--timeout=0"), ("", "--override-ini=timeout=0")]
+)
+def test_a_value_for_pytest_timeout_replaces_the_limit(marker: str, option: str, pytester: pytest.Pytester) -> None:
+    run(pytester, marker + UNLIMITED, "-p", "pytest_timeout", option).assert_outcomes(passed=1)
+
+
+def test_pytest_timeout_without_a_value_leaves_the_limit(pytester: pytest.Pytester) -> None:
+    run(pytester, "def test_it(cluster): assert is_limited()", "-p", "pytest_timeout").assert_outcomes(passed=1)
+
+
+def test_the_debugger_cancels_the_limit(pytester: pytest.Pytester) -> None:
+    test = """
+def test_it(cluster, pytestconfig):
+    pytestconfig.hook.pytest_enter_pdb(config=pytestconfig, pdb=None)
+    assert not is_limited()
+"""
+    run(pytester, test).assert_outcomes(passed=1)
