@@ -161,7 +161,7 @@ def _prepare(
     promised = faults + CHECKSUM_ROUNDS if system.definition.checksummed_files else faults
     excluded = [name for name in CIRCUMSTANCES if f"-{name}" in names]
     names = [name for name in names if not (name.startswith("-") and name[1:] in excluded)]
-    space = space.with_rounds(select_rounds(names, known_rounds(runner.round_file), promised), nodes, excluded)
+    space = space.with_rounds(select_rounds(names, known_rounds(runner.round_file), promised), nodes, excluded, names)
     return space, runner
 
 

@@ -55,11 +55,16 @@ class SearchSpace(NamedTuple):
     """The fields of `NodeSettings` that affect the system."""
 
     def with_rounds(
-        self, rounds: Iterable[Round], nodes: int | None = None, excluded: Collection[str] = ()
+        self,
+        rounds: Iterable[Round],
+        nodes: int | None = None,
+        excluded: Collection[str] = (),
+        named: Collection[str] = (),
     ) -> SearchSpace:
         """Return the cases with the rounds and circumstances that the system supports here. Raises UserError.
 
-        The circumstances that are `excluded` are left out too.
+        The circumstances that are `excluded` are left out too. A round or a family that the user has `named` plays
+        even if the description lists it as unsupported.
         """
         system = self.system.definition
         without = unsupported_here(self.system)
@@ -72,7 +77,9 @@ class SearchSpace(NamedTuple):
         supported = [
             RoundSpec(round_.name, round_.weight or 1, round_.place, round_.minimum, round_.needs)
             for round_ in rounds
-            if not (system.why_unsupported(round_.name) or system.why_unsupported(round_.family))
+            if round_.name in named
+            or round_.family in named
+            or not (system.why_unsupported(round_.name) or system.why_unsupported(round_.family))
         ]
         sizes = [nodes or len(system.roles) or max(size, system.nodes) for size in SIZES]
         playable = fitting(supported, max(sizes), without | self.left_out)

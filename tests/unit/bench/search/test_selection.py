@@ -290,3 +290,13 @@ def test_a_search_returns_to_one_cluster_for_each_core_as_soon_as_an_overload_is
 def test_files_are_damaged_only_if_the_system_promises_to_notice() -> None:
     added = {it.family for it in select_rounds([], ROUNDS, ["damaged_files"]) if it.name not in DEFAULT}
     assert added == {"damaged_file"}
+
+
+def test_every_round_plays_alone_if_it_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
+    """That includes the rounds of weight 0, and forgotten_connections, which etcd's description leaves out."""
+    monkeypatch.setattr("bench.search.cases.unsupported_here", lambda _: frozenset())
+    etcd = SearchSpace(system=SystemSpec.parse("etcd"))
+    for name in ROUNDS:
+        space = etcd.with_rounds(select_rounds([name], ROUNDS), named=[name])
+        order = Order(space.rounds)(rounds_of(space.case_of(0)), 0, lambda: False, dict)
+        assert [planned.name for planned in order] == [name]
