@@ -12,7 +12,7 @@ from bench.search.case_result import CaseResult
 
 
 @dataclass
-class Attempt:
+class CaseAttempt:
     """One attempt's events that have a verdict, and its result. On Dask, they can arrive in any order."""
 
     events: list[CaseEvent] = field(default_factory=list)

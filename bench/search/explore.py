@@ -14,7 +14,7 @@ from bench.core.verdict import Verdict
 from bench.round_engine.search_context import CaseEvent, SearchContext
 from bench.runs import case_file
 from bench.runs.manifest import code_digest
-from bench.search.attempts import Attempt
+from bench.search.attempts import CaseAttempt
 from bench.search.case_result import CaseResult, RunCase
 from bench.search.case_runner import CaseRunner
 from bench.search.cases import SearchSpace
@@ -82,7 +82,7 @@ class Search:
         self.totals = Totals()
         self.proven: dict[str, CaseEvent] = {}
         """The violations that running cases have reported, by name. Their results may come minutes later."""
-        self._attempts = defaultdict[tuple[int, str], Attempt](Attempt)
+        self._attempts = defaultdict[tuple[int, str], CaseAttempt](CaseAttempt)
         """The attempts by their seed and ID."""
         self.replay_commands: dict[str, str] = {}
         """The command for each kind of violation whose smallest case is saved beside a run."""

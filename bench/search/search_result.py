@@ -22,7 +22,7 @@ from bench.core.case import PlannedRound
 from bench.core.schedule import Schedule
 from bench.core.verdict import Verdict, worst
 from bench.runs import store
-from bench.search.attempts import Attempt
+from bench.search.attempts import CaseAttempt
 from bench.search.case_result import CaseResult
 from bench.search.cases import SearchSpace
 from bench.search.live_shrink import size
@@ -59,7 +59,7 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     unknown: Ranges = ()
     """The seeds that ran without a verdict. A resumed search tries them again."""
     violated: Ranges = ()
-    """The seeds with an attempt that `Attempt.is_inconclusive`. No later pass removes them."""
+    """The seeds with an attempt that `CaseAttempt.is_inconclusive`. No later pass removes them."""
     failures: dict[str, CaseResult] = {}
     """The smallest case of each kind of violation."""
     failing_seeds: dict[str, Ranges] = {}
@@ -187,7 +187,7 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
                     self.rounds_played[ended.round.pair] = (plays + 1, 0.0)
         self._add_seeds(done=seed, unknown=())  # Last, so that Ctrl-C cannot leave a seed done without its violation.
 
-    def with_attempts(self, attempts: Iterable[Attempt]) -> SearchResult:
+    def with_attempts(self, attempts: Iterable[CaseAttempt]) -> SearchResult:
         """Return a copy with the violations that the attempts have reported, unless their results replace them."""
         total = msgspec.structs.replace(self, failures=dict(self.failures), failing_seeds=dict(self.failing_seeds))
         for attempt in attempts:
