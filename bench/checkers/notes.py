@@ -135,7 +135,7 @@ def with_consequences(findings: Sequence[Finding], evidence: Evidence) -> list[F
     linked = []
     for finding in findings:
         if finding is cause:
-            linked.append(replace(cause, notes=(f"with all faults healed, {stall.reason}", *cause.notes)))
+            linked.append(replace(cause, notes=(*cause.notes, f"with all faults healed, {stall.reason}")))
         elif finding is stall:
             linked.append(replace(stall, is_secondary=True))
         else:

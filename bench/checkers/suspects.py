@@ -14,7 +14,7 @@ from bench.analysis.periods import LATE_PROOF_S, Period, cluster_fault_periods, 
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation
 from bench.core.timeline import FaultBegan, FaultEnded, Record, Started, Status, Triggered, UnsyncedDataLost
-from bench.core.verdict import Anomaly, Finding, Verdict
+from bench.core.verdict import Anomaly, Finding, Verdict, situation
 from bench.core.violation import Situation
 from faults.kinds import (
     ClockJump,
@@ -146,9 +146,9 @@ def situation_of(finding: Finding, evidence: Evidence, since_s: float, at_s: flo
     """Return the situation of a violation whose cause lies between these times."""
     if finding.verdict is Verdict.CRASH:  # Its message says more than any fault.
         return Situation(f"crash ({finding.rule})" if finding.rule else finding.check)
+    known = situation(finding)
     if finding.verdict is Verdict.FAILED:
-        return Situation(str(finding.fingerprint))
-    known = finding.situation or Situation(str(finding.anomaly or finding.fingerprint))
+        return known
     cited = cited_operations(finding, evidence) if finding.anomaly in OLD_READS else []
     place = _place_of(cited[-1], evidence) if cited else known.place
     periods = with_lasting_strands(cluster_fault_periods(evidence))

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 import click
 
 from bench import PROGRAM
-from bench.core.verdict import Verdict
+from bench.core.verdict import Verdict, situation
 from bench.report import terminal
 from bench.runs.checking import OUTCOME
 from bench.runs.runner import Run
@@ -66,7 +66,7 @@ def writing_junit(file: Path | None, command: str, cases: Callable[[], Iterable[
 def as_json(run: Run) -> dict[str, Any]:
     return {
         "verdict": run.verdict,
-        "fingerprint": str(run.decisive.fingerprint) if run.verdict.is_violation else None,
+        "situation": str(situation(run.decisive)) if run.verdict.is_violation else None,
         "seconds": round(run.seconds, 3),
         "digest": run.digest,
         "folder": str(run.folder),

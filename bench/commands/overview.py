@@ -34,7 +34,7 @@ def print_overview(out: Console, result: SearchResult, round_file: Path | None =
 def overview_as_json(result: SearchResult) -> dict[str, object]:
     violations = [
         {
-            **result.failures[kind].finding.fingerprint._asdict(),
+            "check": result.failures[kind].finding.check,
             "name": kind,
             "seeds": result.failing_seeds[kind],
             "file": str(result.case_file(runs_path(), kind)),

@@ -31,7 +31,6 @@ from bench.commands.progress import showing
 from bench.core.case import Case, Rounds
 from bench.core.steps import Steps
 from bench.core.verdict import Finding, Verdict, Visibility, worst
-from bench.report import terminal
 from bench.report.brief import brief, notable
 from bench.report.run_view import view_of
 from bench.runs import case_file
@@ -292,7 +291,7 @@ def print_case_result(out: Console, result: CaseResult) -> None:
     assert run is not None
     played = run.as_played(result.case).body.size
     if result.violation:
-        played += f": {terminal.kind_of(result.finding)}"
+        played += f": {result.kind}"
     elif run.verdict is not Verdict.VALID:
         played += f": {result.finding.reason}"
     print_lines(out, f"{run.verdict:8}{run.seconds:5.1f} s  {run.folder.name}  {played}")

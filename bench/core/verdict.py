@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable
+from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from typing import Any, NamedTuple
@@ -93,17 +93,6 @@ class Anomaly(StrEnum):
     DECREASING_TERM = "term went back"
 
 
-class Fingerprint(NamedTuple):
-    """The identity of a kind of violation, independent of nodes and times."""
-
-    check: str
-    rule: str = ""
-    """The violated rule, if the check has several, or else the anomaly."""
-
-    def __str__(self) -> str:
-        return f"{self.check} ({self.rule})" if self.rule else self.check
-
-
 class Cited(NamedTuple):
     """A reference from a finding to an operation of the history."""
 
@@ -183,7 +172,7 @@ class Finding:
     cycle: tuple[Edge, ...] = field(default=(), compare=False)
     """The dependencies that contradict each other; the HTML page draws them."""
     situation: Situation | None = field(default=None, compare=False)
-    """The identity by which live runs recognise a violation again. The bench sets it."""
+    """The identity by which runs recognise a violation again. The bench sets it."""
 
     def __post_init__(self) -> None:
         convert_fields(self)
@@ -205,10 +194,11 @@ class Finding:
             objects=operations[-1].request.objects if operations else (),
         )
 
-    @property
-    def fingerprint(self) -> Fingerprint:
-        """The kind of the violation: its check, and its rule or anomaly. The simulator's search groups by it."""
-        return Fingerprint(self.check, self.rule or str(self.anomaly or ""))
+
+def situation(finding: Finding) -> Situation:
+    """Return the identity of a violation. Without notes, that is its anomaly, or its check and rule."""
+    check = f"{finding.check} ({finding.rule})" if finding.rule else finding.check
+    return finding.situation or Situation(str(finding.anomaly or check))
 
 
 def passed(check: str, examined: int, reason: str, why_not_tested: str) -> Finding:
@@ -240,16 +230,21 @@ def first_violation(findings: Iterable[Finding]) -> Finding | None:
     return next((finding for finding in by_precedence(findings) if finding.verdict.is_violation), None)
 
 
-def distinct_violations(findings: Iterable[Finding]) -> list[Finding]:
-    """Return the first violation of each kind. All proofs count as one, because one bug often fails several checks."""
-    violations = [finding for finding in by_precedence(findings) if finding.verdict.is_violation]
-    first_of_kind: dict[Fingerprint | None, Finding] = {}
-    for violation in violations:
-        if violation.is_secondary and first_of_kind:
-            continue
-        kind = None if violation.verdict is Verdict.INVALID else violation.fingerprint
-        first_of_kind.setdefault(kind, violation)
-    return list(first_of_kind.values())
+def distinct_violations(findings: Iterable[Finding], set_aside: Collection[str] = ()) -> list[Finding]:
+    """Return the first violation of each situation.
+
+    All proofs count as one, because one bug often fails several checks. A proof that is `set_aside` hides no other.
+    """
+    first: dict[str, Finding] = {}
+    has_proof = False
+    for finding in by_precedence(findings):
+        is_proof = finding.verdict is Verdict.INVALID
+        is_explained = (finding.is_secondary and first) or (is_proof and has_proof)
+        if finding.verdict.is_violation and not is_explained:
+            name = str(situation(finding))
+            first.setdefault(name, finding)
+            has_proof |= is_proof and name not in set_aside
+    return list(first.values())
 
 
 def worst(verdicts: Iterable[Verdict]) -> Verdict:

@@ -1,4 +1,4 @@
-"""The identity of a violation across live runs, and the violation for which a case was kept."""
+"""The identity of a violation across runs, and the violation for which a case was kept."""
 
 from typing import Annotated, Literal, NamedTuple
 

@@ -9,7 +9,7 @@ from dataclasses import replace
 
 from bench.analysis.periods import round_of, shows_in_ending
 from bench.core.timeline import RoundEnded
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import Finding, Verdict, situation
 from bench.report import terminal
 from bench.report.causes import Explanation
 from bench.report.explain import explain_stored_run
@@ -70,7 +70,7 @@ def _explanation(view: RunView, findings: Sequence[Finding]) -> Explanation | No
     """Return the explanation of one of these findings, if the run has a violation."""
     if view.explanation is None:
         return None
-    if view.explanation.finding.fingerprint in [finding.fingerprint for finding in findings]:
+    if situation(view.explanation.finding) in map(situation, findings):
         return view.explanation
     return explain_stored_run(view.evidence, view.run.manifest, findings[0])
 
@@ -79,7 +79,7 @@ def _with_few_details(finding: Finding, view: RunView, explanation: Explanation)
     """Drop the details that the events repeat, and cut the others. A failed assertion keeps its source and values."""
     if finding.verdict is Verdict.FAILED or not finding.verdict.is_violation:
         return finding
-    if finding.fingerprint == explanation.finding.fingerprint and finding.detected_by is not None:
+    if situation(finding) == situation(explanation.finding) and finding.detected_by is not None:
         cites_operations = bool(finding.operations) and finding.since_s is None
         has_traces = not terminal.system_of(view.run.manifest)
         if cites_operations or (has_traces and finding.verdict is not Verdict.CRASH):

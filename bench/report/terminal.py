@@ -196,11 +196,6 @@ def findings(items: Iterable[Finding], evidence: Evidence | None = None, system:
     return lines
 
 
-def kind_of(finding: Finding) -> str:
-    """Return a short name for a violation, for a line that precedes its headline."""
-    return str(finding.anomaly or finding.fingerprint)
-
-
 def _without_repeats(items: Iterable[Finding], system: str) -> list[Finding]:
     """Keep one violation for each reason if a `system` is named in place of the checks, since they read the same."""
     distinct: dict[str | int, Finding] = {}

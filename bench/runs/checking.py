@@ -96,9 +96,9 @@ def check_all(checks: Iterable[AnyCheck], evidence: Evidence, run: RunCheck | No
         *without_data,
         *_findings_of(not_tested, evidence, run),
     ]
-    linked = with_consequences(findings, evidence)
-    noted = [unless_client_error(with_notes(finding, evidence), evidence) for finding in linked]
-    return tuple(with_clues(noted))
+    noted = [with_notes(finding, evidence) for finding in findings]
+    linked = [unless_client_error(finding, evidence) for finding in with_consequences(noted, evidence)]
+    return tuple(with_clues(linked))
 
 
 def is_suspicious_since(checks: Iterable[AnyCheck], evidence: Evidence, since_s: float) -> bool:

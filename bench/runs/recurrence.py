@@ -2,7 +2,7 @@
 
 import math
 from collections import Counter
-from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 from enum import StrEnum
 from typing import Any
 
@@ -12,8 +12,8 @@ from bench.analysis.periods import likely_round
 from bench.checkers.fault_coverage import some_fault_hit
 from bench.core.case import Case, Rounds
 from bench.core.coverage import Coverage, RoundResult
-from bench.core.verdict import Anomaly, Finding, Verdict, by_precedence
-from bench.core.violation import KeptViolation, Situation
+from bench.core.verdict import Anomaly, Finding, Verdict, by_precedence, distinct_violations, situation
+from bench.core.violation import KeptViolation
 from bench.runs.checking import OUTCOME
 from bench.runs.runner import Run
 from bench.runs.specs import LEFT_OUT
@@ -31,11 +31,6 @@ class Answer(StrEnum):
     UNTESTED = "is untested"
     UNMEASURED = "did not show"
     """The case has no rate, so no number of tries would prove anything."""
-
-
-def situation(finding: Finding) -> Situation:
-    """Return a violation's situation. That of a finding without notes has only its symptom."""
-    return finding.situation or Situation(str(finding.anomaly or finding.fingerprint))
 
 
 def kept_violation(finding: Finding, coverage: Coverage, set_aside: Collection[str] = ()) -> KeptViolation:
@@ -129,19 +124,6 @@ def why_not_tested(run: Run, round_name: str, *, needs_state: bool = True) -> st
     return ""
 
 
-def distinct_situations(findings: Iterable[Finding], set_aside: Collection[str] = ()) -> list[Finding]:
-    """Return the first violation of each situation. All proofs count as one, except those that are `set_aside`."""
-    first: dict[str, Finding] = {}
-    has_proof = False
-    for finding in by_precedence(findings):
-        is_proof = finding.verdict is Verdict.INVALID
-        if finding.verdict.is_violation and not (finding.is_secondary and first) and not (is_proof and has_proof):
-            name = str(situation(finding))
-            first.setdefault(name, finding)
-            has_proof |= is_proof and name not in set_aside
-    return list(first.values())
-
-
 class Recurrence:
     """The tries of a case that was kept for `violation`. The findings that are `set_aside` do not change the status."""
 
@@ -175,7 +157,7 @@ class Recurrence:
         names = Counter[str]()
         for run in self.runs:
             if run not in self.failed:
-                violations = [str(situation(finding)) for finding in distinct_situations(run.findings, self._set_aside)]
+                violations = [str(situation(finding)) for finding in distinct_violations(run.findings, self._set_aside)]
                 names.update(violations)
                 if set(violations) <= set(self._set_aside):
                     names.update({f"UNKNOWN {finding.check}" for finding in run.findings if finding.is_amiss})
@@ -191,7 +173,7 @@ class Recurrence:
             return ""
         if run.verdict is Verdict.INVALID:
             return f"it ended at another violation, {situation(run.decisive)}"
-        for other in distinct_situations(run.findings):
+        for other in distinct_violations(run.findings):
             if other.verdict is Verdict.CRASH or other.verdict == kept.verdict:
                 return f"another violation may have hidden it, {situation(other)}"
         return why_not_tested(run, kept.round, needs_state=kept.needs_state)

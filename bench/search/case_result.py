@@ -9,10 +9,10 @@ from bench import PROGRAM
 from bench.checkers.fault_coverage import coverage_of
 from bench.core.case import Case
 from bench.core.coverage import Coverage
-from bench.core.verdict import Finding, Verdict, distinct_violations
+from bench.core.verdict import Finding, Verdict, distinct_violations, situation
 from bench.core.violation import KeptViolation
 from bench.round_engine.search_context import CaseEvent
-from bench.runs.recurrence import distinct_situations, kept_violation, similar_findings, situation
+from bench.runs.recurrence import kept_violation, similar_findings
 from bench.runs.runner import Run
 from bench.runs.store import StoredRun
 from faults.errors import UserError
@@ -84,7 +84,7 @@ class CaseResult:
         """Return the result with a violation for each situation. One that is set aside then hides no other."""
         if not (self.run and self.violation):
             return self
-        first, *others = distinct_situations(self.run.findings, set_aside)
+        first, *others = distinct_violations(self.run.findings, set_aside)
         return replace(self, finding=first, other_violations=tuple(others), set_aside=tuple(set_aside))
 
     def by_kind(self) -> list[CaseResult]:

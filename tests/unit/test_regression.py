@@ -19,7 +19,7 @@ from bench.scenarios import known_bugs
 from bench.text.events import EVENTS
 from tests.marks import long_except
 from tools.fuzz_node.cases import case_of
-from tools.fuzz_node.simulation import Simulation, record, simulate
+from tools.fuzz_node.simulation import record, simulate
 
 DATA = Path(__file__).parent / "testdata" / "regression"
 CASES = sorted((Path(known_bugs.__file__).parent / "cases").glob("*.json"))
@@ -68,7 +68,9 @@ def test_a_seeded_bug_has_its_recorded_violation_and_explanation(file: Path, com
         f"terms={sorted(event.terms)} indexes={sorted(event.entries)}"
         for event in explanation.events
     ]
-    violated_rule = Simulation(case, explanation.finding).violated_rule
+    finding = explanation.finding
+    rule = finding.rule or finding.anomaly
+    violated_rule = f"{finding.check} ({rule})" if rule else finding.check
     compare("bugs.json", file.stem, {"violation": violated_rule, "events": events})
 
 

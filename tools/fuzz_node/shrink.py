@@ -1,6 +1,6 @@
 """Shrinking of a failing case, by trying the variants from `tools.fuzz_node.reductions`.
 
-A variant is accepted only if it violates the same rule of the same check, so one bug never turns into another. A
+A variant is accepted only if its violation has the same symptom, so one bug never turns into another. A
 removal also shifts later random choices, which can hide the bug, so it is retried with a few other seeds.
 
 The result is a local minimum: no single reduction preserves the violation. The caller supplies the function that runs
@@ -71,7 +71,7 @@ def _apply_reduction(
         offset = None
         for case, result in zip(candidates, simulate_all(candidates), strict=False):
             progress = replace(progress, tries=progress.tries + 1)
-            if result.violated_rule == progress.smallest.violated_rule:
+            if result.symptom == progress.smallest.symptom:
                 progress = replace(progress, smallest=result)
                 offset = smaller.index(case)
                 yield progress

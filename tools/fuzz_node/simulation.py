@@ -12,7 +12,7 @@ import msgspec
 
 from bench.checkers.traces.transitions import traces_follow_raft
 from bench.core.case import Case
-from bench.core.verdict import Finding, by_precedence
+from bench.core.verdict import Finding, by_precedence, situation
 from bench.runs.checking import CRASHED
 from bench.runs.runner import Run, open_run
 from bench.runs.specs import RunSpec, Test, prepare_case
@@ -43,12 +43,9 @@ class Simulation:
         return self.finding if self.finding.verdict.is_violation else None
 
     @property
-    def violated_rule(self) -> str | None:
-        """The check that failed, with its rule or anomaly. None without a violation."""
-        if self.violation is None:
-            return None
-        rule = self.violation.rule or self.violation.anomaly
-        return f"{self.violation.check} ({rule})" if rule else self.violation.check
+    def symptom(self) -> str | None:
+        """The violation's situation without the faults, which shrinking removes. None without a violation."""
+        return situation(self.violation).symptom if self.violation else None
 
 
 SimulateAll = Callable[[Iterable[Case]], Iterator[Simulation]]

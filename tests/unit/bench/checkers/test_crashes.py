@@ -227,7 +227,7 @@ def test_exits_with_different_errors_stay_apart_and_are_expected_one_by_one(form
         Exited(22, "n3", 1, form.format("renewing lease 8").replace("FOLDER", "/runs/b")),
     ]
     lease, entry = check(exits)
-    assert [finding.fingerprint for finding in check(exits, suggested(lease))] == [entry.fingerprint]
+    assert [finding.rule for finding in check(exits, suggested(lease))] == [entry.rule]
 
 
 @pytest.mark.parametrize(("party", "verdict"), [("n1", "VALID"), ("alice", "CRASH")])

@@ -9,9 +9,9 @@ import pytest
 from bench.core.case import Case, PlannedRound, Rounds
 from bench.core.coverage import Coverage, RoundResult
 from bench.core.timeline import RoundEnded
-from bench.core.verdict import Finding, Verdict, amiss
+from bench.core.verdict import Finding, Verdict, amiss, distinct_violations
 from bench.core.violation import KeptViolation, Situation
-from bench.runs.recurrence import SKIP, Answer, Recurrence, distinct_situations, with_rate, with_repeat
+from bench.runs.recurrence import SKIP, Answer, Recurrence, with_rate, with_repeat
 from bench.runs.runner import Run
 from bench.runs.specs import LEFT_OUT
 
@@ -102,8 +102,8 @@ def test_without_a_rate_nothing_is_called_gone() -> None:
 def test_a_proof_that_is_set_aside_hides_no_other() -> None:
     stale = Finding("check", Verdict.INVALID, "", 0.1, situation=Situation("stale read", "on a follower"))
     findings = [stale, LOST, STUCK, STUCK_EARLIER]
-    assert distinct_situations(findings) == [stale, STUCK, STUCK_EARLIER]
-    assert distinct_situations(findings, ["stale read on a follower"]) == findings
+    assert distinct_violations(findings) == [stale, STUCK, STUCK_EARLIER]
+    assert distinct_violations(findings, ["stale read on a follower"]) == findings
 
 
 def test_a_case_keeps_its_rate_and_only_the_repetitions_that_it_needs() -> None:

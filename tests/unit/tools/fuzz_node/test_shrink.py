@@ -165,5 +165,5 @@ def test_result_is_independent_of_job_count() -> None:
             *_, last = shrink(failed, simulate_all)
         results.append(last)
     assert results[0] == results[1]
-    assert results[0].smallest.violated_rule == failed.violated_rule
+    assert results[0].smallest.symptom == failed.symptom
     assert results[0].case.schedule.faults == ()
