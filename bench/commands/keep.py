@@ -5,7 +5,7 @@ import os
 import signal
 import sys
 from collections.abc import Callable, Iterator
-from typing import TYPE_CHECKING, Any
+from typing import TYPE_CHECKING
 
 import click
 
@@ -13,7 +13,7 @@ from bench import PROGRAM
 from bench.cluster import Cluster
 from bench.commands.errors import SIGNAL_EXIT_BASE
 from bench.commands.options import DEFAULT_NAME, name_suffix, state_folder
-from bench.commands.output import cluster_table, console, print_last, print_lines, write_report
+from bench.commands.output import cluster_table, console, print_last, print_lines
 from bench.control import registry
 from bench.core.timeline import Occasion
 from bench.core.verdict import Finding, Verdict
@@ -30,8 +30,6 @@ if TYPE_CHECKING:
     from bench.control.serving import StopRequests
 
 SUGGESTED_COMMANDS = ("status", "stacks", "logs", "status --open", "heal", "down")
-TRIES = 10
-"""The most replays of a case whose violation does not recur."""
 
 keep_option = click.option(
     "--keep", is_flag=True, help="Stop at the failure, and leave the cluster running with its faults."
@@ -65,25 +63,11 @@ class Keeper:
             print_last(f"{reason}; checking the run")
         self.exit_signal = None if stop_requests.signal_number == signal.SIGINT else stop_requests.signal_number
 
-    def run(self, play: Callable[..., Run], *arguments: Any, **options: Any) -> Run:
-        """Return the run of `play`, which takes `on_failure`. Exit once it is stored if a signal has asked for that."""
-        run = play(*arguments, on_failure=self, **options)
+    def exit_if_signalled(self, run: Run) -> None:
+        """Exit if a signal has asked for that. Call it once the run is stored."""
         if self.exit_signal:
-            write_report(run.folder)
             print_last(f"{run.verdict}; evidence in\n  {run.folder}")
             sys.exit(SIGNAL_EXIT_BASE + self.exit_signal)
-        return run
-
-    def try_until_kept(self, play: Callable[[], Run], tries: int = TRIES) -> Iterator[Run]:
-        """Yield the runs of `play`, until one has failed and was kept."""
-        for number in range(1, tries + 1):
-            run = play()
-            yield run
-            if self.has_kept or run.verdict is Verdict.SKIPPED or not run.coverage.acknowledged:  # It cannot play here.
-                return
-            if number < tries:
-                with self._paused():
-                    print_lines(console(stderr=True), f"try {number} of {tries} was {run.verdict}; trying again")
 
 
 @contextlib.contextmanager

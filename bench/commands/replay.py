@@ -4,6 +4,7 @@ import json
 import sys
 from collections import Counter
 from collections.abc import Iterable, Iterator
+from contextlib import closing
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -14,7 +15,7 @@ from rich.console import Console
 
 from bench import PROGRAM
 from bench.commands.ci_output import JunitCase, as_json, junit_option, writing_junit
-from bench.commands.keep import TRIES, Keeper, keep_option
+from bench.commands.keep import Keeper, keep_option
 from bench.commands.options import (
     CaseOptions,
     case_options,
@@ -34,7 +35,7 @@ from bench.core.verdict import Finding, Verdict, Visibility, worst
 from bench.report.brief import brief, notable
 from bench.report.run_view import view_of
 from bench.runs import case_file
-from bench.runs.recurrence import Answer, Recurrence, with_repeat
+from bench.runs.recurrence import REPRODUCTION_TRIES, Answer, Recurrence, retry, with_repeat
 from bench.runs.runner import Run, run_case
 from bench.runs.store import require_local_disk
 from bench.scenarios.known_bugs import BUGS, FINDINGS, THIRD_PARTY_BUGS
@@ -126,7 +127,7 @@ class _Replay:
     def play(self, options: CaseOptions) -> Iterator[Run]:
         source = self.source
         bug = THIRD_PARTY_BUGS.get(source)
-        tries = self.tries or (TRIES if self.keep else 1)
+        tries = self.tries or (REPRODUCTION_TRIES if self.keep else 1)
         if bug and bug.file.suffix == ".py":
             return _try_scenario(bug.file, options, tries, keep=self.keep)
         if seeded := BUGS.get(source):
@@ -204,19 +205,25 @@ def _try_case(out: Console, runner: CaseRunner, case: Case, tries: int) -> Itera
         write_report(run.folder)
         yield run
     else:
-        with runner.workers() as workers:
-            for result in follow(out, workers.map(runner.run, [case] * tries)):
-                if result.run:
-                    yield result.run
+        with closing(runner.run_all([case] * tries)) as results:
+            yield from (result.run for result in follow(out, results) if result.run)
 
 
-def keep_case(out: Console, runner: CaseRunner, case: Case, tries: int = TRIES) -> Iterator[Run]:
+def keep_case(out: Console, runner: CaseRunner, case: Case, tries: int = REPRODUCTION_TRIES) -> Iterator[Run]:
     """Play the case until it fails, and keep that cluster. Yield the run of each try."""
     print_lines(out, "replaying until the violation shows")
     keeper = Keeper()
-    for run in keeper.try_until_kept(partial(keeper.run, runner.record, case), tries):
+
+    def play() -> Run:
+        run = runner.record(case, on_failure=keeper)
         write_report(run.folder)
-        yield run
+        keeper.exit_if_signalled(run)
+        if not keeper.has_kept:
+            print_case_result(console(stderr=True), CaseResult.of(case, run))
+        return run
+
+    # A case in which no request was acknowledged cannot play here.
+    return retry(play, tries, until=lambda run: keeper.has_kept or not run.coverage.acknowledged)
 
 
 def _try_scenario(file: Path, options: CaseOptions, tries: int, *, keep: bool) -> Iterator[Run]:
@@ -226,11 +233,10 @@ def _try_scenario(file: Path, options: CaseOptions, tries: int, *, keep: bool) -
     refuse("is not for a scenario; leave it out", *unused)
     assert options.system is not None
     print_lines(console(stderr=True), f"running on {options.system}")
-    for _ in range(tries):
-        run = replay_scenario(file, options.system, runs_folder().absolute(), patience=options.patience, keep=keep)
-        yield run
-        if keep and run.verdict.exit_status:
-            return
+    play = partial(
+        replay_scenario, file, options.system, runs_folder().absolute(), patience=options.patience, keep=keep
+    )
+    return retry(play, tries, until=lambda run: keep and run.verdict.exit_status)
 
 
 def _worst_run(runs: list[Run]) -> Run:

@@ -21,7 +21,6 @@ from bench.ending.ending import EndingMode
 from bench.report import terminal
 from bench.runs import store
 from bench.runs.recurrence import find_in, with_rate
-from bench.search import case_runner
 from bench.search.case_result import CaseResult
 from bench.search.case_runner import CaseRunner
 from bench.search.live_shrink import ShrinkProgress, fallbacks
@@ -31,6 +30,8 @@ from faults.phrases import counted, listed
 
 SHRINK_S = 180.0
 """The default time limit for shrinking."""
+RATE_TRIES = 6
+"""The replays that measure how often a case fails."""
 RELIABLE = 0.5
 """The share of its replays in which a smaller case must fail."""
 
@@ -70,8 +71,8 @@ def shrink_source(
     if failed is None:
         *_, last = follow(out, runner.reproduce(case))
         kept = case.violation
-        failed = last.find_repeat_of(kept) if kept else last
-        if failed is None or not failed.violation:
+        failed = last.find_repeat_of(kept)
+        if failed is None:
             problem = f"{kept.situation} did not recur" if kept else f"the case is {last.finding.verdict}"
             raise UserError(f"nothing to shrink: {problem}; see: {PROGRAM} replay")
     return shrink_and_save(out, runner, failed, limit_ms)
@@ -85,8 +86,7 @@ def _stored_failure(source: str, case: Case) -> CaseResult | None:
     stored = store.read(folder)
     if stored.manifest.world != "live" or stored.case() != case:
         return None
-    result = CaseResult.of_stored(case, stored)
-    return result.find_repeat_of(case.violation) if case.violation else next(iter(result.by_kind()), None)
+    return CaseResult.of_stored(case, stored).find_repeat_of(case.violation)
 
 
 def shrink_and_save(
@@ -186,7 +186,10 @@ def _measured(out: Console, runner: CaseRunner, failed: CaseResult, limit_s: flo
     case = failed.case.kept_for(wanted)
     runs = []
     shown = 0
-    with closing(runner.replays(case)) as results, showing(out, "replaying the smallest case", limit_s) as progress:
+    with (
+        closing(runner.run_all([case] * RATE_TRIES)) as results,
+        showing(out, "replaying the smallest case", limit_s) as progress,
+    ):
         for result in results:
             assert result.run is not None
             runs.append(result.run)
@@ -194,8 +197,8 @@ def _measured(out: Console, runner: CaseRunner, failed: CaseResult, limit_s: flo
                 failed = replace(result, finding=finding, other_violations=())
                 shown += 1
             progress.done = f"replaying the smallest case: {shown} of {len(runs)} failed"
-            progress.share = len(runs) / case_runner.RATE_TRIES
-            is_hopeless = may_give_up and len(runs) - shown > (1 - RELIABLE) * case_runner.RATE_TRIES
+            progress.share = len(runs) / RATE_TRIES
+            is_hopeless = may_give_up and len(runs) - shown > (1 - RELIABLE) * RATE_TRIES
             if is_hopeless or time.monotonic() > progress.deadline_s:
                 break
     return replace(failed, case=with_rate(case, runs))

@@ -1,12 +1,12 @@
 """Cases as pytest tests: a file NAME.case.json, and the rounds of the fixture `play_rounds`."""
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any
 
-import msgspec
 import pytest
+from msgspec.structs import replace
 
 from bench.core.case import Case, LoadSize, PlannedRound, Rounds
 from bench.core.errors import UnsupportedError
@@ -15,7 +15,7 @@ from bench.core.verdict import Verdict
 from bench.pytest_plugin import runs
 from bench.pytest_plugin.options import OPTIONS
 from bench.runs import case_file
-from bench.runs.recurrence import MAX_FUTILE_TRIES, Answer, Recurrence, why_not_tested
+from bench.runs.recurrence import REPRODUCTION_TRIES, Answer, Recurrence, retry, why_not_tested
 from bench.runs.runner import Run, run_case
 from bench.runs.specs import LEFT_OUT
 from bench.systems.spec import DEFAULT_SYSTEM, NAMES, SystemSpec
@@ -25,14 +25,21 @@ from faults.errors import UserError
 
 def replay_case(item: pytest.Item, system: str | Path) -> None:
     """Run the item's case file. `system` replaces another version, or a system that is not shipped."""
+    options = item.config.stash[OPTIONS]
     with runs.as_test_outcome():
         case = _load_case(item.path, runs.parse_system(item.config, system))
-        runs.require_chosen_system(item.config, SystemSpec.parse(case.system))
+        case = replace(case.with_patience(options.patience), flaw=runs.chosen_flaw(item.config, case.flaw))
+        spec = SystemSpec.parse(case.system)
+        runs.require_chosen_system(item.config, spec)
         own_rounds = item.path.with_name("rounds.py")
         round_file = own_rounds if isinstance(case.body, Rounds) and own_rounds.exists() else None
-        play, is_live = _player(item, case, item.path.name.removesuffix(".case.json"), round_file)
-        if not (is_live and case.violation):
-            _conclude(item, [play()])
+        needs_processes = options.keep or spec.why_not_simulated or case.violation or isinstance(case.body, Steps)
+        world = options.world or ("live" if needs_processes else "simulated")
+        runs.fetch(item.config, spec, world)
+        play = partial(_play, item, case, world, item.path.name.removesuffix(".case.json"), round_file)
+        keeps = _keeps(item.config, world)
+        if keeps or world != "live" or not case.violation:
+            _conclude(item, list(retry(play, REPRODUCTION_TRIES if keeps else 1, until=_ends_test)))
             return
         recurrence = Recurrence(case.violation)
         played = list(recurrence.settle(play))
@@ -75,16 +82,13 @@ class RoundPlayer:
         item = self._item
         with runs.as_test_outcome():
             case = self._case(_body(rounds, **options))
-            play, _ = _player(item, case, item.name, item.config.rootpath / file if file else None, is_live=True)
-            played: list[Run] = []
-            misses: list[str] = []
-            while len(played) - len(misses) < tries and len(misses) < tries + MAX_FUTILE_TRIES:
-                played.append(play())
-                if runs.is_failure(played[-1]) or played[-1].verdict is Verdict.SKIPPED:
-                    break
-                if why := why_not_tested(played[-1], decisive or rounds[-1].name, needs_state=needs_state):
-                    misses.append(why)
+            world = item.config.stash[OPTIONS].world or "live"
+            play = partial(_play, item, case, world, item.name, item.config.rootpath / file if file else None)
+            why_futile = partial(why_not_tested, round_name=decisive or rounds[-1].name, needs_state=needs_state)
+            most = max(tries, REPRODUCTION_TRIES) if _keeps(item.config, world) else tries
+            played = list(retry(play, most, until=_ends_test, why_futile=why_futile))
             _conclude(item, played)
+            misses = [why for run in played if (why := why_futile(run))]
             if len(played) - len(misses) < tries:
                 raise UnsupportedError(f"untested: {len(misses)} of {len(played)} tries proved nothing; {misses[-1]}")
 
@@ -102,7 +106,7 @@ class RoundPlayer:
             seed=plan.seed,
             settings=plan.settings,
             workload=workload or manifest.workload,
-            body=msgspec.structs.replace(body, nodes=len(plan.nodes)),
+            body=replace(body, nodes=len(plan.nodes)),
         )
 
 
@@ -121,29 +125,23 @@ def _body(
     return Rounds(load=load, left_out=tuple(left_out), repeat=repeat, rounds=tuple(rounds))
 
 
-def _player(
-    item: pytest.Item, case: Case, name: str, round_file: Path | None, *, is_live: bool = False
-) -> tuple[Callable[[], Run], bool]:
-    """Return the function that runs a case with the command line's options, and whether that is live."""
+def _keeps(config: pytest.Config, world: str) -> bool:
+    """Return whether a cluster stays up at its failure. That includes --pdb: a case has no code for a prompt."""
+    return world == "live" and (config.stash[OPTIONS].keep or config.getoption("usepdb"))
+
+
+def _play(item: pytest.Item, case: Case, world: str, name: str, round_file: Path | None) -> Run:
     config = item.config
-    options = config.stash[OPTIONS]
-    case = msgspec.structs.replace(case.with_patience(options.patience), flaw=runs.chosen_flaw(config, case.flaw))
-    spec = SystemSpec.parse(case.system)
-    is_live |= bool(options.keep or spec.why_not_simulated or case.violation or isinstance(case.body, Steps))
-    world = options.world or ("live" if is_live else "simulated")
-    runs.fetch(config, spec, world)
-    play = partial(run_case, case, runs=options.runs, world=world, name=name, round_file=round_file)
-    keeps = options.keep or config.getoption("usepdb")  # A case has no code in which a prompt could be.
-    if not (keeps and world == "live"):
-        return play, world == "live"
-    keeper = runs.keeper_of(config)
+    keeper = runs.keeper_of(config) if _keeps(config, world) else None
+    run = run_case(
+        case, runs=config.stash[OPTIONS].runs, world=world, name=name, round_file=round_file, on_failure=keeper
+    )
+    runs.exit_if_terminated(keeper, run)
+    return run
 
-    def play_until_kept() -> Run:
-        *_, run = keeper.try_until_kept(partial(play, on_failure=keeper))
-        runs.exit_if_terminated(keeper, run)
-        return run
 
-    return play_until_kept, False
+def _ends_test(run: Run) -> bool:
+    return runs.is_failure(run) or run.verdict is Verdict.SKIPPED
 
 
 def _conclude(item: pytest.Item, played: Sequence[Run], preferred: Iterable[Run] = ()) -> None:

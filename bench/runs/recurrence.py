@@ -1,10 +1,10 @@
-"""The answer of live replays to one question: is the violation for which a case was kept still there?"""
+"""Tries a case again, and decides whether the violation for which it was kept is still there."""
 
 import math
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Sequence
 from enum import StrEnum
-from typing import Any
+from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
@@ -23,6 +23,30 @@ SKIP = 125
 """The exit status for which `git bisect run` skips a commit."""
 MAX_FUTILE_TRIES = 4
 """A replay gives up after this many tries in a row that cannot have shown the violation."""
+REPRODUCTION_TRIES = 10
+"""The most tries to make a case fail again, for shrinking it or for keeping its cluster."""
+
+T = TypeVar("T")
+
+
+def retry(
+    play: Callable[[], T], tries: int, *, until: Callable[[T], object], why_futile: Callable[[T], str] | None = None
+) -> Iterator[T]:
+    """Yield the results of `play`, `until` one of them decides, or until there were `tries`.
+
+    A try does not count if `why_futile` gives a reason. `MAX_FUTILE_TRIES` of those in a row end the loop.
+    """
+    futile = 0
+    while tries > 0 and futile < MAX_FUTILE_TRIES:
+        result = play()
+        yield result
+        if until(result):
+            return
+        if why_futile and why_futile(result):
+            futile += 1
+        else:
+            futile = 0
+            tries -= 1
 
 
 class Answer(StrEnum):
@@ -138,13 +162,13 @@ class Recurrence:
 
     def settle(self, play: Callable[[], Run]) -> Iterator[Run]:
         """Add and yield the runs of `play`, until they give an answer or further ones are futile."""
-        futile = 0
-        while futile < MAX_FUTILE_TRIES and (not self.runs or self.answer is Answer.UNTESTED):
-            run = self.add(play())
-            yield run
-            futile = futile + 1 if self._why_no_test(run) else 0
-            if run.verdict is Verdict.SKIPPED or not self._violation.tries_needed:
-                return
+        needed = self._violation.tries_needed
+        return retry(
+            lambda: self.add(play()),
+            needed or 1,
+            until=lambda run: self.failed or run.verdict is Verdict.SKIPPED,
+            why_futile=self._why_no_test if needed else None,
+        )
 
     @property
     def failed(self) -> list[Run]:

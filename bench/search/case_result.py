@@ -98,8 +98,13 @@ class CaseResult:
             case = case.kept_for(kept_violation(violation, self.run.coverage, self.set_aside))
         return replace(self, case=case, finding=violation, other_violations=())
 
-    def find_repeat_of(self, wanted: KeptViolation) -> CaseResult | None:
-        """Return this result with the wanted violation alone, if its run shows that, perhaps under fewer faults."""
+    def find_repeat_of(self, wanted: KeptViolation | None) -> CaseResult | None:
+        """Return this result with the wanted violation alone, if its run shows that, perhaps under fewer faults.
+
+        If `wanted` is None, any violation counts.
+        """
+        if wanted is None:
+            return next(iter(self.by_kind()), None)
         for finding in similar_findings(self.run, wanted) if self.run else ():
             is_other_cause = not set(situation(finding).faults[:1]) <= set(wanted.situation.faults)
             if not (finding.verdict is Verdict.OUTAGE and is_other_cause):

@@ -3,8 +3,8 @@
 import signal
 import threading
 import time
-from collections.abc import Generator, Iterator
-from contextlib import contextmanager
+from collections.abc import Generator, Iterable, Iterator
+from contextlib import closing, contextmanager
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -14,6 +14,7 @@ from bench.core.verdict import Verdict, Visibility
 from bench.ending.ending import EndingMode
 from bench.round_engine.search_context import SearchContext
 from bench.runs import store
+from bench.runs.recurrence import REPRODUCTION_TRIES, retry
 from bench.runs.runner import OnFailure, Run, run_case
 from bench.search.case_result import CaseResult
 from bench.search.live_shrink import ROUNDS_PER_TRY, ShrinkProgress, shrink_live
@@ -24,13 +25,9 @@ from faults.processes.lifeline import die_with_parent
 from faults.processes.managed import launch
 from faults.processes.signals import interrupting
 
-REPRODUCTION_TRIES = 10
-"""The most replays of a case, whose failure recurs only with some probability."""
 TRIES_AS_FOUND = 2
-"""The further ones of those replays repeat the case's rounds."""
+"""After this many tries to reproduce a failure, the further ones repeat the case's rounds."""
 MAX_REPEAT = 100
-RATE_TRIES = 6
-"""The replays that measure how often a case fails."""
 
 
 @dataclass(frozen=True)
@@ -85,28 +82,26 @@ class CaseRunner:
         with shared_events() as events, processes(jobs, _start_worker, capacity) as pool:
             yield replace(pool, events=events)
 
+    def run_all(self, cases: Iterable[Case]) -> Generator[CaseResult, None, None]:
+        """Run the cases on workers, and yield each result as its case ends. Closing the generator stops the others."""
+        with self.workers() as workers:
+            yield from workers.map(self.run, cases)
+
     def reproduce(self, case: Case) -> Iterator[CaseResult]:
         """Yield stored runs of the case, until one shows its violation, or any if it has none, or they are futile."""
         cases = [case] * REPRODUCTION_TRIES
         if isinstance(case.body, Rounds):
             times = max(2 * case.body.repeat, ROUNDS_PER_TRY // len(case.body.rounds))
             cases[TRIES_AS_FOUND:] = [case.repeated(min(times, MAX_REPEAT))] * (REPRODUCTION_TRIES - TRIES_AS_FOUND)
-        with self.workers() as workers:
-            for result in workers.map(self.run, cases):
-                repeat = result.find_repeat_of(case.violation) if case.violation else next(iter(result.by_kind()), None)
-                yield repeat or result
-                if repeat:
-                    return
+        with closing(self.run_all(cases)) as results:
+            yield from retry(
+                partial(next, results), len(cases), until=lambda result: result.find_repeat_of(case.violation)
+            )
 
     def shrink(self, failed: CaseResult) -> Generator[ShrinkProgress, None, None]:
         """Shrink rounds or steps that have failed, and yield the progress after each try."""
         with self.workers() as workers:
             yield from shrink_live(failed, partial(workers.map, self.run))
-
-    def replays(self, case: Case) -> Generator[CaseResult, None, None]:
-        """Yield enough runs of the case for the rate of its violation, each as it ends."""
-        with self.workers() as workers:
-            yield from workers.map(self.run, [case] * RATE_TRIES)
 
 
 _terminated = threading.Event()

@@ -255,7 +255,9 @@ class Search:
 
     def replay(self, kind: str) -> Iterator[CaseResult]:
         """Replay the smallest case of this kind of violation, and yield each result. Failures join the totals."""
-        for result in self.runner.reproduce(self.smallest_case(kind)):
+        case = self.smallest_case(kind)
+        for tried in self.runner.reproduce(case):
+            result = tried.find_repeat_of(case.violation) or tried
             self.totals.failed += result.by_kind()
             yield result
 

@@ -31,8 +31,8 @@ RELIABLE_CASE = ROOT / "bench" / "scenarios" / "known_bugs" / "cases" / "forget_
 FORGETFUL = TOYS / "forgetful.toml"
 MAIN = """
 import runpy
-from bench.search import case_runner
-case_runner.RATE_TRIES = 1
+from bench.commands import shrink
+shrink.RATE_TRIES = 1
 runpy.run_module("bench", run_name="__main__")
 """
 """The CLI, which replays a live failure only once. The failures here recur every time."""

@@ -12,9 +12,9 @@ from bench.api import Cluster
 from bench.commands.main import cli
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
+from bench.runs.recurrence import REPRODUCTION_TRIES
 from bench.scenarios import test_basics
 from bench.scenarios.known_bugs import THIRD_PARTY_BUGS
-from bench.search.case_runner import REPRODUCTION_TRIES
 from bench.systems.spec import SHIPPED, SystemSpec
 from faults.errors import UserError
 from tests.marks import long_except, skip_unless_ci_installs_it

@@ -48,6 +48,7 @@ def test_a_rarer_violation_needs_more_tries(shown: int, tries: int, needed: int 
         ([run(), run(STUCK), run()], Answer.PRESENT, 2, 3),
         ([run()] * 9, Answer.GONE, 2, 0),
         ([run(is_seen=False), *[run()] * 9], Answer.GONE, 3, 0),
+        ([*[run(is_seen=False)] * 3, run()] * 9, Answer.GONE, 8, 0),
         ([run(is_seen=False)] * 9, Answer.UNTESTED, 4, SKIP),
         ([run(STUCK_EARLIER, missed="it timed out")] * 9, Answer.UNTESTED, 4, SKIP),
         ([run(Finding("final reads", Verdict.UNKNOWN, ""))] * 9, Answer.UNTESTED, 4, SKIP),
