@@ -37,6 +37,7 @@ from bench.commands.replay import (
 )
 from bench.commands.shrink import shrink_and_save
 from bench.commands.summary import result_text, summary_as_json, write_summary_page
+from bench.core.case import Settings
 from bench.core.verdict import Verdict, Visibility
 from bench.report import terminal
 from bench.round_engine.circumstances import CIRCUMSTANCES
@@ -152,7 +153,7 @@ def _prepare(
         flaw=flaw,
         visibility=options.visibility or Visibility.TRACES,
         system=system,
-        patience=options.patience or system.definition.patience or 1.0,
+        patience=system.definition.effective_settings(Settings(), patience=options.patience).patience,
         disk=options.disk,
         left_out=faults_left_out(faults),
     )
