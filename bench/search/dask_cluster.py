@@ -27,6 +27,7 @@ RESPONSE_TIMEOUT_S = 20.0
 MAX_PARALLEL_CHECKS = 64
 """The new workers whose sources are checked at once, so that a frozen one does not delay the others."""
 UPDATE_HINT = "install the same version of the bench there, and restart it"
+SCHEDULER_LOST = "lost the connection to the scheduler; run the same command with --resume"
 DASK_SETTINGS = {
     "distributed.scheduler.worker-ttl": "30s",
     "distributed.worker.profile.enabled": False,
@@ -71,6 +72,8 @@ def dask_workers(address: str, jobs: int | None, report: Callable[[str], None]) 
             yield WorkerPool(executor, lambda _: executor.poll(), events, topic)
         except KilledWorker as error:
             raise UserError("several workers died on the same seed; see their logs, then add --resume") from error
+        if client.status != "running":  # After its time limit, a search ends without another poll.
+            raise UserError(SCHEDULER_LOST)
 
 
 @contextmanager
@@ -127,7 +130,7 @@ class _CompatibleWorkers(Executor):
             threads: dict[str, int] = self._client.nthreads(callback_timeout=RESPONSE_TIMEOUT_S)
             self._admit({worker: threads[worker] for worker in threads.keys() - self._seen})
         except (OSError, RuntimeError, AttributeError) as error:  # Dask sets `client.scheduler` to None.
-            raise UserError("lost the connection to the scheduler; run the same command with --resume") from error
+            raise UserError(SCHEDULER_LOST) from error
         self._usable = self._usable.intersection(threads)
         self._allowed = {future: workers for future, workers in self._allowed.items() if not future.done()}
         for future, workers in self._allowed.items():
