@@ -5,7 +5,6 @@ from datetime import UTC, datetime, timedelta
 from pathlib import Path
 
 import click
-import msgspec
 from rich.filesize import decimal
 from rich.markup import escape
 from rich.table import Table
@@ -28,9 +27,8 @@ UNIT_SECONDS = {"d": 86_400, "h": 3_600, "min": 60, "s": 1}
 
 
 @click.command("runs", epilog=f"Example: {PROGRAM} runs --prune 20")
-@click.option("--json", "as_json", is_flag=True, help="Print JSON, for programs.")
 @click.option("--prune", "keep", type=click.IntRange(0), metavar="KEEP", help="Remove all but the KEEP newest runs.")
-def runs_command(as_json: bool, keep: int | None) -> None:
+def runs_command(keep: int | None) -> None:
     """List the stored runs, newest first.
 
     "(shrunk)" marks a run with a smallest.json from `explore` or `shrink`. --prune skips runs in progress and folders
@@ -38,18 +36,14 @@ def runs_command(as_json: bool, keep: int | None) -> None:
     """
     folder = runs_path()
     if keep is not None:
-        if as_json:
-            raise click.UsageError("--prune prints no JSON; leave out --json")
         _prune(folder, keep)
         return
     out = console()
     with out.status("reading"):
         listing = store.runs_in(folder)
-        output = list(map(_as_json, listing.runs)) if as_json else _table(listing.runs)
-    if as_json:
-        click.echo(msgspec.json.format(msgspec.json.encode(output), indent=2).decode())
-    elif listing.runs:
-        out.print(output)
+        table = _table(listing.runs)
+    if listing.runs:
+        out.print(table)
     else:
         click.echo(f"no runs in {folder.absolute()}")
     if listing.unreadable:
@@ -154,23 +148,6 @@ def _outcome(run: StoredRun) -> str:
         return f"[{VERDICT_COLOURS[verdict]}]{verdict}[/]"
     state = run.state
     return "[dim]-[/]" if state is RunState.ENDED else f"[dim]{state}[/]"
-
-
-def _as_json(run: StoredRun) -> dict[str, object]:
-    manifest = run.manifest
-    fields = ("kind", "name", "file", "world", "profile", "verdict", "began", "ended", "seconds", "digest")
-    values = {field: getattr(manifest, field) for field in fields}
-    return {
-        "id": run.id,
-        **values,
-        "seed": manifest.plan.seed,
-        "system": manifest.plan.system,
-        "flaw": manifest.plan.flaw,
-        "state": run.state,
-        "shrunk": (run.folder / store.SMALLEST).exists(),
-        "size_bytes": run.size_bytes,
-        "folder": str(run.folder.absolute()),
-    }
 
 
 def _age(began: datetime) -> str:

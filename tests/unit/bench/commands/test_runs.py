@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import json
 import re
 from collections.abc import Callable
 from pathlib import Path
@@ -83,17 +82,8 @@ def test_run_without_verdict_shows_its_state(runs: Path) -> None:
     assert "aborted" in bench("runs").output
 
 
-def test_runs_are_listed_as_json(runs: Path) -> None:
-    folder = stored_run(runs)
-    (row,) = json.loads(bench("runs", "--json").output)
-    expected = {"id": folder.name, "name": "three_nodes", "seed": 7, "verdict": "VALID", "folder": str(folder)}
-    assert row.items() >= expected.items()
-    assert (row["state"], row["size_bytes"] > 1000) == ("ended", True)
-
-
 def test_empty_listing_creates_no_folder(runs: Path) -> None:
     assert bench("runs").output == f"no runs in {runs}\n"
-    assert json.loads(bench("runs", "--json").output) == []
     assert not runs.exists()
 
 
