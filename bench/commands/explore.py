@@ -15,7 +15,6 @@ from rich.console import Console
 from bench import PROGRAM
 from bench.commands.ci_output import JunitCase, as_json, junit_option, writing_junit
 from bench.commands.errors import print_error
-from bench.commands.keep import keep_option
 from bench.commands.options import (
     CaseOptions,
     GoDuration,
@@ -29,7 +28,6 @@ from bench.commands.overview import overview_as_json, print_overview
 from bench.commands.progress import showing
 from bench.commands.replay import (
     follow,
-    keep_case,
     keep_report,
     prepare_runner,
     print_case_result,
@@ -80,7 +78,6 @@ from faults.processes.signals import preserving_interrupt
 @click.option("--dask", metavar="local|ADDRESS", help="Run the seeds on a Dask cluster.")
 @click.option("--no-shrink", is_flag=True, help="Report a failing case as it was found.")
 @click.option("--keep-all", is_flag=True, help="Also keep the runs that pass.")
-@keep_option
 @click.option("--verbose", "-v", is_flag=True, help="Print every case, round and event, and all that was not tested.")
 @json_option
 @junit_option
@@ -98,7 +95,6 @@ def explore_command(
     dask: str | None,
     no_shrink: bool,
     keep_all: bool,
-    keep: bool,
     verbose: bool,
     wants_json: bool,
     junit: Path | None,
@@ -109,15 +105,11 @@ def explore_command(
     CRASH and OUTAGE, and goes on. At its end it shrinks one case of each kind of violation, and gives the next commands
     for it. The result fits on one screen, and names the changes that would test most. An HTML page has everything.
 
-    With --keep, it then replays that case as `replay --keep` does.
-
     A search stores its result as it goes. After an interruption or --for, the same command with --resume continues it.
     """
     selected = ranges_of(select_seeds(seeds))
     if dask not in (None, "local"):
         refuse("is for this machine; a Dask cluster has its own workers", "--jobs")
-    if keep:
-        refuse("conflicts with --keep, which is interactive; leave it out", "--json")
     space, runner = _prepare(options, nodes, flaw, _names(faults), rounds)
     search = Search(
         space,
@@ -136,11 +128,6 @@ def explore_command(
         if not search.result.kinds:
             raise
         print_error(str(error))  # The status stays that of the violation, because a CI may retry after an error.
-    if keep and search.result.kinds:
-        case = search.smallest_case(search.result.kinds[0])
-        *_, last = keep_case(console(), replace(search.runner, search=None), case)
-        if not last.verdict.is_violation:
-            print_lines(console(), "the violation did not recur, so no cluster was kept")
     sys.exit(search.result.verdict.exit_status)
 
 

@@ -1,4 +1,4 @@
-"""`--keep`: leaves a cluster running at its failure, with its faults active. Two commands and pytest use it."""
+"""`--keep`: leaves a cluster running at its failure, with its faults active. `replay` and pytest use it."""
 
 import contextlib
 import os

@@ -142,7 +142,7 @@ class _Replay:
             return self._simulate(case, name, options)
         runner = replace(prepare_runner(options, source if bug else name, self.round_file), keep_all=self.keep_all)
         if self.keep:
-            return keep_case(self.out, runner, case, tries)
+            return _keep_case(self.out, runner, case, tries)
         if bug or case.violation is None:
             refuse("is for a live case that stores its violation; leave it out", "--set-aside")
             return _try_case(self.out, runner, case, tries)
@@ -209,7 +209,7 @@ def _try_case(out: Console, runner: CaseRunner, case: Case, tries: int) -> Itera
             yield from (result.run for result in follow(out, results) if result.run)
 
 
-def keep_case(out: Console, runner: CaseRunner, case: Case, tries: int = REPRODUCTION_TRIES) -> Iterator[Run]:
+def _keep_case(out: Console, runner: CaseRunner, case: Case, tries: int = REPRODUCTION_TRIES) -> Iterator[Run]:
     """Play the case until it fails, and keep that cluster. Yield the run of each try."""
     print_lines(out, "replaying until the violation shows")
     keeper = Keeper()

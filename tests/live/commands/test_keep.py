@@ -122,17 +122,6 @@ def test_a_case_is_kept_while_its_nodes_are_stuck(command: tuple[str, ...], term
     assert replay.returncode in (1, 3), rest
 
 
-@pytest.mark.long
-@pytest.mark.timeout(300)
-def test_a_search_keeps_the_cluster_of_its_finding(terminal: Terminal, start: Start) -> None:
-    options = "--system quorumdb.toml --patience 0.3 --nodes 3 --rounds long_cut --seeds 1 --for 5s --no-shrink --keep"
-    search = start("bench", "explore", *options.split())
-    assert_is_stuck(read_until(search, IS_KEPT), terminal)
-    terminal.run("down")
-    rest, _ = search.communicate()
-    assert search.returncode == 3, rest
-
-
 def test_a_description_can_name_its_own_way_to_get_stacks(terminal: Terminal) -> None:
     (terminal.folder / "dump.txt").write_text("thread 1\n  wait_for_peer (peer.c:7)\n")
     description = terminal.folder / "quorumdb.toml"
