@@ -12,12 +12,11 @@ import click
 from bench import PROGRAM
 from bench.core.verdict import Verdict, situation
 from bench.report import terminal
-from bench.runs.checking import OUTCOME
 from bench.runs.runner import Run
 from bench.runs.store import write_atomically
 from bench.text.phrases import xml_safe
 
-junit_option = click.option("--junit", type=click.Path(path_type=Path), metavar="FILE", help="Also write JUnit XML.")
+JUNIT_SUITE = "explore"
 JUNIT_ELEMENTS = {
     **{verdict: "failure" for verdict in Verdict if verdict.is_violation},
     Verdict.UNKNOWN: "error",
@@ -35,7 +34,6 @@ REPLACE_ERRNOS = (errno.EBUSY, errno.EACCES, errno.EPERM)
 class JunitCase(NamedTuple):
     """A test case of a JUnit document."""
 
-    group: str
     name: str
     verdict: Verdict
     run: Run | None = None
@@ -43,7 +41,7 @@ class JunitCase(NamedTuple):
 
 
 @contextlib.contextmanager
-def writing_junit(file: Path | None, command: str, cases: Callable[[], Iterable[JunitCase]]) -> Iterator[None]:
+def writing_junit(file: Path | None, cases: Callable[[], Iterable[JunitCase]]) -> Iterator[None]:
     """Write the cases to the file, if any, when the block ends.
 
     Until then the file shows an error, in case the bench is killed. That error stays if the block raises. Raises
@@ -53,14 +51,14 @@ def writing_junit(file: Path | None, command: str, cases: Callable[[], Iterable[
         yield
         return
     path = file.absolute()  # A user's round may change the working folder.
-    unfinished = [JunitCase(command, command, Verdict.UNKNOWN, message="did not finish; see the command's output")]
+    unfinished = [JunitCase(JUNIT_SUITE, Verdict.UNKNOWN, message="did not finish; see the command's output")]
     if not _is_stream(path):
-        _write(path, _junit(command, unfinished))
+        _write(path, _junit(unfinished))
     try:
         yield
         unfinished.clear()
     finally:
-        _write(path, _junit(command, [*cases(), *unfinished]))
+        _write(path, _junit([*cases(), *unfinished]))
 
 
 def as_json(run: Run) -> dict[str, Any]:
@@ -95,17 +93,9 @@ def _write(file: Path, content: bytes) -> None:
         raise click.UsageError(f"--junit {file} cannot be written: {error.strerror}") from error
 
 
-def reasons(run: Run) -> str:
-    """Return the reasons for the run's verdict as one line."""
-    decisive = [finding for finding in run.findings if finding.verdict is run.verdict]
-    if run.verdict is Verdict.SKIPPED:  # Skipped checks do not matter if the test itself was skipped.
-        decisive = [finding for finding in decisive if finding.check == OUTCOME] or decisive
-    return "; ".join(f"{finding.check}: {' '.join(finding.reason.split())}" for finding in decisive)
-
-
-def _junit(command: str, cases: list[JunitCase]) -> bytes:
-    suites = ET.Element("testsuites", name=f"{PROGRAM} {command}")
-    suite = ET.SubElement(suites, "testsuite", name=command)
+def _junit(cases: list[JunitCase]) -> bytes:
+    suites = ET.Element("testsuites", name=f"{PROGRAM} {JUNIT_SUITE}")
+    suite = ET.SubElement(suites, "testsuite", name=JUNIT_SUITE)
     for case in cases:
         _add_case(suite, case)
     counts = {counter: str(len(list(suite.iter(tag)))) for counter, tag in JUNIT_COUNTERS.items()}
@@ -117,13 +107,10 @@ def _junit(command: str, cases: list[JunitCase]) -> bytes:
 
 
 def _add_case(suite: ET.Element, result: JunitCase) -> None:
-    case = _add(suite, "testcase", classname=result.group, name=result.name, time=_seconds([result]))
+    case = _add(suite, "testcase", classname=JUNIT_SUITE, name=result.name, time=_seconds([result]))
     if result.verdict in JUNIT_ELEMENTS:
-        message = result.message
-        if result.run and not message:
-            message = reasons(result.run)
         text = terminal.explain(result.run.stored) if result.run and result.verdict.exit_status else result.message
-        _add(case, JUNIT_ELEMENTS[result.verdict], text, type=result.verdict, message=message)
+        _add(case, JUNIT_ELEMENTS[result.verdict], text, type=result.verdict, message=result.message)
     if result.run is not None and result.run.folder.exists():
         _add(case, "system-out", f"evidence in {result.run.folder}")
 

@@ -13,7 +13,7 @@ import click
 from rich.console import Console
 
 from bench import PROGRAM
-from bench.commands.ci_output import JunitCase, as_json, junit_option, writing_junit
+from bench.commands.ci_output import JunitCase, as_json, writing_junit
 from bench.commands.errors import print_error
 from bench.commands.options import (
     CaseOptions,
@@ -80,7 +80,7 @@ from faults.processes.signals import preserving_interrupt
 @click.option("--keep-all", is_flag=True, help="Also keep the runs that pass.")
 @click.option("--verbose", "-v", is_flag=True, help="Print every case, round and event, and all that was not tested.")
 @json_option
-@junit_option
+@click.option("--junit", type=click.Path(path_type=Path), metavar="FILE", help="Also write JUnit XML.")
 def explore_command(
     options: CaseOptions,
     nodes: int | None,
@@ -122,7 +122,7 @@ def explore_command(
     if resume:
         _print_progress(_describe_resumption(search))
     try:
-        with writing_junit(junit, "explore", lambda: _junit_cases(search)):
+        with writing_junit(junit, lambda: _junit_cases(search)):
             _run(search, dask, limit_ms, shrinks=not no_shrink, verbose=verbose, wants_json=wants_json)
     except UserError as error:
         if not search.result.kinds:
@@ -315,6 +315,6 @@ def _junit_cases(search: Search) -> Iterator[JunitCase]:
     result = search.result
     for kind in sorted(result.kinds):
         failure = result.failures[kind]
-        yield JunitCase("explore", kind, failure.finding.verdict, failure.run, failure.finding.reason)
+        yield JunitCase(kind, failure.finding.verdict, failure.run, failure.finding.reason)
     if not result.kinds:
-        yield JunitCase("explore", "search", result.verdict, message=result.why_unknown)
+        yield JunitCase("search", result.verdict, message=result.why_unknown)

@@ -14,7 +14,7 @@ import click
 from rich.console import Console
 
 from bench import PROGRAM
-from bench.commands.ci_output import JunitCase, as_json, junit_option, writing_junit
+from bench.commands.ci_output import as_json
 from bench.commands.keep import Keeper, keep_option
 from bench.commands.options import (
     CaseOptions,
@@ -35,7 +35,7 @@ from bench.core.verdict import Finding, Verdict, Visibility, worst
 from bench.report.brief import brief, notable
 from bench.report.run_view import view_of
 from bench.runs import case_file
-from bench.runs.recurrence import REPRODUCTION_TRIES, Answer, Recurrence, retry, with_repeat
+from bench.runs.recurrence import REPRODUCTION_TRIES, Recurrence, retry, with_repeat
 from bench.runs.runner import Run, run_case
 from bench.runs.store import require_local_disk
 from bench.scenarios.known_bugs import BUGS, FINDINGS, THIRD_PARTY_BUGS
@@ -63,8 +63,7 @@ set_aside_option = click.option(
 @set_aside_option
 @round_file_option
 @json_option
-@junit_option
-def replay_command(options: CaseOptions, source: str, wants_json: bool, junit: Path | None, **choices: Any) -> None:
+def replay_command(options: CaseOptions, source: str, wants_json: bool, **choices: Any) -> None:
     """Run a case again, check it, and explain a violation.
 
     CASE is a file; RUN is an ID from `runs`, a run's folder, or `last`. A simulated run is deterministic. A live run
@@ -92,19 +91,18 @@ def replay_command(options: CaseOptions, source: str, wants_json: bool, junit: P
         versions = [SystemSpec.parse(name) for name in (bug.affected, None if replay.keep else bug.fixed) if name]
     done: dict[SystemSpec | None, list[Run]] = {version: [] for version in versions}
     is_answered = False
-    with writing_junit(junit, "replay", lambda: _junit_cases(done, replay.recurrence)):
-        try:
-            for version, runs in done.items():
-                runs.extend(replay.play(options._replace(system=version)))
-                replay.print_result(runs, is_brief=wants_json)
-            is_answered = replay.recurrence is not None
-        finally:
-            has_several_tries = (replay.tries or 1) > 1 or any(len(runs) > 1 for runs in done.values())
-            if bug or (has_several_tries and not is_answered):
-                _print_counts(replay.out, done, names_versions=bug is not None)
-            if wants_json:
-                results = [{**replay.as_json(runs), "system": str(version)} for version, runs in done.items()]
-                click.echo(json.dumps(results if bug else replay.as_json(done[options.system]), indent=2))
+    try:
+        for version, runs in done.items():
+            runs.extend(replay.play(options._replace(system=version)))
+            replay.print_result(runs, is_brief=wants_json)
+        is_answered = replay.recurrence is not None
+    finally:
+        has_several_tries = (replay.tries or 1) > 1 or any(len(runs) > 1 for runs in done.values())
+        if bug or (has_several_tries and not is_answered):
+            _print_counts(replay.out, done, names_versions=bug is not None)
+        if wants_json:
+            results = [{**replay.as_json(runs), "system": str(version)} for version, runs in done.items()]
+            click.echo(json.dumps(results if bug else replay.as_json(done[options.system]), indent=2))
     sys.exit(replay.exit_status([run for runs in done.values() for run in runs]))
 
 
@@ -209,7 +207,7 @@ def _try_case(out: Console, runner: CaseRunner, case: Case, tries: int) -> Itera
             yield from (result.run for result in follow(out, results) if result.run)
 
 
-def _keep_case(out: Console, runner: CaseRunner, case: Case, tries: int = REPRODUCTION_TRIES) -> Iterator[Run]:
+def _keep_case(out: Console, runner: CaseRunner, case: Case, tries: int) -> Iterator[Run]:
     """Play the case until it fails, and keep that cluster. Yield the run of each try."""
     print_lines(out, "replaying until the violation shows")
     keeper = Keeper()
@@ -248,14 +246,6 @@ def _print_counts(out: Console, done: dict[SystemSpec | None, list[Run]], *, nam
         where = f" on {version}" if names_versions else ""
         for verdict, count in Counter(run.verdict for run in runs).items():
             print_lines(out, f"{count} of {len(runs)} {verdict}{where}")
-
-
-def _junit_cases(done: dict[SystemSpec | None, list[Run]], recurrence: Recurrence | None) -> Iterator[JunitCase]:
-    if recurrence and recurrence.answer is Answer.UNTESTED:  # Each of its tries may have passed.
-        yield JunitCase("replay", "answer", Verdict.UNKNOWN, message="\n".join(recurrence.lines()))
-    for version, runs in done.items():
-        for number, run in enumerate(runs, 1):
-            yield JunitCase(str(version or "replay"), f"{run.name}, try {number}", run.verdict, run)
 
 
 def find_case(source: str, options: CaseOptions, round_file: str | None) -> tuple[Case, str, CaseOptions]:

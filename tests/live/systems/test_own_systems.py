@@ -17,7 +17,6 @@ import requests
 
 from bench.checkers.crashes import no_node_crashes
 from bench.cluster import Cluster
-from bench.commands.ci_output import reasons
 from bench.control.commands import Commands
 from bench.core.case import Case
 from bench.core.errors import DidNotStartError, NodeCrashedError, WaitTimeoutError
@@ -110,7 +109,7 @@ def test_a_scenario_that_the_description_rules_out_is_skipped_before_any_node_st
     system = str(TOYS / toy) if toy else str(SystemSpec.of_command("sleep 60"))
     done = run_test(scenario, tmp_path, system=system)
     assert done.verdict is Verdict.SKIPPED, explain(done.stored)
-    assert reason in reasons(done)
+    assert reason in f"{done.decisive.check}: {done.decisive.reason}"
     assert not store.read(done.folder).evidence().timeline
 
 

@@ -14,13 +14,12 @@ from click.testing import CliRunner
 from bench.commands.ci_output import JunitCase, writing_junit
 from bench.commands.main import cli
 from bench.core.verdict import Finding, Verdict
-from bench.scenarios.known_bugs import BUGS
 from tests.unit.bench.searches import FAILING_SEARCH, SHORT_SEARCH, simulate_clusters
 from tools.fuzz_node.cases import case_of
 
 
 def write_junit(file: Path, *cases: JunitCase) -> None:
-    with writing_junit(file, "replay", lambda: cases):
+    with writing_junit(file, lambda: cases):
         pass
 
 
@@ -36,7 +35,7 @@ def test_replay_prints_its_run_as_json(tmp_path: Path, monkeypatch: pytest.Monke
 
 
 def test_junit_counts_each_verdict(tmp_path: Path) -> None:
-    write_junit(tmp_path / "junit.xml", *(JunitCase("live", verdict, verdict) for verdict in Verdict))
+    write_junit(tmp_path / "junit.xml", *(JunitCase(verdict, verdict) for verdict in Verdict))
     (suite,) = ET.parse(tmp_path / "junit.xml").getroot()
     counted = {name: suite.get(name) for name in ("tests", "failures", "errors", "skipped")}
     assert counted == {"tests": "7", "failures": "4", "errors": "1", "skipped": "1"}
@@ -44,7 +43,7 @@ def test_junit_counts_each_verdict(tmp_path: Path) -> None:
 
 def test_junit_escapes_characters_invalid_in_xml(tmp_path: Path) -> None:
     message = "\x00 \x1b[31mred <&> ]]> \ufffe \ud800 😀"
-    write_junit(tmp_path / "junit.xml", JunitCase("live", "case", Verdict.UNKNOWN, message=message))
+    write_junit(tmp_path / "junit.xml", JunitCase("case", Verdict.UNKNOWN, message=message))
     (error,) = ET.parse(tmp_path / "junit.xml").iter("error")
     assert error.get("message") == error.text == r"\x00 \x1b[31mred <&> ]]> \ufffe \ud800 😀"
 
@@ -54,17 +53,18 @@ def test_unwritable_junit_file_is_refused_before_running(
     file: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
+    simulate_clusters(monkeypatch)
     Path("file").touch()
-    result = CliRunner().invoke(cli, ["replay", "ack_on_append", "--junit", file], env={"BENCH_RUNS": "runs"})
+    result = CliRunner().invoke(cli, f"{FAILING_SEARCH} --seeds 1 --junit '{file}'", env={"BENCH_RUNS": "runs"})
     assert result.exit_code == 2
     assert "cannot be written" in result.stderr
-    assert not list(tmp_path.glob("runs/*/*"))
+    assert not list(tmp_path.rglob("manifest.json"))
 
 
 def test_junit_to_a_pipe_is_one_document(tmp_path: Path) -> None:
     os.mkfifo(tmp_path / "pipe")
     with subprocess.Popen(["cat", tmp_path / "pipe"], stdout=subprocess.PIPE) as reader:
-        write_junit(tmp_path / "pipe", JunitCase("live", "case", Verdict.VALID))
+        write_junit(tmp_path / "pipe", JunitCase("case", Verdict.VALID))
         assert ET.fromstring(reader.communicate()[0]).get("tests") == "1"
 
 
@@ -72,9 +72,16 @@ def test_the_junit_file_shows_an_error_until_the_command_ends(tmp_path: Path) ->
     """If the bench is killed, this is what remains."""
     file = tmp_path / "junit.xml"
     file.write_text("all is well")
-    with writing_junit(file, "replay", list):
+    with writing_junit(file, list):
         assert ET.parse(file).getroot().get("errors") == "1"
     assert ET.parse(file).getroot().get("errors") == "0"
+
+
+def test_the_junit_file_keeps_its_error_if_the_command_fails(tmp_path: Path) -> None:
+    file = tmp_path / "junit.xml"
+    with pytest.raises(KeyboardInterrupt), writing_junit(file, list):
+        raise KeyboardInterrupt
+    assert ET.parse(file).getroot().get("errors") == "1"
 
 
 @pytest.mark.parametrize(
@@ -83,18 +90,15 @@ def test_the_junit_file_shows_an_error_until_the_command_ends(tmp_path: Path) ->
         (f"{SHORT_SEARCH} --seeds 1", 2, ["UNKNOWN"]),
         (f"{SHORT_SEARCH} --seeds 1", 0, []),
         (f"{FAILING_SEARCH} --no-shrink", 1, ["INVALID"]),
-        ("replay case.json", 1, ["INVALID"]),
-        ("replay missing.json", 2, ["UNKNOWN"]),
     ],
 )
-def test_junit_of_explore_and_replay_agrees_with_the_exit_status(
+def test_junit_agrees_with_the_exit_status(
     command: str, status: int, types: list[str], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.chdir(tmp_path)
     simulate_clusters(monkeypatch)
     if types == ["UNKNOWN"]:
         simulate_clusters(monkeypatch, lambda _: Finding("outcome", Verdict.UNKNOWN, "too slow"))
-    Path("case.json").write_bytes(BUGS["forget_vote"].case_file.read_bytes())
     result = CliRunner().invoke(cli, f"{command} --junit junit.xml", env={"BENCH_RUNS": str(tmp_path)})
     (case,) = ET.parse("junit.xml").iter("testcase")
     assert (result.exit_code, [it.get("type") for it in case if it.get("message")]) == (status, types)
