@@ -7,7 +7,7 @@ from concurrent.futures import FIRST_COMPLETED, BrokenExecutor, Executor, Future
 from contextlib import contextmanager
 from dataclasses import dataclass, field
 from multiprocessing.managers import SyncManager
-from typing import Any, TypeVar, cast
+from typing import TypeVar, cast
 
 from bench.core.case import Case
 from bench.round_engine.search_context import CaseEvent
@@ -46,17 +46,6 @@ class WorkerPool:
             for future in wait(awaited, POLL_S, FIRST_COMPLETED).done:
                 running.remove(future)
                 yield future.result()
-
-
-class _InProcess(Executor):
-    def submit(self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
-        future = Future[T]()
-        future.set_result(fn(*args, **kwargs))
-        return future
-
-
-def this_process() -> WorkerPool:
-    return WorkerPool(_InProcess(), lambda _: 1)
 
 
 @contextmanager

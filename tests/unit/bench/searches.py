@@ -2,10 +2,11 @@
 
 import shlex
 from collections.abc import Callable
+from concurrent.futures import Executor, Future
 from contextlib import nullcontext
 from dataclasses import replace
 from pathlib import Path
-from typing import Any
+from typing import Any, TypeVar
 
 import pytest
 from click.testing import CliRunner, Result
@@ -15,13 +16,26 @@ from bench.core.case import Case
 from bench.core.verdict import Finding
 from bench.runs.runner import Run, run_case
 from bench.search.case_runner import CaseRunner
-from bench.search.pool import this_process
+from bench.search.pool import WorkerPool
+
+T = TypeVar("T")
 
 SHORT_ROUND_FILE = shlex.quote(str(Path(__file__).parent / "rounds" / "short.py"))
 SHORT_SEARCH = f"explore --nodes 3 --faults pause --rounds {SHORT_ROUND_FILE}::short"
 """A search whose cases have one round, and pass."""
 FAILING_SEARCH = f"{SHORT_SEARCH} --flaw commit_old_term"
 """The same search, in which every case is INVALID."""
+
+
+class _InProcess(Executor):
+    def submit(self, fn: Callable[..., T], /, *args: Any, **kwargs: Any) -> Future[T]:
+        future = Future[T]()
+        future.set_result(fn(*args, **kwargs))
+        return future
+
+
+def this_process() -> WorkerPool:
+    return WorkerPool(_InProcess(), lambda _: 1)
 
 
 def bench(runs: Path, command: str) -> Result:

@@ -20,9 +20,10 @@ from bench.runs.runner import Run
 from bench.search.case_result import CaseResult
 from bench.search.case_runner import CaseRunner
 from bench.search.live_shrink import ShrinkProgress, fallbacks
-from bench.search.pool import WorkerPool, this_process
+from bench.search.pool import WorkerPool
 from faults.kinds import FullDisk, Pause
 from tests.unit.bench.cases import rounds_of
+from tests.unit.bench.searches import this_process
 
 PLANNED = tuple(map(PlannedRound, "abcdef"))
 CASE = Case(body=Rounds(rounds=PLANNED))

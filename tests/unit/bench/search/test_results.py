@@ -17,9 +17,9 @@ from bench.search.case_result import CaseResult
 from bench.search.case_runner import CaseRunner
 from bench.search.cases import SearchSpace
 from bench.search.explore import Search
-from bench.search.pool import this_process
 from bench.search.search_result import SearchResult
 from bench.search.seeds import count, ranges_of
+from tests.unit.bench.searches import this_process
 from tools.fuzz_node.simulation import simulate
 
 

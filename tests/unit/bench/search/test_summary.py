@@ -26,10 +26,11 @@ from bench.search.case_result import CaseResult
 from bench.search.case_runner import CaseRunner
 from bench.search.cases import SearchSpace
 from bench.search.explore import Search
-from bench.search.pool import WorkerPool, this_process
+from bench.search.pool import WorkerPool
 from bench.search.summary import best_changes, not_tested, round_rows, total_coverage, where_it_showed
 from bench.systems.spec import SystemSpec
 from tests.unit.bench.cases import PASSED
+from tests.unit.bench.searches import this_process
 
 ROUND, POINTS = "crash_while_serving[crash]", ("create log", "remove log")
 PLAYED = (
