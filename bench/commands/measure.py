@@ -29,7 +29,7 @@ from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
     default=[str(DEFAULT_SYSTEM)],
     help="The system to measure; repeat it to compare.",
 )
-@profile_option("default")
+@profile_option
 @click.option(
     "--fault", type=click.Choice(list(LEADER_FAULTS)), default="kill", help="The fault to inject on the leader."
 )

@@ -59,15 +59,13 @@ def cluster_command(
     return declare
 
 
-def world_option(default: str | None) -> Callable[[F], F]:
-    return click.option(
-        "--world",
-        type=click.Choice(["live", "simulated"]),
-        default=default,
-        show_default=default or "simulated for the bundled node, live for other systems",
-        help="Live is real processes behind Toxiproxy. Simulated is the same node code in virtual time, which is "
-        "fast, and deterministic for a given seed.",
-    )
+world_option = click.option(
+    "--world",
+    type=click.Choice(["live", "simulated"]),
+    show_default="simulated for the bundled node, live for other systems",
+    help="Live is real processes behind Toxiproxy. Simulated is the same node code in virtual time, which is "
+    "fast, and deterministic for a given seed.",
+)
 
 
 def name_suffix(name: str) -> str:
@@ -75,15 +73,14 @@ def name_suffix(name: str) -> str:
     return "" if name == DEFAULT_NAME else f" --name {name}"
 
 
-def profile_option(default: str) -> Callable[[F], F]:
-    profiles = ", ".join(f"{name} {timings}" for name, timings in PROFILES.items())
-    return click.option(
-        "--profile",
-        type=click.Choice(list(PROFILES)),
-        default=default,
-        show_default=True,
-        help=f"The nodes' heartbeat, election and lease timeouts: {profiles}.",
-    )
+PROFILE_TIMINGS = ", ".join(f"{name} {timings}" for name, timings in PROFILES.items())
+profile_option = click.option(
+    "--profile",
+    type=click.Choice(list(PROFILES)),
+    default="default",
+    show_default=True,
+    help=f"The nodes' heartbeat, election and lease timeouts: {PROFILE_TIMINGS}.",
+)
 
 
 def system_option(command: F) -> F:

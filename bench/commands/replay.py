@@ -55,7 +55,7 @@ set_aside_option = click.option(
 @click.command("replay", epilog=f"Example: {PROGRAM} replay case.json --world live --tries 10")
 @click.argument("source", metavar="CASE|RUN|BUG")
 @case_options
-@world_option(None)
+@world_option
 @click.option("--tries", type=click.IntRange(1), help="Live only: run it N times and count failures.")
 @keep_option
 @click.option("--keep-all", is_flag=True, help="Also keep the tries that pass, for comparison.")

@@ -96,7 +96,7 @@ def _listen_address(text: str) -> Address:
 
 @cluster_command("up 3 --profile low-latency")
 @click.argument("nodes", type=click.IntRange(1, 9))
-@profile_option("default")
+@profile_option
 @click.option("--spare", type=click.IntRange(0, 6), default=0, help="Extra nodes that can join later.")
 @click.option("--prometheus", is_flag=True, help="Monitor the nodes with Prometheus and its alerts.")
 @click.option(

@@ -223,13 +223,12 @@ class Recheck:
         return self.findings == self.stored
 
 
-def recheck(run: StoredRun, own: Iterable[Check] = ()) -> Recheck:
+def recheck(run: StoredRun, own: Collection[Check] = ()) -> Recheck:
     """Repeat a stored run's offline checks, taking user checks from `own`. Raises UserError."""
     stored = run.findings()
     if stored is not None and stored.all and not stored.offline:  # The run was skipped.
         return Recheck(stored, stored)
-    unused: list[AnyCheck] = list(own)
-    checks = [_take(name, unused) for name in run.manifest.checks]
+    checks = [_stored_check(name, own) for name in run.manifest.checks]
     offline = check_run(run.manifest.kind, checks, run.evidence(), is_running=run.state is RunState.RUNNING)
     if stored is not None and stored.all:
         online = stored.online
@@ -261,11 +260,9 @@ def _run_without_ending(check: AnyCheck, evidence: Evidence, *, is_running: bool
     return findings
 
 
-def _take(name: str, unused: list[AnyCheck]) -> AnyCheck:
-    """Return the named check, and remove it from `unused` if it is there. A missing check reports UNKNOWN."""
-    if check := find(name, unused):
-        if check in unused:
-            unused.remove(check)
+def _stored_check(name: str, own: Iterable[Check]) -> AnyCheck:
+    """Return the named check. A missing check reports UNKNOWN."""
+    if check := find(name, own):
         return check
     if name.startswith(USER_PREFIX):
         hint = "pass its description with --system, or run its test again"
