@@ -28,15 +28,10 @@ from node.raft import Configuration, Raft
 from node.standalone import Standalone
 from node.trace import Trace
 from node.transport import Transport
-from node.web.client_api import client_app, metrics_app
+from node.web.client_api import CLIENT_THREADS, client_app, metrics_app
 from node.web.http import allowed_hosts, bind
 from node.web.peer_api import peer_app
 from node.web.serving import HttpServer
-
-# The sum stays well below the usual limit of 1024 open files.
-CLIENT_CONNECTIONS = 512
-PEER_CONNECTIONS = 256
-METRICS_CONNECTIONS = 16
 
 OUT_OF_MEMORY = b"konsul: the node stops: it is out of memory\n"
 
@@ -116,7 +111,7 @@ def _run_standalone(config: Config, stop_signals: set[signal.Signals]) -> int:
     store = KeyValueStore()
     listener = bind(config.host, config.http_port, "the HTTP API (KONSUL_PORT)")
     app = client_app(Standalone(store), store, hosts=allowed_hosts(config, [listener]))
-    http = HttpServer(app, listener, connections=CLIENT_CONNECTIONS)
+    http = HttpServer(app, listener, threads=CLIENT_THREADS)
     http.start()
     print(f"konsul: HTTP on http://{http.address}, standalone", flush=True)
     signal.sigwait(stop_signals)
@@ -156,17 +151,18 @@ def _run_member(config: Config, raft: RaftConfig, stop_signals: set[signal.Signa
         ),
         on_failure=lambda: os.kill(os.getpid(), signal.SIGTERM),
     )
+    # Requests from peers and for metrics never wait, so one thread is enough for each.
     servers = [
-        HttpServer(peer_app(driver, hosts=hosts), listeners[0], connections=PEER_CONNECTIONS),
+        HttpServer(peer_app(driver, hosts=hosts), listeners[0], threads=1),
         HttpServer(
             client_app(driver, machine.store, partial(fetch_identity, dial=raft.dial), hosts=hosts),
             listeners[1],
-            connections=CLIENT_CONNECTIONS,
+            threads=CLIENT_THREADS,
         ),
     ]
     if config.metrics_port is not None:
         listener = bind(config.host, config.metrics_port, "metrics (KONSUL_METRICS_PORT)")
-        servers.append(HttpServer(metrics_app(driver, hosts=hosts), listener, connections=METRICS_CONNECTIONS))
+        servers.append(HttpServer(metrics_app(driver, hosts=hosts), listener, threads=1))
     # Bootstrap before serving: a faster peer could raise our term first, and a node with a term does not bootstrap.
     if raft.bootstrap:
         driver.bootstrap(Configuration.first(raft.peers or [(raft.node_id, str(raft.advertise))]))

@@ -138,6 +138,8 @@ ERROR_CODES: Mapping[type[Exception], ErrorCode] = {
 }
 NOT_LEADER = ErrorCode(307, "not leader", certain=True)
 """Replaces "no leader" when the client can be redirected (`node.web.replies`)."""
+BUSY = ErrorCode(503, "busy", certain=True)
+"""Too many requests are pending, so this one was not submitted (`node.web.client_api`)."""
 
 
 def error_code_for(error: Exception) -> ErrorCode:

@@ -27,6 +27,7 @@ DEFINITE_FAILURES = {
     "clustering not enabled",
     "overwritten",
     "stopping",
+    "busy",
     "cas mismatch",
     "transferring",
 }

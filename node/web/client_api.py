@@ -5,13 +5,15 @@ This module only does I/O. The logic is in `endpoints`, `replies` and `descripti
 
 from __future__ import annotations
 
+import threading
 import time
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Iterator, Mapping
+from contextlib import contextmanager
 from functools import partial
 
 from flask import Flask, Response, request
 
-from node.client_requests import ERROR_CODES, REQUEST_TIMEOUTS_S, AddServer, ClientRequest, ClientResponse
+from node.client_requests import BUSY, ERROR_CODES, REQUEST_TIMEOUTS_S, AddServer, ClientRequest, ClientResponse
 from node.driver import Driver
 from node.identity import Identity, UnidentifiedError
 from node.machine.kv import KeyValueStore
@@ -24,6 +26,12 @@ from node.web.http import content_length, decode_body, new_app, response_of
 from node.web.replies import NOT_CLUSTERED, ApiError, HttpRequest, Reply, check_identity, early_reply, must_identify
 
 MAX_BODY = 1024 * 1024
+MAX_PENDING = 64
+"""The number of requests that may wait for the cluster at once. Each holds a thread."""
+STALL_S = 0.5
+"""Further requests are rejected once none has been admitted for this long."""
+CLIENT_THREADS = MAX_PENDING + 4
+"""The threads that `client_app` needs. The extra ones serve status requests and local reads during a stall."""
 
 Identify = Callable[[str], Identity]
 """Fetches the identity of the node at a Raft address. Raises UnidentifiedError."""
@@ -45,7 +53,7 @@ def client_app(
     """Create the client API. `identify` checks joining nodes. Without a cluster, /cluster/* returns 503."""
     app = new_app("konsul", hosts=hosts)
     driver = backend if isinstance(backend, Driver) else None
-    serve = partial(_serve, backend, driver, store, identify)
+    serve = partial(_serve, backend, driver, store, identify, _AdmissionControl())
     for endpoint in ENDPOINTS:
         view = partial(serve, endpoint)
         app.add_url_rule(endpoint.path, f"{endpoint.method} {endpoint.path}", view, methods=[endpoint.method])
@@ -66,11 +74,35 @@ def metrics_app(driver: Driver, *, hosts: frozenset[str] = frozenset()) -> Flask
 # Requests to the server
 
 
+class _AdmissionControl:
+    """A limit on pending requests, so that a stalled cluster cannot occupy all threads and block status requests."""
+
+    def __init__(self) -> None:
+        self._slots = threading.Semaphore(MAX_PENDING)
+        self._last_admitted_s = time.monotonic()
+
+    @contextmanager
+    def slot(self) -> Iterator[None]:
+        """Hold a slot during the block. Waits for one while the cluster makes progress, or else raises ApiError."""
+        while not self._slots.acquire(timeout=self._until_stalled_s()):
+            if self._until_stalled_s() == 0:
+                raise ApiError(BUSY.status, BUSY.name, f"{MAX_PENDING} requests are already pending; try again later")
+        self._last_admitted_s = time.monotonic()
+        try:
+            yield
+        finally:
+            self._slots.release()
+
+    def _until_stalled_s(self) -> float:
+        return max(0.0, self._last_admitted_s + STALL_S - time.monotonic())
+
+
 def _serve(
     backend: Driver | Standalone,
     driver: Driver | None,
     store: KeyValueStore,
     identify: Identify | None,
+    admission: _AdmissionControl,
     endpoint: Endpoint,
     name: str = "",
 ) -> Response:
@@ -80,13 +112,13 @@ def _serve(
     rejection = early_reply(http_request, client_request, _status(driver), time.monotonic())
     if rejection is not None:
         return response_of(rejection)
-    if isinstance(client_request, AddServer) and identify is not None and driver is not None:
-        _verify_joining_node(client_request, driver.status, identify)
-    response = (
-        ClientResponse(None, store.get_all(client_request.keys))
-        if is_local_read(client_request)
-        else _submit(backend, client_request)
-    )
+    if is_local_read(client_request):
+        response = ClientResponse(None, store.get_all(client_request.keys))
+    else:
+        with admission.slot():
+            if isinstance(client_request, AddServer) and identify is not None and driver is not None:
+                _verify_joining_node(client_request, driver.status, identify)
+            response = _submit(backend, client_request)
     # Read status and clock only now: the lease may have expired during the wait.
     status, now = _status(driver), time.monotonic()
     return response_of(reply_to(endpoint, http_request, response, status, now))

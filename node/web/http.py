@@ -48,8 +48,6 @@ def new_app(name: str, *, hosts: frozenset[str] = frozenset()) -> Flask:
     # Otherwise a request for the key a//b is redirected to a/b.
     app.url_map.merge_slashes = False
     app.url_map.converters["key"] = _KeyConverter
-    # An error raised by an error handler ends the thread instead of becoming a response.
-    app.config["PROPAGATE_EXCEPTIONS"] = True
     app.register_error_handler(ApiError, _handle_api_error)
     app.register_error_handler(HTTPException, _handle_http_exception)
     app.register_error_handler(Exception, _handle_unexpected_error)
@@ -107,8 +105,6 @@ def _handle_http_exception(error: HTTPException) -> Response:
 
 
 def _handle_unexpected_error(error: Exception) -> Response:
-    if isinstance(error, MemoryError):
-        raise error
     logging.getLogger(__name__).error("a request failed: %s %s", request.method, request.path, exc_info=error)
     return json_response(
         {"error": "internal error", "message": "the node failed to handle the request; see its log"}, 500

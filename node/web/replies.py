@@ -1,8 +1,8 @@
 """HTTP requests, replies, errors and redirects as values. Pure.
 
 Clients classify a failed write by its `error` field (see `node.client_requests`). "not leader", "no leader",
-"transferring", "overwritten", "stopping" and "cas mismatch" are definite failures. After "leadership lost", "timeout"
-or "superseded" the outcome is unknown.
+"transferring", "overwritten", "stopping", "busy" and "cas mismatch" are definite failures. After "leadership lost",
+"timeout" or "superseded" the outcome is unknown.
 
 `now` is the time on the node's clock when the reply is built. The node may have been paused since the server responded,
 so the response (`ClientResponse.at`) and the lease (`Status`) are checked again.

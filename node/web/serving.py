@@ -1,112 +1,92 @@
-"""A thread-per-connection HTTP server. `node.web.wsgi` does the parsing.
+"""The node's HTTP server: waitress, on a background thread.
 
-The thread that reads a request also writes the response, so the only thread switch is to the driver and back. With 64
-clients, a reader thread plus a worker pool (waitress) used more interpreter time than Flask itself. A stalled
-connection blocks only its own thread.
+waitress reads all connections in an event loop, and passes only complete requests to its worker threads. A half-sent
+request therefore holds a file descriptor, but no thread.
 """
 
 from __future__ import annotations
 
-import contextlib
 import logging
-import select
+import resource
 import socket
-import struct
+import sys
 import threading
-import time
-from collections.abc import Sequence
-from typing import TYPE_CHECKING
+import warnings
+from typing import Any
 
+import waitress
+from flask import Flask
+from waitress import wasyncore
+
+from node import wire
 from node.config import Address
-from node.web.wsgi import Request, RequestReader, call_application
 
-if TYPE_CHECKING:
-    from _typeshed.wsgi import WSGIApplication
-
-IDLE_S = 120
-"""A connection is closed after a read or write has blocked for this long."""
+OPEN_FILES = 8192
+"""The limit on open files that the node requests. The usual soft limit is 1024, and 256 on macOS."""
 STOP_S = 1.0
-RETRY_S = 0.1
-RECEIVE_BYTES = 256 * 1024
 
-log = logging.getLogger(__name__)
+WAITRESS_OPTIONS = {
+    "clear_untrusted_proxy_headers": False,  # The node reads none of them.
+    "log_socket_errors": False,  # Broken connections are normal during a partition.
+    "max_request_body_size": wire.MAX_BYTES + 1,  # The smallest size that is rejected.
+    "recv_bytes": 256 * 1024,
+    # Keep large bodies out of temporary files, because the disk may be slow or full.
+    "inbuf_overflow": sys.maxsize,
+    "outbuf_overflow": sys.maxsize,
+    # Let the event loop send the responses. It spins while a worker sends, which costs over 10% of the throughput.
+    "send_bytes": 64 * 1024,
+}
 
 
 class HttpServer:
-    """A server for a WSGI `application`. It serves at most `connections` at once; the rest wait in the backlog."""
+    """A server for `app` on `listener`. It handles `threads` requests at a time, and queues the rest."""
 
-    def __init__(self, application: WSGIApplication, listener: socket.socket, *, connections: int) -> None:
+    def __init__(self, app: Flask, listener: socket.socket, *, threads: int) -> None:
         self.address = Address(*listener.getsockname()[:2])
-        self._application = application
         self._stopping = False
-        self._listener = listener
-        self._slots = threading.Semaphore(connections)
-        self._open: dict[socket.socket, threading.Thread] = {}
-        self._wakeup_reader, self._wakeup_writer = socket.socketpair()
-        self._thread = threading.Thread(target=self._accept, name=f"http-{self.address.port}", daemon=True)
+        self._sockets: dict[int, Any] = {}
+        # A quarter for each of the three ports leaves a quarter for the node's files and outgoing connections.
+        connections = _raise_open_file_limit() // 4
+        # Otherwise waitress logs a warning for every request that it queues.
+        logging.getLogger("waitress.queue").setLevel(logging.ERROR)
+        with warnings.catch_warnings():
+            warnings.filterwarnings("ignore", "send_bytes", DeprecationWarning)
+            self._server = waitress.create_server(
+                app,
+                self._sockets,
+                sockets=[listener],
+                threads=threads,
+                connection_limit=connections,
+                **WAITRESS_OPTIONS,
+            )
+        self._thread = threading.Thread(target=self._run, name=f"http-{self.address.port}", daemon=True)
 
     def start(self) -> None:
         self._thread.start()
 
     def stop(self) -> None:
-        """Stop accepting connections, and give running requests `STOP_S` to finish."""
+        """Give running requests `STOP_S` to finish, send their responses, and close all sockets."""
+        self._server.task_dispatcher.shutdown(timeout=STOP_S)
         self._stopping = True
-        self._wakeup_writer.close()
-        self._slots.release()
+        self._server.pull_trigger()
         self._thread.join()
-        still_open = list(self._open.items())
-        for connection, _ in still_open:
-            with contextlib.suppress(OSError):
-                connection.shutdown(socket.SHUT_RD)
-        deadline = time.monotonic() + STOP_S
-        for _, thread in still_open:
-            thread.join(max(0.0, deadline - time.monotonic()))
+        self._poll(timeout_s=0)
+        wasyncore.close_all(self._sockets)
 
-    def _accept(self) -> None:
-        with self._listener, self._wakeup_reader:
-            while self._slots.acquire() and not self._stopping:
-                ready, _, _ = select.select([self._listener, self._wakeup_reader], [], [])
-                if self._wakeup_reader in ready:
-                    return
-                try:
-                    connection, peer = self._listener.accept()
-                    threading.Thread(
-                        target=self._serve, args=(connection, peer), name=f"http-{peer[1]}", daemon=True
-                    ).start()
-                except (OSError, RuntimeError) as error:
-                    # Out of file descriptors or threads; retry later.
-                    log.warning("a connection could not be accepted: %s", error)
-                    self._slots.release()
-                    select.select([self._wakeup_reader], [], [], RETRY_S)
+    def _run(self) -> None:
+        # The server's own `run` ends only on a signal.
+        while not self._stopping:
+            self._poll(timeout_s=1)
 
-    def _serve(self, connection: socket.socket, peer: tuple[str, int]) -> None:
-        self._open[connection] = threading.current_thread()
-        try:
-            with connection:
-                connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)
-                # Avoid settimeout: it makes Python poll before each call, which releases the GIL twice instead of once
-                # and is costly under load.
-                for option in (socket.SO_RCVTIMEO, socket.SO_SNDTIMEO):
-                    connection.setsockopt(socket.SOL_SOCKET, option, struct.pack("ll", IDLE_S, 0))
-                self._serve_requests(connection, RequestReader(self.address, Address(*peer[:2])))
-        except OSError as error:
-            log.debug("connection from %s:%d ended: %s", *peer[:2], error)
-        finally:
-            del self._open[connection]
-            self._slots.release()
+    def _poll(self, timeout_s: float) -> None:
+        # The default, select(), fails for descriptors above 1023.
+        wasyncore.loop(timeout_s, use_poll=True, map=self._sockets, count=1)
 
-    def _serve_requests(self, connection: socket.socket, reader: RequestReader) -> None:
-        """Serve requests in order, including pipelined ones. Raises OSError when the connection breaks."""
-        while not self._stopping and (data := connection.recv(RECEIVE_BYTES)):
-            if not self._respond(connection, *reader.take(data)) or reader.refused:
-                return
 
-    def _respond(self, connection: socket.socket, requests: Sequence[Request], extra: bytes) -> bool:
-        """Respond to `requests`, send `extra`, and return whether to keep the connection open."""
-        for request in requests:
-            response, keep_alive = call_application(self._application, request)
-            connection.sendall(response)
-            if not keep_alive:
-                return False
-        connection.sendall(extra)
-        return True
+def _raise_open_file_limit() -> int:
+    """Raise the soft limit to `OPEN_FILES`, or to the hard limit if that is lower, and return that number."""
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    limit = OPEN_FILES if hard == resource.RLIM_INFINITY else min(OPEN_FILES, hard)
+    if soft != resource.RLIM_INFINITY and soft < limit:
+        resource.setrlimit(resource.RLIMIT_NOFILE, (limit, hard))
+    return limit

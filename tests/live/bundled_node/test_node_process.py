@@ -2,16 +2,19 @@
 
 from __future__ import annotations
 
+import resource
 import socket
 import subprocess
 import sys
+from contextlib import ExitStack
 
 import pytest
 import requests
 
 from bench.live.waiting import wait_until
+from faults.processes.managed import DEFAULT_OPEN_FILES, allow_open_files
 from tests.live.clusters import under_one_leader
-from tests.live.shell import ROOT, Cluster, Shell, leader_of
+from tests.live.shell import DEADLINE_S, ROOT, Cluster, Shell, leader_of
 
 
 def test_cluster_grows_to_three_and_survives_leader_kill(shell: Shell) -> None:
@@ -61,6 +64,24 @@ def test_every_port_accepts_only_allowed_hosts(shell: Shell) -> None:
     for endpoint in (f"{url}/health", f"http://127.0.0.1:{raft}/raft/identity", f"http://127.0.0.1:{metrics}/metrics"):
         assert requests.get(endpoint, headers={"Host": "raft.example:80"}, timeout=5).status_code == 200, endpoint
         assert requests.get(endpoint, headers={"Host": "evil.example:80"}, timeout=5).status_code == 421, endpoint
+
+
+def test_1000_half_sent_requests_block_neither_port(shell: Shell) -> None:
+    """Together they exceed the node's inherited limit on open files, and the 1024 descriptors of select()."""
+    half_header = b"PUT /kv/a HTTP/1.1\r\nHo"
+    half_body = b"PUT /kv/a HTTP/1.1\r\nContent-Length: 8\r\n\r\nhalf"
+    client_port, peer_port = shell.free_port(), shell.free_port()
+    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+    with ExitStack() as stack:
+        stack.callback(resource.setrlimit, resource.RLIMIT_NOFILE, (soft, hard))
+        resource.setrlimit(resource.RLIMIT_NOFILE, (DEFAULT_OPEN_FILES, hard))
+        shell.start("node1", peer_port, KONSUL_PORT=str(client_port))
+        allow_open_files(4096)
+        for port, path in {client_port: "/cluster/status", peer_port: "/raft/identity"}.items():
+            for half_request in [half_header, half_body] * 500:
+                connection = stack.enter_context(socket.create_connection(("127.0.0.1", port), DEADLINE_S))
+                connection.sendall(half_request)
+            assert requests.get(f"http://127.0.0.1:{port}{path}", timeout=DEADLINE_S).status_code == 200
 
 
 def test_missing_variable_is_reported(shell: Shell) -> None:

@@ -124,7 +124,7 @@ class Wiring:
         self.server = {"core": core, "machine": machine, **options}
         return object()
 
-    def _new_http(self, app: str, listener: SimpleNamespace, *, connections: int) -> SimpleNamespace:
+    def _new_http(self, app: str, listener: SimpleNamespace, *, threads: int) -> SimpleNamespace:
         return SimpleNamespace(
             address=listener.address,
             start=lambda: self.events.append(f"serve {app} on {listener.address}"),

@@ -9,11 +9,11 @@ import pytest
 from bench.core.operations import Outcome
 from bench.systems.konsul_http import parse_response
 from bench.workloads.key_value.requests import Put
-from node.client_requests import ERROR_CODES, NOT_LEADER, REFUSALS, ErrorCode
+from node.client_requests import BUSY, ERROR_CODES, NOT_LEADER, REFUSALS, ErrorCode
 
 
 @pytest.mark.parametrize(
-    "meaning", [*ERROR_CODES.values(), *REFUSALS.values(), NOT_LEADER], ids=lambda meaning: meaning.name
+    "meaning", [*ERROR_CODES.values(), *REFUSALS.values(), NOT_LEADER, BUSY], ids=lambda meaning: meaning.name
 )
 def test_definite_errors_are_failed_and_others_unknown(meaning: ErrorCode) -> None:
     response = parse_response(

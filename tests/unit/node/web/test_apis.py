@@ -28,7 +28,6 @@ from node.standalone import Standalone
 from node.trace import Trace
 from node.transport import Transport
 from node.web.client_api import client_app, metrics_app
-from node.web.http import new_app
 from node.web.peer_api import peer_app
 
 STORES: dict[Driver, KeyValueStore] = {}
@@ -387,14 +386,3 @@ def test_request_without_host_is_served(driver: Driver) -> None:
     """HTTP/1.0 has no Host header."""
     for path, client in all_apis(driver).items():
         assert client.get(path, environ_overrides={"HTTP_HOST": None}).status_code == 200
-
-
-def test_memory_error_propagates_from_handler() -> None:
-    app = new_app("starved")
-
-    @app.get("/")
-    def starve() -> str:
-        raise MemoryError
-
-    with pytest.raises(MemoryError):
-        app.test_client().get("/")

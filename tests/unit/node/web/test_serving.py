@@ -1,169 +1,137 @@
-"""The HTTP server, tested over raw sockets."""
+"""The HTTP server, tested over sockets. `tests/live/bundled_node/test_node_process.py` tests half-sent requests."""
 
 from __future__ import annotations
 
-import contextlib
-import logging
-import resource
-import select
 import socket
 import threading
+from collections import Counter
 from collections.abc import Iterator
+from concurrent.futures import Future, ThreadPoolExecutor, as_completed
+from pathlib import Path
 
 import pytest
+import requests
 from flask import Flask, request
 
+from bench.live.waiting import wait_until
+from node import wire
+from node.client_requests import REQUEST_TIMEOUTS_S, ClientRequest, ClientResponse, Write
+from node.machine.kv import Decision, KeyValueStore, Result
+from node.standalone import Standalone
+from node.web.client_api import CLIENT_THREADS, MAX_PENDING, client_app
 from node.web.serving import HttpServer
+from tests.unit.node.web.servers import serving
 
-MAX_CONNECTIONS = 4
-TEN_BYTES = b"POST /echo HTTP/1.1\r\nHost: x\r\nContent-Length: 10\r\n\r\n"
-
-
-class EchoApp:
-    """An echo application whose /held endpoint blocks until released."""
-
-    def __init__(self) -> None:
-        self.released = threading.Event()
-        self.reached = threading.Event()
-        self.app = Flask("echo")
-        self.app.add_url_rule("/echo", view_func=lambda: request.get_data(), methods=["POST"])
-        self.app.add_url_rule("/held", view_func=self._held)
-
-    def _held(self) -> str:
-        self.reached.set()
-        self.released.wait(10)
-        return "at last"
+WAIT_S = 20
+HEAD = b"POST / HTTP/1.1\r\nHost: x\r\nContent-Length: %d\r\n\r\n"
+WRITES = CLIENT_THREADS + 10
 
 
 @pytest.fixture
-def held() -> EchoApp:
-    return EchoApp()
-
-
-@pytest.fixture
-def server(held: EchoApp) -> Iterator[HttpServer]:
-    listener = socket.create_server(("127.0.0.1", 0))
-    server = HttpServer(held.app, listener, connections=MAX_CONNECTIONS)
-    server.start()
-    yield server
-    held.released.set()
-    server.stop()
-
-
-@contextlib.contextmanager
-def connected(server: HttpServer) -> Iterator[socket.socket]:
-    with socket.create_connection(server.address, timeout=10) as connection:
+def echo() -> Iterator[socket.socket]:
+    """A connection to a server that returns each request's body."""
+    app = Flask("echo")
+    app.add_url_rule("/", view_func=lambda: request.get_data(), methods=["POST"])
+    with serving(app, threads=4) as server, socket.create_connection(server.address, WAIT_S) as connection:
         yield connection
 
 
 def read(connection: socket.socket, until: bytes) -> bytes:
     """Read until the data ends with `until` or the connection closes."""
     data = b""
-    while not data.endswith(until) and (more := connection.recv(65536)):
+    while not data.endswith(until) and (more := connection.recv(wire.MAX_BYTES)):
         data += more
     return data
 
 
-def test_pipelined_requests_are_served_in_order(server: HttpServer) -> None:
-    with connected(server) as connection:
-        connection.sendall(b"".join(TEN_BYTES + b"number %03d" % number for number in range(50)))
-        received = read(connection, b"number 049")
+def test_pipelined_requests_are_served_in_order(echo: socket.socket) -> None:
+    echo.sendall(b"".join(HEAD % 10 + b"number %03d" % number for number in range(50)))
+    received = read(echo, b"number 049")
     assert [int(part[:3]) for part in received.split(b"number ")[1:]] == list(range(50))
-    assert received.count(b"HTTP/1.1 200 OK") == 50
 
 
-def test_a_request_may_come_in_pieces(server: HttpServer) -> None:
-    with connected(server) as connection:
-        for byte in TEN_BYTES + b"0123456789":
-            connection.sendall(bytes([byte]))
-        assert read(connection, b"0123456789").startswith(b"HTTP/1.1 200 OK")
+def test_largest_body_needs_no_disk(echo: socket.socket, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("tempfile.tempdir", str(tmp_path / "missing"))
+    echo.sendall(HEAD % wire.MAX_BYTES + b"end".rjust(wire.MAX_BYTES))
+    _, _, body = read(echo, b"end").partition(b"\r\n\r\n")
+    assert len(body) == wire.MAX_BYTES
 
 
-def test_partial_request_does_not_block_others(server: HttpServer) -> None:
-    with contextlib.ExitStack() as stack:
-        for _ in range(MAX_CONNECTIONS - 1):
-            stack.enter_context(connected(server)).sendall(TEN_BYTES + b"half")
-        with connected(server) as connection:
-            connection.sendall(TEN_BYTES + b"0123456789")
-            assert read(connection, b"0123456789").endswith(b"0123456789")
+def test_oversized_body_is_rejected_before_it_is_sent(echo: socket.socket) -> None:
+    echo.sendall(HEAD % (wire.MAX_BYTES + 1))
+    assert read(echo, b"never").startswith(b"HTTP/1.1 413")
 
 
-def test_connection_over_limit_waits_for_free_slot(server: HttpServer) -> None:
-    with contextlib.ExitStack() as stack:
-        served = [stack.enter_context(connected(server)) for _ in range(MAX_CONNECTIONS)]
-        for connection in served:
-            connection.sendall(TEN_BYTES + b"0123456789")
-            assert read(connection, b"0123456789").endswith(b"0123456789")
-        late = stack.enter_context(connected(server))
-        late.sendall(TEN_BYTES + b"9876543210")
-        assert select.select([late], [], [], 0.05) == ([], [], [])
-        served[0].close()
-        assert read(late, b"9876543210").endswith(b"9876543210")
+def test_stop_lets_running_request_finish(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("node.web.serving.STOP_S", WAIT_S)
+    app = Flask("slow")
+    reached = threading.Event()
+    stopped = threading.Event()
+
+    @app.post("/")
+    def respond_late() -> str:
+        reached.set()
+        return "too late" if stopped.wait(0.1) else "in time"
+
+    with socket.socket() as connection:
+        with serving(app) as server:
+            connection.connect(server.address)
+            connection.sendall(HEAD % 0)
+            assert reached.wait(WAIT_S)
+        stopped.set()
+        assert read(connection, b"never").endswith(b"in time")
 
 
-def test_expect_header_gets_100_continue(server: HttpServer) -> None:
-    with connected(server) as connection:
-        connection.sendall(TEN_BYTES.replace(b"Host", b"Expect: 100-continue\r\nHost"))
-        assert read(connection, b"\r\n\r\n") == b"HTTP/1.1 100 Continue\r\n\r\n"
-        connection.sendall(b"0123456789")
-        assert read(connection, b"0123456789").startswith(b"HTTP/1.1 200 OK")
-
-
-def test_invalid_http_gets_400_and_close(server: HttpServer) -> None:
-    with connected(server) as connection:
-        connection.sendall(b"\x16\x03\x01 hello\r\n\r\n")
-        assert read(connection, b"never").startswith(b"HTTP/1.1 400 Bad Request")
-
-
-def test_http_1_0_connection_closes_after_response(server: HttpServer) -> None:
-    with connected(server) as connection:
-        connection.sendall(TEN_BYTES.replace(b"HTTP/1.1", b"HTTP/1.0") + b"0123456789")
-        assert read(connection, b"never").endswith(b"0123456789")
-
-
-def test_stop_lets_running_request_finish(server: HttpServer, held: EchoApp, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("node.web.serving.STOP_S", 10)
-    with connected(server) as connection:
-        connection.sendall(b"GET /held HTTP/1.1\r\nHost: x\r\n\r\n")
-        assert held.reached.wait(10)
-        stopping = threading.Thread(target=server.stop)
-        stopping.start()
-        stopping.join(0.05)
-        assert stopping.is_alive(), "stop must wait for the request"
-        held.released.set()
-        assert read(connection, b"never").endswith(b"at last")
-        stopping.join()
-    with pytest.raises(ConnectionRefusedError), connected(server):
-        pass
-
-
-class LogSpy(logging.Handler):
-    """A log handler that sets an event on any record."""
+class StalledBackend(Standalone):
+    """A backend that completes no write until `resume`, like a leader without a majority."""
 
     def __init__(self) -> None:
-        super().__init__()
-        self.logged = threading.Event()
+        self.submitted: list[ClientRequest] = []
+        self._response: Future[ClientResponse] = Future()
 
-    def emit(self, record: logging.LogRecord) -> None:
-        self.logged.set()
+    def submit(self, request: ClientRequest) -> Future[ClientResponse]:
+        self.submitted.append(request)
+        return self._response
+
+    def resume(self) -> None:
+        self._response.set_result(ClientResponse(None, Result(Decision.DONE, 1)))
 
 
-def test_descriptor_exhaustion_spares_open_connections(server: HttpServer) -> None:
-    spy = LogSpy()
-    logging.getLogger("node.web.serving").addHandler(spy)
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
-    with connected(server) as served, socket.socket() as late:
-        served.sendall(TEN_BYTES + b"0123456789")
-        assert read(served, b"0123456789").endswith(b"0123456789")
-        late.settimeout(10)
-        resource.setrlimit(resource.RLIMIT_NOFILE, (3, hard))
-        try:
-            late.connect(server.address)
-            assert spy.logged.wait(10)
-            served.sendall(TEN_BYTES + b"still here")
-            assert read(served, b"still here").endswith(b"still here")
-        finally:
-            resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
-            logging.getLogger("node.web.serving").removeHandler(spy)
-        late.sendall(TEN_BYTES + b"served too")
-        assert read(late, b"served too").endswith(b"served too")
+@pytest.fixture
+def backend(monkeypatch: pytest.MonkeyPatch) -> StalledBackend:
+    monkeypatch.setitem(REQUEST_TIMEOUTS_S, Write, 2 * WAIT_S)
+    return StalledBackend()
+
+
+@pytest.fixture
+def server(backend: StalledBackend) -> Iterator[HttpServer]:
+    with serving(client_app(backend, KeyValueStore()), CLIENT_THREADS) as server:
+        yield server
+
+
+def write(server: HttpServer) -> str:
+    """Write a key, and return the error's name or "ok"."""
+    response = requests.put(f"http://{server.address}/kv/a", json={"value": "1"}, timeout=WAIT_S)
+    return str(response.json().get("error", "ok"))
+
+
+def test_stalled_writes_leave_threads_for_status_requests(server: HttpServer, backend: StalledBackend) -> None:
+    with ThreadPoolExecutor(WRITES) as clients:
+        writes = as_completed([clients.submit(write, server) for _ in range(WRITES)])
+        rejected = {next(writes).result() for _ in range(WRITES - MAX_PENDING)}
+        health = requests.get(f"http://{server.address}/health", timeout=WAIT_S)
+        backend.resume()
+    assert health.status_code == 200
+    assert rejected == {"busy"}
+    assert len(backend.submitted) == MAX_PENDING
+
+
+def test_writes_queue_during_a_short_stall(
+    server: HttpServer, backend: StalledBackend, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("node.web.client_api.STALL_S", WAIT_S)
+    with ThreadPoolExecutor(WRITES) as clients:
+        outcomes = clients.map(write, [server] * WRITES)
+        wait_until(lambda: len(backend.submitted) == MAX_PENDING, "the limit is reached")
+        backend.resume()
+    assert Counter(outcomes) == {"ok": WRITES}

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import random
+from contextlib import closing
+from http.client import HTTPConnection
 
 import pytest
 
@@ -11,15 +13,13 @@ from bench.core.operations import Operation, Request, Response
 from bench.core.workload import FULL_SPEED, ClientState, OpGenerator
 from bench.live.clients import LiveClientGroup
 from bench.simulated.backend import SimulatedCluster
-from bench.systems.http_request import HttpRequest
 from bench.systems.konsul_http import build_request, parse_response
 from bench.workloads.key_value.requests import Cas, Delete, DeleteAll, Freshness, Get, GetAll, Item, Put, SetAll
-from node.config import Address
 from node.machine.kv import KeyValueStore
 from node.standalone import Standalone
 from node.web.client_api import client_app
-from node.web.wsgi import RequestReader, call_application
 from tests.plans import plan
+from tests.unit.node.web.servers import serving
 
 KEYS = ["/", "/etc/hosts", "a//b", "a/", "a/../b", "a%2Fb", "a b", "ä", "\U0001f600" * 1024, "?", "#", "+", "%", "&=;"]
 VALUES = ["", "\n", "\0", "%", "ä" * 100_000, "\0" * 40_000]
@@ -41,22 +41,20 @@ def requests_for(key: str, value: str) -> list[Request]:
     ]
 
 
-def as_bytes(request: HttpRequest) -> bytes:
-    """Serialize the request as HTTP/1.1."""
-    headers, body = request.encode()
-    headers = {"Host": "localhost", **headers, "Content-Length": str(len(body))}
-    lines = (f"{request.method} {request.path} HTTP/1.1", *(f"{name}: {value}" for name, value in headers.items()))
-    return "\r\n".join((*lines, "", "")).encode() + body
-
-
 def real_responses(requests: list[Request]) -> list[Response]:
-    """Send the requests as bytes through the node's HTTP stack."""
-    store, responses = KeyValueStore(), []
-    app, reader = client_app(Standalone(store), store), RequestReader(Address("127.0.0.1", 1), Address("127.0.0.1", 2))
-    for request in requests:
-        (http_request,), _ = reader.take(as_bytes(build_request(request, {})))
-        head, _, body = call_application(app, http_request)[0].partition(b"\r\n\r\n")
-        responses.append(parse_response(request, int(head.split()[1]), body))
+    """Send the requests through the node's HTTP server."""
+    store = KeyValueStore()
+    responses = []
+    with (
+        serving(client_app(Standalone(store), store)) as server,
+        closing(HTTPConnection(*server.address)) as connection,
+    ):
+        for request in requests:
+            http_request = build_request(request, {})
+            headers, body = http_request.encode()
+            connection.request(http_request.method, http_request.path, body, headers)
+            response = connection.getresponse()
+            responses.append(parse_response(request, response.status, response.read()))
     return responses
 
 
