@@ -56,7 +56,7 @@ GROUPS = {
         "member": ("clients", "Add or remove a node, transfer leadership, take a snapshot."),
     },
     "Measurements": {
-        "measure": ("measure", "Measure failover, start, latency and throughput."),
+        "measure": ("measure", "Measure failover, elections, start and write latency."),
     },
     "Search": {
         "explore": ("explore", "Search for bugs by injecting faults under load."),

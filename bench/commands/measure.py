@@ -38,7 +38,7 @@ from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
 def measure_command(
     names: tuple[str, ...], system_names: tuple[str, ...], profile: str, fault: str, trials: int | None, as_json: bool
 ) -> None:
-    """Measure failover, start, latency and throughput.
+    """Measure failover, elections, start and write latency.
 
     Each sample comes from a live cluster of three nodes. Samples alternate between systems. Ctrl-C prints the
     results so far. docs/reference/performance.md defines the measurements.
@@ -54,12 +54,12 @@ def measure_command(
         for name in names or MEASUREMENTS:
             measurement = MEASUREMENTS[name]
             count = trials or measurement.default_trials
-            series = {system: Series(name, str(system), measurement.unit, []) for system in systems}
+            series = {system: Series(name, str(system), []) for system in systems}
             results += series.values()
             samples = sample_interleaved(measurement, systems, profile, LEADER_FAULTS[fault], count)
             with closing(samples), console(stderr=True).status(name) as progress:
                 for number, (system, sample) in enumerate(samples, 1):
-                    series[system].samples.append(sample)
+                    series[system].samples_ms.append(sample)
                     progress.update(f"{name}: {number} of {count * len(systems)}")
     finally:
         _print(results, picture, as_json)
@@ -73,9 +73,9 @@ def _print(results: list[Series], picture: Path, as_json: bool) -> None:
         click.echo(json.dumps({"machine": machine, "picture": str(picture), "results": rows}))
         return
     numbers = (Column(heading, justify="right") for heading in ("n", "p50", "p99", "max"))
-    table = Table("measurement", "system", "unit", *numbers, box=None, pad_edge=False)
+    table = Table("measurement", "system", *numbers, box=None, pad_edge=False)
     for series in results:
-        figures = (f"{value:.1f}" for value in series.summary().values())
-        table.add_row(series.measurement, escape(series.system), series.unit, str(len(series.samples)), *figures)
+        figures = (f"{value:.1f} ms" for value in series.summary().values())
+        table.add_row(series.measurement, escape(series.system), str(len(series.samples_ms)), *figures)
     console().print(table)
     click.echo(f"picture: {picture}")

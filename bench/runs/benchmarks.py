@@ -1,4 +1,4 @@
-"""The measurements. Each is a generator of samples from a cluster that has just started."""
+"""The measurements. Each is a generator of durations in milliseconds, from a cluster that has just started."""
 
 import itertools
 import statistics
@@ -35,7 +35,6 @@ TIMEOUT_LATENCIES = 4
 """Their timeout, in median latencies. It is short because a node may hold a write for seconds, and serve the next."""
 MIN_TIMEOUT_S = 0.05
 """The lower bound of that timeout."""
-THROUGHPUT_CLIENTS = 64
 KEY_COUNT = 1000
 VALUE = "x" * 100
 
@@ -92,18 +91,8 @@ def writes(cluster: LiveCluster, _: InjectOnLeader) -> Samples:
         yield from (1000 * (op.completed_s - op.invoked_s) for op in done)
 
 
-def throughput(cluster: LiveCluster, _: InjectOnLeader) -> Samples:
-    """Yield the acknowledged writes per second, with `THROUGHPUT_CLIENTS` concurrent clients."""
-    with closing(_leader_writes(cluster, clients=THROUGHPUT_CLIENTS)) as done:
-        until_s = next(done).completed_s
-        while True:
-            until_s += 1
-            yield next(count for count, op in enumerate(done, 1) if op.completed_s > until_s)
-
-
 class Measurement(NamedTuple):
     sample: Callable[[LiveCluster, InjectOnLeader], Samples]
-    unit: str
     default_trials: int
     trials_per_cluster: int
     needs: tuple[str, ...] = ()
@@ -111,11 +100,10 @@ class Measurement(NamedTuple):
 
 
 MEASUREMENTS = {
-    "failover": Measurement(failover, "ms", 10, 5),
-    "election": Measurement(election, "ms", 10, 5, needs=("traces",)),
-    "start": Measurement(start, "ms", 5, 1),
-    "writes": Measurement(writes, "ms", 2000, 500),
-    "throughput": Measurement(throughput, "writes/s", 10, 5),
+    "failover": Measurement(failover, 10, 5),
+    "election": Measurement(election, 10, 5, needs=("traces",)),
+    "start": Measurement(start, 5, 1),
+    "writes": Measurement(writes, 2000, 500),
 }
 
 

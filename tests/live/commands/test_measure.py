@@ -25,7 +25,7 @@ def test_a_measurement_yields_samples_and_a_picture(name: str, tmp_path: Path) -
     done = CliRunner().invoke(cli, command, env={"BENCH_RUNS": str(tmp_path)}, catch_exceptions=False)
     assert done.exit_code == 0, done.output
     document = json.loads(done.stdout)
-    ((sample,),) = (series["samples"] for series in document["results"])
+    ((sample,),) = (series["samples_ms"] for series in document["results"])
     # A new leader serves only after the old leader's lease.
     assert sample > (100 * PROFILES["high-latency"].leader_lease_timeout_s if name == "failover" else 0)
     assert Path(document["picture"]).read_text().count("<circle") == 1
@@ -43,7 +43,7 @@ def test_a_refused_temporary_folder_names_its_variable(tmp_path: Path, monkeypat
 
 @pytest.mark.usefixtures("toxiproxy", "interceptor")
 def test_systems_alternate_on_new_clusters() -> None:
-    counting = Measurement(lambda *_: (float(number) for number in itertools.count()), "ms", 1, trials_per_cluster=2)
+    counting = Measurement(lambda *_: (float(number) for number in itertools.count()), 1, trials_per_cluster=2)
     a, b = (SystemSpec.parse(str(TOYS / name)) for name in ("copies.toml", "quorum.toml"))
     samples = sample_interleaved(counting, [a, b], "default", LEADER_FAULTS["kill"], 3)
     assert list(samples) == [(a, 0), (a, 1), (b, 0), (b, 1), (a, 0), (b, 0)]
