@@ -10,8 +10,8 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import grimp
+import networkx
 import pytest
-import rustworkx
 
 from bench.cluster import Cluster
 
@@ -60,13 +60,9 @@ def test_only_the_raft_core_assigns_its_state() -> None:
 
 def test_imports_have_no_cycle_even_for_type_checking() -> None:
     imports = grimp.build_graph(*PACKAGES, exclude_type_checking_imports=False, cache_dir=None)
-    graph: rustworkx.PyDiGraph[str, None] = rustworkx.PyDiGraph()
-    numbers = {module: graph.add_node(module) for module in imports.modules}
-    for module, number in numbers.items():
-        for imported in imports.find_modules_directly_imported_by(module):
-            graph.add_edge(number, numbers[imported], None)
-    cycles = (group for group in rustworkx.strongly_connected_components(graph) if len(group) > 1)
-    assert [sorted(graph[number] for number in cycle) for cycle in cycles] == []
+    graph = networkx.DiGraph({module: imports.find_modules_directly_imported_by(module) for module in imports.modules})
+    cycles = [sorted(group) for group in networkx.strongly_connected_components(graph) if len(group) > 1]
+    assert cycles == []
 
 
 def test_only_the_cluster_has_over_30_public_methods() -> None:

@@ -24,13 +24,10 @@ MAX_VISITS = 300_000
 
 def on_cycles(edges: Edges) -> Edges:
     """Return the edges that are part of a cycle."""
-    import rustworkx  # Slow to import.
+    import networkx  # Slow to import.
 
-    graph: rustworkx.PyDiGraph[None, None] = rustworkx.PyDiGraph()
-    graph.extend_from_edge_list(edges)
-    if rustworkx.is_directed_acyclic_graph(graph):
-        return []
-    component = {node: nodes[0] for nodes in rustworkx.strongly_connected_components(graph) for node in nodes}
+    components = networkx.strongly_connected_components(networkx.DiGraph(edges))
+    component = {node: number for number, nodes in enumerate(components) for node in nodes}
     return [(source, target) for source, target in edges if component[source] == component[target]]
 
 
