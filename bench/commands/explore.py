@@ -45,9 +45,9 @@ from bench.search.case_result import CaseResult
 from bench.search.case_runner import CaseRunner
 from bench.search.cases import SearchSpace
 from bench.search.explore import Search
-from bench.search.live_shrink import size
 from bench.search.seeds import count, ranges_of, select_seeds
 from bench.search.selection import CHECKSUM_ROUNDS, faults_left_out, select_rounds
+from bench.search.shrink import size
 from bench.systems.spec import DEFAULT_SYSTEM
 from faults.errors import UserError
 from faults.phrases import counted

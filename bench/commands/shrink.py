@@ -23,7 +23,7 @@ from bench.runs import store
 from bench.runs.recurrence import find_in, with_rate
 from bench.search.case_result import CaseResult
 from bench.search.case_runner import CaseRunner
-from bench.search.live_shrink import ShrinkProgress, fallbacks
+from bench.search.shrink import ShrinkProgress, fallbacks
 from bench.systems.spec import SystemSpec
 from faults.errors import UserError
 from faults.phrases import counted, listed

@@ -8,5 +8,5 @@
   `attempts` keeps the violations of cases that never return a result.
   `summary` says what a search has tested, and `changes` ranks the ways to test more.
 * `pool` and `dask_cluster` start the workers, and `load` chooses their number. `remote` runs cases elsewhere.
-* `live_shrink` reduces a case that has failed.
+* `shrink` reduces a case that has failed.
 """

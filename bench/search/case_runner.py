@@ -17,9 +17,9 @@ from bench.runs import store
 from bench.runs.recurrence import REPRODUCTION_TRIES, retry
 from bench.runs.runner import OnFailure, Run, run_case
 from bench.search.case_result import CaseResult
-from bench.search.live_shrink import ROUNDS_PER_TRY, ShrinkProgress, shrink_live
 from bench.search.load import ClusterCount, most_clusters
 from bench.search.pool import WorkerPool, processes, shared_events
+from bench.search.shrink import ROUNDS_PER_TRY, ShrinkProgress, shrink_case
 from bench.systems.forkserver import preload
 from faults.processes.lifeline import die_with_parent
 from faults.processes.managed import launch
@@ -101,7 +101,7 @@ class CaseRunner:
     def shrink(self, failed: CaseResult) -> Generator[ShrinkProgress, None, None]:
         """Shrink rounds or steps that have failed, and yield the progress after each try."""
         with self.workers() as workers:
-            yield from shrink_live(failed, partial(workers.map, self.run))
+            yield from shrink_case(failed, partial(workers.map, self.run))
 
 
 _terminated = threading.Event()

@@ -19,13 +19,13 @@ from bench.search.case_result import CaseResult, RunCase
 from bench.search.case_runner import CaseRunner
 from bench.search.cases import SearchSpace
 from bench.search.dask_cluster import dask_workers, why_incompatible
-from bench.search.live_shrink import size
 from bench.search.order import Order
 from bench.search.pool import POLL_S, WorkerPool
 from bench.search.progress import Activities, Totals
 from bench.search.remote import RemoteRunner, receive
 from bench.search.search_result import SearchResult, read
 from bench.search.seeds import Ranges, count, difference, ranges_of, union
+from bench.search.shrink import size
 from bench.systems.bundle import Bundle
 from bench.systems.files import digest_of, with_mentioned
 from faults.errors import UserError

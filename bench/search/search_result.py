@@ -25,9 +25,9 @@ from bench.runs import store
 from bench.search.attempts import CaseAttempt
 from bench.search.case_result import CaseResult
 from bench.search.cases import SearchSpace
-from bench.search.live_shrink import size
 from bench.search.seeds import Ranges, count, difference, ranges_of, union
 from bench.search.selection import circumstances_of
+from bench.search.shrink import size
 from bench.systems.spec import DEFAULT_SYSTEM
 from faults.errors import UserError
 from faults.kinds import KINDS

@@ -25,7 +25,7 @@ Adding a fault
 2. In this file, add a row for its `kind` to `KINDS`, and the class to `AnyFault` and `__all__`. `Cluster.inject`,
    cases, ``--faults``, descriptions, the control API, reports and shrinking then accept it.
 3. Export the class from `bench.api`.
-4. Inject it in a round in `bench.rounds`, whose `needs` name the kind. A live search then plays it, and reports
+4. Inject it in a round in `bench.rounds`, whose `needs` name the kind. A search then plays it, and reports
    if it never hits. For the node's fuzzer, add a pattern to `bench.scenarios.random_schedules` instead, which
    changes the schedules of existing seeds.
 
@@ -103,7 +103,7 @@ class Kind(NamedTuple):
     on_applications: bool = False
     """Whether the process of an application can have it. The bench does not know an application's files."""
     is_basic: bool = False
-    """Whether a live search is VALID only after it has hit, provided that the chosen rounds have it."""
+    """Whether a search is VALID only after it has hit, provided that the chosen rounds have it."""
 
 
 NO_FILES = "a simulated disk has no files"

@@ -53,5 +53,5 @@ def simulate_clusters(monkeypatch: pytest.MonkeyPatch, finding_of: Callable[[int
     monkeypatch.setattr(CaseRunner, "workers", lambda _: nullcontext(this_process()))
     monkeypatch.setattr("bench.commands.replay.fetch_programs", lambda _: None)
     monkeypatch.setattr("bench.commands.shrink.RATE_TRIES", 1)
-    monkeypatch.setattr("bench.search.live_shrink.ROUNDS_PER_TRY", 1)
-    monkeypatch.setattr("bench.search.live_shrink.candidate_steps", lambda *_: [])
+    monkeypatch.setattr("bench.search.shrink.ROUNDS_PER_TRY", 1)
+    monkeypatch.setattr("bench.search.shrink.candidate_steps", lambda *_: [])

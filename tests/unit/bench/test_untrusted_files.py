@@ -216,7 +216,7 @@ def test_text_in_a_run_does_not_become_markup() -> None:
 def explore(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     """The arguments of a search that has stored a violation without shrinking it."""
     simulate_clusters(monkeypatch)
-    monkeypatch.setattr("bench.search.live_shrink.LOAD_ALONE", (PlannedRound("short"),))  # The real one is slow.
+    monkeypatch.setattr("bench.search.shrink.LOAD_ALONE", (PlannedRound("short"),))  # The real one is slow.
     arguments = shlex.split(f"{FAILING_SEARCH} --seeds 1 --keep-going")
     bench(*arguments, "--no-shrink")
     return arguments

@@ -1,4 +1,4 @@
-"""The commands of a live search, with simulated clusters in place of real processes."""
+"""The commands of a search, with simulated clusters in place of real processes."""
 
 from __future__ import annotations
 
@@ -103,7 +103,7 @@ def test_a_search_with_a_finding_fits_on_one_screen_and_shows_its_headline_once(
 
 
 def test_a_finding_is_shrunk_to_one_round_that_fails_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("bench.search.live_shrink.LOAD_ALONE", (PlannedRound("harmless"),))  # The real one is slow.
+    monkeypatch.setattr("bench.search.shrink.LOAD_ALONE", (PlannedRound("harmless"),))  # The real one is slow.
     (tmp_path / "long.json").write_bytes(
         case_of("harmless", "hopeless", FAILING, "harmless", flaw="ack_on_append").to_json()
     )

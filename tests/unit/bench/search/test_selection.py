@@ -1,4 +1,4 @@
-"""The cases of a live search, the number of its clusters, and what it takes to be VALID."""
+"""The cases of a search, the number of its clusters, and what it takes to be VALID."""
 
 from __future__ import annotations
 

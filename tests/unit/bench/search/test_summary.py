@@ -1,4 +1,4 @@
-"""The summary of a live search."""
+"""The summary of a search."""
 
 from __future__ import annotations
 

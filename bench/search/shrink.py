@@ -53,7 +53,7 @@ class ShrinkProgress:
         return self.smallest.case
 
 
-def shrink_live(
+def shrink_case(
     failed: CaseResult, run_cases: Callable[[Iterable[Case]], Iterator[CaseResult]]
 ) -> Iterator[ShrinkProgress]:
     """Shrink rounds or steps, and yield the progress after each try. `run_cases` must take its cases lazily."""

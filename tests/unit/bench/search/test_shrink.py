@@ -19,8 +19,8 @@ from bench.core.violation import Situation
 from bench.runs.runner import Run
 from bench.search.case_result import CaseResult
 from bench.search.case_runner import CaseRunner
-from bench.search.live_shrink import ShrinkProgress, fallbacks
 from bench.search.pool import WorkerPool
+from bench.search.shrink import ShrinkProgress, fallbacks
 from faults.kinds import FullDisk, Pause
 from tests.unit.bench.cases import rounds_of
 from tests.unit.bench.searches import this_process
