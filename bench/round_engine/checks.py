@@ -103,9 +103,14 @@ class CaseChecks:
 
     def report(self, activity: str, seconds: float | None = None, pair: str = "") -> None:
         """Report to the search that an activity begins, or has taken `seconds`."""
-        if self._search:
-            verdict = self.verdict if self.verdict and not self.is_set_aside else ""
-            self._search.report(CaseEvent(self._backend.plan.seed, activity, verdict, seconds, pair))
+        search = self._search
+        if search is None:
+            return
+        event = CaseEvent(self._backend.plan.seed, activity, seconds=seconds, pair=pair)
+        worst = next((found for found in self._violations if str(found.situation) not in search.set_aside), None)
+        if worst:
+            event = event._replace(verdict=worst.verdict, is_known=search.has_found(str(worst.situation)))
+        search.report(event)
 
     def _report_violation(self, found: Finding, rounds: tuple[RoundEnded, ...]) -> None:
         search = self._search

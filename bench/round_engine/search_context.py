@@ -26,6 +26,8 @@ class CaseEvent(NamedTuple):
     """A violation that the case has just proven."""
     rounds: tuple[RoundEnded, ...] = ()
     """The rounds up to that violation, so that it can be replayed even if the case never ends."""
+    is_known: bool = False
+    """Whether the search already has the violation behind `verdict`, from this case or another."""
     attempt: str = ""
     """An ID that distinguishes the runs of one seed on Dask."""
 

@@ -168,7 +168,7 @@ class Search:
 
     def _read_events(self, workers: WorkerPool, running: Collection[int]) -> None:
         for event in self.activities.read(workers.events, running):
-            if event.verdict:
+            if event.verdict and not event.is_known:
                 self._attempts[event.seed, event.attempt].events.append(event)
             if event.finding:
                 self.proven.setdefault(event.finding, event)

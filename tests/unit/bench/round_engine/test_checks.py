@@ -98,6 +98,17 @@ def test_an_invalid_is_reported_before_the_ending_of_its_case(tmp_path: Path) ->
     assert proof.finding
 
 
+@pytest.mark.parametrize(("set_aside", "is_known"), [((), True), (("lost write after cut",), False)])
+def test_a_second_case_says_whether_the_search_has_its_violation(
+    set_aside: tuple[str, ...], is_known: bool, tmp_path: Path
+) -> None:
+    search = SearchContext(as_listed, set_aside=set_aside)
+    case = case_of(FAILING, flaw="ack_on_append")
+    for _ in range(2):
+        run_case(case, runs=tmp_path, world="simulated", visibility=Visibility.BLACK_BOX, search=search)
+    assert search.events[-1].is_known is is_known
+
+
 @pytest.mark.parametrize("refusals", [4, 1000])
 def test_a_transfer_that_never_succeeds_in_an_idle_cluster_is_an_outage(
     refusals: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
