@@ -1,6 +1,7 @@
 """The command `python -m tools.fuzz_node`."""
 
 import math
+import shlex
 import sys
 import time
 from collections.abc import Iterable
@@ -10,18 +11,21 @@ from pathlib import Path
 import click
 from rich.console import Console
 
-from bench import FUZZER
+from bench import FUZZER, PROGRAM
 from bench.commands.errors import reporting_errors
 from bench.commands.options import GoDuration, refuse, runs_folder
 from bench.commands.output import console, print_lines
 from bench.commands.progress import showing
 from bench.commands.replay import print_run
 from bench.core.case import Case
+from bench.core.schedule import Schedule
 from bench.core.verdict import Verdict, worst
 from bench.report.terminal import repeat_command
 from bench.runs import case_file
 from bench.scenarios.known_bugs import BUGS
 from bench.search.seeds import select_seeds
+from bench.systems.spec import SystemSpec
+from faults.errors import UserError
 from faults.host import host
 from faults.phrases import counted
 from tools.fuzz_node.cases import case_of
@@ -67,13 +71,22 @@ def main(
             result = _search(out, simulate_all(cases), math.inf if limit_ms is None else limit_ms / 1000)
         else:
             refuse("is for a search; leave it out to replay a case", "--seeds", "--nodes", "--flaw", "--for")
-            result = simulate(case_file.load(BUGS[source].case_file if source in BUGS else Path(source)))
+            result = simulate(_load(source))
         if isinstance(result, Verdict):
             verdict = result
         else:
             case = _shrink(out, result, simulate_all) if shrinks and result.violation else result.case
             verdict = worst((result.finding.verdict, _explain(out, case, runs)))
     sys.exit((Verdict.UNKNOWN if verdict is Verdict.SKIPPED else verdict).exit_status)
+
+
+def _load(source: str) -> Case:
+    """Return the case of a file or a seeded bug. Raises UserError and OSError."""
+    case = case_file.load(BUGS[source].case_file if source in BUGS else Path(source))
+    if not isinstance(case.body, Schedule) or SystemSpec.parse(case.system).why_not_simulated:
+        problem = "the fuzzer takes only schedules for the bundled node"
+        raise UserError(f"cannot replay {source}: {problem}; use: {PROGRAM} replay {shlex.quote(source)}")
+    return case
 
 
 def _search(out: Console, results: Iterable[Simulation], limit_s: float) -> Simulation | Verdict:

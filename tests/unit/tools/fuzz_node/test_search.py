@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 from click import testing
 
-from bench.core.case import Case
+from bench.core.case import Case, PlannedRound, Rounds
 from bench.core.schedule import Schedule
 from bench.core.verdict import Finding, Verdict, Visibility, amiss
 from bench.runs import case_file
@@ -311,6 +311,19 @@ def test_invalid_arguments_exit_with_status_2(arguments: list[str], message: str
     result = fuzz(arguments)
     assert result.exit_code == 2
     assert message in result.output
+
+
+@pytest.mark.parametrize(
+    "case",
+    [Case(body=Rounds(nodes=3, rounds=(PlannedRound("longer_log"),))), case_of(0, 3).on("etcd")],
+    ids=["rounds", "another system"],
+)
+def test_a_case_for_real_processes_is_referred_to_the_bench(case: Case, tmp_path: Path) -> None:
+    file = tmp_path / "case.json"
+    file.write_bytes(case.to_json())
+    result = fuzz([str(file)])
+    assert result.exit_code == 2
+    assert f"bench replay {file}" in result.stderr
 
 
 # Black-box checks
