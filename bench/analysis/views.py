@@ -4,8 +4,15 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
-from bench.core.timeline import Record, ViewsPolled, select
+from bench.analysis.periods import fault_periods
+from bench.core.evidence import Evidence
+from bench.core.operations import Leave
+from bench.core.timeline import Record, Started, View, ViewsPolled, select
+from faults.kinds import Cut
 from faults.phrases import listed
+
+LONG_PARTITION_S = 2.0
+"""A shorter partition may be meant to go unnoticed."""
 
 
 class Disagreement(NamedTuple):
@@ -56,6 +63,45 @@ def of_leader(polled: ViewsPolled, members: Collection[str]) -> Iterator[Disagre
 def _names(nodes: Sequence[str], leader: str) -> str:
     verb = "name" if len(nodes) > 1 else "names"
     return f"{listed(nodes)} {verb} {leader or 'none'}"
+
+
+def leaders(polled: ViewsPolled, members: Collection[str]) -> set[str]:
+    """Return the leaders that these members name."""
+    return {view.leader for view in polled.views if view.node in members and view.leader}
+
+
+def have_dropped_a_member(evidence: Evidence) -> bool:
+    """Return whether some node's list has lacked a node that has been a member all the time."""
+    removed = {op.request.node for op in evidence.history if isinstance(op.request, Leave)}
+    started = {start.node for start in evidence.records(Started) if start.has_clients}
+    members = started.difference(removed, evidence.spares)
+    return any(view.members and members.difference(view.members, [view.node]) for view in _distinct_views(evidence))
+
+
+def have_ignored_partition(evidence: Evidence) -> bool:
+    """Return whether no list of members has ever changed despite a long partition. Their agreement shows nothing."""
+    lists = {(view.node, view.members) for view in _distinct_views(evidence) if view.members is not None}
+    if not lists or len(lists) > len(dict(lists)):
+        return False
+    nodes = {start.node for start in evidence.records(Started)}
+    cuts = [period for period in fault_periods(evidence.timeline) if isinstance(period.fault, Cut)]
+    for since_s in {cut.since_s for cut in cuts}:
+        lasting = (cut for cut in cuts if cut.since_s <= since_s and since_s + LONG_PARTITION_S <= cut.until_s)
+        if _is_partition({frozenset(cut.nodes) for cut in lasting}, nodes):
+            return True
+    return False
+
+
+def _distinct_views(evidence: Evidence) -> set[View]:
+    return {view for polled in evidence.records(ViewsPolled) for view in polled.views}
+
+
+def _is_partition(cut_pairs: Collection[frozenset[str]], nodes: set[str]) -> bool:
+    """Return whether some nodes have no path to the others."""
+    reached = {min(nodes)}
+    while more := {far for far in nodes - reached for near in reached if frozenset((near, far)) not in cut_pairs}:
+        reached |= more
+    return reached != nodes
 
 
 def with_starts(timeline: Iterable[Record], members: Collection[str]) -> dict[Disagreement, float]:

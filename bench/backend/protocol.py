@@ -87,6 +87,10 @@ class ClientGroup(Protocol):
         On a live cluster, it re-raises the exception that ended a client.
         """
 
+    @property
+    def is_running(self) -> bool:
+        """Whether some client will send a further request."""
+
     def acknowledged(self) -> int:
         """Return the number of writes and admin requests of all clients that have succeeded so far.
 
@@ -275,6 +279,10 @@ class Backend(abc.ABC):
     def wait_until(self, condition: Callable[[], T | None], what: str, timeout_s: float = 20.0) -> T:
         """Return the condition's first truthy value. Raises WaitTimeoutError with `what` and the last statuses."""
 
+    @abc.abstractmethod
+    def repeating(self, interval_s: float, action: Callable[[], None]) -> AbstractContextManager[None]:
+        """Call `action` in the background at this interval, until the block ends. An error of it is raised by then."""
+
     # Starting and stopping
 
     def opened(self) -> AbstractContextManager[object]:
@@ -316,6 +324,10 @@ class Backend(abc.ABC):
 
         In a sharded system, it has the node's role for `key`, or else for `bench.core.status.DEFAULT_KEY`.
         """
+
+    def read_status(self, node: str, key: str = "") -> NodeStatus | None:
+        """Return `status` without adding it to the evidence."""
+        return self.status(node, key)
 
     def statuses(self, key: str = "") -> dict[str, NodeStatus | None]:
         return {node: self.status(node, key) for node in self.nodes}

@@ -2,9 +2,10 @@
 
 Faults can make any single request fail, so progress is due only from a majority that stays healthy past the deadline
 (see `majorities`). The history shows an outage if clients kept trying, and tried every node of that majority again
-after the deadline. Traces also show one without clients.
+after the deadline. `bench.ending.service_probes` sends the requests that the clients leave out. Traces also show an
+outage without clients.
 
-A small latency lengthens the deadline. A node whose disk hangs counts as down, so the others must serve.
+A small latency lengthens the deadline. A slow follower counts as down, and so does any node whose disk or links hang.
 """
 
 import bisect
@@ -18,7 +19,9 @@ from typing import NamedTuple
 
 from bench.analysis.backoff import backoff_periods
 from bench.analysis.periods import Period, awake_between, cluster_fault_periods, down_periods
+from bench.analysis.views import have_ignored_partition
 from bench.checkers.availability import MAX_RETRY_DELAY_S, gaps_of
+from bench.checkers.followers import leaders_between
 from bench.checkers.majorities import ROUND_TRIPS, Majority, majorities, small_latencies
 from bench.checkers.notes import RecentFault, causes_since_s, is_announced, recent_faults, with_suggestion
 from bench.checkers.traces.leaderships import Leadership, leaderships
@@ -33,6 +36,7 @@ from bench.core.timeline import (
     EndingFinished,
     FaultEnded,
     Ready,
+    ShardsFound,
     Stall,
     StallOutcome,
     Started,
@@ -41,7 +45,7 @@ from bench.core.timeline import (
 )
 from bench.core.verdict import Finding, Verdict, amiss, cite, passed
 from bench.core.violation import Situation
-from faults.kinds import KINDS, LinkFault, SlowDisk
+from faults.kinds import KINDS, Bandwidth, Delay, LinkFault, SlowDisk
 from faults.links import CLIENT
 from faults.phrases import counted, in_term, listed
 
@@ -51,6 +55,12 @@ SETTLING_S = 10.0
 """Twice the time for which a busy machine or a real disk can stall."""
 MIN_SILENCE_S = 4.0
 """An ending polls statuses between its requests. On a busy machine, that can outlast a deadline at a low patience."""
+IDLE_SHARE = 0.35
+"""The share of the deadline without any request after which the cluster counts as idle. Probes come more often."""
+WAIT_SHARE = 0.05
+"""The share of the deadline after which a request that is still waiting shows that its node does not serve."""
+STALL_SHARE = 0.2
+"""The share of the deadline that each stall of the machine adds, for the election that it may cause."""
 MAX_RESPONSES = 4
 """The number of distinct responses that a finding lists for each node."""
 DURATION = re.compile(r" after [\d.]+ s")
@@ -94,6 +104,7 @@ class _Attempt(NamedTuple):
     at_s: float
     node: str
     operation: Operation
+    has_failed: bool
 
 
 def healthy_majority_is_available(evidence: Evidence) -> list[Finding]:
@@ -135,18 +146,28 @@ def _examine(evidence: Evidence, *, is_traced: bool) -> tuple[list[Outage | None
     deadline_s = liveness_deadline_s(evidence.settings)
     suspected: list[Outage | None] = []
     examined_s = 0.0
+    shard_keys = [key for found in evidence.records(ShardsFound) for key in found.keys]
     for majority in majorities(evidence):
-        if majority.lasted_s <= deadline_s:
+        if _awake_s(majority, evidence) <= deadline_s:
             continue
-        loaded = [part for part in _under_load(majority, evidence) if part.lasted_s > deadline_s]
+        parts = _unhindered(majority, evidence, evidence.derive(_idle_intervals))
+        loaded = [part for part in parts if _awake_s(part, evidence) > deadline_s]
         if is_traced:
             suspected += _find_leaderless(majority, evidence)
-            examined_s += majority.lasted_s
+            examined_s += _awake_s(majority, evidence)
         else:
-            examined_s += sum(part.lasted_s for part in loaded)
-        for part, kind in itertools.product(loaded, ACCESSES):
-            suspected += _find_unserved(part, kind, evidence)
+            examined_s += sum(_awake_s(part, evidence) for part in loaded)
+        for part, kind, shard_key in itertools.product(loaded, ACCESSES, ("", *shard_keys)):
+            suspected += _find_unserved(part, kind, shard_key, evidence)
     return suspected, examined_s
+
+
+def _stalls(evidence: Evidence) -> list[BenchStalled]:
+    return list(evidence.records(BenchStalled))
+
+
+def _awake_s(majority: Majority, evidence: Evidence) -> float:
+    return awake_between(evidence.derive(_stalls), majority.since_s, majority.until_s)
 
 
 def _grouped(outages: Sequence[Outage], evidence: Evidence) -> Iterable[list[Outage]]:
@@ -170,7 +191,7 @@ def _is_in_stalled_ending(outage: Outage, evidence: Evidence) -> bool:
 
 def stalls_of_the_bench(evidence: Evidence) -> list[Finding]:
     """List the time for which the bench stalled as not tested. It could have hidden an outage."""
-    stalls = list(evidence.records(BenchStalled))
+    stalls = _stalls(evidence)
     if not stalls:
         return []
     lasted_s = sum(stall.lasted_s for stall in stalls)
@@ -209,6 +230,8 @@ def service_recovers(evidence: Evidence) -> Finding:
 def _what_was_shown(evidence: Evidence) -> str:
     """Return a phrase with only those things that the endings have compared and requested."""
     lacks = {need for began in evidence.records(EndingBegan) for need in began.lacks}
+    if have_ignored_partition(evidence):
+        lacks.add("members")
     compared = [f"its {part}" for part in ("members", "leader") if part not in lacks]
     phrases = [] if "workload" in lacks else ["served"]
     if compared:
@@ -366,6 +389,11 @@ def recovery_deadline_s(settings: Settings) -> float:
     return 2 * liveness_deadline_s(settings)
 
 
+def hung_after_s(settings: Settings) -> float:
+    """Return the latency from which a disk or a link counts as down: two fsyncs or messages take the whole deadline."""
+    return liveness_deadline_s(settings) / 2
+
+
 def is_without_data(evidence: Evidence) -> bool:
     """Return whether the system has no workload and reports views, and no client of the user's has sent anything."""
     has_workload = all(ready.has_workload for ready in evidence.records(Ready))
@@ -416,92 +444,149 @@ def _find_leaderless(majority: Majority, evidence: Evidence) -> Iterator[Outage]
 
 
 def _due_s(since_s: float, evidence: Evidence) -> float:
-    """Return the end of the deadline that begins at `since_s`, lengthened by the small latencies within it."""
-    due_s = since_s + liveness_deadline_s(evidence.settings)
-    small = small_latencies(evidence)
+    """Return the end of the deadline that begins at `since_s`, lengthened by the small latencies and stalls in it."""
+    deadline_s = liveness_deadline_s(evidence.settings)
+    due_s = since_s + deadline_s
+    small = evidence.derive(small_latencies)
     latency_s = max((small[period] for period in small if period.overlaps(since_s, due_s)), default=0.0)
-    return due_s + 2 * ROUND_TRIPS * latency_s
+    due_s += 2 * ROUND_TRIPS * latency_s
+    for stall in evidence.derive(_stalls):
+        if since_s < stall.at_s and stall.since_s < due_s:
+            due_s += stall.at_s - max(stall.since_s, since_s) + STALL_SHARE * deadline_s
+    return due_s
 
 
-def _is_hung_disk(period: Period, settings: Settings) -> bool:
-    """Return whether the disk was so slow that two fsyncs take the whole deadline."""
-    return isinstance(period.fault, SlowDisk) and period.delay_s >= liveness_deadline_s(settings) / 2
+def _is_hung(period: Period, settings: Settings) -> bool:
+    if isinstance(period.fault, Delay):
+        return (period.fault.latency_ms - period.fault.jitter_ms) / 1000 >= hung_after_s(settings)
+    return isinstance(period.fault, SlowDisk) and period.delay_s >= hung_after_s(settings)
 
 
-def _hindrances(evidence: Evidence) -> Iterator[Period]:
-    """Yield the periods of the faults under which a correct leader's responses may not reach its clients in time."""
-    small = small_latencies(evidence)
+def _slowdowns(evidence: Evidence) -> list[Period]:
+    """Return the periods of the faults under which a correct leader's responses may not reach its clients in time."""
+    small = evidence.derive(small_latencies)
+    periods = [period for period in backoff_periods(evidence.timeline) if CLIENT in period.nodes]
     for period in cluster_fault_periods(evidence):
-        if period in small or _is_hung_disk(period, evidence.settings):
+        slows = period.fault and KINDS[period.fault.kind].slows and not _is_hung(period, evidence.settings)
+        if period not in small and (slows or CLIENT in period.nodes):
+            periods.append(period)
+    return periods
+
+
+def _hindrances(majority: Majority, evidence: Evidence) -> Iterator[Period]:
+    """Yield the slowdowns during the majority's interval, except those that slowed only a follower outside it."""
+    for period in evidence.derive(_slowdowns):
+        since_s = max(period.since_s, majority.since_s)
+        until_s = min(period.until_s + period.delay_s, majority.until_s)
+        if since_s > until_s:
             continue
-        if (period.fault and KINDS[period.fault.kind].slows) or CLIENT in period.nodes:
-            yield period
-    yield from (period for period in backoff_periods(evidence.timeline) if CLIENT in period.nodes)
+        slowed = set(period.nodes) - majority.nodes
+        is_latency = isinstance(period.fault, Delay | Bandwidth | SlowDisk) and CLIENT not in slowed
+        if not (is_latency and _are_followers(slowed, since_s, until_s, evidence)):
+            yield period._replace(since_s=since_s, until_s=until_s)
+
+
+def _are_followers(nodes: set[str], since_s: float, until_s: float, evidence: Evidence) -> bool:
+    """Return whether the system reports its one leader, and none of the nodes has led in this interval."""
+    if any(evidence.records(ShardsFound)) or _leader_at(until_s, evidence) is None:
+        return False
+    traced = (led.node for led in leaderships(evidence) if led.since_s <= until_s and since_s <= led.until_s)
+    return nodes.isdisjoint(leaders_between(evidence, since_s, until_s).union(traced))
 
 
 def _unchecked(evidence: Evidence) -> tuple[str, ...]:
-    """Return a line for each hindrance that lasted long enough to hide a whole outage."""
+    """Return a line for each slowdown during which no response was due for long enough to hide a whole outage."""
+    slowdowns = evidence.derive(_slowdowns)
+    due = list(service_periods(evidence)) if slowdowns else []
     lines = []
-    for period in _hindrances(evidence):
-        lasted_s = min(period.until_s, evidence.end_s) - period.since_s
+    for period in slowdowns:
+        until_s = min(period.until_s, evidence.end_s)
+        overlaps_s = (min(part.until_s, until_s) - max(part.since_s, period.since_s) for part in due)
+        lasted_s = until_s - period.since_s - sum(overlap_s for overlap_s in overlaps_s if overlap_s > 0)
         if lasted_s > liveness_deadline_s(evidence.settings):
             interval = f"for {lasted_s:.1f} s from {period.since_s:.4f}"
             lines.append(f"no response was due {interval}, while a node or link was {period.state}")
     return tuple(dict.fromkeys(lines))
 
 
-def _under_load(majority: Majority, evidence: Evidence) -> Iterator[Majority]:
-    """Yield the parts of the interval in which clients kept sending, and no fault slowed or cut off a leader."""
-    breaks = [(period.since_s, period.until_s + period.delay_s) for period in _hindrances(evidence)]
-    busy_until_s = -math.inf
-    for invoked_s, completed_s in sorted((op.invoked_s, op.completed_s) for op in evidence.history):
-        if invoked_s > busy_until_s + MAX_RETRY_DELAY_S:
-            breaks.append((busy_until_s, invoked_s))
-        busy_until_s = max(busy_until_s, completed_s)
-    breaks.append((busy_until_s, math.inf))
+def service_periods(evidence: Evidence) -> Iterator[Majority]:
+    """Yield the intervals in which a healthy majority must serve the requests that it gets."""
+    for majority in majorities(evidence):
+        yield from _unhindered(majority, evidence)
+
+
+def _unhindered(majority: Majority, evidence: Evidence, idle: Iterable[tuple[float, float]] = ()) -> Iterator[Majority]:
+    """Yield the parts of the interval that are not `idle`, and in which no fault slowed or cut off a leader."""
+    breaks = [(period.since_s, period.until_s) for period in _hindrances(majority, evidence)]
     since_s = majority.since_s
-    for began_s, ended_s in sorted(breaks):
+    for began_s, ended_s in sorted([*breaks, *idle, (math.inf, math.inf)]):
         until_s = min(began_s, majority.until_s)
         if since_s < until_s:
             yield majority._replace(since_s=since_s, until_s=until_s)
         since_s = max(since_s, ended_s)
 
 
-def _find_unserved(majority: Majority, kind: Access, evidence: Evidence) -> Iterator[Outage | None]:
-    """Find the intervals in which no node served a request of this kind. Yield None unless each one was tried."""
+def _idle_intervals(evidence: Evidence) -> list[tuple[float, float]]:
+    """Return the intervals in which no client kept sending."""
+    max_pause_s = max(MAX_RETRY_DELAY_S, IDLE_SHARE * liveness_deadline_s(evidence.settings))
+    stalls = evidence.derive(_stalls)
+    idle = []
+    busy_until_s = -math.inf
+    for invoked_s, completed_s in sorted((op.invoked_s, op.completed_s) for op in evidence.history):
+        if invoked_s > busy_until_s and awake_between(stalls, busy_until_s, invoked_s) > max_pause_s:
+            idle.append((busy_until_s, invoked_s))
+        busy_until_s = max(busy_until_s, completed_s)
+    return [*idle, (busy_until_s, math.inf)]
+
+
+def _find_unserved(majority: Majority, kind: Access, shard_key: str, evidence: Evidence) -> Iterator[Outage | None]:
+    """Find the intervals in which no node served a request of this kind. Yield None unless each one was tried.
+
+    With `shard_key`, only the requests for that key count.
+    """
+    deadline_s = liveness_deadline_s(evidence.settings)
+    long_wait_s = WAIT_SHARE * deadline_s
     operations = [op for op in evidence.history if op.request.access is kind]
+    if shard_key:
+        operations = [op for op in operations if shard_key in op.request.objects]
     served_s = sorted(op.completed_s for op in operations if op.is_final)
     served_s.append(math.inf)
     with_clients = majority.nodes - {start.node for start in evidence.records(Started) if not start.has_clients}
-    failed = [
+    attempts = [
         attempt
-        for attempt in _failed_attempts(operations)
+        for attempt in _unserved_attempts(operations, long_wait_s)
         if attempt.node in with_clients and majority.since_s <= attempt.at_s < majority.until_s
     ]
-    failed.sort(key=lambda attempt: attempt.at_s)
-    # A streak is all failed attempts between two successes.
-    for next_success, group in itertools.groupby(failed, key=lambda attempt: bisect.bisect(served_s, attempt.at_s)):
+    attempts.sort(key=lambda attempt: attempt.at_s)
+    # A streak is all such attempts between two successes.
+    for next_success, group in itertools.groupby(attempts, key=lambda attempt: bisect.bisect(served_s, attempt.at_s)):
         streak = list(group)
         since_s = streak[0].at_s
-        if streak[-1].at_s < since_s + liveness_deadline_s(evidence.settings):
+        if streak[-1].at_s < since_s + deadline_s:
             continue
         due_s = _due_s(since_s, evidence)
-        overdue = {attempt.node: attempt.operation for attempt in streak if attempt.at_s >= due_s}
+        ended_s = served_s[next_success]
+        interval = majority._replace(since_s=since_s, until_s=min(ended_s, majority.until_s))
+        unserved = (tried for tried in streak if tried.has_failed or tried.at_s + long_wait_s <= interval.until_s)
+        overdue = {attempt.node: attempt.operation for attempt in unserved if attempt.at_s >= due_s}
         if overdue.keys() == with_clients:
-            ended_s = served_s[next_success]
-            interval = majority._replace(since_s=since_s, until_s=min(ended_s, majority.until_s))
             problem = f"served none of {counted(len(streak), kind.value)}"
+            if shard_key:
+                problem += f" for the shard of the key {shard_key}"
             cited = [overdue[node] for node in sorted(overdue)]
             yield _outage(interval, f"no {kind.value}s", problem, evidence, cited, has_ended=math.isfinite(ended_s))
         elif overdue:
             yield None
 
 
-def _failed_attempts(operations: Iterable[Operation]) -> Iterator[_Attempt]:
+def _unserved_attempts(operations: Iterable[Operation], long_wait_s: float) -> Iterator[_Attempt]:
+    """Yield the attempts that have failed, and those that were served only after a long wait."""
     for op in operations:
-        failed = op.attempts[:-1] if op.is_final else op.attempts
-        for node, at_s in failed:
-            yield _Attempt(at_s, node, op)
+        *earlier, last = op.attempts
+        for node, at_s in earlier:
+            yield _Attempt(at_s, node, op, has_failed=True)
+        if not op.is_final or op.completed_s - last.invoked_s > long_wait_s:
+            yield _Attempt(last.invoked_s, last.node, op, has_failed=not op.is_final)
 
 
 def _outage(
@@ -517,13 +602,14 @@ def _outage(
     nodes = tuple(sorted(majority.nodes))
     since_s = majority.since_s
     due_s = _due_s(since_s, evidence)
-    reason = f"{', '.join(nodes)} were up and connected, but {problem} for {majority.lasted_s:.1f} s from {since_s:.4f}"
+    lasted_s = _awake_s(majority, evidence)
+    reason = f"{', '.join(nodes)} were up and connected, but {problem} for {lasted_s:.1f} s from {since_s:.4f}"
     active = _active_throughout(since_s, due_s, evidence)
     faults = sorted({period.fault.kind for period in active if period.fault})
     rule = f"{kind} during {listed(faults)}" if faults else kind
     situation = Situation(kind)
     for period in active:
-        if _is_hung_disk(period, evidence.settings) and period.target == _leader_at(period.since_s, evidence):
+        if _is_hung(period, evidence.settings) and period.target == _leader_at(period.since_s, evidence):
             rule = "the leader's disk hung"
             situation = Situation(kind, f"while {rule}")
             reason += f", while the disk of the leader {period.target} hung"
@@ -531,7 +617,7 @@ def _outage(
     notes = () if has_ended else ("it had not ended when the run did",)
     finding = Finding(CHECK, Verdict.OUTAGE, reason, due_s, rule=rule, notes=notes, situation=situation)
     finding = replace(finding, nodes=nodes, since_s=since_s, operations=cite(failed))
-    return Outage(finding, majority.lasted_s if has_ended else math.inf)
+    return Outage(finding, lasted_s if has_ended else math.inf)
 
 
 def _active_throughout(since_s: float, due_s: float, evidence: Evidence) -> list[Period]:

@@ -1,12 +1,12 @@
 """The intervals in which a majority was healthy, and liveness is therefore required.
 
 A node is healthy while it is up and has no active fault or damaged file. Two nodes are connected while their links
-have no fault. A small latency does not count as a fault. No node is healthy while the bench stalls.
+have no fault. A small latency does not count as a fault.
 An interval starts only after the delays from earlier faults, and TCP's backoff after them, have passed.
 
-Any node's configuration, even a down node's, may be the committed one, so the healthy nodes must be a majority of
-each. An interval lasts while a subset of its nodes remains such a majority. A membership
-change starts a new interval. If no node reports the members, they are the nodes that were started.
+The members are the nodes that the bench has configured, and only a request removes one. During such a change, any
+node's configuration may be the committed one, so the healthy nodes must be a majority of each. An interval lasts while
+a subset of its nodes remains such a majority. A membership change starts a new interval.
 """
 
 import itertools
@@ -16,7 +16,8 @@ from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from bench.analysis.backoff import backoff_periods
-from bench.analysis.periods import DECIMALS, Period, after_awake, disturbances, fault_periods, stall_periods
+from bench.analysis.periods import DECIMALS, Period, after_awake, disturbances, fault_periods
+from bench.analysis.roster import Roster
 from bench.core.evidence import Evidence
 from bench.core.timeline import Exited, FileDamaged, Ready, ShutDown, Started, Status
 from faults.kinds import Delay, Move, SlowDisk, Target
@@ -119,7 +120,6 @@ def _unhealthy_periods(evidence: Evidence) -> Iterator[Period]:
     yield from (period for period in disturbances(evidence) if period not in small)
     yield from backoff_periods(evidence.timeline)
     yield from (Period(damage.at_s, math.inf, damage.node) for damage in evidence.records(FileDamaged))
-    yield from stall_periods(evidence)
     yield from _startups(evidence)
     yield from _exits(evidence)
 
@@ -134,10 +134,25 @@ def _configurations(evidence: Evidence) -> list[Members]:
     ]
     if traced:
         return traced
-    if statuses := [status for status in evidence.records(Status) if status.voters]:
-        return [Members(status.at_s, status.node, Nodes(status.voters), Nodes(status.learners)) for status in statuses]
-    started = Nodes(start.node for start in evidence.records(Started))
-    return [Members(0.0, node, started, Nodes()) for node in started]
+    founders = Nodes(start.node for start in evidence.records(Started)).difference(evidence.spares)
+    return list(_reported(evidence, founders)) or [Members(0.0, node, founders, Nodes()) for node in founders]
+
+
+def _reported(evidence: Evidence, founders: Nodes) -> Iterator[Members]:
+    """Yield the configuration in each status, with the members that its node has dropped without a request.
+
+    A node that lists only the peers that it reaches would otherwise decide by itself that no majority exists.
+    """
+    roster = Roster.of(evidence)
+    last: dict[str, Members] = {}
+    for status in evidence.records(Status):
+        if not status.voters:
+            continue
+        known = last[status.node].voters if status.node in last else founders
+        dropped = known.difference(status.voters, status.learners)
+        kept = {node for node in dropped if not roster.was_asked_to_leave(node, status.at_s)}
+        last[status.node] = Members(status.at_s, status.node, Nodes(status.voters) | kept, Nodes(status.learners))
+        yield last[status.node]
 
 
 def _startups(evidence: Evidence) -> Iterator[Period]:

@@ -9,6 +9,7 @@ import msgspec
 
 from bench.analysis import views
 from bench.backend.injector import Resolve
+from bench.backend.shards import shard_leaders
 from bench.control import handover
 from bench.control.background import BackgroundWorkload
 from bench.control.command_log import recording_commands, with_fields
@@ -89,7 +90,7 @@ class Commands:
         since_s = cluster.now_s
         statuses = cluster.statuses()
         self._backend.views.note(statuses.values(), since_s)
-        shards = self._backend.shards.leaders(statuses)
+        shards = shard_leaders(self._backend)
         members = _reported_members(statuses.values())
         leader = leader_among(statuses.values())
         state = links.proxies.state()

@@ -331,6 +331,12 @@ class Ready(Record, frozen=True):
 # Observations
 
 
+class ShardsFound(Record, frozen=True):
+    """One key of each shard of a new cluster."""
+
+    keys: tuple[str, ...]
+
+
 class Status(NodeRecord, frozen=True):
     """A node's response to a status request that was sent at `since_s`."""
 

@@ -192,6 +192,10 @@ class ClientState:
         """The request to send now, or None once the generator has ended."""
         return self._next() if callable(self._next) else self._next
 
+    @property
+    def has_ended(self) -> bool:
+        return self._next is None
+
     def on_response(self, operation: Operation) -> None:
         """Process the completed operation, and choose the next request and node."""
         if operation.outcome is Outcome.OK:

@@ -4,7 +4,8 @@
 * `obligations`: the table of what each member must show, and the check of that table.
 * `attempt`: the requests for the open rows of that table.
 * `convergence`: the wait until all members have caught up and agree.
-* `probes`: the writes that a wait sends meanwhile.
+* `probes`: the writes that a wait sends meanwhile, and the nodes that may get them.
+* `service_probes`: the requests by which the bench measures an outage before the ending.
 
 docs/reference/results.md describes the ending for users.
 """

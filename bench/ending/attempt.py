@@ -11,6 +11,7 @@ import msgspec
 
 from bench.analysis import views
 from bench.backend.protocol import RETRY_RATE, Backend
+from bench.backend.shards import shard_keys
 from bench.checkers.liveness import liveness_deadline_s, recovery_deadline_s
 from bench.core.errors import WaitTimeoutError
 from bench.core.operations import Join, Request
@@ -18,8 +19,18 @@ from bench.core.status import UNKNOWN_ROLE, divergence, lagging
 from bench.core.timeline import BareMajority, EndingBegan, Stall
 from bench.core.workload import NextRead, OpGenerator, Rate, Workload, until_done
 from bench.ending.convergence import Convergence, differing_views, has_converged, running_statuses
-from bench.ending.obligations import CLUSTER, RESTART_OF_ALL, VIEW_DUTIES, Duty, Obligations, Row, State, summarize
-from bench.ending.probes import Probes
+from bench.ending.obligations import (
+    CLUSTER,
+    RESTART_OF_ALL,
+    VIEW_DUTIES,
+    Duty,
+    Obligations,
+    Row,
+    State,
+    agreement_s,
+    summarize,
+)
+from bench.ending.probes import Probes, probe_targets
 from faults.nodes import NodeState
 from faults.phrases import listed
 
@@ -60,6 +71,7 @@ class Attempt:
         self._workload = workload
         self._began = began
         self._timeout_s = timeout_s or recovery_deadline_s(backend.plan.settings)
+        self._timeout_s += agreement_s(backend.evidence(), began)
         self._deadline_s = backend.deadline_s(self._timeout_s)
         self._progress: set[object] = set()
         """The reads that were served, and the rows that were met. Each new one extends the deadline."""
@@ -118,7 +130,10 @@ class Attempt:
         """Take one step. A write comes first, because its place in a log or a queue shows where the reads end."""
         writers = [row.subject for row in rows if row.duty is Duty.WRITE and row.subject in (CLUSTER, *table.servers)]
         readers = [row.subject for row in rows if row.duty is Duty.READ and row.subject in (CLUSTER, *table.servers)]
-        if CLUSTER in writers:
+        if CLUSTER in writers and table.unwritten_shards:
+            for key in table.unwritten_shards:
+                self._write(table.servers, key)
+        elif CLUSTER in writers:
             self._write(table.servers)
         elif waiting := list(filter(table.awaits_write, writers)):
             self._write(waiting)
@@ -157,6 +172,8 @@ class Attempt:
         is_about_views = rows[0].duty in (Duty.RUNNING, *VIEW_DUTIES) and not self._down()
         if is_about_views and (stall := self._stall_of_views()):
             return stall
+        if is_about_views and rows[0].duty in VIEW_DUTIES and rows[0].state is State.REFUSED:
+            return StallError(Stall(self._backend.now_s, summarize(rows), is_about_views=True))
         nodes = [row.subject for row in rows if row.detail == rows[0].detail and row.subject != CLUSTER]
         return self._stall(summarize(rows), nodes)
 
@@ -251,14 +268,17 @@ class Attempt:
 
     # Writes
 
-    def _write(self, nodes: Sequence[str]) -> bool:
-        """Send each node a new write, all at once, and return whether one was acknowledged."""
+    def _write(self, nodes: Sequence[str], key: str = "") -> bool:
+        """Send each node a new write, all at once, and return whether one was acknowledged. `key` picks a shard."""
         write = self._workload.write
         assert write is not None
         self._convergence = Convergence(self._backend, self._new_probes())  # Its goal must include these writes.
+        key = key or next(iter(shard_keys(self._backend.timeline, self._workload)), "")
+        if key:  # The wait for convergence covers only one shard, so this one may still have an old primary.
+            nodes = probe_targets(self._backend, nodes, key)
         names = [f"end-{next(self._backend.client_numbers)}" for _ in nodes]
         if "one_leader" in self._began.lacks:  # With shards, only a name that goes to all nodes surely meets its owner.
-            requests = [write(names[0], name) for name in names]
+            requests = [write(key or names[0], name) for name in names]
         else:
             requests = [write(name, "kept") for name in names]
         return self._run([until_done(request, lambda: False) for request in requests], nodes) > 0

@@ -27,11 +27,10 @@ from bench.core.verdict import Verdict
 from bench.core.workload import Rate, Workload
 from bench.ending.attempt import POLL_S, Attempt, StallError, new_ending
 from bench.ending.obligations import RESTART_OF_ALL
-from bench.ending.probes import new_writer
+from bench.ending.probes import new_writer, probe_targets
 from bench.user_code.timeouts import TimeLimitError
 from bench.workloads import default_workload
 from faults.kinds import Crash, DamagedFile
-from faults.links import Link
 
 LONGER = 3
 """The second wait, as a multiple of the first. It tells a slow recovery from one that never comes."""
@@ -78,22 +77,11 @@ class Ending:
         return isinstance(last, EndingFinished) and all(op.invoked_s < last.at_s for op in backend.history)
 
     def probe_majority(self) -> None:
-        """Write under the present faults if a majority is healthy, so that the history shows whether it serves.
-
-        A node that is paused, or cut off from that majority, gets no write: its acknowledgement would show nothing
-        about the majority. Any other node may be the majority's leader.
-        """
+        """Write under the present faults if a majority is healthy, so that the history shows whether it serves."""
         backend = self._backend
         evidence = backend.evidence()
-        healthy = next((found.nodes for found in majorities(evidence) if found.until_s >= evidence.end_s), ())
-        blockers = backend.blockers()
-        cut = blockers.cut
-
-        def is_cut_off(node: str) -> bool:
-            return all(Link(node, peer) in cut and Link(peer, node) in cut for peer in healthy)
-
-        nodes = [node for node in backend.nodes if node not in blockers.paused and not is_cut_off(node)]
-        if backend.with_clients(nodes):
+        is_healthy = any(majority.until_s >= evidence.end_s for majority in majorities(evidence))
+        if is_healthy and (nodes := probe_targets(backend, backend.nodes)):
             self._await_write(nodes)
 
     def run(self, mode: EndingMode = EndingMode.FULL, *, precedes_restart: bool = False) -> bool:

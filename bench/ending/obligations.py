@@ -16,9 +16,10 @@ from functools import cached_property
 from typing import NamedTuple
 
 from bench.analysis import views
-from bench.analysis.periods import down_periods
+from bench.analysis.periods import awake_between, down_periods
 from bench.analysis.roster import Roster, Standing
 from bench.analysis.views import Disagreement
+from bench.backend.shards import shard_keys
 from bench.checkers.followers import followers_serve, leaders_between
 from bench.checkers.liveness import healed_s, liveness_deadline_s, service_recovers
 from bench.core import timeline
@@ -39,6 +40,8 @@ OWN_ERRORS_OF_A_BROKEN_FUNCTION = 3
 """Errors that no other function gets, on nodes that were in service. One or two may be chance."""
 FAILURES_OF_A_BROKEN_FUNCTION = 20
 """A state machine often has a reason to refuse, as in a race of compare-and-sets."""
+AGREEMENT_S = 3.0
+"""Several periods of a typical failure detector. A low patience does not shorten it, or it could hide a flap."""
 NEARBY_S = 1.0
 """A node that serves another request this close to a failure was in service."""
 
@@ -83,6 +86,7 @@ ADVICE = {
 }
 BY_DESIGN = 'if it never serves, list it in `learners` of [status], or add served_by = "leader"'
 RECORD_REMOVAL = "to show that the system has not evicted it, remove it with `cluster.remove_member`"
+LIST_LIVE_MEMBERS = "let `members` return only the nodes that count as alive, or wait with `wait_until_dropped`"
 REPORT_IT = "the ending should have done that, so please report this bug"
 
 
@@ -96,11 +100,13 @@ class Obligations:
         self._starts = {start.node: start for start in evidence.records(timeline.Started)}
         self._down = {period.target for period in down_periods(evidence) if math.isinf(period.until_s)}
         self._unread: dict[tuple[str, ...], Sequence[Request]] = {}
+        self._stalls = list(evidence.records(timeline.BenchStalled))
         self.roster = Roster.of(evidence)
         self.since_s = max(began.at_s, healed_s(evidence))
         recent = [op for op in _sent_for_rows(began, evidence) if op.invoked_s >= self.since_s]
         self._writes = [op for op in recent if workload.write and op.request.access is Access.WRITE]
-        self._reads = [op for op in recent if op.request.access is not Access.ADMIN and op not in self._writes]
+        not_reads = (Access.ADMIN, Access.WRITE) if workload.write else (Access.ADMIN,)
+        self._reads = [op for op in recent if op.request.access not in not_reads]
         self.servers = [
             node
             for node, standing in self.roster.items()
@@ -131,9 +137,15 @@ class Obligations:
             *(Row(node, Duty.WRITE, *self._write(node)) for node in members),
             Row(CLUSTER, Duty.READ, *self._cluster_read()),
             *(Row(node, Duty.READ, *self._read(node)) for node in members),
-            Row(CLUSTER, Duty.MEMBERS, *self._views("members", views.of_members)),
+            Row(CLUSTER, Duty.MEMBERS, *self._members()),
             Row(CLUSTER, Duty.LEADER, *self._views("leader", views.of_leader)),
         ]
+
+    @cached_property
+    def unwritten_shards(self) -> list[str]:
+        """One key of each shard that has not acknowledged a new write."""
+        written = {key for op in self._writes if op.ok for key in op.request.objects}
+        return [key for key in shard_keys(self._evidence.timeline, self._workload) if key not in written]
 
     def unread(self, *nodes: str) -> Sequence[Request]:
         """Return the reads that none of these nodes has served yet."""
@@ -162,6 +174,11 @@ class Obligations:
     def _cluster_write(self) -> Result:
         if why := self._why_no_write():
             return State.NOT_TESTED, why
+        for key in self.unwritten_shards:
+            reasons = sorted({op.reason for op in self._writes if key in op.request.objects})
+            if not reasons:
+                return State.NOT_TRIED, f"was sent no new write for the shard of the key {key}"
+            return State.REFUSED, f"acknowledged no new write for the shard of the key {key} ({reasons[0]})"
         for op in self._writes:
             if op.ok:
                 return State.MET, f"{op.node} acknowledged one at {op.completed_s:.4f}"
@@ -179,28 +196,34 @@ class Obligations:
         return State.MET, "some node served each read"
 
     def _views(self, part: str, compare: Callable[[ViewsPolled, Sequence[str]], Iterable[Disagreement]]) -> Result:
-        """Return whether the views of all members have agreed in one poll. `part` is a capability, and their field."""
+        """Return whether the members' views have agreed for long enough. `part` is a capability, and their field."""
+        evidence = self._evidence
         if part in self._began.lacks:
             return State.NOT_TESTED, f"the description has no `{part}`"
         members = [node for node in self.roster.with_clients if node not in self._down]
+        needed_s = agreement_s(evidence, self._began)
         result = State.NOT_TRIED, f"did not report its {part} on every member"
-        for polled in self._evidence.records(ViewsPolled):
-            is_complete = {view.node for view in polled.views}.issuperset(members)
-            if polled.since_s < self.since_s + self._detection_s or not is_complete:
+        agreed: ViewsPolled | None = None
+        for polled in evidence.records(ViewsPolled):
+            if polled.since_s < self.since_s or not {view.node for view in polled.views}.issuperset(members):
                 continue
-            reporting = [view.node for view in polled.views if getattr(view, part) is not None]
             if found := views.summary(compare(polled, members)):
-                result = State.REFUSED, f"is split: {found}"
-            elif reporting:
-                return State.MET, f"as reported by {listed(reporting)} at {polled.at_s:.4f}"
+                result = State.REFUSED, f"did not stay whole: {found}"
+                agreed = None
+            elif reporting := [view.node for view in polled.views if getattr(view, part) is not None]:
+                if agreed and part == "leader" and views.leaders(agreed, members) != views.leaders(polled, members):
+                    result = State.REFUSED, f"kept no leader for {needed_s:g} s"
+                    agreed = None
+                agreed = agreed or polled
+                if awake_between(self._stalls, agreed.at_s, polled.at_s) >= needed_s:
+                    return State.MET, f"as reported by {listed(reporting)} at {polled.at_s:.4f}"
         return result
 
-    @cached_property
-    def _detection_s(self) -> float:
-        """The time after a fault in which views may be outdated. In a store, a new write shows that the links work."""
-        if "workload" in self._began.lacks and any(self._evidence.records(timeline.FaultBegan)):
-            return liveness_deadline_s(self._evidence.settings) / 2
-        return 0.0
+    def _members(self) -> Result:
+        state, detail = self._views("members", views.of_members)
+        if state is State.MET and views.have_ignored_partition(self._evidence):
+            return State.NOT_TESTED, "had lists of members that never changed, not even during a partition"
+        return state, detail
 
     def _why_no_write(self) -> str:
         if "workload" in self._began.lacks:
@@ -331,6 +354,17 @@ class Obligations:
         if any(op.response.redirect_to for op in recent):  # Then a follower in service would redirect too.
             return True
         return followers_serve(refused, self._evidence, self.since_s)
+
+
+def agreement_s(evidence: Evidence, began: EndingBegan) -> float:
+    """Return the time for which the views must agree without a break, because a node may flap.
+
+    Without data, it also covers the time that nodes take to notice a fault. In a store whose members are a fixed
+    configuration, one poll suffices, because a new write shows that the links work.
+    """
+    if "workload" in began.lacks and any(evidence.records(timeline.FaultBegan)):
+        return max(AGREEMENT_S, liveness_deadline_s(evidence.settings) / 2)
+    return AGREEMENT_S if evidence.derive(views.have_dropped_a_member) else 0.0
 
 
 def _unserved(unread: Sequence[Request], sent: Sequence[Operation]) -> Result:
@@ -476,6 +510,9 @@ def obligations_are_met(evidence: Evidence) -> list[Finding]:
     elif removals := Roster.of(evidence).unrecorded_removals:
         seen = f"{removals[0].node} left the cluster by {removals[0].at_s:.4f}, after a request of another client"
         finding = Finding(CHECK, Verdict.UNKNOWN, f"{seen}; {RECORD_REMOVAL}")
+    elif views.have_ignored_partition(evidence) and not any(_shows_service(row) for row in rows):
+        unchanged = [row for row in rows if row.duty is Duty.MEMBERS]
+        finding = Finding(CHECK, Verdict.UNKNOWN, f"{summarize(unchanged)}; {LIST_LIVE_MEMBERS}")
     else:
         members = sorted(row.subject for row in rows if row.duty is Duty.RESTART)
         counts = f"{len(rows) - len(untested)} met"
@@ -484,6 +521,10 @@ def obligations_are_met(evidence: Evidence) -> list[Finding]:
         reason = f"{counts}, with the members {', '.join(members)}"
         finding = Finding(CHECK, Verdict.VALID, reason)
     return [finding, *_not_tested(untested)]
+
+
+def _shows_service(row: Row) -> bool:
+    return row.state is State.MET and row.duty in (Duty.WRITE, Duty.READ, Duty.FUNCTION, *VIEW_DUTIES)
 
 
 def summarize(rows: Sequence[Row]) -> str:

@@ -4,14 +4,17 @@ The contract promises no progress to an idle cluster. A Raft leader that appends
 those of earlier terms only with the next write. Other systems elect a leader, or update a follower, only on demand.
 """
 
+import contextlib
 import itertools
 import random
-from collections.abc import Iterable
+from collections.abc import Callable, Collection, Iterable
 
 from bench.backend.protocol import Backend, ClientGroup
-from bench.checkers.liveness import liveness_deadline_s
-from bench.core.operations import Access
-from bench.core.timeline import Probed
+from bench.backend.shards import shard_keys
+from bench.checkers.liveness import hung_after_s, liveness_deadline_s
+from bench.core.operations import Access, Operation
+from bench.core.status import NodeStatus, leader_among
+from bench.core.timeline import Probed, Status, select
 from bench.core.workload import OpGenerator, Rate, Workload
 
 PROBES_PER_DEADLINE = 5
@@ -31,8 +34,9 @@ class Probes:
         self._workload = workload
         self._interval_s = max(liveness_deadline_s(backend.plan.settings) / PROBES_PER_DEADLINE, MIN_INTERVAL_S)
         self._due_s = backend.clock.awake_s + self._interval_s
-        self._last: dict[str, ClientGroup] = {}
-        """The client of each node's last probe."""
+        self._last: dict[tuple[str, str], ClientGroup] = {}
+        """The client of the last probe, by node and shard."""
+        self._recorded_clients: set[int] = set()
         self.has_written = False
         """Whether a node has acknowledged a probe."""
 
@@ -55,42 +59,89 @@ class Probes:
         self.postpone()
         if self._workload is None:
             return
-        for node in backend.with_clients(nodes) or backend.with_clients(backend.nodes):
-            if node not in self._last or self._last[node].idle:
-                self._last[node] = backend.client_group([self._probe(self._workload)], [node], Rate(0))
-                self._last[node].start(at_once=True)
+        nodes = backend.with_clients(nodes) or backend.nodes
+        for key in shard_keys(backend.timeline, self._workload) or [""]:
+            for node in probe_targets(backend, nodes, key):
+                if (node, key) not in self._last or self._last[node, key].idle:
+                    client = single_write(backend, self._workload, key, self._record)
+                    self._last[node, key] = backend.client_group([client], [node], Rate(0))
+                    self._last[node, key].start(at_once=True)
 
     def finish(self) -> None:
         """Wait until the probes are idle. A write that is acknowledged after the final reads would stay unchecked."""
         while not self.are_idle:
             self._backend.pass_time(self._backend.now_s + POLL_S)
 
-    def _probe(self, workload: Workload) -> OpGenerator:
-        """Yield the requests of `new_writer` up to its first write or failure."""
-        writer = new_writer(self._backend, workload)
-        request = next(writer, None)
-        for count in range(MAX_REQUESTS):
-            if request is None:
-                return
+    def _record(self, operation: Operation) -> None:
+        if operation.client not in self._recorded_clients:
+            self._recorded_clients.add(operation.client)
+            self._backend.timeline.record(Probed(self._backend.now_s, operation.node, operation.client))
+        self.has_written |= operation.ok and operation.request.access is Access.WRITE
+
+
+def probe_targets(backend: Backend, nodes: Iterable[str], key: str = "") -> list[str]:
+    """Return those of the nodes to which the bench may send a request of its own, for this key if there are shards.
+
+    With asynchronous replicas, a primary that is cut off or replaced acknowledges a write and then loses it. A test
+    that sends it none must not fail.
+    """
+    running = [node for node in backend.nodes if backend.processes.is_running(node)]
+    targets = [node for node in backend.with_clients(nodes) if node in running and not _is_cut_off(backend, node)]
+    if not targets or not backend.supports("leader"):
+        return targets
+    statuses = {node: status for node in running if (status := backend.read_status(node, key))}
+    claimants = {node for node, status in statuses.items() if status.role == "Leader"}
+    last_roles = {status.node: status.role for status in select(backend.timeline, Status)}
+    # A primary that has just restarted may get the write before it has reported any status.
+    claimants.update(node for node in running if node not in statuses and last_roles.get(node) == "Leader")
+    if len(claimants) > 1:
+        replaced = claimants - {_most_followed(statuses.values())}
+        return [node for node in targets if node not in replaced]
+    return targets
+
+
+def _most_followed(statuses: Collection[NodeStatus]) -> str | None:
+    """Return the leader, unless only the order of the nodes prefers it to another one."""
+    leader = leader_among(statuses)
+    return leader.name if leader and leader is leader_among(reversed(list(statuses))) else None
+
+
+def _is_cut_off(backend: Backend, node: str) -> bool:
+    """Return whether the node's links to at least half of the members are cut, or as slow as a cut."""
+    hung_ms = 1000 * hung_after_s(backend.plan.settings)
+    states = backend.links.faults.states.items()
+    broken = [link for link, state in states if node in link and (state.cut or state.latency_ms >= hung_ms)]
+    if not broken:
+        return False
+    members = backend.roster().members
+    unreachable = {peer for link in broken for peer in link if peer != node and peer in members}
+    return 2 * len(unreachable) >= len(members)
+
+
+def single_write(
+    backend: Backend, workload: Workload, key: str = "", on_response: Callable[[Operation], None] | None = None
+) -> OpGenerator:
+    """Yield the requests of `new_writer` up to its first write or failure. `on_response` gets each operation."""
+    writer = new_writer(backend, workload, key)
+    with contextlib.suppress(StopIteration):  # A user's generator may end at any time.
+        request = next(writer)
+        for _ in range(MAX_REQUESTS):
             operation = yield request
-            if count == 0:
-                self._backend.timeline.record(Probed(self._backend.now_s, operation.node, operation.client))
+            if on_response:
+                on_response(operation)
             if request.access is Access.WRITE or not operation.ok:
-                self.has_written |= operation.ok
                 return
-            try:
-                request = writer.send(operation)
-            except StopIteration:
-                return
+            request = writer.send(operation)
 
 
-def new_writer(backend: Backend, workload: Workload) -> OpGenerator:
-    """Yield new writes until one succeeds. For a workload without single writes, yield the requests of a client."""
+def new_writer(backend: Backend, workload: Workload, key: str = "") -> OpGenerator:
+    """Yield writes of `key`, or of new names, until one succeeds. Without single writes, yield a client's requests."""
     number = next(backend.client_numbers)
     if workload.write is None:
         yield from workload.generator(number, random.Random(number))
         return
     for attempt in itertools.count():
-        operation = yield workload.write(f"probe-{number}-{attempt}", "kept")
+        name = f"probe-{number}-{attempt}"
+        operation = yield workload.write(key, name) if key else workload.write(name, "kept")
         if operation.ok:
             return

@@ -5,6 +5,7 @@ import logging
 import random
 import threading
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from dataclasses import replace
 from functools import partial
@@ -18,6 +19,7 @@ from bench.analysis.backoff import backoff_end_s
 from bench.analysis.periods import awake_between
 from bench.backend.injector import Injector, OnError
 from bench.backend.protocol import Backend, ClientGroup, Lifecycle, Watch, new_history_and_timeline
+from bench.backend.shards import find_shards
 from bench.cluster import Cluster
 from bench.core.case import Plan
 from bench.core.errors import ClusterStoppedError, DidNotStartError, WaitTimeoutError
@@ -59,7 +61,6 @@ from bench.live.monitoring.prometheus import Prometheus
 from bench.live.node import LiveNode
 from bench.live.ports import Ports
 from bench.live.processes import LiveProcesses
-from bench.live.shards import Shards
 from bench.live.stacks import LiveStacks
 from bench.live.startup import await_healthy_nodes, form_cluster
 from bench.live.statuses import StatusLog
@@ -171,8 +172,6 @@ class LiveBackend(Backend):
             self._nodes, system, plan, history, timeline, self._intercept_writes, self._membership.on_wipe
         )
         self.stacks: LiveStacks = LiveStacks(self, self._nodes, system, self.recording.folder)
-        is_sharded = system.definition.why_unsupported("one_leader") and not system.definition.why_unsupported("leader")
-        self.shards = Shards((lambda node, key: system.status(self._nodes[node].plan, key)) if is_sharded else None)
         self.memory_limit = MemoryLimit(history, timeline, self._nodes, self.recording.folder)
         return Mechanisms(self.processes, self.disks, self.links)
 
@@ -285,7 +284,7 @@ class LiveBackend(Backend):
         incarnation = self._nodes[node].incarnation
         key = key or DEFAULT_KEY
         is_running = self.processes.is_running(node)
-        status = self.system.status(self._nodes[node].plan, key) if is_running else None
+        status = self.read_status(node, key)
         self._statuses.note_client_error(node, self.system.why_status_unreadable(node) if is_running else "")
         if status is not None and incarnation is self._nodes[node].incarnation:
             self.links.proxies.open_links_to(node)
@@ -296,6 +295,11 @@ class LiveBackend(Backend):
             self._statuses.note(record, incarnation)
             self._membership.note(status)
         return status
+
+    def read_status(self, node: str, key: str = "") -> NodeStatus | None:
+        if not self.processes.is_running(node):
+            return None
+        return self.system.status(self._nodes[node].plan, key or DEFAULT_KEY)
 
     def poll_statuses(self, *, at_once: bool = False) -> None:
         if at_once:
@@ -423,6 +427,21 @@ class LiveBackend(Backend):
         backoff_s = max(0.0, self._backoff_until_s - self.now_s)  # TCP's timers run on during a stall.
         return max(self.clock.awake_s + backoff_s, self._starting_until_s) + timeout_s
 
+    @contextlib.contextmanager
+    def repeating(self, interval_s: float, action: Callable[[], None]) -> Iterator[None]:
+        def repeat() -> None:
+            while not stopping.wait(interval_s):
+                action()
+
+        stopping = threading.Event()
+        with ThreadPoolExecutor(1, "repeating") as thread:
+            repeats = thread.submit(repeat)
+            try:
+                yield
+            finally:
+                stopping.set()
+        repeats.result()
+
     def pass_time(self, until_s: float) -> None:
         time.sleep(max(0.0, until_s - self.now_s))
         self.processes.reap()
@@ -472,6 +491,7 @@ class LiveBackend(Backend):
         self.timeline.record(ready)
         self.lifecycle = Lifecycle.READY
         self._restart_s = ready.restart_s
+        find_shards(self)
 
     def _form_cluster(self) -> None:
         if not self.lifecycle.has_been_ready and not self.supports("bootstrap_faults"):

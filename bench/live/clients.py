@@ -57,6 +57,10 @@ class LiveClientGroup:
         self._raise_failure()
         return is_idle
 
+    @property
+    def is_running(self) -> bool:
+        return not self._stopping.is_set() and any(thread.is_alive() for thread in self._threads)
+
     def acknowledged(self) -> int:
         """Count acknowledged writes and admin requests. Re-raises a client's error, so that pollers fail fast."""
         self._raise_failure()

@@ -2,8 +2,7 @@
 
 import contextlib
 import threading
-from collections.abc import Callable, Iterator, Sequence
-from concurrent.futures import ThreadPoolExecutor
+from collections.abc import Callable, Sequence
 
 from msgspec.structs import replace
 
@@ -33,6 +32,9 @@ class StatusLog:
         """The last recorded status of each node and key without its times, and the incarnation that reported it."""
         self._leader = ""
         self._changed_s = 0.0
+        self._polled_s = 0.0
+        self._took_s = 0.0
+        """The duration of the last regular poll."""
         self._digests_due_s = 0.0
         self._digested: tuple[int, list[str]] | None = None
         """The index and the nodes of the last digests."""
@@ -67,37 +69,25 @@ class StatusLog:
         """Poll often from now on, as after a fault, and slow down while nothing changes."""
         self._changed_s = self._backend.now_s
 
-    @contextlib.contextmanager
-    def polling(self) -> Iterator[None]:
-        """Poll the nodes in a thread until the block ends, and then re-raise its error, if any."""
-        stopping = threading.Event()
-        with ThreadPoolExecutor(1, "statuses") as thread:
-            polls = thread.submit(self._poll_until, stopping)
-            try:
-                yield
-            finally:
-                stopping.set()
-        polls.result()
+    def polling(self) -> contextlib.AbstractContextManager[None]:
+        """Poll the nodes in the background until the block ends."""
+        shortest_s = MIN_PAUSE_S if self._backend.supports("terms") else MAX_PAUSE_S
+        return self._backend.repeating(shortest_s, self._poll_if_due)
 
-    def _poll_until(self, stopping: threading.Event) -> None:
+    def _poll_if_due(self) -> None:
         backend = self._backend
-        polled_s = 0.0
-        took_s = 0.0
-        shortest_s = MIN_PAUSE_S if backend.supports("terms") else MAX_PAUSE_S
-        while not stopping.wait(shortest_s):
-            began_s = backend.now_s
-            quiet_s = began_s - self._changed_s
-            pause_s = min(max(PAUSE_SHARE * quiet_s, PAUSE_FACTOR * took_s), MAX_PAUSE_S)
-            if backend.lifecycle.has_been_ready and began_s >= polled_s + pause_s:
-                # A query could hide a client that bypasses a faulty link: `bench.systems.direct_traffic`.
-                states = backend.links.faults.states
-                nodes = [
-                    node for node in backend.nodes if states[Link(CLIENT, node)] == states[Link(node, CLIENT)] == UP
-                ]
-                with contextlib.suppress(UserError):  # The ending's own poll reports a bug in the description.
-                    self.poll(nodes)
-                polled_s = backend.now_s
-                took_s = polled_s - began_s
+        began_s = backend.now_s
+        quiet_s = began_s - self._changed_s
+        pause_s = min(max(PAUSE_SHARE * quiet_s, PAUSE_FACTOR * self._took_s), MAX_PAUSE_S)
+        if not backend.lifecycle.has_been_ready or began_s < self._polled_s + pause_s:
+            return
+        # A query could hide a client that bypasses a faulty link: `bench.systems.direct_traffic`.
+        states = backend.links.faults.states
+        nodes = [node for node in backend.nodes if states[Link(CLIENT, node)] == states[Link(node, CLIENT)] == UP]
+        with contextlib.suppress(UserError):  # The ending's own poll reports a bug in the description.
+            self.poll(nodes)
+        self._polled_s = backend.now_s
+        self._took_s = self._polled_s - began_s
 
     def poll(self, nodes: Sequence[str], *, at_once: bool = False) -> None:
         """Query the statuses and, if due or `at_once`, the digests at the highest index that all nodes have applied."""

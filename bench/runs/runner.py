@@ -31,6 +31,7 @@ from bench.core.verdict import (
 )
 from bench.ending.ending import Ending, EndingMode
 from bench.ending.obligations import finished_ending
+from bench.ending.service_probes import ServiceProbes
 from bench.live.backend import LiveCluster
 from bench.round_engine.search_context import CaseEvent, SearchContext
 from bench.runs import checking, store
@@ -41,6 +42,7 @@ from bench.runs.store import Findings, Recording, StoredRun
 from bench.simulated.backend import SimulatedCluster
 from bench.text import event_listing
 from bench.user_code.timeouts import TimeLimitError, time_limit
+from bench.workloads import default_workload
 from bench.workloads.key_value.durability import acknowledged_writes_survive, count_verified
 from faults.errors import DISK_FULL_ERRNOS, UserError
 from faults.install.download import find_server
@@ -221,6 +223,10 @@ class Session:
         self._cluster.timeline.listeners.append(self._report_slow_start)
         with self._phase(Phase.START):
             self._running.enter_context(self._cluster if self._spec.starts_nodes else self._backend.opened())
+            if self._spec.ending and self._spec.probes_service and self._backend.supports("workload"):
+                workload = self._spec.workload or default_workload(self._backend)
+                probes = ServiceProbes(self._backend, workload, self._cluster.background_clients)
+                self._running.enter_context(self._backend.repeating(probes.poll_s, probes.poll))
             if self._keeps_faults:
                 self._backend.stacks.dump(Occasion.HEALTH)
                 self._backend.lookout.watch(self.violation_so_far)

@@ -96,6 +96,8 @@ class RunSpec:
     """False if the test starts the nodes itself."""
     ending: EndingMode | None = EndingMode.FULL
     """None if the cluster stops as the test has left it."""
+    probes_service: bool = True
+    """False if the test's own load tries every node. A run without an ending gets no probes either."""
     max_checked_bytes: float = math.inf
     """A run with more evidence is stored without a verdict, which the command `check` adds on request."""
     on_slow_start: Callable[[str], None] | None = None
@@ -237,6 +239,7 @@ def _for_rounds(spec: RunSpec, body: Rounds, of_load: Sequence[str], known: Mapp
     return replace(
         spec,
         needs=tuple(needs),
+        probes_service=False,
         # Intercepting every write is slow and needs a restart, so only a case that asks for it fills a disk.
         left_out={"full_disk"}.difference(needs).union(body.left_out),
         limit_s=spec.limit_s * (1 + len(body.rounds) * body.repeat / ROUNDS_PER_LIMIT),
@@ -249,6 +252,7 @@ def _for_schedule(spec: RunSpec, schedule: Schedule, workload: Workload) -> RunS
         needs=(*needs_of(workload, retries=schedule.retries), *schedule.needs),
         limit_s=spec.limit_s + SCHEDULE_SLACK * schedule.length_s,
         starts_nodes=False,
+        probes_service=False,
     )
 
 

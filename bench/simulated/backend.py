@@ -2,6 +2,7 @@
 
 import math
 from collections.abc import Callable, Collection, Sequence
+from contextlib import AbstractContextManager
 from dataclasses import replace
 from typing import Any, TypeVar
 
@@ -162,9 +163,12 @@ class SimulatedBackend(Backend):
         return self.wait_until(lambda: completed, f"a response to {request.describe_with_sequence()}", math.inf)[0]
 
     def _create_client_group(self, clients: Sequence[ClientState], rate: Rate) -> ClientGroup:
-        return SimulatedClientGroup(self.world, clients, rate=rate, resolve=self.resolve)
+        return SimulatedClientGroup(self.world.engine, self.world.call, clients, rate=rate, resolve=self.resolve)
 
     # Time
+
+    def repeating(self, interval_s: float, action: Callable[[], None]) -> AbstractContextManager[None]:
+        return self.world.engine.repeating(interval_s, action)
 
     def pass_time(self, until_s: float) -> None:
         while True:  # A node's crash interrupts the engine.

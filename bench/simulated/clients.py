@@ -3,20 +3,24 @@
 from collections.abc import Callable, Sequence
 
 from bench.core.errors import NoSuchNodeError
-from bench.core.operations import Operation
+from bench.core.operations import Operation, Request
 from bench.core.workload import ClientState, Rate
-from bench.simulated.world import VirtualWorld
+from bench.simulated.engine import Engine
+
+Call = Callable[[int, str, Request, Callable[[Operation], None]], None]
+"""Sends a client's request to a node, and passes the completed operation to a callback."""
 
 
 class SimulatedClientGroup:
-    """Clients that run as events of the `world`. `resolve` maps a name or role to a node."""
+    """Clients that run as events of the `engine`. `resolve` maps a name or role to a node."""
 
     def __init__(
-        self, world: VirtualWorld, clients: Sequence[ClientState], *, rate: Rate, resolve: Callable[[str], str]
+        self, engine: Engine, call: Call, clients: Sequence[ClientState], *, rate: Rate, resolve: Callable[[str], str]
     ) -> None:
-        self._world = world
+        self._engine = engine
+        self._call = call
         first_client = clients[0].number if clients else ""
-        self._random = world.engine.random(f"workers/{first_client}").random
+        self._random = engine.random(f"workers/{first_client}").random
         self._clients = clients
         self._rate = rate
         self._resolve = resolve
@@ -27,6 +31,10 @@ class SimulatedClientGroup:
     @property
     def idle(self) -> bool:
         return not self._in_flight
+
+    @property
+    def is_running(self) -> bool:
+        return self._running and not all(client.has_ended for client in self._clients)
 
     def acknowledged(self) -> int:
         if self._failure is not None:
@@ -45,7 +53,7 @@ class SimulatedClientGroup:
         self._running = False
 
     def _schedule_next(self, client: ClientState, latency_s: float) -> None:
-        self._world.engine.after(self._rate.wait_s(latency_s, self._random()), self._send, client)
+        self._engine.after(self._rate.wait_s(latency_s, self._random()), self._send, client)
 
     def _send(self, client: ClientState) -> None:
         if not self._running or client.next_request is None:
@@ -63,7 +71,7 @@ class SimulatedClientGroup:
             self._schedule_next(client, operation.completed_s - operation.invoked_s)
 
         # Count the request afterwards: `call` raises ValueError for one that cannot be sent.
-        self._keeping_failure(self._world.call, client.number, node, client.next_request, on_complete)
+        self._keeping_failure(self._call, client.number, node, client.next_request, on_complete)
         self._in_flight += 1
 
     def _keeping_failure(self, step: Callable[..., object], *arguments: object) -> None:

@@ -1,8 +1,9 @@
 """The event queue and the seeded random generators."""
 
+import contextlib
 import heapq
 import random
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from typing import Any
 
 QueuedEvent = tuple[float, int, Callable[[Any], None], Any]
@@ -27,6 +28,22 @@ class Engine:
 
     def after(self, seconds: float, callback: Callable[[Any], None], argument: Any = None) -> None:
         self.at(self.now + seconds, callback, argument)
+
+    @contextlib.contextmanager
+    def repeating(self, interval_s: float, action: Callable[[], None]) -> Iterator[None]:
+        """Call `action` at this interval until the block ends."""
+
+        def repeat(_: None) -> None:
+            if is_open:
+                self.after(interval_s, repeat)
+                action()
+
+        is_open = True
+        self.after(interval_s, repeat)
+        try:
+            yield
+        finally:
+            is_open = False
 
     def step(self, until_s: float) -> bool:
         """Run the next event. If none is due by `until_s`, advance to that time and return False."""

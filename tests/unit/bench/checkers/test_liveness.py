@@ -16,7 +16,7 @@ from bench.core.case import Case, Settings
 from bench.core.errors import ViolationError
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.expected import Expected
-from bench.core.operations import Operation, Outcome, Request, Response, Try
+from bench.core.operations import Leave, Operation, Outcome, Request, Response, Try
 from bench.core.schedule import Schedule
 from bench.core.timeline import (
     ApplicationStarted,
@@ -516,6 +516,21 @@ def test_the_others_must_serve_while_a_disk_hangs(node: str, rule: str) -> None:
     assert (finding.verdict, finding.rule) == (Verdict.OUTAGE, rule)
     assert check_history(stalled, *timeline, expected=suggested(finding)).verdict is Verdict.SKIPPED
     assert check_history(stalled + requests(5, 20, OK, nodes=["n2"]), *timeline).verdict is Verdict.VALID
+
+
+@pytest.mark.parametrize(("slow", "verdict"), [("n3", Verdict.OUTAGE), ("n1", Verdict.SKIPPED)])
+def test_a_slow_follower_counts_as_down_but_a_slow_leader_does_not(slow: str, verdict: Verdict) -> None:
+    timeline = Status(0.5, "n1", 0.5, "Leader", 1), *active(Delay(sources=(slow,), latency_ms=500), 1)
+    assert check_history(requests(), *timeline).verdict is verdict
+
+
+@pytest.mark.parametrize(("is_requested", "verdict"), [(False, Verdict.OUTAGE), (True, Verdict.SKIPPED)])
+def test_only_a_request_changes_the_members_of_which_a_majority_must_serve(
+    is_requested: bool, verdict: Verdict
+) -> None:
+    leaves = [operation(0.2, Leave("n3"), OK)] if is_requested else []
+    without_n3 = Status(1, "n1", 1, "Leader", 1, voters=("n1", "n2"))
+    assert check_history(leaves + requests(), without_n3, Killed(1.5, "n2")).verdict is verdict
 
 
 def test_a_small_latency_is_not_suggested_as_the_cause() -> None:

@@ -7,10 +7,10 @@ from bench.checkers.views import views_converge
 from bench.core.evidence import Evidence
 from bench.core.status import NodeStatus, view_of
 from bench.core.timeline import EndingBegan, EndingFinished, Ready, Record, ScenarioEnded, Started, View, ViewsPolled
-from bench.core.verdict import Verdict
+from bench.core.verdict import Finding, Verdict
 from bench.ending.obligations import obligations_are_met
 from faults.kinds import Cut, Pause
-from tests.unit.bench.records import NODES, active, in_order
+from tests.unit.bench.records import NODES, active, in_order, links
 
 WHOLE = tuple(View(node, NODES, None) for node in NODES)
 SPLIT = (View("n1", ("n1", "n2"), None), View("n2", ("n1", "n2"), None), View("n3", ("n3",), None))
@@ -74,12 +74,33 @@ def test_an_idle_store_need_not_agree() -> None:
     assert verdicts(has_workload=True) == [Verdict.SKIPPED]
 
 
-@pytest.mark.parametrize(("polled_s", "verdict"), [(4, Verdict.UNKNOWN), (9, Verdict.VALID)])
-def test_without_data_an_agreement_just_after_the_heal_earns_nothing(polled_s: float, verdict: Verdict) -> None:
-    start = [*(Started(0, node) for node in NODES), *active(Pause("n3"), 1, 3)]
+def ending_without_data(fault: Cut | Pause, polls: dict[int, tuple[View, ...]]) -> Finding:
+    """Check an ending that begins at 3 s, after the fault. `polls` has the views by time."""
+    start = [*(Started(0, node) for node in NODES), *active(fault, 0.5, 3)]
     began = EndingBegan(3, "keys", 0, lacks=("workload", "leader"))
-    timeline = in_order(*start, began, ViewsPolled(polled_s, polled_s, WHOLE), EndingFinished(10, 3))
+    polled = [ViewsPolled(at_s, at_s, views) for at_s, views in polls.items()]
+    return obligations_are_met(Evidence((), {}, in_order(*start, began, *polled, EndingFinished(20, 3))))[0]
 
-    finding, *_ = obligations_are_met(Evidence((), {}, timeline))
 
-    assert finding.verdict is verdict
+@pytest.mark.parametrize(
+    ("polls", "is_valid"),
+    [
+        pytest.param({4: WHOLE, 9: WHOLE}, True, id="for 5 s"),
+        pytest.param({4: WHOLE, 8: WHOLE}, False, id="for 4 s"),
+        pytest.param({4: WHOLE, 7: SPLIT, 9: WHOLE, 13: WHOLE}, False, id="with a break"),
+    ],
+)
+def test_without_data_the_views_must_agree_for_a_period(polls: dict[int, tuple[View, ...]], is_valid: bool) -> None:
+    assert (ending_without_data(Pause("n3"), polls).verdict is Verdict.VALID) == is_valid
+
+
+def test_lists_that_never_changed_during_a_partition_are_not_tested() -> None:
+    finding = ending_without_data(Cut(sources=("n3",)), {2: WHOLE, 4: WHOLE, 9: WHOLE})
+
+    assert finding.verdict is Verdict.UNKNOWN
+    assert "never changed" in finding.reason
+
+
+@pytest.mark.parametrize(("cut", "during"), [(Cut(sources=("n3",)), SPLIT), (Cut(links=links("n1->n3")), WHOLE)])
+def test_lists_count_if_they_changed_or_no_node_was_cut_off(cut: Cut, during: tuple[View, ...]) -> None:
+    assert ending_without_data(cut, {2: during, 4: WHOLE, 9: WHOLE}).verdict is Verdict.VALID

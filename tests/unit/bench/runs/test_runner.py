@@ -182,7 +182,7 @@ class FullDiskBackend(SimulatedBackend):
     def client_group(
         self, generators: Iterable[ClientGenerator], nodes: Sequence[str], rate: Rate = FULL_SPEED, timeout_s: float = 0
     ) -> SimulatedClientGroup:
-        return FullDiskWorkers(self.world, [], rate=rate, resolve=self.resolve)
+        return FullDiskWorkers(self.world.engine, self.world.call, [], rate=rate, resolve=self.resolve)
 
 
 def test_full_bench_disk_aborts_without_verdict(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

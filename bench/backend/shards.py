@@ -1,0 +1,49 @@
+"""The shards of a system. A description reports only the leader of a key, so the bench finds them by sampling."""
+
+import contextlib
+from collections.abc import Iterable
+
+from bench.backend.protocol import Backend
+from bench.core.errors import WaitTimeoutError
+from bench.core.status import leader_among
+from bench.core.timeline import Record, ShardsFound, select
+from bench.core.workload import Workload
+
+SAMPLE = tuple(f"probe-{number}" for number in range(64))
+"""Enough keys that each of nine equal shards has one, except once in two hundred."""
+
+
+def find_shards(backend: Backend) -> None:
+    """Record one key for each node that leads a shard. Call it before any fault can give one node two shards."""
+    if backend.supports("one_leader") or not backend.supports("leader"):
+        return
+    first_node, *_ = backend.with_clients(backend.nodes)
+    first_keys: dict[str | None, str] = {}
+
+    def have_leaders() -> bool:
+        first_keys.clear()
+        for key in SAMPLE:
+            status = backend.read_status(first_node, key)
+            leader = status.leader if status and "leader" not in status.inferred else None
+            first_keys.setdefault(leader or _leader_of(backend, key), key)
+        return None not in first_keys
+
+    with contextlib.suppress(WaitTimeoutError):  # A key without a leader is recorded too, and must be served.
+        backend.wait_until(have_leaders, "every shard has a leader")
+    backend.timeline.record(ShardsFound(backend.now_s, tuple(first_keys.values())))
+
+
+def shard_leaders(backend: Backend) -> dict[str, str | None]:
+    """Return the present leader of one key of each shard. The result is empty for a system without shards."""
+    return {key: _leader_of(backend, key) for found in select(backend.timeline, ShardsFound) for key in found.keys}
+
+
+def shard_keys(timeline: Iterable[Record], workload: Workload) -> list[str]:
+    """Return one key of each shard, if the workload can choose the key of a write."""
+    keys = (key for found in select(timeline, ShardsFound) for key in found.keys)
+    return [key for key in keys if workload.write and key in workload.write(key, "").objects]
+
+
+def _leader_of(backend: Backend, key: str) -> str | None:
+    leader = leader_among(backend.read_status(node, key) for node in backend.nodes)
+    return leader.name if leader else None

@@ -1,0 +1,112 @@
+"""The requests by which the bench measures an outage while a test runs.
+
+A test's clients may be few, slow, or stuck in a long timeout, so their history alone does not show whether a healthy
+majority would have served. Once they have gone unserved for a while, the bench tries each node and each shard itself.
+It sends only the kinds of request that the test has sent, so an idle cluster stays idle.
+"""
+
+import math
+from collections.abc import Collection, Sequence
+
+from bench.backend.protocol import Backend, ClientGroup
+from bench.backend.shards import shard_keys
+from bench.checkers.liveness import ACCESSES, liveness_deadline_s, service_periods
+from bench.core.operations import Access, Operation
+from bench.core.timeline import EndingBegan, EndingFinished, Record, ScenarioEnded
+from bench.core.workload import OpGenerator, Rate, Workload, until_done
+from bench.ending.probes import PROBES_PER_DEADLINE, probe_targets, single_write
+
+POLLS_PER_DEADLINE = 20
+POLLS_PER_PROBE = 2
+MIN_POLL_S = 0.1
+ANY_KEY = ""
+"""Stands for the only shard of a system without shards."""
+
+
+class ServiceProbes:
+    """The probes of one cluster, on which the test starts the background `clients`. Call `poll` every `poll_s`."""
+
+    def __init__(self, backend: Backend, workload: Workload, clients: Sequence[ClientGroup]) -> None:
+        self._backend = backend
+        self._workload = workload
+        self._clients = clients
+        self._deadline_s = liveness_deadline_s(backend.plan.settings)
+        self.poll_s = max(self._deadline_s / POLLS_PER_DEADLINE, MIN_POLL_S)
+        self._keys = shard_keys(backend.timeline, workload) or [ANY_KEY]
+        self._accesses = ACCESSES if workload.read else (Access.WRITE,)
+        self._own_clients: set[int] = set()
+        self._polls = 0
+        self._polled_s = 0.0
+        self._restart(0.0)
+        backend.timeline.listeners.append(self._pause_in_ending)
+
+    def _restart(self, at_s: float) -> None:
+        """Disregard the requests that are sent before `at_s`."""
+        self._began_s = at_s
+        self._served_s: dict[tuple[Access, str], float] = {}
+        """The last success, by kind and shard."""
+        self._wanted_s: dict[tuple[Access, str], float] = {}
+        """The test's first request after that success."""
+        self._refused_s: dict[tuple[Access, str], float] = {}
+        """The last refusal of a request of the test, by kind and node."""
+
+    def _pause_in_ending(self, record: Record) -> None:
+        if isinstance(record, EndingBegan | ScenarioEnded):
+            self._restart(math.inf)
+        elif isinstance(record, EndingFinished):
+            self._restart(record.at_s)
+
+    def poll(self) -> None:
+        """Read the new part of the history, and send the probes that are due."""
+        backend = self._backend
+        since_s = self._polled_s
+        self._polled_s = backend.now_s
+        for operation in (*backend.history.completed_since(since_s), *backend.history.in_flight()):
+            if operation.invoked_s >= self._began_s and operation.request.access in self._accesses:
+                self._note(operation)
+        has_load = any(group.is_running for group in self._clients)
+        waiting_s = self._wanted_s | self._served_s if has_load else self._wanted_s
+        overdue_s = backend.now_s - self._deadline_s / PROBES_PER_DEADLINE
+        overdue = [service for service, at_s in waiting_s.items() if at_s <= overdue_s]
+        if overdue and self._polls % POLLS_PER_PROBE == 0:
+            self._probe(overdue)
+        self._polls = self._polls + 1 if overdue else 0
+
+    def _note(self, operation: Operation) -> None:
+        access = operation.request.access
+        is_unserved_demand = not operation.is_final and operation.client not in self._own_clients
+        for key in self._keys:  # The shard of another key is unknown, so only its failures count.
+            if operation.is_final and key in (ANY_KEY, *operation.request.objects):
+                self._served_s[access, key] = operation.completed_s
+                self._wanted_s.pop((access, key), None)
+            elif is_unserved_demand and operation.invoked_s >= self._served_s.get((access, key), 0.0):
+                self._wanted_s.setdefault((access, key), operation.invoked_s)
+        latency_s = operation.completed_s - operation.invoked_s
+        if is_unserved_demand and latency_s < self._backend.plan.settings.client_timeout_s:
+            self._refused_s[access, operation.node] = operation.invoked_s
+
+    def _probe(self, overdue: Collection[tuple[Access, str]]) -> None:
+        backend = self._backend
+        now_s = backend.now_s
+        if all(period.until_s < now_s for period in service_periods(backend.evidence().until(now_s))):
+            return
+        for access, key in overdue:
+            for node in probe_targets(backend, backend.nodes, key):
+                # A probe that succeeds must not hide that a node keeps refusing the test's own requests.
+                is_refusing = self._refused_s.get((access, node), -math.inf) > now_s - POLLS_PER_PROBE * self.poll_s
+                if key != ANY_KEY or not is_refusing:
+                    self._send(self._client(access, key), node)
+
+    def _client(self, access: Access, key: str) -> OpGenerator:
+        if access is Access.WRITE:
+            return single_write(self._backend, self._workload, key)
+        assert self._workload.read is not None
+        return until_done(self._workload.read(key or "probe"), lambda: False)
+
+    def _send(self, client: OpGenerator, node: str) -> None:
+        """Start a client that waits for a whole deadline, whatever the timeout of the test's clients."""
+        backend = self._backend
+        first_number = next(backend.client_numbers)
+        group = backend.client_group([client], [node], Rate(0), self._deadline_s)
+        self._own_clients.update(range(first_number, next(backend.client_numbers)))
+        group.start(at_once=True)
