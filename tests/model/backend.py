@@ -1,0 +1,324 @@
+"""The `Backend` of the model. It records evidence with the same observers as a live cluster."""
+
+import functools
+import math
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, contextmanager
+from typing import Any, TypeVar
+
+from msgspec.structs import replace
+
+from bench.analysis.backoff import backoff_end_s
+from bench.backend.protocol import Backend, ClientGroup, Recorder, new_history_and_timeline
+from bench.backend.shards import find_shards
+from bench.checkers.liveness import liveness_deadline_s
+from bench.core.case import Plan
+from bench.core.errors import WaitTimeoutError
+from bench.core.operations import Operation, Outcome, Request, Response
+from bench.core.status import DEFAULT_KEY, UNKNOWN_ROLE, NodeStatus, to_record
+from bench.core.timeline import BenchStalled, Exited, Killed, Ready, ShutDown, Started
+from bench.core.workload import ClientState, Rate
+from bench.live.external_clients import ExternalClients
+from bench.live.log import ErrorScanner
+from bench.live.membership import Membership
+from bench.live.statuses import MAX_PAUSE_S, StatusLog
+from bench.simulated.clients import SimulatedClientGroup
+from bench.simulated.engine import Engine
+from bench.systems.spec import SystemSpec
+from bench.systems.wire.connection import DecodedConnection
+from bench.workloads.key_value.requests import Put
+from faults.active import ActiveFaults
+from faults.kinds.mechanisms import Disks, Hits, Links, Mechanisms, Processes
+from faults.links import CLIENT, UP, Address, Link, LinkState, peer_links
+from faults.nodes import NodeState
+from tests.model.system import ELECTION_S, TICK_S, Design, NotLeaderError, System, UnavailableError, Version
+
+T = TypeVar("T")
+
+LATENCY_S = 0.02
+"""The time that a request takes to its node, and a response back."""
+TEST_PREFIX = "test-"
+"""The beginning of every value that a test writes, as opposed to the bench."""
+TIMED_OUT = Response(Outcome.UNKNOWN, "timeout")
+
+
+class ModelBackend(Backend):
+    """A cluster of the model. Its engine's clock stands still while the machine stalls."""
+
+    def __init__(self, design: Design, plan: Plan, recorder: Recorder | None, **options: Any) -> None:
+        definition = SystemSpec.parse(plan.system).definition
+        self._design = design
+        self._why_unsupported = functools.cache(definition.why_unsupported)
+        self.guarantees = definition.guarantees
+        self.expected = definition.expected
+        self.forgets_after_s = definition.forgets_after_s
+        self.engine = Engine(plan.seed)
+        self._stalled_s = 0.0
+        self.system = System(design, plan.nodes, liveness_deadline_s(plan.settings), self._on_exit)
+        history, timeline = new_history_and_timeline(recorder, lambda: self.now_s)
+        self._links = _Links(plan.nodes, self.engine)
+        mechanisms = Mechanisms(_Processes(plan, self), _Disks(), self._links)
+        super().__init__(plan, history, timeline, mechanisms, **options)
+        self._errors = ErrorScanner(definition.log_patterns, self.expected, timeline)
+        self._statuses = StatusLog(self, lambda node, index: None)
+        self._membership = Membership(plan, self, joins_before_start=False)
+        self._external = ExternalClients(history, timeline, definition.put_request)
+
+    def why_unsupported(self, need: str) -> str | None:
+        return self._why_unsupported(need)
+
+    @contextmanager
+    def opened(self) -> Iterator[None]:
+        with self.repeating(TICK_S, self._tick), self.repeating(MAX_PAUSE_S, lambda: self._statuses.poll(self.nodes)):
+            yield
+
+    def start_all(self) -> None:
+        for node in self.nodes:
+            self.processes.start(node)
+        self.pass_time(TICK_S)
+        self.timeline.record(Ready(self.now_s, TICK_S, self.supports("workload")))
+        self.statuses()
+        find_shards(self)
+
+    def _tick(self) -> None:
+        self.system.tick(self.engine.now, self._links.reachable)
+
+    def _on_exit(self, node: str, status: int, line: str) -> None:
+        self.system.nodes[node].is_up = False
+        self._errors.scan(node, line)
+        self.timeline.record(Exited(self.now_s, node, status, line))
+
+    # Time
+
+    @property
+    def now_s(self) -> float:
+        return self.engine.now + self._stalled_s
+
+    def _read_clock(self) -> tuple[float, float]:
+        return self.now_s, self._stalled_s
+
+    def stall(self, seconds: float) -> None:
+        """Freeze the whole machine."""
+        since_s = self.now_s
+        self._stalled_s += seconds
+        self.system.note_stall()
+        self.timeline.record(BenchStalled(self.now_s, since_s, seconds))
+
+    def deadline_s(self, timeout_s: float) -> float:
+        return super().deadline_s(timeout_s) + max(0.0, backoff_end_s(self.timeline) - self.now_s)
+
+    def repeating(self, interval_s: float, action: Callable[[], None]) -> AbstractContextManager[None]:
+        return self.engine.repeating(interval_s, action)
+
+    def pass_time(self, until_s: float) -> None:
+        self.engine.run(max(until_s - self._stalled_s, self.engine.now + TICK_S))
+
+    def wait_until(self, condition: Callable[[], T | None], what: str, timeout_s: float = 20.0) -> T:
+        deadline_s = self.deadline_s(timeout_s * self.plan.settings.wait_factor)
+        while not (result := condition()):
+            if self.clock.awake_s > deadline_s:
+                raise WaitTimeoutError(f"timed out waiting until: {what}")
+            self.pass_time(self.now_s + TICK_S)
+        return result
+
+    # Statuses
+
+    def status(self, node: str, key: str = "") -> NodeStatus | None:
+        status = self.read_status(node, key)
+        if status is None:
+            return None
+        record = to_record(node, status, self.now_s, self.now_s, always_has_term=False)
+        if not self.supports("one_leader"):
+            record = replace(record, term=None, key=key or DEFAULT_KEY)
+        self._statuses.note(record, self.processes.starts[node])
+        self._membership.note(status)
+        return status
+
+    def read_status(self, node: str, key: str = "") -> NodeStatus | None:
+        """Return the parts of the node's state that the description has a query for."""
+        if not self.processes.is_running(node):
+            return None
+        key = key or DEFAULT_KEY
+        fields = self._design.fields
+        leader, members = self.system.view(node, key)
+        if "leader" not in fields:
+            leader = None
+        return NodeStatus(
+            node,
+            role={None: UNKNOWN_ROLE, node: "Leader"}.get(leader, "Follower"),
+            term=self.system.shard_of(key).term if "term" in fields else 0,
+            leader=leader,
+            addresses={name: name for name in self.nodes if name in members or "members" not in fields},
+            inferred=("learners",) if "members" in fields else ("learners", "addresses"),
+        )
+
+    def poll_statuses(self, *, at_once: bool = False) -> None:
+        if at_once:
+            self._statuses.poll(self.nodes, at_once=True)
+
+    # Clients
+
+    def connect_other_client(self, node: str) -> DecodedConnection:
+        """Return the bench's decoder for a connection of a client whose requests the history lacks."""
+        report = functools.partial(self._external.report, Link(CLIENT, node))
+        return DecodedConnection(report, self._external.put_request)
+
+    def call(self, client: int, node: str, request: Request) -> Operation:
+        completed: list[Operation] = []
+        self._send(client, node, request, completed.append)
+        while not completed:
+            self.engine.step(math.inf)
+        return completed[0]
+
+    def _create_client_group(self, clients: Sequence[ClientState], rate: Rate) -> ClientGroup:
+        return SimulatedClientGroup(self.engine, self._send, clients, rate=rate, resolve=self.resolve)
+
+    def _send(self, client: int, node: str, request: Request, on_complete: Callable[[Operation], None]) -> None:
+        engine = self.engine
+        number = self.history.invoked(client, node, request, self.now_s)
+        invoked_s = engine.now
+        timeout_s = self.client_timeouts_s.get(client, self.plan.settings.client_timeout_s)
+
+        def complete(response: Response) -> None:
+            on_complete(self.history.completed(number, response, self.now_s))
+
+        def deliver(_: None) -> None:
+            if engine.now - invoked_s > timeout_s:
+                complete(TIMED_OUT)
+            elif response := self._serve(node, request, invoked_s):
+                engine.after(LATENCY_S, complete, response)
+            else:
+                engine.after(TICK_S, deliver)
+
+        engine.after(LATENCY_S, deliver)
+
+    def _serve(self, node: str, request: Request, invoked_s: float) -> Response | None:
+        """Return the node's response, or None if the request has to wait."""
+        system = self.system
+        if not system.nodes[node].is_up:
+            return Response(Outcome.FAILED, "connection refused")
+        if system.nodes[node].is_paused:
+            return None
+        (key,) = request.objects
+        try:
+            if isinstance(request, Put):
+                is_from_test = request.value.startswith(TEST_PREFIX)
+                system.write(node, key, Version(request.value, invoked_s, self.engine.now + LATENCY_S, is_from_test))
+                return Response(Outcome.OK)
+            version = system.read(node, key)
+        except NotLeaderError as error:
+            return Response(Outcome.FAILED, str(error))
+        except UnavailableError as error:
+            return None if self._design.hangs else Response(Outcome.UNKNOWN, str(error))
+        system.note_read(key, version, invoked_s)
+        return Response(Outcome.OK, result=version.value)
+
+
+class _Processes(Processes):
+    def __init__(self, plan: Plan, backend: ModelBackend) -> None:
+        super().__init__(plan.nodes, plan.members)
+        self._backend = backend
+        self._nodes = backend.system.nodes
+
+    def _enforce(self, node: str, previous: NodeState, state: NodeState) -> None:
+        process = self._nodes[node]
+        process.is_paused = state.paused
+        process.is_slow = state.disk_latency_ms > 0
+        if state.fsync_fails != previous.fsync_fails:
+            process.fsync_fails = state.fsync_fails
+        if state.down and process.is_up:
+            process.is_up = False
+            self._backend.timeline.record(Killed(self._backend.now_s, node))
+        if not previous.may_start or previous.may_stop_node:
+            self.start(node)
+
+    def start(self, node: str) -> None:
+        if not self.exists(node) and self.faults.states[node].may_start:
+            self._nodes[node].is_up = True
+            self.starts[node] += 1
+            self._backend.timeline.record(Started(self._backend.now_s, node))
+
+    def stop_gracefully(self, nodes: Sequence[str]) -> None:
+        for node in nodes:
+            self._nodes[node].is_up = False
+            self._backend.timeline.record(ShutDown(self._backend.now_s, node, 0))
+
+    def exists(self, node: str) -> bool:
+        return self._nodes[node].is_up
+
+    def is_running(self, node: str) -> bool:
+        return self._nodes[node].runs
+
+    def responds(self, node: str) -> bool:
+        return self.is_running(node)
+
+    def address(self, node: str) -> str:
+        return node
+
+    def reap(self) -> list[str]:
+        return [node for node in self._nodes if not self.exists(node)]
+
+    def killed_during_fsync(self, node: str) -> AbstractContextManager[Callable[[], bool]]:
+        raise NotImplementedError
+
+    def set_version(self, node: str, system: str | None = None) -> None:
+        raise NotImplementedError
+
+
+class _Links(Links):
+    """Links that fail if they are cut or very slow. Like TCP, a link stays silent for a while after a long cut."""
+
+    def __init__(self, nodes: Sequence[str], engine: Engine) -> None:
+        self._engine = engine
+        self._faults = ActiveFaults(peer_links(nodes), UP, self._enforce)
+        self._cut_s: dict[Link, float] = {}
+        self._silent_until_s = dict.fromkeys(peer_links(nodes), 0.0)
+        self.reachable = dict.fromkeys(nodes, frozenset(nodes))
+
+    @property
+    def faults(self) -> ActiveFaults[Link, LinkState]:
+        return self._faults
+
+    def _enforce(self, previous: Mapping[Link, LinkState]) -> None:
+        now_s = self._engine.now
+        for link in previous:
+            if self._faults.states[link].cut:
+                self._cut_s.setdefault(link, now_s)
+            elif link in self._cut_s:
+                self._silent_until_s[link] = now_s + (now_s - self._cut_s.pop(link))
+        for at_s in {now_s, *(self._silent_until_s[link] for link in previous)}:
+            self._engine.at(max(at_s, now_s), self._update)
+
+    def _update(self, _: None) -> None:
+        working = {link for link in self._faults.states if self._works(link)}
+        for node in self.reachable:
+            peers = (link.target for link in working if link.source == node and link.reverse in working)
+            self.reachable[node] = frozenset((node, *peers))
+
+    def _works(self, link: Link) -> bool:
+        state = self._faults.states[link]
+        is_silent = self._engine.now < self._silent_until_s[link]
+        return not (state.cut or is_silent) and state.latency_ms / 1000 < ELECTION_S
+
+    def count_hits(self, links: Sequence[Link], effect: LinkState) -> Callable[[Sequence[Link]], Hits]:
+        return lambda some: Hits(len(some), "heartbeat")
+
+    def reset(self, links: Collection[Link]) -> int:
+        raise NotImplementedError
+
+    def client_routes(self, node: str, *, recorded: bool = False) -> dict[str, tuple[Address, Address]]:
+        raise NotImplementedError
+
+
+class _Disks(Disks):
+    def compacts_after(self) -> None:
+        return None
+
+    def copy(self, node: str) -> None:
+        raise NotImplementedError
+
+    def restore(self, node: str) -> None:
+        raise NotImplementedError
+
+    def wipe(self, node: str) -> None:
+        raise NotImplementedError

@@ -1,0 +1,78 @@
+"""Experiments on the model that once had a wrong verdict. Each also runs on the correct system."""
+
+import pytest
+
+from bench.api import Verdict
+from tests.model.experiment import Experiment, FaultKind, Noise, OtherClient, RunExperiment, Step
+from tests.model.system import Bug, Design, Shape
+
+LEADER = frozenset({"leader"})
+VIEWS = frozenset({"leader", "members"})
+ISOLATE_N3 = (Step(FaultKind.ISOLATE, "n3"),)
+KILL_LEADER = (Step(FaultKind.KILL, "n1", deadlines=0.5, heals=False),)
+
+
+def other_client(client: OtherClient) -> Noise:
+    return Noise(other_clients=frozenset({client}))
+
+
+OUTAGES = {
+    "every client waits for its timeout": Experiment(
+        Design(Shape.LEADERLESS, bug=Bug.NEEDS_EVERY_NODE, hangs=True), ISOLATE_N3, Noise(clients=3)
+    ),
+    "the nodes list only the members that they reach": Experiment(
+        Design(Shape.FORWARDING, bug=Bug.NEEDS_EVERY_NODE, fields=VIEWS, lists_live_members=True),
+        ISOLATE_N3,
+        Noise(clients=3, requests_per_deadline=20),
+    ),
+    "a node never rejoins after another client's GET": Experiment(
+        Design(Shape.NO_DATA, bug=Bug.NEVER_REJOINS, fields=VIEWS, lists_live_members=True),
+        ISOLATE_N3,
+        other_client(OtherClient.READS),
+    ),
+    "a shard without data never returns": Experiment(
+        Design(Shape.SHARDED, bug=Bug.DEAD_SHARD, fields=LEADER), (Step(FaultKind.KILL, "n3"),), sends_requests=False
+    ),
+    "a node flaps": Experiment(Design(Shape.NO_DATA, bug=Bug.FLAPS, fields=VIEWS, lists_live_members=True), ISOLATE_N3),
+    "a follower's links are slow": Experiment(
+        Design(Shape.FORWARDING, bug=Bug.NEEDS_EVERY_NODE),
+        (Step(FaultKind.DELAY, "n3"),),
+        Noise(clients=3, requests_per_deadline=20),
+    ),
+}
+CRASHES = {
+    "an assertion fails during a disk fault": Experiment(
+        Design(Shape.FORWARDING, bug=Bug.ABORTS), (Step(FaultKind.FAIL_FSYNC, "n3", deadlines=0.05),)
+    ),
+}
+PROOFS = {
+    "a key vanishes after another client's write has timed out": Experiment(
+        Design(Shape.LEADER, bug=Bug.LOSES_WRITES, fields=LEADER), KILL_LEADER, other_client(OtherClient.TIMES_OUT)
+    ),
+}
+BY_VERDICT = {Verdict.OUTAGE: OUTAGES, Verdict.CRASH: CRASHES, Verdict.INVALID: PROOFS}
+EXAMPLES = OUTAGES | CRASHES | PROOFS
+
+
+@pytest.mark.parametrize("name", EXAMPLES)
+def test_the_bug_fails_the_test_with_its_verdict(run: RunExperiment, name: str) -> None:
+    result = run(EXAMPLES[name])
+
+    assert result.effects
+    assert not result.is_green, str(result)
+    assert name in BY_VERDICT[result.verdict], str(result)
+
+
+@pytest.mark.parametrize("name", EXAMPLES)
+def test_the_correct_system_is_valid(run: RunExperiment, name: str) -> None:
+    experiment = EXAMPLES[name]
+
+    result = run(experiment._replace(design=experiment.design._replace(bug=None)))
+
+    assert result.verdict is Verdict.VALID, str(result)
+
+
+def test_the_bench_does_not_write_to_an_old_primary_that_has_returned(run: RunExperiment) -> None:
+    result = run(Experiment(Design(Shape.ASYNCHRONOUS, fields=LEADER), KILL_LEADER, sends_requests=False))
+
+    assert result.verdict is Verdict.VALID, str(result)

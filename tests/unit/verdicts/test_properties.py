@@ -1,0 +1,81 @@
+"""The bench's verdicts against the ground truth of the model. `tests.model.system` says what a client can observe.
+
+Add --hypothesis-show-statistics to see how often a bug took effect.
+"""
+
+import pytest
+from hypothesis import HealthCheck, event, given, settings
+from hypothesis import strategies as st
+
+from tests.model.experiment import Experiment, Noise, RunExperiment
+from tests.model.strategies import experiments, noises, optional_fields, with_fields
+from tests.model.system import Bug
+
+LONG = 25
+"""The factor on the number of examples in a long run, which then has 10,000."""
+
+pytestmark = pytest.mark.parametrize("scale", [1, pytest.param(LONG, marks=[pytest.mark.long, pytest.mark.timeout(0)])])
+
+
+def sample(examples: int, scale: int) -> settings:
+    """Return the settings for a fixed sample, or for a new one in each long run."""
+    return settings(
+        max_examples=examples * scale,
+        derandomize=scale == 1,
+        database=None,
+        deadline=None,
+        suppress_health_check=[HealthCheck.too_slow],
+    )
+
+
+def test_a_correct_system_passes(run: RunExperiment, scale: int) -> None:
+    @sample(166, scale)
+    @given(experiments(bug=None))
+    def check(experiment: Experiment) -> None:
+        result = run(experiment)
+
+        if result.has_misbehaved:
+            event("an asynchronous primary may have lost a write of the test")
+        else:
+            assert result.is_green, str(result)
+
+    check()
+
+
+@pytest.mark.parametrize("bug", Bug)
+def test_a_bug_fails_the_test_if_it_took_effect(run: RunExperiment, bug: Bug, scale: int) -> None:
+    effective: list[Experiment] = []
+
+    @sample(20, scale)
+    @given(experiments(bug))
+    def check(experiment: Experiment) -> None:
+        result = run(experiment)
+
+        if result.effects:
+            event("the bug took effect")
+            effective.append(experiment)
+            assert not result.is_green, str(result)
+        elif not result.has_misbehaved:
+            assert result.is_green, str(result)
+
+    check()
+    assert effective, "the bug never took effect, so nothing was tested"
+
+
+@pytest.mark.parametrize("bug", Bug)
+def test_neither_noise_nor_a_further_field_turns_a_failure_into_a_pass(
+    run: RunExperiment, bug: Bug, scale: int
+) -> None:
+    @sample(6, scale)
+    @given(experiments(bug, st.just(Noise())), noises, optional_fields)
+    def check(plain: Experiment, noise: Noise, fields: frozenset[str]) -> None:
+        if run(plain).is_green:
+            return
+
+        result = run(plain._replace(design=with_fields(plain.design, fields), noise=noise))
+
+        if result.effects:
+            event("the bug took effect")
+            assert not result.is_green, str(result)
+
+    check()
