@@ -15,7 +15,8 @@ incomplete is UNKNOWN.
 * `followers`: whether a member that refuses a request does so by design.
 * `crashes`, `logs`: CRASH, if a node exits by itself, hangs at a stop, or logs a panic.
 * `notes`: the other events around a finding, for its notes and for the description's `expected`.
-* `availability`, `fault_coverage`: UNKNOWN, if too few operations succeeded, the faults missed or the bench failed.
+* `availability`, `fault_coverage`: UNKNOWN, if too few operations succeeded or the faults missed. ERROR, if the
+  bench failed.
 * `unrecorded`: how far the writes of other clients cast doubt on a violation.
 
 The checks of what clients read and write belong to their workload: see `bench.workloads`.

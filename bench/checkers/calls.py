@@ -71,7 +71,7 @@ def check_calls(check: str, calls: Sequence[Call], model: Model) -> Finding:
     result = check_linearizable(calls, model, budget)
     found = result.counterexample
     if found is None:
-        return Finding(check, result.verdict, result.reason, is_amiss=result.is_amiss)
+        return Finding(check, result.verdict, result.reason)
     wrong = found.call.source
     request = wrong.request.describe()
     response = phrases.outcome(wrong.response, with_result=True)

@@ -1,7 +1,7 @@
 """The errors of a client file or a description, as opposed to a node's refusals.
 
 A KeyError in `get` may be a bug in that function, or its way of failing on a node's error message. The bench cannot
-tell which, so the run goes on. But an outage or a failed test that such an error may explain is only UNKNOWN.
+tell which, so the run goes on. But an outage or a failed test that such an error may explain is an ERROR.
 """
 
 from collections.abc import Hashable, Iterable, Iterator
@@ -27,7 +27,7 @@ def client_errors(evidence: Evidence) -> list[Finding]:
 
 
 def unless_client_error(finding: Finding, evidence: Evidence) -> Finding:
-    """Return the finding, or an UNKNOWN one in place of an OUTAGE or FAILED that an error of the client may explain."""
+    """Return the finding, or an ERROR in place of an OUTAGE or FAILED that an error of the client may explain."""
     if finding.verdict not in (Verdict.OUTAGE, Verdict.FAILED) or finding.at_s is None:
         return finding
     since_s = finding.at_s - aftermath_s(evidence) if finding.since_s is None else finding.since_s
@@ -42,7 +42,7 @@ def unless_client_error(finding: Finding, evidence: Evidence) -> Finding:
         return finding
     node, error = errors[0]
     reason = f"{finding.reason}; the cause may be an error of the client on {node}: {error}"
-    return replace(finding, verdict=Verdict.UNKNOWN, reason=reason, advice=(ADVICE,), is_amiss=True)
+    return replace(finding, verdict=Verdict.ERROR, reason=reason, advice=(ADVICE,))
 
 
 def _last_attempts(operations: Iterable[Operation], finding: Finding) -> Iterable[Operation]:

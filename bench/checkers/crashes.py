@@ -1,7 +1,7 @@
 """CRASH: a node exited by itself, hung at a stop, or logged a panic or a sanitizer's report.
 
 Every exit and every such line is in the timeline. Each is a crash unless an entry of the description's `expected`
-or a default rule covers it. An exit that the user's own tools may have caused is UNKNOWN.
+or a default rule covers it. An exit that the user's own tools may have caused is UNKNOWN or an ERROR.
 """
 
 import re
@@ -80,7 +80,7 @@ def no_node_crashes(evidence: Evidence) -> list[Finding]:
             finding = doubt or _crash(unexpected, evidence)
             if panics and _follows_removal(panics, end, evidence):
                 reason = f"{finding.reason}; another client's request had probably removed it; {USE_THE_BENCH}"
-                finding = replace(finding, verdict=Verdict.UNKNOWN, reason=reason, is_amiss=True)
+                finding = replace(finding, verdict=Verdict.ERROR, reason=reason)
             found.setdefault(finding.rule, []).append(finding)
     findings = [_with_repeats(*alike) for alike in found.values()]
     if not findings:
@@ -102,17 +102,17 @@ def may_be_requested(exited: Exited, evidence: Evidence) -> bool:
 
 
 def _caused_by_user(exited: Exited, evidence: Evidence) -> Finding | None:
-    """Return UNKNOWN for an exit that the user's request or signal may have caused, and otherwise None."""
+    """Return a finding for an exit that the user's request or signal may have caused, and otherwise None."""
     if finding := _caused_by_request(exited, evidence):
         return finding
     is_by_hand = any(evidence.records(Commanded))
     if is_by_hand and exited.exit_code in UNSEEN_SIGNAL_STATUSES and not exited.at_first_start:
-        return _doubt(exited, "and the bench cannot tell whether it got a signal from outside", is_amiss=True)
+        return _doubt(exited, "and the bench cannot tell whether it got a signal from outside", Verdict.ERROR)
     return None
 
 
 def _caused_by_request(exited: Exited, evidence: Evidence) -> Finding | None:
-    """Return UNKNOWN for the exit of a node that another client may have removed or shut down, and otherwise None.
+    """Return a finding for the exit of a node that another client may have removed or shut down, and otherwise None.
 
     No request justifies an error. Only a removed node may exit with a status other than 0.
     """
@@ -126,13 +126,13 @@ def _caused_by_request(exited: Exited, evidence: Evidence) -> Finding | None:
     if _was_removed_by_request(exited.node, noticed_by_s, evidence):
         if evidence.guarantees.get("removed_nodes") == "keep-running":
             return None
-        return _doubt(exited, "after another client's request had probably removed it", is_amiss=False)
+        return _doubt(exited, "after another client's request had probably removed it", Verdict.UNKNOWN)
     if not is_clean or not requests:
         return None
     if own := [request for request in requests if request.node == exited.node]:
-        return _doubt(exited, f"as another client may have requested at {own[-1].at_s:.4f}", is_amiss=False)
+        return _doubt(exited, f"as another client may have requested at {own[-1].at_s:.4f}", Verdict.UNKNOWN)
     last = requests[-1]
-    return _doubt(exited, f"after another client's request to {last.node} at {last.at_s:.4f}", is_amiss=True)
+    return _doubt(exited, f"after another client's request to {last.node} at {last.at_s:.4f}", Verdict.ERROR)
 
 
 def _follows_removal(panics: list[Logged], end: Stopped | None, evidence: Evidence) -> bool:
@@ -147,10 +147,10 @@ def _was_removed_by_request(node: str, at_s: float, evidence: Evidence) -> bool:
     return bool(evictions) and evictions[-1] in Roster.of(evidence).unrecorded_removals
 
 
-def _doubt(exited: Exited, circumstance: str, *, is_amiss: bool) -> Finding:
+def _doubt(exited: Exited, circumstance: str, verdict: Verdict) -> Finding:
     reason = f"{exited.node} {exited.phrase}, {circumstance}; {USE_THE_BENCH}"
-    rule = "an unexplained exit" if is_amiss else "an exit on request"
-    return Finding(CHECK, Verdict.UNKNOWN, reason, exited.at_s, rule=rule, is_amiss=is_amiss, nodes=(exited.node,))
+    rule = "an unexplained exit" if verdict is Verdict.ERROR else "an exit on request"
+    return Finding(CHECK, verdict, reason, exited.at_s, rule=rule, nodes=(exited.node,))
 
 
 def _incidents(evidence: Evidence) -> list[tuple[list[Logged], Stopped | None]]:
@@ -201,7 +201,7 @@ def _default_rule(event: Logged | Exit, end: Stopped, panics: list[Logged], evid
         return ""
     refused_to_start = exited.at_first_start and not panics and exited.exit_code not in SIGNALS
     if refused_to_start or _lost_its_port(exited, evidence):
-        return "a start that failed"  # That makes the run UNKNOWN: the description or the machine needs a change.
+        return "a start that failed"  # That makes the run an ERROR: the description or the machine needs a change.
     if isinstance(end, Exit) and not panics and evidence.guarantees.get("removed_nodes") != "keep-running":
         roster = Roster.of(evidence)
         if roster.was_removed(exited.node, exited.at_s):

@@ -29,7 +29,7 @@ from bench.core.timeline import (
     VersionRan,
     VersionSet,
 )
-from bench.core.verdict import NO_BENCH_FAILURE, Finding, Verdict, amiss
+from bench.core.verdict import NO_BENCH_FAILURE, Finding, Verdict
 from faults.kinds import Cut, Fault, LinkFault, MessageFaults, Reset, Target
 from faults.kinds.base import NODE, combined_hits
 from faults.kinds.mechanisms import Hits
@@ -59,7 +59,7 @@ def some_fault_hit(evidence: Evidence) -> Finding:
 
 def _check_hits(check: str, evidence: Evidence, *, allows_chance: bool) -> Finding:
     if bypass := bypass_reason(evidence):
-        return amiss(check, bypass)
+        return Finding(check, Verdict.ERROR, bypass)
     if missed := _missed_upgrade(evidence, allows_chance=allows_chance):
         return Finding(check, Verdict.UNKNOWN, missed)
     # A round without a fault is no evidence.
@@ -219,12 +219,12 @@ def no_bench_failure(evidence: Evidence) -> Finding:
     """Check that the bench caused no fault that the run did not ask for."""
     for record in evidence.timeline:
         if isinstance(record, BenchFailed):
-            return amiss(NO_BENCH_FAILURE, f"at {record.at_s:.4f} {record.detail}")
+            return Finding(NO_BENCH_FAILURE, Verdict.ERROR, f"at {record.at_s:.4f} {record.detail}")
         if isinstance(record, PortTaken):
             reason = f"{record.node} started at {record.at_s:.4f}, but its port {record.address} was in use by "
             reason += f"{record.program}; stop that program, and run this again"
             printed = next((exited.printed for exited in evidence.records(Exited) if exited.node == record.node), "")
-            return amiss(NO_BENCH_FAILURE, reason, details=tuple(printed.splitlines()))
+            return Finding(NO_BENCH_FAILURE, Verdict.ERROR, reason, details=tuple(printed.splitlines()))
     return Finding(NO_BENCH_FAILURE, Verdict.VALID, "the bench caused no unintended faults")
 
 

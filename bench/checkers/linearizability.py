@@ -3,7 +3,7 @@
 `check_linearizable` checks any calls against any model (`bench.checkers.models`). It partitions the calls by object
 and first tries the model's `shortcut`. For the remaining parts it interleaves both searches of
 `bench.checkers.order_search`, so that a slow part or a slow search cannot hide a violation. The verdict is UNKNOWN if
-the `Budget` runs out or the history is malformed. `bench.checkers.calls` applies this to a run.
+the `Budget` runs out, and ERROR if the history is malformed. `bench.checkers.calls` applies this to a run.
 """
 
 import math
@@ -134,26 +134,24 @@ class LinearizabilityResult:
     steps: int = 0
     involved: tuple[Call, ...] = ()
     """The calls that contradict each other, for a violation that was found without a search."""
-    is_amiss: bool = False
-    """Whether the verdict is UNKNOWN because the model has failed or does not fit the calls."""
 
 
 def check_linearizable(calls: Sequence[Call], model: Model, budget: Budget | None = None) -> LinearizabilityResult:
     """Check whether the calls are linearizable under the model (Herlihy and Wing, 1990).
 
-    An error in the model gives UNKNOWN; KeyboardInterrupt propagates. The budget is checked only between steps, so
+    An error in the model gives ERROR; KeyboardInterrupt propagates. The budget is checked only between steps, so
     the caller must interrupt a step that hangs, with `bench.user_code.timeouts.time_limit` in the main thread.
     """
     problem = why_malformed(calls, model)
     if problem:
-        return LinearizabilityResult(Verdict.UNKNOWN, problem, is_amiss=True)
+        return LinearizabilityResult(Verdict.ERROR, problem)
     try:
         by_object = model.partition(model.resolve_unknown(calls))
         parts = {name: ObjectHistory(model, own_calls) for name, own_calls in by_object.items()}
         return _Check(parts, budget or Budget()).result()
     except Exception as error:  # noqa: BLE001  A user's model, or a comparison of its states, can raise anything.
         reason = f"the model {model.name} failed: {type(error).__name__}: {error}"
-        return LinearizabilityResult(Verdict.UNKNOWN, reason, is_amiss=True)
+        return LinearizabilityResult(Verdict.ERROR, reason)
 
 
 def why_malformed(calls: Sequence[Call], model: Model) -> str:

@@ -43,7 +43,7 @@ from bench.core.timeline import (
     Status,
     ViewsPolled,
 )
-from bench.core.verdict import Finding, Verdict, amiss, cite, passed
+from bench.core.verdict import Finding, Verdict, cite, passed
 from bench.core.violation import Situation
 from faults.kinds import KINDS, Bandwidth, Delay, LinkFault, SlowDisk
 from faults.links import CLIENT
@@ -202,7 +202,7 @@ def stalls_of_the_bench(evidence: Evidence) -> list[Finding]:
 def service_recovers(evidence: Evidence) -> Finding:
     """Check that all members converge and serve within the deadline, once the faults are healed.
 
-    A missed deadline is an outage only if the ending was sending requests. Otherwise it is UNKNOWN.
+    A missed deadline is an outage only if the ending was sending requests. Otherwise it is ERROR.
     """
     outages = []
     unproven = []
@@ -223,7 +223,7 @@ def service_recovers(evidence: Evidence) -> Finding:
         stall = unproven[0]
         reason = f"{stall.reason}, but the ending sent no request meanwhile, so that shows no outage"
         advice = "if the description has no workload, add one; otherwise, please report this bug"
-        otherwise = amiss(RECOVERY, f"{reason}; {advice}", at_s=stall.at_s, details=stall.details)
+        otherwise = Finding(RECOVERY, Verdict.ERROR, f"{reason}; {advice}", at_s=stall.at_s, details=stall.details)
     return first_unexpected(outages, evidence, replace(otherwise, expected=tuple(expected)))
 
 

@@ -2,7 +2,7 @@
 
 A key that such a write is known to change is the other client's, and is not tested until the bench overwrites it. A
 write that the bench cannot decode may have changed anything. A violation that only such a write explains is no proof,
-but something is amiss.
+but an ERROR.
 """
 
 import bisect
@@ -165,14 +165,14 @@ def unless_explained(
         return _in_doubt(violation, earlier, RECORD)
     if rest.verdict.is_violation:
         return _in_doubt(rest, writes.until(rest.at_s or math.inf), DECLARE)
-    if rest.verdict is Verdict.UNKNOWN and not rest.is_amiss:  # Their keys were not read back.
+    if rest.verdict is Verdict.UNKNOWN:  # Their keys were not read back.
         return Finding(rest.check, Verdict.SKIPPED, "other clients wrote some keys last; the rest show no violation")
     return rest
 
 
 def _in_doubt(violation: Finding, requests: list[UnrecordedRequest], advice: str) -> Finding:
     reason = f"{violation.reason}; that is no proof, because other clients sent {_summary(requests)}; {advice}"
-    return replace(violation, verdict=Verdict.UNKNOWN, reason=reason, is_amiss=True)
+    return replace(violation, verdict=Verdict.ERROR, reason=reason)
 
 
 def _summary(requests: list[UnrecordedRequest]) -> str:

@@ -157,10 +157,10 @@ def _check_history(file: str, model: Model, seconds: float) -> Verdict:
     with console().status("checking"):
         calls = _read_history(file, own_functions=not model.operations)
         result = _linearize(calls, model, seconds)
-    if result.verdict is Verdict.UNKNOWN and not all(map(model.supports, calls)):
+    if result.verdict is Verdict.ERROR and not all(map(model.supports, calls)):
         suitable = " or ".join(name for name, other in MODELS.items() if all(map(other.supports, calls)))
         advice = f"use the model {suitable}" if suitable else "no built-in model supports this history"
-        result = LinearizabilityResult(Verdict.UNKNOWN, f"{result.reason}: {advice}")
+        result = LinearizabilityResult(Verdict.ERROR, f"{result.reason}: {advice}")
     found = result.counterexample
     details = found.lines(describe_call) if found else dict.fromkeys(map(describe_call, result.involved))
     return _print_result(result.verdict, result.reason, details)
@@ -193,7 +193,7 @@ def _print_result(verdict: Verdict, reason: str, details: Iterable[str]) -> Verd
 
 
 def _linearize(calls: list[Call], model: Model, seconds: float) -> LinearizabilityResult:
-    """Check linearizability. A user's model that hangs or exits makes the result UNKNOWN."""
+    """Check linearizability. A user's model that hangs or exits makes the result ERROR."""
     budget = Budget(steps=sys.maxsize, in_memory=MAX_CONFIGURATIONS, seconds=seconds, clock=time.monotonic)
     try:
         with time_limit(seconds + 1):
@@ -209,7 +209,7 @@ def _linearize(calls: list[Call], model: Model, seconds: float) -> Linearizabili
         raise
     except BaseException as error:  # noqa: BLE001
         reason = f"the model {model.name} failed: {type(error).__name__}: {error}"
-    return LinearizabilityResult(Verdict.UNKNOWN, reason)
+    return LinearizabilityResult(Verdict.ERROR, reason)
 
 
 def _read_history(file: str, own_functions: bool = False) -> list[Call]:

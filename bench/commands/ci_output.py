@@ -19,6 +19,7 @@ from bench.text.phrases import xml_safe
 JUNIT_SUITE = "explore"
 JUNIT_ELEMENTS = {
     **{verdict: "failure" for verdict in Verdict if verdict.is_violation},
+    Verdict.ERROR: "error",
     Verdict.UNKNOWN: "error",
     Verdict.SKIPPED: "skipped",
 }
@@ -51,7 +52,7 @@ def writing_junit(file: Path | None, cases: Callable[[], Iterable[JunitCase]]) -
         yield
         return
     path = file.absolute()  # A user's round may change the working folder.
-    unfinished = [JunitCase(JUNIT_SUITE, Verdict.UNKNOWN, message="did not finish; see the command's output")]
+    unfinished = [JunitCase(JUNIT_SUITE, Verdict.ERROR, message="did not finish; see the command's output")]
     if not _is_stream(path):
         _write(path, _junit(unfinished))
     try:

@@ -103,8 +103,8 @@ class _LazyGroup(click.Group):
 @click.group(
     cls=_LazyGroup,
     context_settings={"help_option_names": HELP},
-    epilog="Exit status: 0 done, VALID or SKIPPED; 1 INVALID or FAILED; 2 UNKNOWN or an error; 3 CRASH or OUTAGE; "
-    "130 Ctrl-C; 143 SIGTERM.\n\n"
+    epilog="Exit status: 0 done, VALID or SKIPPED; 1 INVALID or FAILED; 2 ERROR, UNKNOWN or a failed command; "
+    "3 CRASH or OUTAGE; 130 Ctrl-C; 143 SIGTERM.\n\n"
     f"Example: {PROGRAM} up 3",
 )
 @click.version_option(__version__, message="raft-bench %(version)s")

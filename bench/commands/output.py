@@ -24,6 +24,7 @@ ROLE_COLOURS = {"Leader": "bold green", "Follower": "cyan", "Candidate": "yellow
 VERDICT_COLOURS = {
     Verdict.VALID: "green",
     **{verdict: "bold red" for verdict in Verdict if verdict.is_violation},
+    Verdict.ERROR: "red",
     Verdict.UNKNOWN: "yellow",
     Verdict.SKIPPED: "dim",
 }

@@ -175,7 +175,7 @@ class _Replay:
             print_run(self.out, shown)
 
     def as_json(self, runs: list[Run]) -> dict[str, object]:
-        result = as_json(_worst_run(runs)) if runs else {"verdict": Verdict.UNKNOWN}
+        result = as_json(_worst_run(runs)) if runs else {"verdict": Verdict.ERROR}
         answer = {"answer": self.recurrence.answer.name.lower()} if self.recurrence else {}
         return {**result, **answer, "tries": Counter(run.verdict for run in runs)}
 

@@ -6,7 +6,7 @@ import math
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation
@@ -31,8 +31,10 @@ class Verdict(StrEnum):
     """A healthy majority served nothing for a deadline, or a node did not return to service."""
     FAILED = "FAILED"
     """An assertion or a wait failed in the user's test or round."""
+    ERROR = "ERROR"
+    """Something was wrong, and the bench cannot prove whose fault it is. That fails a pytest test."""
     UNKNOWN = "UNKNOWN"
-    """Too little was checked, or something was wrong that the bench cannot attribute: see `Finding.is_amiss`."""
+    """Too little happened to decide. A pytest test passes with a warning."""
     VALID = "VALID"
     """The check examined the run and found no violation."""
     SKIPPED = "SKIPPED"
@@ -41,7 +43,12 @@ class Verdict(StrEnum):
     @property
     def is_violation(self) -> bool:
         """Whether this is INVALID, CRASH, OUTAGE or FAILED."""
-        return self not in (Verdict.UNKNOWN, Verdict.VALID, Verdict.SKIPPED)
+        return self in (Verdict.INVALID, Verdict.CRASH, Verdict.OUTAGE, Verdict.FAILED)
+
+    @property
+    def is_failure(self) -> bool:
+        """Whether this fails a test: a violation or ERROR."""
+        return self.is_violation or self is Verdict.ERROR
 
     @property
     def rank(self) -> int:
@@ -50,8 +57,8 @@ class Verdict(StrEnum):
 
     @property
     def exit_status(self) -> int:
-        """A command's exit status: 1 for INVALID or FAILED, 2 for UNKNOWN, 3 for CRASH or OUTAGE, otherwise 0."""
-        return {"INVALID": 1, "FAILED": 1, "UNKNOWN": 2, "CRASH": 3, "OUTAGE": 3}.get(self, 0)
+        """The exit status: 1 for INVALID or FAILED, 2 for ERROR or UNKNOWN, 3 for CRASH or OUTAGE, otherwise 0."""
+        return {"INVALID": 1, "FAILED": 1, "ERROR": 2, "UNKNOWN": 2, "CRASH": 3, "OUTAGE": 3}.get(self, 0)
 
 
 class Visibility(StrEnum):
@@ -151,11 +158,6 @@ class Finding:
     """None if `check` and `rule` are the violation's only name."""
     advice: tuple[str, ...] = ()
     """Next steps for the user of the bench. A report for the system's maintainers omits them."""
-    is_amiss: bool = False
-    """For UNKNOWN: whether something was wrong, and the bench cannot prove whose fault it is. That fails a pytest test.
-
-    Otherwise too little happened, and the test passes with a warning. If set, `reason` begins with what was seen.
-    """
 
     # The subject of the violation. An explanation selects its events by these fields, never by the text above.
     nodes: tuple[str, ...] = field(default=(), compare=False)
@@ -206,21 +208,16 @@ def passed(check: str, examined: int, reason: str, why_not_tested: str) -> Findi
     return Finding(check, Verdict.VALID, reason) if examined else Finding(check, Verdict.SKIPPED, why_not_tested)
 
 
-def amiss(check: str, reason: str, **fields: Any) -> Finding:
-    """Return an UNKNOWN finding that `is_amiss`. `reason` begins with what was seen."""
-    return Finding(check, Verdict.UNKNOWN, reason, is_amiss=True, **fields)
-
-
 def by_precedence(findings: Iterable[Finding]) -> list[Finding]:
     """Sort the findings from the worst verdict to the best, and then by time. The first one explains a run's verdict.
 
-    What is amiss leads the UNKNOWN ones. A failure of the bench leads those, because it is their likely cause.
+    A failure of the bench precedes the other errors, because it is their likely cause.
     """
 
-    def precedence(finding: Finding) -> tuple[int, bool, bool, bool, float]:
-        is_bench_failure = finding.is_amiss and finding.check == NO_BENCH_FAILURE
+    def precedence(finding: Finding) -> tuple[int, bool, bool, float]:
+        is_bench_failure = finding.verdict is Verdict.ERROR and finding.check == NO_BENCH_FAILURE
         at_s = math.inf if finding.at_s is None else finding.at_s
-        return finding.verdict.rank, not is_bench_failure, not finding.is_amiss, finding.is_secondary, at_s
+        return finding.verdict.rank, not is_bench_failure, finding.is_secondary, at_s
 
     return sorted(findings, key=precedence)
 

@@ -102,7 +102,7 @@ class Ending:
             try:
                 outcome = self._escalate(mode, stall) if stall else None
             except TimeLimitError:
-                if not backend.roster().damaged:  # A damaged node may stay out. The time limit makes the run UNKNOWN.
+                if not backend.roster().damaged:  # A damaged node may stay out. The time limit makes the run an ERROR.
                     finished = EndingFinished(backend.now_s, self._began.at_s, stall, StallOutcome.TIME_LIMIT)
                     backend.timeline.record(finished)
                 raise

@@ -26,7 +26,7 @@ from bench.core import timeline
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Request
 from bench.core.timeline import EndingBegan, EndingFinished, ViewsPolled
-from bench.core.verdict import Finding, Verdict, amiss
+from bench.core.verdict import Finding, Verdict
 from bench.core.workload import Workload, each_served
 from bench.workloads import WORKLOADS
 from bench.workloads.key_value import KEY_VALUE
@@ -487,7 +487,7 @@ def _users_workload(began: EndingBegan, evidence: Evidence) -> Workload:
 def obligations_are_met(evidence: Evidence) -> list[Finding]:
     """Check that every member has shown all that it must since the last fault.
 
-    A row that was tried and refused is an OUTAGE, and one that was not tried is UNKNOWN. Each row that the run cannot
+    A row that was tried and refused is an OUTAGE, and one that was not tried is an ERROR. Each row that the run cannot
     show is listed as not tested. A run without an ending has no table, and its outcome is not VALID.
     """
     rows = obligations(evidence)
@@ -501,12 +501,13 @@ def obligations_are_met(evidence: Evidence) -> list[Finding]:
         if service_recovers(evidence).verdict is Verdict.OUTAGE:  # That finding has the row, and the outage's length.
             return list(_not_tested(untested))
         reason = f"{summarize(refused or untried)}; even if that is by design, it has left members unchecked"
-        finding = amiss(CHECK, reason)
+        finding = Finding(CHECK, Verdict.ERROR, reason)
     elif refused:
         finding = Finding(CHECK, Verdict.OUTAGE, summarize(refused), ended.at_s, since_s=ended.since_s)
     elif untried:
         reason = f"{summarize(untried)}; {ADVICE.get(untried[0].duty, REPORT_IT)}"
-        finding = Finding(CHECK, Verdict.UNKNOWN, reason, is_amiss=any(row.duty is not Duty.ROUNDS for row in untried))
+        lacks_only_rounds = all(row.duty is Duty.ROUNDS for row in untried)
+        finding = Finding(CHECK, Verdict.UNKNOWN if lacks_only_rounds else Verdict.ERROR, reason)
     elif removals := Roster.of(evidence).unrecorded_removals:
         seen = f"{removals[0].node} left the cluster by {removals[0].at_s:.4f}, after a request of another client"
         finding = Finding(CHECK, Verdict.UNKNOWN, f"{seen}; {RECORD_REMOVAL}")

@@ -141,12 +141,12 @@ def _play(item: pytest.Item, case: Case, world: str, name: str, round_file: Path
 
 
 def _ends_test(run: Run) -> bool:
-    return runs.is_failure(run) or run.verdict is Verdict.SKIPPED
+    return run.verdict.is_failure or run.verdict is Verdict.SKIPPED
 
 
 def _conclude(item: pytest.Item, played: Sequence[Run], preferred: Iterable[Run] = ()) -> None:
     """Report a preferred run, or else the worst. Raises pytest's failure or UnsupportedError."""
-    decisive = next(iter(preferred), min(played, key=lambda run: (not runs.is_failure(run), run.verdict.rank)))
+    decisive = next(iter(preferred), min(played, key=lambda run: run.verdict.rank))
     for run in played:
         if run is not decisive:
             runs.report_or_discard(item.config, run)

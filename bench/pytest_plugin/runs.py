@@ -133,7 +133,7 @@ class ClusterRun:
         run = self._finish()
         _warn_if_unknown(run)
         report_or_discard(self._config, run)
-        if is_failure(run) and not (self._has_failed or self._is_in_test):  # No test has reported it.
+        if run.verdict.is_failure and not (self._has_failed or self._is_in_test):  # No test has reported it.
             pytest.fail(f"{run.decisive.check}: {run.decisive.reason}; see {run.folder}", pytrace=False)
 
     def before_test(self, item: pytest.Item) -> None:
@@ -264,13 +264,8 @@ def fetch(config: pytest.Config, system: SystemSpec, world: str) -> None:
             fetch_programs(system, spinner=False)
 
 
-def is_failure(run: Run) -> bool:
-    """Return whether the run has a violation, or something else was amiss. A run that checked too little only warns."""
-    return run.verdict.is_violation or any(finding.is_amiss for finding in run.findings)
-
-
 def report(item: pytest.Item, run: Run, *, may_fail: bool) -> None:
-    fails = may_fail and is_failure(run)
+    fails = may_fail and run.verdict.is_failure
     reporting.attach(item, run.folder, run.decisive, has_headline=not fails)
     report_or_discard(item.config, run)
     for finding in run.findings:

@@ -42,6 +42,7 @@ from bench.simulated.flaws import about
 STATIC = Path(__file__).with_name("static")
 VERDICT_SUMMARIES = {
     None: "The run has not been checked yet.",
+    Verdict.ERROR: "Something was wrong, and the bench cannot prove whose fault it is.",
     Verdict.UNKNOWN: "No violation was found, but some checks were inconclusive.",
     Verdict.VALID: "All checks passed.",
     Verdict.SKIPPED: "The run was skipped.",
@@ -65,7 +66,7 @@ def page(view: RunView) -> str:
     """Render the run as one self-contained HTML document."""
     manifest = view.run.manifest
     findings = by_precedence(view.findings)
-    inconclusive = [finding for finding in findings if finding.verdict is Verdict.UNKNOWN]
+    inconclusive = [finding for finding in findings if finding.verdict in (Verdict.ERROR, Verdict.UNKNOWN)]
     failures = distinct_violations(findings) or inconclusive
     rows = obligations(view.evidence)
     # The case is embedded, so that the page alone is enough to reproduce the run.

@@ -19,7 +19,7 @@ from bench.checkers.notes import with_clues, with_consequences, with_notes
 from bench.checkers.unrecorded import UnrecordedWrites, unless_explained, with_note_on_blocks
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation
-from bench.core.verdict import Check, Finding, Verdict, Visibility, amiss, combined
+from bench.core.verdict import Check, Finding, Verdict, Visibility, combined
 from bench.core.workload import Workload
 from bench.runs.check_table import BUILT_IN_CHECKS, OF_WORKLOADS, AnyCheck, Use, table
 from bench.runs.manifest import RunKind
@@ -38,7 +38,7 @@ OUTCOME = "outcome"
 """The name of the finding for the scenario's own result."""
 CRASHED = "crashed"
 """The `rule` of the finding for a check that has a bug."""
-DID_NOT_END = amiss(OUTCOME, "the run did not end")
+DID_NOT_END = Finding(OUTCOME, Verdict.ERROR, "the run did not end")
 NO_ENDING = Finding(
     "ending",
     Verdict.SKIPPED,
@@ -179,19 +179,19 @@ def _other_workloads(evidence: Evidence, checks: Collection[AnyCheck]) -> Iterat
 
 
 def run_check(check: AnyCheck, evidence: Evidence) -> list[Finding]:
-    """Run the check. Its finding is UNKNOWN if it raises or times out."""
+    """Run the check. Its finding is ERROR if it raises or times out."""
     name = name_of(check).removeprefix(USER_PREFIX)
     try:
         with time_limit(LIMIT_S):
             return run_unguarded(check, evidence)
     except TimeLimitError:
-        return [amiss(name, f"the check did not end within {LIMIT_S:g} s")]
+        return [Finding(name, Verdict.ERROR, f"the check did not end within {LIMIT_S:g} s")]
     except KeyboardInterrupt:
         raise
     except BaseException as error:  # noqa: BLE001
         *traceback, last = user_traceback(error).splitlines()
         reason = f"the check failed: {line_of(error)} {last}".replace(":  ", ": ")
-        return [amiss(name, reason, details=tuple(traceback), rule=CRASHED)]
+        return [Finding(name, Verdict.ERROR, reason, details=tuple(traceback), rule=CRASHED)]
 
 
 def run_unguarded(check: AnyCheck, evidence: Evidence) -> list[Finding]:
@@ -203,7 +203,7 @@ def run_unguarded(check: AnyCheck, evidence: Evidence) -> list[Finding]:
     if name in BUILT_IN_CHECKS:
         return result
     reason = f"the check returned {result!r}, which is not a Finding"
-    return [amiss(name.removeprefix(USER_PREFIX), reason, rule=CRASHED)]
+    return [Finding(name.removeprefix(USER_PREFIX), Verdict.ERROR, reason, rule=CRASHED)]
 
 
 @dataclass(frozen=True)
@@ -250,7 +250,7 @@ def check_run(
 def _run_without_ending(check: AnyCheck, evidence: Evidence, *, is_running: bool) -> list[Finding]:
     """Run a check on a run by hand. A check that cannot decide for lack of an ending counts as not tested."""
     findings = run_check(check, evidence)
-    if not any(finding.verdict is Verdict.UNKNOWN and not finding.is_amiss for finding in findings):
+    if not any(finding.verdict is Verdict.UNKNOWN for finding in findings):
         return findings
     if any(check in workload.final_checks for workload in WORKLOADS.values()):
         return [Finding(name_of(check), Verdict.SKIPPED, "not every acknowledged write was read back")]
@@ -261,11 +261,11 @@ def _run_without_ending(check: AnyCheck, evidence: Evidence, *, is_running: bool
 
 
 def _stored_check(name: str, own: Iterable[Check]) -> AnyCheck:
-    """Return the named check. A missing check reports UNKNOWN."""
+    """Return the named check. A missing check reports ERROR."""
     if check := find(name, own):
         return check
     if name.startswith(USER_PREFIX):
         hint = "pass its description with --system, or run its test again"
     else:
         hint = "this version of the bench lacks it"
-    return lambda _: Finding(name.removeprefix(USER_PREFIX), Verdict.UNKNOWN, f"there is no such check; {hint}")
+    return lambda _: Finding(name.removeprefix(USER_PREFIX), Verdict.ERROR, f"there is no such check; {hint}")

@@ -129,7 +129,7 @@ def _statements(body: Steps, manifest: Manifest) -> list[str]:
 def _why_it_may_pass(steps: Sequence[Step], findings: Sequence[Finding]) -> list[str]:
     """Return what the test of a run without a violation cannot notice."""
     warnings = [NO_VIOLATION]
-    if doubt := next((finding for finding in findings if finding.is_amiss), None):
+    if doubt := next((finding for finding in findings if finding.verdict is Verdict.ERROR), None):
         warnings.append(f"The test may not repeat this, because its cause is unknown: {doubt.reason}.")
     unserved = [step for step in steps if isinstance(step, Send | Administer) and not step.was_served]
     if unserved:

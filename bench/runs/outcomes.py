@@ -16,7 +16,7 @@ from bench.core.errors import (
 )
 from bench.core.operations import Outcome
 from bench.core.timeline import PortTaken, ScenarioFailed, select
-from bench.core.verdict import Finding, Verdict, amiss, cite
+from bench.core.verdict import Finding, Verdict, cite
 from bench.round_engine.runner import NeverServedError
 from bench.runs.checking import CRASHED, OUTCOME
 from bench.runs.manifest import Manifest, RunKind
@@ -54,34 +54,38 @@ def classify(error: BaseException, phase: Phase, cluster: Cluster, manifest: Man
     """Return the outcome of a run in whose `phase` this error was raised. It is never VALID.
 
     A violated invariant is INVALID. A failed assertion of the user is FAILED, and so is a timeout or a crash
-    during a wait of the user's test. A capability that the test lacks is SKIPPED. Everything else is UNKNOWN.
+    during a wait of the user's test. A capability that the test lacks is SKIPPED. Everything else is ERROR.
     """
     error = without_pytest(error)
     is_test = phase is Phase.TEST
     match error:
         case KeyboardInterrupt():
-            return amiss(OUTCOME, "interrupted")
+            return Finding(OUTCOME, Verdict.ERROR, "interrupted")
         case ViolationShownError():
-            return amiss(OUTCOME, "the run stopped at its violation, without an ending", at_s=cluster.now_s)
+            return Finding(
+                OUTCOME, Verdict.ERROR, "the run stopped at its violation, without an ending", at_s=cluster.now_s
+            )
         case ViolationError():
             return _violation(cluster, error)
         case TimeLimitError():
             reason = f"{line_of(error)} {phase} did not finish within {error.seconds:.4g} s".strip()
-            return amiss(OUTCOME, reason, at_s=cluster.now_s, details=error_details(error), rule=TIME_LIMIT)
+            return Finding(
+                OUTCOME, Verdict.ERROR, reason, at_s=cluster.now_s, details=error_details(error), rule=TIME_LIMIT
+            )
         case NeverServedError():
-            return amiss(OUTCOME, str(error), at_s=cluster.now_s, rule=NEVER_SERVED)
+            return Finding(OUTCOME, Verdict.ERROR, str(error), at_s=cluster.now_s, rule=NEVER_SERVED)
         case UnsupportedError() if is_test:
             return Finding(OUTCOME, Verdict.SKIPPED, str(error))
         case AssertionError() if phase in (Phase.TEST, Phase.ENDING) and is_raised_by_user(error):
             return _failed(cluster, error)
         case DidNotStartError() if any(select(cluster.timeline, PortTaken)):  # That is not the system's fault.
-            return _unknown(cluster, error)
+            return _error(cluster, error)
         case WaitTimeoutError() | NodeCrashedError() if is_test and cluster.backend.lifecycle.has_been_ready:
             return _failed_wait(cluster, error, manifest)
-    unknown = _unknown(cluster, error)
+    finding = _error(cluster, error)
     if phase in (Phase.ENDING, Phase.STOP):
-        return replace(unknown, reason=f"{phase} did not finish: {unknown.reason}")
-    return unknown
+        return replace(finding, reason=f"{phase} did not finish: {finding.reason}")
+    return finding
 
 
 def timeout_fails_test(manifest: Manifest) -> bool:
@@ -105,13 +109,13 @@ def _failed_wait(cluster: Cluster, error: WaitTimeoutError | NodeCrashedError, m
         return failure
     if timeout_fails_test(manifest):
         return failure
-    return replace(failure, verdict=Verdict.UNKNOWN, reason=f"did not reach its state: {failure.reason}", is_amiss=True)
+    return replace(failure, verdict=Verdict.ERROR, reason=f"did not reach its state: {failure.reason}")
 
 
-def _unknown(cluster: Cluster, error: BaseException) -> Finding:
+def _error(cluster: Cluster, error: BaseException) -> Finding:
     """Return the message of an error that the bench has raised on purpose, and the traceback of any other."""
     if type(error).__module__.startswith(("bench.", "faults.")):
-        return amiss(OUTCOME, headline(error), at_s=cluster.now_s, details=error_details(error))
+        return Finding(OUTCOME, Verdict.ERROR, headline(error), at_s=cluster.now_s, details=error_details(error))
     location = line_of(error)
     is_own_assertion = isinstance(error, AssertionError) and not is_raised_by_user(error)
     is_bug_of_bench = is_own_assertion or not location
@@ -120,7 +124,7 @@ def _unknown(cluster: Cluster, error: BaseException) -> Finding:
     reason = f"{location} {last}".strip()
     if is_own_assertion:
         reason = f"an assertion of the bench failed: {reason}; please report this bug"
-    return amiss(OUTCOME, reason, at_s=cluster.now_s, details=tuple(frames), rule=CRASHED)
+    return Finding(OUTCOME, Verdict.ERROR, reason, at_s=cluster.now_s, details=tuple(frames), rule=CRASHED)
 
 
 def _violation(cluster: Cluster, error: ViolationError) -> Finding:

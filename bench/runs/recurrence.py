@@ -141,7 +141,7 @@ def why_not_tested(run: Run, round_name: str, *, needs_state: bool = True) -> st
         return f"{round_name} was not played: {run.decisive.reason}"
     for finding in by_precedence(run.findings):
         has_no_fault = finding.check == some_fault_hit.__name__ and not run.coverage.played
-        is_undecided = finding.verdict is Verdict.UNKNOWN and not has_no_fault
+        is_undecided = finding.verdict is Verdict.ERROR or (finding.verdict is Verdict.UNKNOWN and not has_no_fault)
         is_unfinished = finding.check == OUTCOME and finding.verdict is not Verdict.VALID
         if is_undecided or is_unfinished or finding.rule == LEFT_OUT or run.verdict is Verdict.SKIPPED:
             return f"{finding.check}: {finding.reason}"
@@ -177,14 +177,15 @@ class Recurrence:
 
     @property
     def others(self) -> Counter[str]:
-        """The number of runs with each other violation, and with each check that has found something amiss."""
+        """The number of runs with each other violation, and with each check that has reported an ERROR."""
         names = Counter[str]()
         for run in self.runs:
             if run not in self.failed:
                 violations = [str(situation(finding)) for finding in distinct_violations(run.findings, self._set_aside)]
                 names.update(violations)
                 if set(violations) <= set(self._set_aside):
-                    names.update({f"UNKNOWN {finding.check}" for finding in run.findings if finding.is_amiss})
+                    errors = (finding for finding in run.findings if finding.verdict is Verdict.ERROR)
+                    names.update({f"ERROR {finding.check}" for finding in errors})
         return names
 
     def _why_no_test(self, run: Run) -> str:

@@ -24,7 +24,6 @@ from bench.core.timeline import Occasion, Record, Remark, RoundsStopped, select
 from bench.core.verdict import (
     Finding,
     Verdict,
-    amiss,
     by_precedence,
     combined,
     first_violation,
@@ -50,7 +49,7 @@ from faults.processes.signals import preserving_interrupt
 
 LIMITS_S = {Phase.START: 120.0, Phase.ENDING: LIMIT_S, Phase.STOP: 120.0}
 """The time limit of each phase around the test, at a patience of 1."""
-UNFINISHED_ENDING = amiss(OUTCOME, "the ending did not finish; please report this bug")
+UNFINISHED_ENDING = Finding(OUTCOME, Verdict.ERROR, "the ending did not finish; please report this bug")
 SKIPPED_ENDING = Finding(OUTCOME, Verdict.UNKNOWN, "the search skipped the ending, at a finding that is set aside")
 
 OnFailure = Callable[[Cluster, Finding], None]

@@ -73,7 +73,7 @@ class CaseResult:
 
     @property
     def is_decided(self) -> bool:
-        return self.finding.verdict not in (Verdict.UNKNOWN, Verdict.SKIPPED)
+        return self.finding.verdict not in (Verdict.ERROR, Verdict.UNKNOWN, Verdict.SKIPPED)
 
     @property
     def kind(self) -> str:

@@ -9,7 +9,7 @@ from bench.checkers.calls import as_calls, check_calls
 from bench.checkers.models import Model, as_model
 from bench.core.evidence import Evidence
 from bench.core.operations import Invoke, Operation, Request
-from bench.core.verdict import Check, Finding, Verdict, amiss
+from bench.core.verdict import Check, Finding, Verdict
 from bench.core.workload import OpGenerator, Workload, each_served
 from faults.arguments import converts_arguments
 from faults.errors import UserError
@@ -134,7 +134,7 @@ def _as_check(function: Callable[..., object]) -> Check:
             return result
         if result is not None and not isinstance(result, str):
             reason = f"check returned {result!r:.40}; return a violation as text, or None"
-            return amiss(OWN_CHECK, reason)
+            return Finding(OWN_CHECK, Verdict.ERROR, reason)
         if result:
             return Finding(OWN_CHECK, Verdict.INVALID, result)
         return Finding(OWN_CHECK, Verdict.VALID, "the history passed")

@@ -174,10 +174,10 @@ def test_a_round_that_needs_linux_is_no_success(python: Python) -> None:
     assert ADVICE in done.stderr
 
 
-def test_a_toxiproxy_without_its_keeper_is_replaced_and_the_run_is_unknown(python: Python) -> None:
+def test_a_toxiproxy_without_its_keeper_is_replaced_and_the_run_is_an_error(python: Python) -> None:
     done = python(*PYTEST, "-s", "test_links.py::test_orphaned_proxy")
     assert "has exited: True" in done.stdout
-    assert "UNKNOWN no_bench_failure" in done.stdout
+    assert "ERROR no_bench_failure" in done.stdout
 
 
 def test_a_connection_in_the_other_direction_is_no_hit(python: Python) -> None:

@@ -59,7 +59,7 @@ def main(
 
     With the file of a CASE or the name of a seeded BUG, replay that case instead.
 
-    Exit status: 0 VALID; 1 INVALID; 2 UNKNOWN or an error; 3 CRASH or OUTAGE; 130 Ctrl-C.
+    Exit status: 0 VALID; 1 INVALID; 2 ERROR, UNKNOWN or a failed command; 3 CRASH or OUTAGE; 130 Ctrl-C.
     """
     out = console()
     if shrinks is None:
@@ -104,7 +104,7 @@ def _search(out: Console, results: Iterable[Simulation], limit_s: float) -> Simu
             if finding.verdict is not Verdict.VALID:
                 print_lines(out, f"{finding.verdict:8}seed {result.case.seed}: {finding.reason}")
                 unknown += 1
-            if finding.is_amiss:
+            if finding.verdict is Verdict.ERROR:
                 return result
             cases += 1
             virtual_s += result.virtual_s

@@ -98,7 +98,7 @@ def traces_follow_raft(evidence: Evidence) -> Finding:
     """Check that Raft allows every traced transition (Figures 2 and 4, thesis 4), and report the first violation."""
     for node, trace in evidence.traces.items():
         if trace and trace[0]["event"] != "start":
-            return Finding(CHECK, Verdict.UNKNOWN, f"the trace of {node} does not begin with its start")
+            return Finding(CHECK, Verdict.ERROR, f"the trace of {node} does not begin with its start")
     records = in_order(evidence.traces)
     fresh_starts = set(map(id, _starts_after_data_loss(evidence)))
     checker = TraceChecker(_last_record_times(evidence))

@@ -8,7 +8,7 @@ from typing import NamedTuple
 from bench.core.errors import DidNotStartError, UnsupportedError, WaitTimeoutError
 from bench.core.operations import Access
 from bench.core.timeline import NotFollowed, Record, Remark, select
-from bench.core.verdict import Verdict, first_violation
+from bench.core.verdict import Verdict, by_precedence
 from bench.ending.ending import Ending, EndingMode
 from bench.live.backend import LiveCluster
 from bench.live.log import LAST_LINES
@@ -260,8 +260,8 @@ class _Steps:
         Ending(self._backend, self._cluster.injector).run(EndingMode.QUICK)
         self._backend.links.scan_bypasses()
         findings = checking.check_all(self._checks, self._backend.evidence())
-        undecided = next((finding for finding in findings if finding.verdict is Verdict.UNKNOWN), None)
-        if finding := first_violation(findings) or undecided:
+        finding = by_precedence(findings)[0]
+        if finding.verdict.exit_status:
             advice = "compare the description with docs/reference/contract.md; if it is right, this is the system's bug"
             evidence = [*finding.notes, *finding.advice, *self._failed_requests()]
             raise StepError(f"{finding.verdict}: {finding.reason}", advice, evidence)

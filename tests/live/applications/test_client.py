@@ -130,18 +130,18 @@ def test_another_process_that_avoids_a_faulty_link_is_named(port: str, descripti
 
     run = play(body, tmp_path, description=description)
     (finding,) = (finding for finding in run.findings if finding.check == "faults_hit")
-    assert finding.verdict is Verdict.UNKNOWN, explain(run.stored)
+    assert finding.verdict is Verdict.ERROR, explain(run.stored)
     assert "client->n1 was bypassed" in finding.reason
     assert "-c import socket" in finding.reason
 
 
-def test_one_short_request_of_the_test_past_its_link_is_amiss(tmp_path: Path) -> None:
+def test_one_short_request_of_the_test_past_its_link_is_an_error(tmp_path: Path) -> None:
     def body(cluster: LiveCluster) -> None:
         with cluster.network.cutting(cuts.between(CLIENT, "n1")):
             socket.create_connection(cluster.backend.processes["n1"].plan.listen).close()
 
     run = play(body, tmp_path, description=TWO_PORTS)
-    assert run.decisive.is_amiss
+    assert run.decisive.verdict is Verdict.ERROR
     assert "by the test's own process" in run.decisive.reason
 
 

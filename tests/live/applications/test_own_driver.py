@@ -85,7 +85,7 @@ def test_correct_tests_pass_without_a_warning(tmp_path: Path) -> None:
     ("onlooker", "verdict"),
     [
         ("db.ping(); db.get('price'); db.incr('visits'); db.setnx('price', 0)", "INVALID"),
-        ("db.config_set('hz', 11)", "UNKNOWN"),
+        ("db.config_set('hz', 11)", "ERROR"),
     ],
 )
 def test_a_lost_write_fails_in_spite_of_another_client(onlooker: str, verdict: str, tmp_path: Path) -> None:

@@ -195,7 +195,7 @@ def test_bytes_that_cross_a_cut_are_a_failure_of_the_bench(tmp_path: Path) -> No
                 cluster.wait_until(lambda: "leaked" in call(cluster.client_address("n2")), "the word crosses the cut")
 
     run = run_messengers(play, tmp_path, f"{MESSENGER}@ttl=255")
-    assert finding_of(run, "no_bench_failure").verdict is Verdict.UNKNOWN, explain(run.stored)
+    assert finding_of(run, "no_bench_failure").verdict is Verdict.ERROR, explain(run.stored)
     assert "bytes crossed a cut on a connection n1->n2" in run.decisive.reason
     assert "TTL of 255" in run.decisive.reason
 

@@ -124,7 +124,7 @@ def make_leader(cluster: LiveCluster, node: str) -> None:
     cluster.wait_until_converged()
 
 
-def test_bypass_of_a_cut_is_reported_and_makes_the_verdict_unknown(bypassing: LiveCluster) -> None:
+def test_bypass_of_a_cut_is_reported_and_makes_the_verdict_an_error(bypassing: LiveCluster) -> None:
     commands = Commands(bypassing, lambda _: None)
 
     def leadership() -> tuple[str, int] | None:
@@ -145,7 +145,7 @@ def test_bypass_of_a_cut_is_reported_and_makes_the_verdict_unknown(bypassing: Li
     bypasses = [record for record in select(bypassing.timeline, Bypassed) if record.link == Link("cy", "bo")]
     assert {record.detail.partition(";")[0] for record in bypasses} == {f"TCP {bo}"}
     finding = check_coverage(bypassing)
-    assert finding.verdict is Verdict.UNKNOWN
+    assert finding.verdict is Verdict.ERROR
     assert bypasses[0].detail in finding.reason
 
 
@@ -168,7 +168,7 @@ def test_bypass_is_detected_on_heal_or_node_exit(bypassing: LiveCluster, end: st
 
     # A heal scans in the background; stopping a node scans first.
     assert wait_until(recorded, "the bypass is recorded") if end == "heal" else recorded()
-    assert check_coverage(bypassing).verdict is Verdict.UNKNOWN
+    assert check_coverage(bypassing).verdict is Verdict.ERROR
 
 
 def test_bypassing_messages_do_not_count_as_affected_by_the_fault(bypassing: LiveCluster) -> None:

@@ -492,10 +492,10 @@ def last_toxiproxy() -> psutil.Process:
     return max(servers, key=psutil.Process.create_time)
 
 
-def test_a_suspended_toxiproxy_makes_the_run_unknown(cluster: LiveCluster) -> None:
+def test_a_suspended_toxiproxy_makes_the_run_an_error(cluster: LiveCluster) -> None:
     last_toxiproxy().suspend()
     cluster.wait_until(lambda: "suspended Toxiproxy" in str(cluster.timeline), "the bench has noticed")
-    assert no_bench_failure(Evidence((), {}, tuple(cluster.timeline))).verdict is Verdict.UNKNOWN
+    assert no_bench_failure(Evidence((), {}, tuple(cluster.timeline))).verdict is Verdict.ERROR
 
 
 def test_dead_toxiproxy_is_restarted_and_reported_without_a_link_change(cluster: LiveCluster) -> None:
@@ -504,7 +504,7 @@ def test_dead_toxiproxy_is_restarted_and_reported_without_a_link_change(cluster:
     restarts = [record for record in select(cluster.timeline, BenchFailed) if "needed a restart" in record.detail]
     assert len(restarts) == len(cluster.backend.warnings) == 1
     assert cluster.backend.warnings[0] in cluster.backend.recording.log.read_text()
-    assert no_bench_failure(Evidence((), {}, tuple(cluster.timeline))).verdict is Verdict.UNKNOWN
+    assert no_bench_failure(Evidence((), {}, tuple(cluster.timeline))).verdict is Verdict.ERROR
 
 
 @pytest.mark.parametrize("end", ["kill", "stop", "die"])
@@ -565,5 +565,5 @@ def test_stolen_port_is_a_bench_failure_not_a_node_crash(cluster: LiveCluster) -
     cluster.wait_until_converged()
     assert crash_reasons(cluster) == []
     finding = no_bench_failure(Evidence((), {}, tuple(cluster.timeline)))
-    assert (finding.verdict, f"(pid {os.getpid()})" in finding.reason) == (Verdict.UNKNOWN, True)
+    assert (finding.verdict, f"(pid {os.getpid()})" in finding.reason) == (Verdict.ERROR, True)
     assert "cannot listen on" in "".join(finding.details)

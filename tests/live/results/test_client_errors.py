@@ -32,7 +32,7 @@ def write_empty_value(cluster: Cluster) -> None:
     ("get", "verdict", "words"),
     [
         ("return b''", Verdict.VALID, ""),
-        ("return db['value']", Verdict.UNKNOWN, "client.py:6: KeyError: 'value'"),
+        ("return db['value']", Verdict.ERROR, "client.py:6: KeyError: 'value'"),
         ("raise ConnectionError('no leader')", Verdict.OUTAGE, ""),
     ],
 )

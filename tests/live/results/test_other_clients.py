@@ -68,7 +68,7 @@ def vouches_for_a_write_that_it_does_not_record(cluster: Cluster) -> None:
     ("application", "verdict"),
     [
         (deletes, Verdict.VALID),
-        (deletes_in_a_way_that_the_bench_cannot_decode, Verdict.UNKNOWN),
+        (deletes_in_a_way_that_the_bench_cannot_decode, Verdict.ERROR),
         (declares_the_key_of_that_deletion, Verdict.VALID),
         (records_a_function_that_no_check_knows, Verdict.VALID),
         (records_its_requests, Verdict.VALID),
@@ -83,6 +83,6 @@ def test_the_verdict(application: Callable[[Cluster], None], verdict: Verdict, t
 
     run = run_test(play, tmp_path, nodes=1)
     assert run.verdict is verdict, explain(run.stored)
-    assert run.decisive.is_amiss == ("cluster.share_keys(" in run.decisive.reason) == (verdict is Verdict.UNKNOWN)
+    assert ("cluster.share_keys(" in run.decisive.reason) == (verdict is Verdict.ERROR)
     rests_on_block = any("rests on 1 `record` block" in note for note in run.decisive.notes)
     assert rests_on_block == (application is records_a_write_that_is_lost_and_then_goes_on)

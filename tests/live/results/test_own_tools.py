@@ -131,7 +131,6 @@ def run_on(system: str, folder: Path) -> Run:
 def test_an_exit_on_the_users_request_passes_with_a_warning(system: str, starts: int, tmp_path: Path) -> None:
     run = run_on(system, tmp_path)
 
-    assert run.verdict is Verdict.UNKNOWN, explain(run.stored)
     has_panicked = "panic" in run.decisive.reason  # A removed member of etcd 3.4 does so if it gets a status request.
-    assert run.decisive.is_amiss == has_panicked, explain(run.stored)
+    assert run.verdict is (Verdict.ERROR if has_panicked else Verdict.UNKNOWN), explain(run.stored)
     assert has_panicked or len(list(run.stored.evidence().records(Started))) == starts

@@ -96,7 +96,7 @@ def test_each_try_reports_why_its_cluster_did_not_start(bench: Start, tmp_path: 
     replay = bench("replay", RELIABLE_CASE, "--world", "live", "--tries", "2", "--repeat", "1", server=broken_toxiproxy)
     output, _ = replay.communicate(timeout=60)
     assert replay.returncode == 2, output
-    assert len(re.findall("UNKNOWN +[0-9].* did not start on", output)) == 2, output
+    assert len(re.findall("ERROR +[0-9].* did not start on", output)) == 2, output
 
 
 @pytest.mark.usefixtures("interceptor")

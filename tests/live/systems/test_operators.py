@@ -69,7 +69,7 @@ def test_a_node_is_unsealed_after_each_start_and_its_helper_outlives_it(tmp_path
 @pytest.mark.usefixtures("toxiproxy")
 def test_a_helper_that_exits_is_named_with_its_line(tmp_path: Path) -> None:
     done = run(tmp_path, lambda _: None, WITH_HELPER % "false")
-    assert done.verdict is Verdict.UNKNOWN
+    assert done.verdict is Verdict.ERROR
     assert "system.toml:6: a helper: false exited with status 1" in done.decisive.reason
 
 

@@ -196,13 +196,13 @@ def test_a_cut_covers_every_port(tmp_path: Path, toxiproxy: Path) -> None:
         ("def get(db, *_): put(db, 'tried', '')", "get returned None after a put"),
     ],
 )
-def test_a_system_that_is_never_ready_is_unknown(
+def test_a_system_that_is_never_ready_is_an_error(
     tmp_path: Path, function: str, reason: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     time_out_when(lambda: any(tmp_path.glob("*/*/nodes/*/data/tried")), monkeypatch)
     system = web_servers(tmp_path, function)
     run = run_test(test_basics.test_three_nodes, tmp_path, nodes=2, system=system, patience=0.1)
-    assert run.verdict is Verdict.UNKNOWN
+    assert run.verdict is Verdict.ERROR
     assert f"not ready after 60 s: client.py:7: {reason}" in run.decisive.reason, "a patience below 1 has no effect"
 
 
@@ -355,7 +355,7 @@ def test_a_node_with_huge_output_does_not_block_the_start(here: Path, toxiproxy:
 
 @pytest.mark.usefixtures("toxiproxy")
 @pytest.mark.long
-def test_a_case_is_unknown_if_a_node_never_reports_its_status(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_case_is_an_error_if_a_node_never_reports_its_status(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     time_out_when((tmp_path / "asked").exists, monkeypatch)
     (tmp_path / "leader.sh").write_text(f"touch {tmp_path}/asked; false")
     shutil.copy(TOYS / "register.py", tmp_path)
@@ -364,7 +364,7 @@ def test_a_case_is_unknown_if_a_node_never_reports_its_status(tmp_path: Path, mo
     schedule = Schedule(nodes=("n1", "n2"), members=("n1", "n2"), length_s=1, faults=())
     case = Case(workload="keys", system=str(system), body=schedule).with_body(retries=False)
     run = run_case(case, runs=tmp_path, world="live")
-    assert (run.verdict, "sh exited" in run.decisive.reason) == (Verdict.UNKNOWN, True), explain(run.stored)
+    assert (run.verdict, "sh exited" in run.decisive.reason) == (Verdict.ERROR, True), explain(run.stored)
 
 
 DIALER = """

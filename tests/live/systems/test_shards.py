@@ -81,7 +81,7 @@ def test_a_client_that_discovers_a_node_is_a_bypass_unless_it_maps_the_address(
         cluster.play_ending()
 
     done = run(tmp_path, play)
-    assert done.verdict is (Verdict.VALID if maps_addresses else Verdict.UNKNOWN), explain(done.stored)
+    assert done.verdict is (Verdict.VALID if maps_addresses else Verdict.ERROR), explain(done.stored)
     assert maps_addresses or "client->n1 was bypassed" in done.decisive.reason
 
 

@@ -65,7 +65,7 @@ def play(folder: Path, client: str) -> Run:
         (TICKETS % "'all nodes'" + MODEL + CHECK, Verdict.VALID, ""),
         (TICKETS % "port" + MODEL, Verdict.INVALID, "take"),
         (TICKETS % "port" + CHECK, Verdict.INVALID, "a ticket was sold twice"),
-        (TICKETS % "port" + RAISES, Verdict.UNKNOWN, "client.py:12"),
+        (TICKETS % "port" + RAISES, Verdict.ERROR, "client.py:12"),
     ],
     ids=["correct", "model", "check", "model raises"],
 )

@@ -34,11 +34,11 @@ def write(at_s: float, response: Response) -> Operation:
         (FAILED, [], [StatusUnreadable(5, "n2", ERROR)]),
     ],
 )
-def test_what_an_error_of_the_client_may_explain_is_unknown(
+def test_what_an_error_of_the_client_may_explain_is_an_error(
     finding: Finding, history: list[Operation], timeline: list[Record]
 ) -> None:
     result = unless_client_error(finding, as_evidence(history, timeline))
-    assert (result.verdict, result.is_amiss) == (Verdict.UNKNOWN, True)
+    assert result.verdict is Verdict.ERROR
     assert result.reason.startswith(finding.reason)
     assert result.reason.endswith(ERROR)
 

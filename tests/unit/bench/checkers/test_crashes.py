@@ -244,29 +244,27 @@ BY_HAND = Commanded(1, 1)
 
 
 @pytest.mark.parametrize(
-    ("records", "verdict", "is_amiss"),
+    ("records", "verdict"),
     [
-        pytest.param([TO_N1, CLEAN], "UNKNOWN", False, id="a shutdown"),
-        pytest.param([TO_N2, Evicted(22, "n1"), CLEAN], "UNKNOWN", False, id="a removal"),
-        pytest.param([TO_N2, Evicted(19.5, "n1"), EXIT], "UNKNOWN", False, id="a removal that ends with status 1"),
-        pytest.param([TO_N2, Evicted(19.5, "n1"), PANIC, EXIT], "UNKNOWN", True, id="a panic after a removal"),
-        pytest.param([TO_N2, CLEAN], "UNKNOWN", True, id="a request to another node"),
-        pytest.param([BY_HAND, CLEAN], "UNKNOWN", True, id="a SIGTERM that the node does not report"),
-        pytest.param([BY_HAND, EXIT], "CRASH", False, id="an error in a run by hand"),
-        pytest.param([UnrecordedRequest(19, "n1", 0, is_understood=True), CLEAN], "CRASH", False, id="a plain write"),
-        pytest.param([TO_N1, EXIT], "CRASH", False, id="an error after a request"),
-        pytest.param([TO_N1, PANIC, CLEAN], "CRASH", False, id="a panic after a request"),
-        pytest.param([TO_N1, Evicted(19.5, "n1"), SEGFAULT], "CRASH", False, id="SIGSEGV after a removal"),
-        pytest.param([TO_N1, EXIT, Evicted(24, "n1")], "CRASH", False, id="an eviction after an error"),
-        pytest.param([Evicted(19.5, "n1"), CLEAN], "CRASH", False, id="an eviction without a request"),
-        pytest.param([UnrecordedRequest(1, "n1", 0), CLEAN], "CRASH", False, id="an old request"),
-        pytest.param([TO_N1, Started(19.5, "n1"), CLEAN], "CRASH", False, id="a request to an earlier process"),
+        pytest.param([TO_N1, CLEAN], "UNKNOWN", id="a shutdown"),
+        pytest.param([TO_N2, Evicted(22, "n1"), CLEAN], "UNKNOWN", id="a removal"),
+        pytest.param([TO_N2, Evicted(19.5, "n1"), EXIT], "UNKNOWN", id="a removal that ends with status 1"),
+        pytest.param([TO_N2, Evicted(19.5, "n1"), PANIC, EXIT], "ERROR", id="a panic after a removal"),
+        pytest.param([TO_N2, CLEAN], "ERROR", id="a request to another node"),
+        pytest.param([BY_HAND, CLEAN], "ERROR", id="a SIGTERM that the node does not report"),
+        pytest.param([BY_HAND, EXIT], "CRASH", id="an error in a run by hand"),
+        pytest.param([UnrecordedRequest(19, "n1", 0, is_understood=True), CLEAN], "CRASH", id="a plain write"),
+        pytest.param([TO_N1, EXIT], "CRASH", id="an error after a request"),
+        pytest.param([TO_N1, PANIC, CLEAN], "CRASH", id="a panic after a request"),
+        pytest.param([TO_N1, Evicted(19.5, "n1"), SEGFAULT], "CRASH", id="SIGSEGV after a removal"),
+        pytest.param([TO_N1, EXIT, Evicted(24, "n1")], "CRASH", id="an eviction after an error"),
+        pytest.param([Evicted(19.5, "n1"), CLEAN], "CRASH", id="an eviction without a request"),
+        pytest.param([UnrecordedRequest(1, "n1", 0), CLEAN], "CRASH", id="an old request"),
+        pytest.param([TO_N1, Started(19.5, "n1"), CLEAN], "CRASH", id="a request to an earlier process"),
     ],
 )
-def test_only_an_exit_that_the_user_may_have_requested_is_no_crash(
-    records: list[Record], verdict: str, is_amiss: bool
-) -> None:
+def test_only_an_exit_that_the_user_may_have_requested_is_no_crash(records: list[Record], verdict: str) -> None:
     (finding,) = check(records)
 
-    assert (finding.verdict, finding.is_amiss) == (verdict, is_amiss)
+    assert finding.verdict == verdict
     assert finding.reason.startswith("n1 ")

@@ -209,9 +209,9 @@ def test_counterexample_names_the_key() -> None:
         ([Call(3, "write", 1, None, 0, math.inf, known=False), Call(3, "read", None, 1, 1, 3)], "two calls in flight"),
     ],
 )
-def test_malformed_history_is_unknown(calls: list[Call], why: str) -> None:
+def test_malformed_history_is_an_error(calls: list[Call], why: str) -> None:
     result = check(*calls)
-    assert result.verdict is Verdict.UNKNOWN
+    assert result.verdict is Verdict.ERROR
     assert re.search(why, result.reason)
 
 
@@ -279,7 +279,7 @@ FAILING: dict[str, tuple[Callable[[Any, Call], Any], str]] = {
 def test_a_model_that_fails_is_named(how: str) -> None:
     step, why = FAILING[how]
     result = check(write(1, 0, 1), model=Model("odd", 0, step))
-    assert result.verdict is Verdict.UNKNOWN
+    assert result.verdict is Verdict.ERROR
     assert re.fullmatch(
         f"the model odd failed at write of client \\d+: {why}( \\(in test_\\w+.py:\\d+\\))?", result.reason
     )
@@ -300,7 +300,7 @@ class Odd:
 def test_a_model_whose_states_cannot_be_compared_is_named() -> None:
     odd = Model("odd", Odd(), lambda *_: Odd(), read_only=lambda call: call.function == "read")
     result = check(read(1, 0, 1), write(1, 0, 1), model=odd)
-    assert (result.verdict, result.reason) == (Verdict.UNKNOWN, "the model odd failed: LookupError: which one")
+    assert (result.verdict, result.reason) == (Verdict.ERROR, "the model odd failed: LookupError: which one")
 
 
 def test_unprintable_state_keeps_the_counterexample() -> None:

@@ -560,9 +560,9 @@ def check_recovery(outcome: StallOutcome | None, expected: tuple[Expected, ...] 
 @pytest.mark.parametrize(
     ("history", "records", "verdict"),
     [
-        ([], [], "UNKNOWN"),
-        (requests(10, 15), [], "UNKNOWN"),
-        (requests(31, 40), [], "UNKNOWN"),
+        ([], [], "ERROR"),
+        (requests(10, 15), [], "ERROR"),
+        (requests(31, 40), [], "ERROR"),
         (requests(25, 30), [], "OUTAGE"),
         (requests(10, 15), [BenchStalled(29, 15, 14)], "OUTAGE"),
         ([], [Exited(29, "n2")], "OUTAGE"),

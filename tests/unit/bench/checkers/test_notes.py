@@ -163,7 +163,7 @@ def test_an_interrupted_system_call_is_a_note() -> None:
 def test_proxy_restart_is_reported_with_time_and_cause() -> None:
     record = BenchFailed(3.5, "Toxiproxy does not respond")
     finding = no_bench_failure(Evidence((), {}, (record,)))
-    assert finding.verdict is Verdict.UNKNOWN
+    assert finding.verdict is Verdict.ERROR
     assert "at 3.5000" in finding.reason
     assert "Toxiproxy does not respond" in finding.reason
     assert no_bench_failure(Evidence((), {}, ())).verdict is Verdict.VALID
@@ -173,7 +173,7 @@ def test_taken_port_is_reported_with_program_and_node_output() -> None:
     taken = PortTaken(3.5, "n1", "127.0.0.1:7001", "nginx (pid 7)")
     died = Exited(4.0, "n1", 2, "address already in use")
     finding = no_bench_failure(Evidence((), {}, (taken, died)))
-    assert finding.verdict is Verdict.UNKNOWN
+    assert finding.verdict is Verdict.ERROR
     assert "n1 started at 3.5000, but its port 127.0.0.1:7001 was in use by nginx (pid 7)" in finding.reason
     assert finding.details == ("address already in use",)
 

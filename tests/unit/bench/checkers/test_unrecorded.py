@@ -57,11 +57,10 @@ def worst_finding(history: list[Operation], timeline: list[Record]) -> Finding:
         pytest.param(done(30, Delete("theirs"), 9), other_client(5), id="the deletion of their key"),
     ],
 )
-def test_a_violation_that_they_could_explain_is_amiss(last: Operation, timeline: list[Record]) -> None:
+def test_a_violation_that_they_could_explain_is_an_error(last: Operation, timeline: list[Record]) -> None:
     assert worst_finding([OLD, NEW, last], []).verdict is Verdict.INVALID
     finding = worst_finding([OLD, NEW, last], timeline)
-    assert finding.verdict is Verdict.UNKNOWN
-    assert finding.is_amiss
+    assert finding.verdict is Verdict.ERROR
     assert "cluster.share_keys(" in finding.reason
 
 
@@ -103,7 +102,7 @@ def test_the_doubt_begins_with_what_was_seen() -> None:
 def test_a_call_that_no_workload_knows_may_write_anything() -> None:
     increment = at(25, Invoke("incr", ("k",)), Response(Outcome.OK, result=1))
     finding = worst_finding([OLD, NEW, increment, fresh_read(30, "1")], [])
-    assert finding.is_amiss
+    assert finding.verdict is Verdict.ERROR
     assert "such as incr" in finding.reason
 
 
@@ -161,10 +160,10 @@ def test_a_key_that_only_they_write_hides_no_violation(reads: list[Operation], o
 def test_a_batch_read_is_still_checked_for_the_keys_of_the_bench() -> None:
     evidence = Evidence((OLD, NEW, read_of_both_keys(30, "theirs")), {}, tuple(other_client(25)))
     findings = check_all(CLIENTS, evidence)
-    assert any(finding.is_amiss for finding in findings)
+    assert any(finding.verdict is Verdict.ERROR for finding in findings)
 
 
-@pytest.mark.parametrize(("position", "verdict"), [(1, Verdict.INVALID), (2, Verdict.UNKNOWN)])
+@pytest.mark.parametrize(("position", "verdict"), [(1, Verdict.INVALID), (2, Verdict.ERROR)])
 def test_they_can_add_an_entry_to_a_log_but_not_replace_one(position: int, verdict: Verdict) -> None:
     append = at(10, Append("ours"), Append("ours").response_to(1, ()))
     read = at(20, Read(position), Read(position).response_to([(position, "theirs")], ()))
@@ -194,4 +193,4 @@ def test_a_correct_cluster_is_not_invalid_if_one_of_its_clients_goes_unrecorded(
 
     findings = check_all(CLIENTS, replace(evidence, history=history, timeline=tuple(timeline)))
 
-    assert by_precedence(findings)[0].verdict is (Verdict.VALID if is_decoded else Verdict.UNKNOWN)
+    assert by_precedence(findings)[0].verdict is (Verdict.VALID if is_decoded else Verdict.ERROR)

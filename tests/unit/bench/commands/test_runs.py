@@ -216,7 +216,7 @@ def test_check_uses_partial_evidence_of_aborted_run(runs: Path) -> None:
     with start_up_run(runs):
         pass
     result = bench("check", "last")
-    assert (result.exit_code, "UNKNOWN outcome: the run did not end" in result.output) == (2, True)
+    assert (result.exit_code, "ERROR outcome: the run did not end" in result.output) == (2, True)
     assert "UNKNOWN traces_follow_raft: " in result.output
 
 
@@ -226,7 +226,7 @@ def test_check_works_on_run_without_verdict(runs: Path) -> None:
         recording.finish(Findings())
     result = bench("check", "last")
     assert "UNKNOWN one_leader_at_a_time: no trace shows a leader" in result.output
-    assert result.output.splitlines()[-1] == "UNKNOWN, checked only now"
+    assert result.output.splitlines()[-1] == "ERROR, checked only now"
 
 
 @pytest.mark.parametrize("file", ["history.jsonl", "timeline.jsonl", "nodes/n1/trace.jsonl"])
@@ -306,8 +306,8 @@ def test_history_is_checked_against_user_model(tmp_path: Path) -> None:
     history = write_file(tmp_path, WRITTEN + OK % ("get", '"a"'))
     for then, expected in {
         "return state if call.response == state else ILLEGAL": "VALID 2 calls have a legal order",
-        "return [state]": "UNKNOWN the model mine failed at get of client 0: TypeError: unhashable type: 'list'",
-        "while True: pass": "UNKNOWN the model mine does not return: it was stopped after 1 s",
+        "return [state]": "ERROR the model mine failed at get of client 0: TypeError: unhashable type: 'list'",
+        "while True: pass": "ERROR the model mine does not return: it was stopped after 1 s",
     }.items():
         file = write_file(tmp_path, MODEL.format(then=then), "mine.py")
         assert bench("check", history, "--model", f"{file}::register", "--for", "1s").output.strip() == expected
@@ -320,12 +320,12 @@ def test_unknown_model_lists_available_ones(tmp_path: Path) -> None:
     assert f"{file} has no Model called x" in bench("check", history, "--model", f"{file}::x").output
 
 
-def test_model_that_exits_gives_unknown(tmp_path: Path) -> None:
+def test_model_that_exits_gives_an_error(tmp_path: Path) -> None:
     history = write_file(tmp_path, WRITTEN + OK % ("get", '"a"'))
     for error in ("SystemExit(0)", "BaseException(0)"):
         file = write_file(tmp_path, MODEL.format(then=f"raise {error}"), "mine.py")
         result = bench("check", history, "--model", f"{file}::register")
-        assert (result.exit_code, result.output.startswith("UNKNOWN the model mine failed")) == (2, True)
+        assert (result.exit_code, result.output.startswith("ERROR the model mine failed")) == (2, True)
 
 
 def test_history_jsonl_can_be_checked_alone(runs: Path) -> None:

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from bench.core.case import Case
-from bench.core.verdict import NO_BENCH_FAILURE, Finding, Verdict, Visibility, amiss, by_precedence, first_violation
+from bench.core.verdict import NO_BENCH_FAILURE, Finding, Verdict, Visibility, by_precedence, first_violation
 from bench.report.run_view import view_of
 from bench.runs.runner import run_case
 from bench.scenarios import known_bugs
@@ -31,8 +31,8 @@ def test_the_earliest_safety_violation_comes_first(findings: list[Finding], firs
 
 
 def test_a_failure_of_the_bench_precedes_the_errors_that_it_may_have_caused() -> None:
-    error = amiss("outcome", "connection refused", at_s=1.0)
-    failure = amiss(NO_BENCH_FAILURE, "the proxy exited")
+    error = Finding("outcome", Verdict.ERROR, "connection refused", at_s=1.0)
+    failure = Finding(NO_BENCH_FAILURE, Verdict.ERROR, "the proxy exited")
     assert by_precedence([UNDECIDED, error, failure]) == [failure, error, UNDECIDED]
 
 
@@ -47,5 +47,5 @@ def test_headline_and_explanation_take_the_divergence_and_not_its_timeout(tmp_pa
 
 
 def test_verdicts_from_worst_to_best_have_their_exit_statuses() -> None:
-    statuses = {"INVALID": 1, "CRASH": 3, "OUTAGE": 3, "FAILED": 1, "UNKNOWN": 2, "VALID": 0, "SKIPPED": 0}
+    statuses = {"INVALID": 1, "CRASH": 3, "OUTAGE": 3, "FAILED": 1, "ERROR": 2, "UNKNOWN": 2, "VALID": 0, "SKIPPED": 0}
     assert [(verdict.value, verdict.exit_status) for verdict in Verdict] == list(statuses.items())

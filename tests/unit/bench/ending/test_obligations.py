@@ -47,12 +47,12 @@ def test_a_whole_ending_is_valid_and_lists_what_it_did_not_test(evidence: Eviden
 
 
 @pytest.mark.parametrize("words", PARTS)
-def test_a_row_that_was_not_tried_is_unknown(evidence: Evidence, words: str) -> None:
+def test_a_row_that_was_not_tried_is_an_error(evidence: Evidence, words: str) -> None:
     history = tuple(op for op in evidence.history if not PARTS[words](op))
 
     finding, *_ = obligations_are_met(replace(evidence, history=history))
 
-    assert finding.verdict is Verdict.UNKNOWN
+    assert finding.verdict is Verdict.ERROR
     assert words in finding.reason
 
 
@@ -77,12 +77,12 @@ def test_a_skipped_step_is_unknown(evidence: Evidence, record: Record, words: st
     assert words in finding.reason
 
 
-def test_a_client_function_that_never_succeeds_is_unknown(evidence: Evidence) -> None:
+def test_a_client_function_that_never_succeeds_is_an_error(evidence: Evidence) -> None:
     broken = Operation(0, "n1", Cas("x", "2", 1), Response(Outcome.UNKNOWN, "TypeError"), 0, 0)
 
     finding, *_ = obligations_are_met(replace(evidence, history=(broken, broken, broken, *evidence.history)))
 
-    assert finding.verdict is Verdict.UNKNOWN
+    assert finding.verdict is Verdict.ERROR
     assert "cas never succeeded in 3 calls (TypeError)" in finding.reason
 
 

@@ -114,9 +114,9 @@ BYPASSED = Bypassed(2, Link("cy", "bo"), "TCP 127.0.0.1:7302")
 @pytest.mark.parametrize(
     "timeline", [(CUT, BYPASSED, HEAL), (BYPASSED, CUT, HEAL), (CUT, HEAL, BYPASSED), (CUT, BYPASSED)]
 )
-def test_bypass_makes_fault_coverage_unknown_and_is_named(timeline: tuple[Record, ...], check: Check) -> None:
+def test_bypass_makes_fault_coverage_an_error_and_is_named(timeline: tuple[Record, ...], check: Check) -> None:
     finding = check(Evidence((), {}, timeline))
-    assert finding.verdict is Verdict.UNKNOWN
+    assert finding.verdict is Verdict.ERROR
     assert "cy->bo was bypassed through TCP 127.0.0.1:7302" in finding.reason
     assert check(Evidence((), {}, (CUT, HEAL))).verdict is Verdict.VALID
     assert check(Evidence((), {}, (BYPASSED,))).verdict is Verdict.SKIPPED, "nothing was to be cut"

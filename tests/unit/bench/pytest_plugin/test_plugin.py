@@ -191,7 +191,7 @@ def test_is_interrupted(shared_cluster):
 """
     run(pytester, tests)
     (stored,) = store.runs_in(pytester.path / "runs").runs
-    assert stored.manifest.verdict == "UNKNOWN"
+    assert stored.manifest.verdict == "ERROR"
 
 
 def test_case_files_are_regression_tests(pytester: pytest.Pytester) -> None:

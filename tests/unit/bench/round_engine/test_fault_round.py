@@ -99,7 +99,7 @@ def test_its_failed_assertion_fails_the_run_and_names_the_round(tmp_path: Path) 
     [
         ("test_cleanup_fails_too", Verdict.FAILED, "it is down"),
         ("test_raises_nothing", Verdict.FAILED, "DID NOT RAISE"),
-        ("test_misspelt_node", Verdict.UNKNOWN, "no node n9"),
+        ("test_misspelt_node", Verdict.ERROR, "no node n9"),
     ],
 )
 def test_its_error_is_the_only_complaint(name: str, verdict: Verdict, words: str, tmp_path: Path) -> None:

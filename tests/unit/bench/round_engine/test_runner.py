@@ -276,7 +276,7 @@ def test_a_cluster_that_never_serves_says_why_and_gets_no_ending(
 
     monkeypatch.setattr("bench.runs.specs.RoundRunner", cut_all_links)
     run = play(case_of("harmless"), tmp_path)
-    assert run.verdict is Verdict.UNKNOWN
+    assert run.verdict is Verdict.ERROR
     assert re.match("the cluster never started: .*most common error: .*n1: .*led by nobody", run.decisive.reason)
     assert not list(run.stored.evidence().records(EndingFinished))
 

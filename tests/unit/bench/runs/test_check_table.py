@@ -47,6 +47,6 @@ def test_a_built_in_check_may_have_several_findings_and_what_was_not_tested_foll
     assert [finding.verdict for finding in findings] == [Verdict.CRASH, Verdict.CRASH, Verdict.SKIPPED]
 
 
-def test_a_users_check_that_returns_no_finding_is_unknown() -> None:
+def test_a_users_check_that_returns_no_finding_is_an_error() -> None:
     (finding,) = check_all([lambda _: []], Evidence((), {}, ()))
-    assert finding.verdict is Verdict.UNKNOWN
+    assert finding.verdict is Verdict.ERROR

@@ -40,14 +40,14 @@ ERRORS: list[tuple[Callable[[], BaseException], Verdict | None]] = [
     (lambda: NodeCrashedError("n1 crashed"), Verdict.FAILED),
     (lambda: UnsupportedError("not here"), Verdict.SKIPPED),
     (lambda: pytest.skip.Exception("not here"), Verdict.SKIPPED),
-    (lambda: ClusterStoppedError("stopped"), Verdict.UNKNOWN),
-    (lambda: NoSuchNodeError("no leader"), Verdict.UNKNOWN),
-    (lambda: NeverServedError("no write"), Verdict.UNKNOWN),
-    (lambda: UserError("a mistake"), Verdict.UNKNOWN),
-    (lambda: TimeLimitError(1), Verdict.UNKNOWN),
-    (lambda: KeyError("a bug"), Verdict.UNKNOWN),
-    (lambda: SystemExit(0), Verdict.UNKNOWN),
-    (KeyboardInterrupt, Verdict.UNKNOWN),
+    (lambda: ClusterStoppedError("stopped"), Verdict.ERROR),
+    (lambda: NoSuchNodeError("no leader"), Verdict.ERROR),
+    (lambda: NeverServedError("no write"), Verdict.ERROR),
+    (lambda: UserError("a mistake"), Verdict.ERROR),
+    (lambda: TimeLimitError(1), Verdict.ERROR),
+    (lambda: KeyError("a bug"), Verdict.ERROR),
+    (lambda: SystemExit(0), Verdict.ERROR),
+    (KeyboardInterrupt, Verdict.ERROR),
     (lambda: OSError(errno.ENOSPC, "no space left"), None),
 ]
 """Each kind of error, with the verdict if the test itself raises it."""
@@ -111,23 +111,23 @@ def test_no_error_in_any_phase_leaves_a_run_valid(phase: str, tmp_path: Path, mo
             assert verdict is not Verdict.SKIPPED, repr(error)
 
 
-def test_a_run_whose_ending_was_left_out_is_unknown(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_run_whose_ending_was_left_out_is_an_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Ending, "is_done", lambda _: True)
     result = run(lambda cluster: cluster.wait_for_leader(), tmp_path)
     assert (result.verdict, result.decisive.reason) == (
-        Verdict.UNKNOWN,
+        Verdict.ERROR,
         "the ending did not finish; please report this bug",
     )
     assert recheck(result.stored).agrees
 
 
-def test_an_assertion_of_the_bench_is_unknown_with_its_whole_traceback(tmp_path: Path) -> None:
+def test_an_assertion_of_the_bench_is_an_error_with_its_whole_traceback(tmp_path: Path) -> None:
     def start_twice(cluster: Cluster) -> None:
         assert isinstance(cluster, SimulatedCluster)
         cluster.backend.world.nodes["n1"].start()
 
     outcome = run(start_twice, tmp_path).decisive
-    assert outcome.verdict is Verdict.UNKNOWN
+    assert outcome.verdict is Verdict.ERROR
     assert outcome.reason.startswith("an assertion of the bench failed: test_outcomes.py")
     assert any("bench/simulated/node.py" in line for line in outcome.details)
 

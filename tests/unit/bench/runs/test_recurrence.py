@@ -9,7 +9,7 @@ import pytest
 from bench.core.case import Case, PlannedRound, Rounds
 from bench.core.coverage import Coverage, RoundResult
 from bench.core.timeline import RoundEnded
-from bench.core.verdict import Finding, Verdict, amiss, distinct_violations
+from bench.core.verdict import Finding, Verdict, distinct_violations
 from bench.core.violation import KeptViolation, Situation
 from bench.runs.recurrence import SKIP, Answer, Recurrence, with_rate, with_repeat
 from bench.runs.runner import Run
@@ -53,7 +53,7 @@ def test_a_rarer_violation_needs_more_tries(shown: int, tries: int, needed: int 
         ([run(STUCK_EARLIER, missed="it timed out")] * 9, Answer.UNTESTED, 4, SKIP),
         ([run(Finding("final reads", Verdict.UNKNOWN, ""))] * 9, Answer.UNTESTED, 4, SKIP),
         ([run(Finding("without pause", Verdict.SKIPPED, "", rule=LEFT_OUT))] * 9, Answer.UNTESTED, 4, SKIP),
-        ([run(amiss("faults_hit", "")), *[run()] * 9], Answer.GONE, 3, SKIP),
+        ([run(Finding("faults_hit", Verdict.ERROR, "")), *[run()] * 9], Answer.GONE, 3, SKIP),
         ([run(LOST)] * 9, Answer.UNTESTED, 4, SKIP),
         ([run(STUCK_EARLIER)] * 9, Answer.UNTESTED, 4, SKIP),
         ([run(CRASHED)] * 9, Answer.UNTESTED, 4, SKIP),

@@ -229,8 +229,8 @@ def exits(_: Cluster) -> None:
     [
         (broken, Verdict.INVALID, "logs_match"),
         (failed, Verdict.FAILED, "outcome"),
-        (exits, Verdict.UNKNOWN, "outcome"),
-        (endless, Verdict.UNKNOWN, "outcome"),
+        (exits, Verdict.ERROR, "outcome"),
+        (endless, Verdict.ERROR, "outcome"),
     ],
 )
 def test_failed_scenario_is_stored_and_checked(
@@ -298,14 +298,14 @@ def test_operations_after_the_run_are_not_recorded(tmp_path: Path) -> None:
     assert "late" not in [getattr(item.request, "key", "") for item in stored.evidence().history]
 
 
-def test_interrupted_run_is_stored_as_unknown(tmp_path: Path) -> None:
+def test_interrupted_run_is_stored_as_an_error(tmp_path: Path) -> None:
     with pytest.raises(KeyboardInterrupt):
         run(interrupted, tmp_path)
     (stored,) = store.runs_in(tmp_path).runs
     findings = stored.findings()
     assert findings is not None
-    assert findings.online == (Finding("outcome", Verdict.UNKNOWN, "interrupted", is_amiss=True),)
-    assert (stored.manifest.verdict, recheck(stored).agrees) == (Verdict.UNKNOWN, True)
+    assert findings.online == (Finding("outcome", Verdict.ERROR, "interrupted"),)
+    assert (stored.manifest.verdict, recheck(stored).agrees) == (Verdict.ERROR, True)
 
 
 def test_on_failure_sees_a_running_cluster(tmp_path: Path) -> None:
@@ -351,11 +351,11 @@ class HangsOnStart(SimulatedBackend):
         threading.Event().wait()
 
 
-def test_bench_bug_is_unknown_with_traceback(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_bench_bug_is_an_error_with_traceback(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Nemesis, "play", None)
     result = run_case(case(), runs=tmp_path, world="simulated")
     assert (result.verdict, result.findings[0].reason) == (
-        Verdict.UNKNOWN,
+        Verdict.ERROR,
         "TypeError: 'NoneType' object is not callable",
     )
     assert any("runner.py" in line for line in result.findings[0].details)
@@ -370,13 +370,13 @@ def test_bench_bug_is_unknown_with_traceback(tmp_path: Path, monkeypatch: pytest
         (HangsOnStart, "the start of the cluster did not finish within 0.2 s"),
     ],
 )
-def test_failure_to_start_is_unknown(
+def test_failure_to_start_is_an_error(
     kind: type[SimulatedBackend], message: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setitem(runner.LIMITS_S, Phase.START, 0.2)
     monkeypatch.setattr(simulated, "SimulatedBackend", kind)
     result = run_test(test_basics.test_three_nodes, tmp_path, world="simulated")
-    assert result.verdict is Verdict.UNKNOWN
+    assert result.verdict is Verdict.ERROR
     assert message in result.findings[0].reason
     assert recheck(store.read(result.folder)).agrees
 
@@ -392,7 +392,7 @@ def test_stop_timeout_does_not_hide_a_failure(tmp_path: Path, monkeypatch: pytes
     monkeypatch.setattr(simulated, "SimulatedBackend", HangsOnStop)
     world = "simulated"
     verdicts = [run_test(body, tmp_path, world=world).verdict for body in (failed, test_basics.test_three_nodes)]
-    assert verdicts == [Verdict.FAILED, Verdict.UNKNOWN]
+    assert verdicts == [Verdict.FAILED, Verdict.ERROR]
 
 
 # Checks
@@ -424,10 +424,10 @@ def hangs(_: Evidence) -> Finding:
         (hangs, "did not end"),
     ],
 )
-def test_broken_check_is_unknown(check: Check, message: str, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_broken_check_is_an_error(check: Check, message: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(checking, "LIMIT_S", 0.2)
     (finding,) = checking.run_check(check, Evidence((), {}, ()))
-    assert (finding.check, finding.verdict, message in finding.reason) == (check.__name__, Verdict.UNKNOWN, True)
+    assert (finding.check, finding.verdict, message in finding.reason) == (check.__name__, Verdict.ERROR, True)
 
 
 def test_user_check_does_not_shadow_builtin() -> None:

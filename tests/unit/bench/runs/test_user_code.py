@@ -31,27 +31,27 @@ LINE = 1 + len(HEADING.splitlines())
 """The line number of the scenario's body."""
 
 BODIES = {
-    "sleeps": ("time.sleep(600)", Verdict.UNKNOWN, ENDLESS),
-    "spins": ("while True: pass", Verdict.UNKNOWN, ENDLESS),
-    "waits_for_ever": ("threading.Event().wait()", Verdict.UNKNOWN, ENDLESS),
+    "sleeps": ("time.sleep(600)", Verdict.ERROR, ENDLESS),
+    "spins": ("while True: pass", Verdict.ERROR, ENDLESS),
+    "waits_for_ever": ("threading.Event().wait()", Verdict.ERROR, ENDLESS),
     "spins_in_virtual_time": (
         "while True: cluster.wait_for_leader()",
-        Verdict.UNKNOWN,
+        Verdict.ERROR,
         ENDLESS,
     ),
     "hangs_in_its_blocks": (
         "with cluster.run_clients(), cluster.network.isolated(cluster.wait_for_leader()): time.sleep(600)",
-        Verdict.UNKNOWN,
+        Verdict.ERROR,
         ENDLESS,
     ),
-    "raises": ("{}['k']", Verdict.UNKNOWN, "KeyError: 'k'"),
-    "exits": ("sys.exit(0)", Verdict.UNKNOWN, "SystemExit: 0"),
-    "is_cancelled": ("import asyncio; raise asyncio.CancelledError", Verdict.UNKNOWN, "CancelledError"),
-    "mistypes": ("cluster.kil('n1')", Verdict.UNKNOWN, "no attribute 'kil'"),
-    "names_unknown_node": ("cluster.kill('n9')", Verdict.UNKNOWN, "there is no node n9"),
+    "raises": ("{}['k']", Verdict.ERROR, "KeyError: 'k'"),
+    "exits": ("sys.exit(0)", Verdict.ERROR, "SystemExit: 0"),
+    "is_cancelled": ("import asyncio; raise asyncio.CancelledError", Verdict.ERROR, "CancelledError"),
+    "mistypes": ("cluster.kil('n1')", Verdict.ERROR, "no attribute 'kil'"),
+    "names_unknown_node": ("cluster.kill('n9')", Verdict.ERROR, "there is no node n9"),
     "fails_assertion": ("assert cluster.wait_for_leader() == 'n9', 'n9 leads'", Verdict.FAILED, "n9 leads"),
     "asserts_with_surrogate": ("assert not cluster.nodes, 'half \\ud800'", Verdict.FAILED, "half \\ud800"),
-    "raises_with_surrogate": ("raise ValueError('half \\ud800')", Verdict.UNKNOWN, "half \\ud800"),
+    "raises_with_surrogate": ("raise ValueError('half \\ud800')", Verdict.ERROR, "half \\ud800"),
     "asserts_without_message": ("assert not cluster.nodes", Verdict.FAILED, "assert not cluster.nodes"),
     "wait_times_out": (
         "cluster.wait_until(lambda: cluster.leads('n1') and cluster.leads('n2'), 'two lead')",
@@ -152,17 +152,17 @@ def test_scenario_leftovers_end_with_the_cluster(leaves: str, tmp_path: Path) ->
     assert own_threads() == threads
 
 
-def test_check_that_raises_base_exception_is_unknown(tmp_path: Path) -> None:
+def test_check_that_raises_base_exception_is_an_error(tmp_path: Path) -> None:
     def cancelled(_: Evidence) -> Finding:
         raise asyncio.CancelledError
 
     run = run_test(lambda cluster: cluster.wait_for_leader(), tmp_path, world="simulated", checks=[cancelled])
-    assert run.verdict is Verdict.UNKNOWN
-    assert "UNKNOWN cancelled: the check failed:" in explain(run.stored)
+    assert run.verdict is Verdict.ERROR
+    assert "ERROR cancelled: the check failed:" in explain(run.stored)
 
 
 @pytest.mark.parametrize(
-    ("error", "verdict"), [("KeyError", "UNKNOWN"), ("SystemExit", "UNKNOWN"), ("AssertionError", "FAILED")]
+    ("error", "verdict"), [("KeyError", "ERROR"), ("SystemExit", "ERROR"), ("AssertionError", "FAILED")]
 )
 def test_client_that_ends_by_an_exception_is_never_a_pass(error: str, verdict: str, tmp_path: Path) -> None:
     body = f"""

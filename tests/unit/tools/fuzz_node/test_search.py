@@ -16,7 +16,7 @@ from click import testing
 
 from bench.core.case import Case, PlannedRound, Rounds
 from bench.core.schedule import Schedule
-from bench.core.verdict import Finding, Verdict, Visibility, amiss
+from bench.core.verdict import Finding, Verdict, Visibility
 from bench.runs import case_file
 from bench.runs.runner import run_case
 from bench.simulated import http_server
@@ -247,7 +247,7 @@ def test_a_search_is_unknown_if_more_than_a_quarter_of_its_cases_are(
 
 
 def test_a_failure_counts_even_if_its_stored_run_passes(monkeypatch: pytest.MonkeyPatch) -> None:
-    timeout = amiss("outcome", "the test did not finish")
+    timeout = Finding("outcome", Verdict.ERROR, "the test did not finish")
     monkeypatch.setattr("tools.fuzz_node.simulation.simulate", lambda case: Simulation(case, timeout))
     result = fuzz(["--nodes", "3"])
     assert result.exit_code == 2
