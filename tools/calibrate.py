@@ -55,7 +55,7 @@ def explore(system: str, first_seed: int) -> str:
     cases = sum(summary["cases"].values())
     cell = f"{summary['verdict']} after {summary['seconds']:.0f} s, {cases} cases"
     if summary["undecided"]:
-        cell += f", {summary['undecided']} UNKNOWN"
+        cell += f", {summary['undecided']} ERROR or UNKNOWN"
     if summary["violations"]:
         cell += f": {summary['violations'][0]['name']}"
     return cell

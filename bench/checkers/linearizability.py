@@ -144,7 +144,7 @@ def check_linearizable(calls: Sequence[Call], model: Model, budget: Budget | Non
     """
     problem = why_malformed(calls, model)
     if problem:
-        return LinearizabilityResult(Verdict.ERROR, problem)
+        return LinearizabilityResult(Verdict.ERROR if calls else Verdict.UNKNOWN, problem)
     try:
         by_object = model.partition(model.resolve_unknown(calls))
         parts = {name: ObjectHistory(model, own_calls) for name, own_calls in by_object.items()}

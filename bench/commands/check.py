@@ -193,7 +193,7 @@ def _print_result(verdict: Verdict, reason: str, details: Iterable[str]) -> Verd
 
 
 def _linearize(calls: list[Call], model: Model, seconds: float) -> LinearizabilityResult:
-    """Check linearizability. A user's model that hangs or exits makes the result ERROR."""
+    """Check linearizability. A user's model that hangs or exits makes the result an ERROR."""
     budget = Budget(steps=sys.maxsize, in_memory=MAX_CONFIGURATIONS, seconds=seconds, clock=time.monotonic)
     try:
         with time_limit(seconds + 1):
@@ -202,7 +202,7 @@ def _linearize(calls: list[Call], model: Model, seconds: float) -> Linearizabili
                 return result
             if any(_observes_state(call, model) for call in calls if call.known):
                 return result
-        reason = "no read succeeded, so no write was checked; add final reads"
+        return LinearizabilityResult(Verdict.UNKNOWN, "no read succeeded, so no write was checked; add final reads")
     except TimeLimitError:
         reason = f"the model {model.name} does not return: it was stopped after {seconds:g} s"
     except KeyboardInterrupt:

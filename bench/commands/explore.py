@@ -317,4 +317,4 @@ def _junit_cases(search: Search) -> Iterator[JunitCase]:
         failure = result.failures[kind]
         yield JunitCase(kind, failure.finding.verdict, failure.run, failure.finding.reason)
     if not result.kinds:
-        yield JunitCase("search", result.verdict, message=result.why_unknown)
+        yield JunitCase("search", result.verdict, message=result.reason)

@@ -19,9 +19,9 @@ def print_overview(out: Console, result: SearchResult, round_file: Path | None =
     if result.not_run:
         lines.append(f"  not run: {format_ranges(result.not_run)}")
     if result.unknown:
-        lines.append(f"  UNKNOWN, to run again: {format_ranges(result.unknown)}")
-    if result.why_unknown:
-        lines.append(f"  {result.why_unknown}")
+        lines.append(f"  ERROR or UNKNOWN, to run again: {format_ranges(result.unknown)}")
+    if result.reason:
+        lines.append(f"  {result.reason}")
     for kind in result.kinds:
         failure = result.failures[kind]
         seeds = counted(count(result.failing_seeds[kind]), "seed")

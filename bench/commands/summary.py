@@ -39,7 +39,7 @@ from bench.search.summary import (
 from faults.phrases import counted
 
 MAX_UNDECIDED_SHOWN = 2
-"""The UNKNOWN cases whose reason is on the screen. The totals count all."""
+"""The ERROR or UNKNOWN cases whose reason is on the screen. The totals count all."""
 MAX_CHANGES_SHOWN = 3
 INDENT = " " * 8
 """The width of the column of verdicts."""
@@ -122,7 +122,7 @@ def summary_as_json(search: Search, seconds: float) -> dict[str, object]:
     return {
         "system": str(search.space.system),
         "verdict": search.result.verdict,
-        "why_unknown": search.result.why_unknown,
+        "reason": search.result.reason,
         "seconds": round(seconds, 1),
         "cases": _cases_by_verdict(search),
         "undecided": count(search.unknown),
@@ -219,8 +219,8 @@ def _time_shares(coverage: Coverage) -> dict[str, float]:
 
 
 def _totals(search: Search, seconds: float, *, is_whole: bool) -> Iterator[str]:
-    if search.result.why_unknown:
-        yield search.result.why_unknown
+    if search.result.reason:
+        yield search.result.reason
     if search.has_only_earlier_cases:
         yield _describe_earlier_result(search)
         yield from search.result.describe_set_aside()

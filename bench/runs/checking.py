@@ -261,11 +261,11 @@ def _run_without_ending(check: AnyCheck, evidence: Evidence, *, is_running: bool
 
 
 def _stored_check(name: str, own: Iterable[Check]) -> AnyCheck:
-    """Return the named check. A missing check reports ERROR."""
+    """Return the named check. A missing check reports UNKNOWN."""
     if check := find(name, own):
         return check
     if name.startswith(USER_PREFIX):
         hint = "pass its description with --system, or run its test again"
     else:
         hint = "this version of the bench lacks it"
-    return lambda _: Finding(name.removeprefix(USER_PREFIX), Verdict.ERROR, f"there is no such check; {hint}")
+    return lambda _: Finding(name.removeprefix(USER_PREFIX), Verdict.UNKNOWN, f"there is no such check; {hint}")

@@ -72,6 +72,12 @@ class CaseResult:
         return self.finding if self.finding.verdict.is_violation else None
 
     @property
+    def error(self) -> Finding | None:
+        """The first ERROR, even beside a violation, which the search may have set aside."""
+        findings = (self.finding, *(self.run.findings if self.run else ()))
+        return next((finding for finding in findings if finding.verdict is Verdict.ERROR), None)
+
+    @property
     def is_decided(self) -> bool:
         return self.finding.verdict not in (Verdict.ERROR, Verdict.UNKNOWN, Verdict.SKIPPED)
 

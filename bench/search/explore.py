@@ -150,7 +150,7 @@ class Search:
                 if self.has_stopped:
                     return
                 if not self.result.done and count(self.unknown) >= MAX_UNKNOWN_AT_START:
-                    problem = f"the first {count(self.unknown)} cases were all UNKNOWN"
+                    problem = f"the first {count(self.unknown)} cases were all ERROR or UNKNOWN"
                     raise UserError(f"giving up: {problem}; remove the cause shown above")
         except (UserError, BrokenExecutor):  # A case may have reported just before its worker or the scheduler died.
             self._read_events(workers, running=())

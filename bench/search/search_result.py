@@ -57,9 +57,11 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     done: Ranges = ()
     """The seeds that are VALID or have a violation."""
     unknown: Ranges = ()
-    """The seeds that ran without a verdict. A resumed search tries them again."""
+    """The seeds that are neither VALID nor have a violation. A resumed search tries them again."""
     violated: Ranges = ()
     """The seeds with an attempt that `CaseAttempt.is_inconclusive`. No later pass removes them."""
+    error: str = ""
+    """The seed and the reason of the first ERROR. No later pass removes it, because a failure need not recur."""
     failures: dict[str, CaseResult] = {}
     """The smallest case of each kind of violation."""
     failing_seeds: dict[str, Ranges] = {}
@@ -89,22 +91,26 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
 
     @property
     def verdict(self) -> Verdict:
-        """The worst violation. Without one, VALID if enough was tested, else UNKNOWN."""
+        """The worst violation, or else ERROR. Without either, VALID if enough was tested, else UNKNOWN."""
         if self.kinds:
             return worst(self.failures[kind].finding.verdict for kind in self.kinds)
-        if self.why_unknown:
+        if self.error or self.violated:
+            return Verdict.ERROR
+        if self.reason:
             return Verdict.UNKNOWN
         return Verdict.VALID if self.done else Verdict.UNKNOWN
 
     @property
-    def why_unknown(self) -> str:
-        """Why the system has been tested too little to be VALID, or which violation the result lacks, or ""."""
+    def reason(self) -> str:
+        """Why the verdict is ERROR or UNKNOWN, or which violation the result lacks, or ""."""
         if self.violated:
             seed, _ = self.violated[0]
             problem = f"the case of seed {seed} had a violation that no final check has confirmed"
             return f"{problem}; search again with --seeds {seed}-{seed} --keep-all"
         if self.kinds:
             return ""
+        if self.error:
+            return self.error
         if self.lacks_verdicts:
             return "too little was tested: more than a quarter of the cases have no verdict"
         rounds = self.space.rounds
@@ -170,6 +176,8 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     def add(self, result: CaseResult) -> None:
         """Add the result of a seed's case."""
         seed = ranges_of([result.case.seed])
+        if result.error and not self.error:
+            self.error = f"in the case of seed {result.case.seed}: {result.error.reason}"
         if not result.is_decided:
             self._add_seeds(done=(), unknown=seed)
             return

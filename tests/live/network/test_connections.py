@@ -30,7 +30,7 @@ def run_messengers(play: Callable[[Cluster], None], runs: Path, system: str = ME
 
 
 def finding_of(run: Run, check: str) -> Finding:
-    """Return one check's finding. The run's verdict is always UNKNOWN, because these nodes serve no workload."""
+    """Return one check's finding. The run's verdict is never VALID, because these nodes serve no workload."""
     return next(finding for finding in run.findings if finding.check == check)
 
 

@@ -69,7 +69,7 @@ def test_the_round_finds_its_bug(name: str, tmp_path: Path) -> None:
 @pytest.mark.parametrize("name", NAMES)
 def test_the_corrected_toy_passes(name: str, tmp_path: Path) -> None:
     runs = (play(name, CONTROLS[name]._replace(bug="none"), seed, tmp_path) for seed in SEEDS)
-    run = next((run for run in runs if run.verdict is not Verdict.UNKNOWN), None)
+    run = next((run for run in runs if run.verdict not in (Verdict.ERROR, Verdict.UNKNOWN)), None)
     assert run, "the round never reached its state"
     assert run.verdict is Verdict.VALID, explain(run.stored)
     assert any(not result.why_not_reached for result in run.coverage.results), run.coverage.results

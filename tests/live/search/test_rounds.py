@@ -113,7 +113,7 @@ def test_the_round_finds_its_bug(name: str, tmp_path: Path) -> None:
 @pytest.mark.parametrize("name", NAMES)
 def test_the_corrected_toy_passes(name: str, tmp_path: Path) -> None:
     runs = (play(name, "none", seed, tmp_path) for seed in range(CLUSTERS))
-    run = next((run for run in runs if run.verdict is not Verdict.UNKNOWN), None)
+    run = next((run for run in runs if run.verdict not in (Verdict.ERROR, Verdict.UNKNOWN)), None)
     assert run, "the round never reached its state"
     assert run.verdict is Verdict.VALID, explain(run.stored)
 

@@ -193,7 +193,7 @@ def test_counterexample_names_the_key() -> None:
     assert "of k5" in result.reason
 
 
-# UNKNOWN verdicts
+# ERROR and UNKNOWN verdicts
 
 
 @pytest.mark.parametrize(

@@ -184,7 +184,7 @@ def test_taken_port_is_reported_with_program_and_node_output() -> None:
         (WaitTimeoutError("no leader"), "FAILED"),
         (AssertionError("n1 leads"), "FAILED"),
         (ViolationError("election_safety", "two leaders"), "INVALID"),
-        (None, "UNKNOWN"),
+        (None, "ERROR"),
     ],
 )
 def test_a_bench_failure_decides_only_a_run_that_would_pass(

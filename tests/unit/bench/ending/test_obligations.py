@@ -70,10 +70,10 @@ def test_a_row_that_was_refused_is_an_outage(evidence: Evidence, words: str) -> 
     ("record", "words"),
     [(RoundsPlanned(0, 0), "not restarted with all other nodes"), (DigestFailed(0, "n2", "KeyError"), "KeyError")],
 )
-def test_a_skipped_step_is_unknown(evidence: Evidence, record: Record, words: str) -> None:
+def test_a_skipped_step_is_an_error(evidence: Evidence, record: Record, words: str) -> None:
     finding, *_ = obligations_are_met(replace(evidence, timeline=(record, *evidence.timeline)))
 
-    assert finding.verdict is Verdict.UNKNOWN
+    assert finding.verdict is Verdict.ERROR
     assert words in finding.reason
 
 

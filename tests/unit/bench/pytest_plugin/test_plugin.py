@@ -181,7 +181,7 @@ def test_a_check_that_crashes_is_an_error_of_a_shared_cluster(pytester: pytest.P
     run(pytester, tests).assert_outcomes(passed=1, errors=1)
 
 
-def test_an_interrupted_test_leaves_its_shared_cluster_unknown(pytester: pytest.Pytester) -> None:
+def test_an_interrupted_test_is_an_error_of_its_shared_cluster(pytester: pytest.Pytester) -> None:
     tests = """
 def test_passes(shared_cluster): shared_cluster.put("x", "1")
 def test_is_interrupted(shared_cluster):

@@ -29,7 +29,7 @@ from tests.unit.bench.searches import SHORT_SEARCH, bench, simulate_clusters
 STALE = Finding("linearizable", Verdict.INVALID, "an old value", situation=Situation("stale read"))
 LOST = replace(STALE, situation=Situation("lost write"))
 OUTAGE = Finding("service_recovers", Verdict.OUTAGE, "no write succeeded", situation=Situation("no writes"))
-UNDECIDED = Finding("linearizable", Verdict.UNKNOWN, "the check did not end")
+UNDECIDED = Finding("linearizable", Verdict.ERROR, "the check did not end")
 PROVEN = CaseEvent(0, "the checks", Verdict.INVALID, 0.0, violation=STALE, attempt="first")
 SUSPECTED = CaseEvent(0, "the ending", Verdict.OUTAGE, attempt="first")
 
@@ -84,10 +84,10 @@ def test_an_invalid_that_the_final_reads_rename_is_found_once(search: Search) ->
 
 
 @pytest.mark.parametrize(("event", "attempt"), [(SUSPECTED, "retry"), (PROVEN, "first")])
-def test_a_pass_after_an_unconfirmed_violation_is_unknown(search: Search, event: CaseEvent, attempt: str) -> None:
+def test_a_pass_after_an_unconfirmed_violation_is_an_error(search: Search, event: CaseEvent, attempt: str) -> None:
     play(search, event, attempt, PASSED)
-    assert search.result.verdict is Verdict.UNKNOWN
-    assert "seed 0 had a violation" in search.result.why_unknown
+    assert search.result.verdict is Verdict.ERROR
+    assert "seed 0 had a violation" in search.result.reason
 
 
 def test_a_pass_clears_the_suspicion_of_its_own_attempt(search: Search) -> None:

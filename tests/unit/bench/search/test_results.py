@@ -47,6 +47,8 @@ def search_with(monkeypatch: pytest.MonkeyPatch, runs: Path, results: str) -> Se
         ("CRASH INVALID VALID VALID", "INVALID", 2, 0),
         ("UNKNOWN VALID VALID VALID", "VALID", 3, 1),
         ("UNKNOWN VALID VALID", "UNKNOWN", 2, 1),
+        ("ERROR VALID VALID VALID", "ERROR", 3, 1),
+        ("ERROR OUTAGE", "OUTAGE", 1, 1),
     ],
 )
 def test_a_search_stops_only_at_invalid_and_counts_unknown_seeds(

@@ -161,6 +161,17 @@ def test_seed_without_a_verdict_is_not_done_and_runs_again(tmp_path: Path) -> No
     assert (second["cases"], second["search"]["done"], second["search"]["unknown"]) == (1, [[0, 2]], [])
 
 
+def test_an_error_still_counts_after_its_seed_has_passed(tmp_path: Path) -> None:
+    command = f"{EXPLORE} --seeds 1"
+    with pytest.MonkeyPatch.context() as patch:
+        simulate_clusters(patch, lambda _: Finding("outcome", Verdict.ERROR, "a key is gone"))
+        bench(tmp_path, command)
+    resumed = output(tmp_path, f"{command} --resume")
+    assert resumed["search"]["done"] == [[0, 0]]
+    assert resumed["summary"]["verdict"] == "ERROR"
+    assert resumed["summary"]["reason"] == "in the case of seed 0: a key is gone"
+
+
 def test_worker_with_other_sources_refuses_a_seed() -> None:
     with pytest.raises(UserError, match="not 0123; install the same version"):
         run_seed("0123", 0, SearchSpace(), CaseRunner().run)

@@ -231,7 +231,7 @@ def test_a_search_says_why_it_has_tested_too_little(
     hit: tuple[str, ...], reached: tuple[str, ...], unknown: int, words: str
 ) -> None:
     result = result_of(space_of(), hit, reached, unknown)
-    assert words in result.why_unknown
+    assert words in result.reason
     assert result.verdict is Verdict.UNKNOWN
 
 

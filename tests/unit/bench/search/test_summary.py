@@ -166,8 +166,8 @@ def test_a_search_that_is_interrupted_after_a_violation_says_so_and_is_not_valid
     with closing(search.run(workers)) as batches:
         next(batches)
     assert list(search.activities.describe()) == ["the ending after OUTAGE"]
-    assert (search.result.verdict, search.result.violated) == (Verdict.UNKNOWN, ((0, 0),))
-    assert "seed 0" in search.result.why_unknown
+    assert (search.result.verdict, search.result.violated) == (Verdict.ERROR, ((0, 0),))
+    assert "seed 0" in search.result.reason
 
 
 def test_the_result_names_a_violation_whose_case_another_invalid_has_interrupted(search: Search) -> None:
@@ -194,7 +194,7 @@ def test_the_first_line_has_one_verdict_and_its_reason(search: Search) -> None:
 
 @pytest.mark.parametrize(("passing", "first"), [(0, 'remove the cause of "no verdict"'), (5, "go on with --resume")])
 def test_the_cause_of_many_missing_verdicts_is_the_first_advice(search: Search, passing: int, first: str) -> None:
-    bypassed = [Finding("faults_hit", Verdict.UNKNOWN, "n3->n2 was bypassed")]
+    bypassed = [Finding("faults_hit", Verdict.ERROR, "n3->n2 was bypassed")]
     assert f"1. {first}" in play(search, [bypassed, *[[PASSED]] * passing])
 
 
