@@ -38,15 +38,18 @@ def replay_case(item: pytest.Item, system: str | Path) -> None:
         runs.fetch(item.config, spec, world)
         play = partial(_play, item, case, world, item.path.name.removesuffix(".case.json"), round_file)
         keeps = _keeps(item.config, world)
-        if keeps or world != "live" or not case.violation:
-            _conclude(item, list(retry(play, REPRODUCTION_TRIES if keeps else 1, until=_ends_test)))
+        tries = REPRODUCTION_TRIES if keeps else 1
+        if world != "live" or not case.violation:
+            _conclude(item, list(retry(play, tries, until=_ends_test)))
             return
         recurrence = Recurrence(case.violation)
-        played = list(recurrence.settle(play))
+        for run in recurrence.settle(play, at_least=tries):
+            if keeps and _ends_test(run):
+                break
         answer = "\n".join(recurrence.lines())
         if case.violation.tries:
             item.add_report_section("call", "replay", answer)
-        _conclude(item, played, recurrence.failed)
+        _conclude(item, recurrence.runs, recurrence.failed)
         if recurrence.answer is Answer.UNTESTED:
             raise UnsupportedError(answer)
 
@@ -147,10 +150,11 @@ def _ends_test(run: Run) -> bool:
 def _conclude(item: pytest.Item, played: Sequence[Run], preferred: Iterable[Run] = ()) -> None:
     """Report a preferred run, or else the worst. Raises pytest's failure or UnsupportedError."""
     decisive = next(iter(preferred), min(played, key=lambda run: run.verdict.rank))
-    for run in played:
-        if run is not decisive:
+    try:
+        runs.report(item, decisive.folder, decisive.findings, may_fail=True)
+    finally:
+        for run in played:
             runs.report_or_discard(item.config, run)
-    runs.report(item, decisive, may_fail=True)
     for finding in decisive.findings:  # Passing without one of its faults proves nothing.
         if finding.rule == LEFT_OUT or decisive.verdict is Verdict.SKIPPED:
             raise UnsupportedError(finding.reason)

@@ -27,6 +27,8 @@ if TYPE_CHECKING:
 
 RUNS = pytest.StashKey[list["ClusterRun"]]()
 """The runs of a test, or the shared run of a module."""
+END_SHARED = pytest.StashKey[Callable[[], None]]()
+"""Tears down a module's `shared_cluster`, and the fixtures that depend on it."""
 IS_RUNNING = pytest.StashKey[bool]()
 """Present in a test's stash while its body runs."""
 MARKER = (
@@ -157,7 +159,10 @@ def cluster(request: pytest.FixtureRequest, cluster_factory: Callable[..., Clust
 
 @pytest.fixture(scope="module")
 def shared_cluster(request: pytest.FixtureRequest, cluster_system: str | Path, cluster_seed: int) -> Iterator[Cluster]:
-    """One cluster for the module. It is healed and checked after each test, and keeps its data."""
+    """One cluster for the module. It is healed and checked after each test, and replaced if a check fails."""
+    # Pytest has no public way to end a fixture early. It makes this same call when a fixture's parameter changes.
+    fixture = request._fixturedef  # type: ignore[attr-defined]  # noqa: SLF001
+    request.node.stash[END_SHARED] = partial(fixture.finish, request)
     with ExitStack() as exits:
         yield _start(request, exits, cluster_system, cluster_seed)
 
@@ -189,13 +194,11 @@ def _start(
 def _marked(
     request: pytest.FixtureRequest, system: str | Path, seed: int, /, *nodes: int, **overrides: Any
 ) -> dict[str, Any]:
-    """Return the arguments for a cluster. The module's marker comes first, then the test's, and then the factory's."""
-    arguments: dict[str, Any] = {"system": system, "seed": seed, "workload": _load(request.config).workload}
-    markers = [(marker.args, marker.kwargs) for marker in request.node.iter_markers("cluster")]
-    for positional, named in (*reversed(markers), (nodes, overrides)):
-        arguments.update(zip(("nodes", "system"), positional, strict=False))
-        arguments.update(named)
-    return arguments
+    """Return the arguments for a cluster: those of the markers and the factory, or else of the options."""
+    from bench.pytest_plugin.runs import marker_arguments
+
+    defaults = {"system": system, "seed": seed, "workload": _load(request.config).workload}
+    return defaults | marker_arguments(request.node, *nodes, **overrides)
 
 
 # Verdicts
@@ -242,6 +245,17 @@ def pytest_runtest_call(item: pytest.Item) -> Generator[None, None, None]:
         yield
     finally:
         del item.stash[IS_RUNNING]
+
+
+@pytest.hookimpl(wrapper=True)
+def pytest_runtest_teardown(item: pytest.Item) -> Generator[None, None, None]:
+    """Tear down a shared cluster whose run has ended, so that the next test starts a new one."""
+    try:
+        yield
+    finally:
+        for owner in item.listchain():
+            if END_SHARED in owner.stash and any(run.has_ended for run in owner.stash.get(RUNS, [])):
+                owner.stash[END_SHARED]()
 
 
 def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> None:

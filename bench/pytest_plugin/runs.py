@@ -14,14 +14,14 @@ from bench.commands.prerequisites import fetch_programs
 from bench.core.capabilities import CAPABILITIES
 from bench.core.case import PROFILES, Settings
 from bench.core.errors import UnsupportedError
-from bench.core.verdict import Check, Finding, Verdict
+from bench.core.verdict import Check, Finding, Verdict, by_precedence, combined, first_violation
 from bench.pytest_plugin import reporting
 from bench.pytest_plugin.options import NO_FLAW, OPTIONS
 from bench.pytest_plugin.time_limits import TIME_LIMITS
 from bench.report.writer import try_write_report
 from bench.runs import store
+from bench.runs.checking import check_last_test
 from bench.runs.manifest import RunKind
-from bench.runs.recurrence import why_not_tested
 from bench.runs.runner import Run, open_run
 from bench.runs.specs import Requirements, RunSpec, spec_of
 from bench.scenarios.known_bugs import BUGS
@@ -34,6 +34,8 @@ from faults.processes.syscall_probe import why_unavailable
 from faults.unpatched import existing_folder
 
 MARKER = "the cluster marker"
+PER_TEST = ("needs", "skip_untested")
+"""The arguments of the marker that may differ between the tests of a shared cluster."""
 
 
 @contextlib.contextmanager
@@ -45,6 +47,16 @@ def as_test_outcome() -> Iterator[None]:
         raise pytest.skip.Exception(str(error), _use_item_location=True) from None
     except UserError as error:
         raise pytest.fail.Exception(str(error), pytrace=False) from None
+
+
+def marker_arguments(node: pytest.Item | pytest.Module, /, *nodes: int, **overrides: Any) -> dict[str, Any]:
+    """Return the arguments of the module's marker, updated by the test's, and then by those of this call."""
+    arguments: dict[str, Any] = {}
+    markers = [(marker.args, marker.kwargs) for marker in node.iter_markers("cluster")]
+    for positional, named in (*reversed(markers), (nodes, overrides)):
+        arguments.update(zip(("nodes", "system"), positional, strict=False))
+        arguments.update(named)
+    return arguments
 
 
 def spec_of_marker(
@@ -101,14 +113,15 @@ class ClusterRun:
         self._config = owner.config
         self._options = owner.config.stash[OPTIONS]
         self._is_shared = isinstance(owner, pytest.Module)
-        self._skips_untested = skip_untested
+        self._marker = {**(spec_of_marker.__kwdefaults__ or {}), **marker, "skip_untested": skip_untested}
         self._life = contextlib.ExitStack()
         self._result: Run | None = None
         self._is_in_test = True
-        self._has_failed = False
-        """Whether a test has failed on this cluster."""
-        self._is_at_prompt = False
-        """Whether the run has ended, and its cluster waits for pytest's debugger."""
+        self._test_began_s = 0.0
+        self._reported: list[Finding] = []
+        """The failures and warnings of the earlier tests on a shared cluster."""
+        self.has_ended = False
+        """Whether a test has ended the run. Its cluster may still be up for pytest's debugger."""
         self._is_for_pdb = self._spec.manifest.world == "live" and owner.config.getoption("usepdb")
         self._keeper = keeper_of(owner.config) if self._options.keep and not self._is_for_pdb else None
 
@@ -131,19 +144,15 @@ class ClusterRun:
         if self._is_in_test:
             self._session.abort(KeyboardInterrupt())
         run = self._finish()
-        _warn_if_unknown(run)
         report_or_discard(self._config, run)
-        if run.verdict.is_failure and not (self._has_failed or self._is_in_test):  # No test has reported it.
-            pytest.fail(f"{run.decisive.check}: {run.decisive.reason}; see {run.folder}", pytrace=False)
+        if not (self.has_ended or self._is_in_test):  # The teardown of other fixtures can still use a shared cluster.
+            _fail_or_warn(by_precedence(self._unreported(run))[0], run.folder, has_report=False)
 
     def before_test(self, item: pytest.Item) -> None:
-        """Skip a test that cannot use the shared cluster."""
+        """Skip a test that needs what the cluster lacks. Fail one whose marker asks for another cluster."""
         self._is_in_test = True
-        if self._is_at_prompt:
-            report_or_discard(self._config, self._finish())
         with as_test_outcome():
-            if self._result is not None:
-                raise UnsupportedError(f"the shared cluster failed in an earlier test: {self._result.decisive.reason}")
+            self._marker_of(item)
             for marker in item.iter_markers("cluster"):
                 needs = _as_list(marker.kwargs.get("needs", ()))
                 self.cluster.backend.require(*(require_known("capability", need, CAPABILITIES) for need in needs))
@@ -151,32 +160,73 @@ class ClusterRun:
         if self._is_shared and instance is not None:
             instance.shared_cluster = self.cluster
 
+    def _marker_of(self, item: pytest.Item) -> dict[str, Any]:
+        """Return the marker's arguments for this test. Raises UserError if a shared cluster cannot follow them."""
+        if not self._is_shared:
+            return self._marker
+        wanted = marker_arguments(item)
+        differing = [name for name in wanted if name not in PER_TEST and wanted[name] != self._marker.get(name)]
+        has_own_cluster = {"cluster_factory", "play_rounds"}.intersection(getattr(item, "fixturenames", ()))
+        if differing and not has_own_cluster:
+            raise UserError(
+                f"shared_cluster cannot follow {', '.join(differing)} in the test's marker: the module has one "
+                "cluster; move that to `pytestmark`, or use the fixture `cluster`"
+            )
+        return self._marker | wanted
+
     @existing_folder()
     def after_test(self, item: pytest.Item, error: BaseException | None) -> None:
         """Check the cluster. Raises pytest's skip or failure if that changes the test's result."""
         self._is_in_test = False
-        if self._result is None:
-            outcome = self._session.end_test(error)
-            may_fail = error is None or outcome.verdict is Verdict.SKIPPED
-            self._has_failed |= bool(outcome.verdict.exit_status)
-            if self._is_for_pdb and (failure := self._keep_for_prompt()):
-                if may_fail:
-                    pytest.fail(f"{failure.verdict} {failure.check}: {failure.reason}", pytrace=False)
-            elif self._is_shared and not self._session.play_ending() and self._can_go_on(outcome, error):
-                reporting.attach(item, self._session.folder, outcome)
-            else:
-                run = self._finish()
-                report(item, run, may_fail=may_fail)
-                if self._skips_untested and error is None and (why := why_not_tested(run, "")):
-                    error = UnsupportedError(f"untested: {why}")
-        if isinstance(error, UnsupportedError):
-            with as_test_outcome():
+        with as_test_outcome():
+            if not self.has_ended:
+                self._conclude(item, error)
+            if isinstance(error, UnsupportedError):
                 raise error
 
-    def _can_go_on(self, outcome: Finding, error: BaseException | None) -> bool:
-        """Return whether further tests can use a shared cluster. A failed assertion alone does not prevent that."""
-        has_failed = outcome.verdict.exit_status and (error is None or self._options.keep)
-        return not (has_failed or self.cluster.backend.violation or self._session.violation_so_far())
+    def _conclude(self, item: pytest.Item, error: BaseException | None) -> None:
+        outcome = self._session.end_test(error)
+        is_skipped = outcome.verdict is Verdict.SKIPPED
+        may_fail = error is None or is_skipped
+        if self._is_for_pdb and (failure := self._keep_for_prompt()):
+            if may_fail:
+                _fail_or_warn(failure, self._session.folder)
+            return
+        findings = self._check_for_reuse(outcome, error) or self._unreported(self._finish())
+        if is_skipped and not first_violation(findings):
+            findings = [outcome]
+        self.has_ended = self._result is not None
+        try:
+            report(item, self._session.folder, findings, may_fail=may_fail)
+        finally:
+            if self._result:
+                report_or_discard(self._config, self._result)
+        decisive = by_precedence(findings)[0]
+        if error is None and self._marker_of(item)["skip_untested"] and decisive.verdict is Verdict.UNKNOWN:
+            raise UnsupportedError(f"untested: {decisive.check}: {decisive.reason}")
+
+    def _check_for_reuse(self, outcome: Finding, error: BaseException | None) -> list[Finding] | None:
+        """Return the test's findings if the next test can use its cluster: only the test's own code may have failed."""
+        has_unraised_error = outcome.verdict.is_failure and error is None
+        if not self._is_shared or has_unraised_error or not self._session.play_ending():
+            return None
+        checked = check_last_test(self._spec.checks, self._session.evidence_so_far(), self._test_began_s)
+        if combined(checked).is_failure:
+            return None
+        own = [finding for finding in checked if finding.at_s is None or finding.at_s >= self._test_began_s]
+        findings = [outcome, *own]
+        self._reported += [finding for finding in findings if finding.verdict.exit_status]
+        self._test_began_s = self.cluster.now_s
+        return findings
+
+    def _unreported(self, run: Run) -> list[Finding]:
+        """Return the findings that no earlier test has reported. The final checks may have reworded those."""
+
+        def identity(finding: Finding) -> object:
+            return finding.check, finding.at_s, finding.verdict.is_failure
+
+        reported = set(map(identity, self._reported))
+        return [finding for finding in run.findings if identity(finding) not in reported]
 
     def _keep_for_prompt(self) -> Finding | None:
         """If the run has failed, leave its cluster as it is until the teardown, and return the failure."""
@@ -186,15 +236,13 @@ class ClusterRun:
         failure = self._session.failure_so_far()
         if failure is not None:
             self._session.mark_end()
-            self._has_failed = True
-            self._is_at_prompt = True
+            self.has_ended = True
             with _uncaptured(self._config):
                 self._life.enter_context(kept(self.cluster, failure, StopRequests()))
         return failure
 
     def _finish(self) -> Run:
         """Stop the cluster, and return its checked run."""
-        self._is_at_prompt = False
         self._life.close()
         self._result = self._session.run
         exit_if_terminated(self._keeper, self._result)
@@ -264,22 +312,24 @@ def fetch(config: pytest.Config, system: SystemSpec, world: str) -> None:
             fetch_programs(system, spinner=False)
 
 
-def report(item: pytest.Item, run: Run, *, may_fail: bool) -> None:
-    fails = may_fail and run.verdict.is_failure
-    reporting.attach(item, run.folder, run.decisive, has_headline=not fails)
-    report_or_discard(item.config, run)
-    for finding in run.findings:
+def report(item: pytest.Item, folder: Path, findings: Sequence[Finding], *, may_fail: bool) -> None:
+    """Attach the worst finding to the test. With `may_fail`, it also decides the test's result."""
+    decisive = by_precedence(findings)[0]
+    fails = may_fail and decisive.verdict.is_failure
+    reporting.attach(item, folder, decisive, has_headline=not fails)
+    for finding in findings:
         if finding.check == REAL_PARTITIONS:
             warnings.warn(finding.reason, stacklevel=1)
-    if fails:
-        pytest.fail(f"{run.verdict} {run.decisive.check}: {run.decisive.reason}", pytrace=False)
     if may_fail:
-        _warn_if_unknown(run)
+        _fail_or_warn(decisive, folder)
 
 
-def _warn_if_unknown(run: Run) -> None:
-    if run.verdict is Verdict.UNKNOWN:
-        warnings.warn(f"UNKNOWN {run.decisive.check}: {run.decisive.reason}; see {run.folder}", stacklevel=1)
+def _fail_or_warn(finding: Finding, folder: Path, *, has_report: bool = True) -> None:
+    headline = f"{finding.verdict} {finding.check}: {finding.reason}"
+    if finding.verdict.is_failure:
+        pytest.fail(headline if has_report else f"{headline}; see {folder}", pytrace=False)
+    if finding.verdict is Verdict.UNKNOWN:
+        warnings.warn(f"{headline}; see {folder}", stacklevel=1)
 
 
 def report_or_discard(config: pytest.Config, run: Run) -> None:

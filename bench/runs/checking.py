@@ -12,6 +12,7 @@ from dataclasses import dataclass, replace
 from functools import partial
 
 from bench.analysis.periods import fault_periods
+from bench.checkers.availability import enough_operations_succeed
 from bench.checkers.client_errors import unless_client_error
 from bench.checkers.fault_coverage import faults_hit, some_fault_hit
 from bench.checkers.liveness import healthy_majority_is_available, is_without_data, recovery_deadline_s
@@ -19,6 +20,7 @@ from bench.checkers.notes import with_clues, with_consequences, with_notes
 from bench.checkers.unrecorded import UnrecordedWrites, unless_explained, with_note_on_blocks
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation
+from bench.core.timeline import FaultArmed, FaultBegan, FaultEnded
 from bench.core.verdict import Check, Finding, Verdict, Visibility, combined
 from bench.core.workload import Workload
 from bench.runs.check_table import BUILT_IN_CHECKS, OF_WORKLOADS, AnyCheck, Use, table
@@ -99,6 +101,23 @@ def check_all(checks: Iterable[AnyCheck], evidence: Evidence, run: RunCheck | No
     noted = [with_notes(finding, evidence) for finding in findings]
     linked = [unless_client_error(finding, evidence) for finding in with_consequences(noted, evidence)]
     return tuple(with_clues(linked))
+
+
+def check_last_test(checks: Iterable[AnyCheck], evidence: Evidence, since_s: float) -> tuple[Finding, ...]:
+    """Return `check_all` for a test that began at `since_s`, on a cluster that earlier tests have used.
+
+    Only its own faults and requests decide whether it has done enough. All other checks need the whole run.
+    """
+    faults = FaultArmed | FaultBegan | FaultEnded
+    earlier = {record.number for record in evidence.timeline if isinstance(record, faults) and record.at_s < since_s}
+    timeline = (record for record in evidence.timeline if not (isinstance(record, faults) and record.number in earlier))
+    history = (op for op in evidence.history if op.invoked_s >= since_s)
+    own = replace(evidence, timeline=tuple(timeline), history=tuple(history))
+
+    def run(check: AnyCheck, whole: Evidence) -> list[Finding]:
+        return run_check(check, own if check in (faults_hit, some_fault_hit, enough_operations_succeed) else whole)
+
+    return check_all(checks, evidence, run)
 
 
 def is_suspicious_since(checks: Iterable[AnyCheck], evidence: Evidence, since_s: float) -> bool:

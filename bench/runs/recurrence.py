@@ -160,12 +160,12 @@ class Recurrence:
         self.runs.append(run)
         return run
 
-    def settle(self, play: Callable[[], Run]) -> Iterator[Run]:
+    def settle(self, play: Callable[[], Run], *, at_least: int = 1) -> Iterator[Run]:
         """Add and yield the runs of `play`, until they give an answer or further ones are futile."""
         needed = self._violation.tries_needed
         return retry(
             lambda: self.add(play()),
-            needed or 1,
+            max(needed or 1, at_least),
             until=lambda run: self.failed or run.verdict is Verdict.SKIPPED,
             why_futile=self._why_no_test if needed else None,
         )

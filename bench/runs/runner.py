@@ -280,20 +280,20 @@ class Session:
 
     # The end
 
-    def play_ending(self) -> Finding | None:
-        """Play the ending whatever the test's outcome, unless it is done. Return the outcome of its error, if any.
+    def play_ending(self) -> bool:
+        """Play the ending whatever the test's outcome, unless it is done. Return whether it has finished.
 
         There is none if the cluster never served, an invariant failed, time ran out, or a failed test keeps its faults.
         """
         if not (self._is_ending_due and self._spec.ending):
-            return None
+            return False
         backend = self._backend
         outcome = self._outcomes[-1]
         has_failed = outcome.verdict.exit_status != 0
         has_run = backend.lifecycle.has_been_ready and (not has_failed or bool(backend.roster()))
         is_broken = backend.violation is not None or outcome.rule in (TIME_LIMIT, NEVER_SERVED)
         if not has_run or is_broken or (has_failed and self._keeps_faults) or _is_set_aside(backend.timeline):
-            return None
+            return False
         with self._phase(Phase.ENDING):
             ending = Ending(backend, self._cluster.injector, self._spec.workload)
             if not ending.is_done():
@@ -302,7 +302,7 @@ class Session:
                 ending.run(EndingMode.QUICK if self._keeps_faults else self._spec.ending)
             backend.check_clients()
         self._is_ending_due = self._outcomes[-1] is outcome  # An ending that has raised an error is not tried again.
-        return None if self._is_ending_due else self._outcomes[-1]
+        return self._is_ending_due
 
     def mark_end(self) -> None:
         """Record the time at which the run ends, and the hits of the faults that are still active."""
@@ -314,9 +314,11 @@ class Session:
 
     def violation_so_far(self) -> Finding | None:
         """Check the cluster while it is running, and return its first violation, if any."""
+        return first_violation(checking.check_all(self._spec.checks, self.evidence_so_far()))
+
+    def evidence_so_far(self) -> Evidence:
         is_live = isinstance(self._cluster, LiveCluster)  # Its nodes write their traces to disk.
-        evidence = self._recording.evidence() if self._recording and is_live else self._backend.evidence()
-        return first_violation(checking.check_all(self._spec.checks, evidence))
+        return self._recording.evidence() if self._recording and is_live else self._backend.evidence()
 
     def failure_so_far(self) -> Finding | None:
         """Return the first violation of a started cluster, or else its first outcome that is a failure, if any."""

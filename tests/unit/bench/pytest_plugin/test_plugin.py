@@ -10,7 +10,9 @@ import pytest
 
 import bench.pytest_plugin.runs  # noqa: F401  Pytester unloads the modules that a session imports.
 from bench.core.case import Case
+from bench.core.violation import KeptViolation, Situation
 from bench.runs import store
+from bench.runs.runner import run_case
 from bench.scenarios.known_bugs import BUGS
 from bench.search import search_result
 from tests.docs import PAGES, differences, write_files
@@ -143,7 +145,7 @@ class TestIt(unittest.TestCase):
     result.stdout.fnmatch_lines(["INVALID no_bad_key*"])
 
 
-def test_a_shared_cluster_recovers_from_each_test_until_a_violation(pytester: pytest.Pytester) -> None:
+def test_a_shared_cluster_recovers_from_each_test_and_is_replaced_after_a_violation(pytester: pytest.Pytester) -> None:
     tests = """
 def test_leaves_a_mess(shared_cluster):
     shared_cluster.kill(shared_cluster.put("x", "1"))
@@ -158,11 +160,11 @@ def test_finds_it_healed_and_idle(shared_cluster):
 def test_violates(request):
     request.getfixturevalue("shared_cluster").put("bad", "1")
     pytest.skip("a skip does not hide it")
-def test_comes_too_late(shared_cluster): pass
+def test_gets_a_new_one(shared_cluster): assert shared_cluster.read_newest("x") is None
 """
     result = run(pytester, tests, "-v")
-    result.assert_outcomes(failed=2, passed=1, skipped=1)
-    result.stdout.fnmatch_lines(["*healed_and_idle PASSED*", "*failed in an earlier test*"])
+    result.assert_outcomes(failed=2, passed=2)
+    result.stdout.fnmatch_lines(["*healed_and_idle PASSED*", "*gets_a_new_one PASSED*"])
 
 
 def test_a_shared_cluster_gets_an_ending_after_the_teardown_of_fixtures(pytester: pytest.Pytester) -> None:
@@ -176,9 +178,79 @@ def test_it(tidy): pass
     run(pytester, tests, "-W", "error:UNKNOWN").assert_outcomes(passed=1)
 
 
-def test_a_check_that_crashes_is_an_error_of_a_shared_cluster(pytester: pytest.Pytester) -> None:
-    tests = "pytestmark = pytest.mark.cluster(checks=[lambda _: 1 / 0])\ndef test_it(shared_cluster): pass"
-    run(pytester, tests).assert_outcomes(passed=1, errors=1)
+@pytest.mark.parametrize("fixture", ["cluster", "shared_cluster"])
+def test_each_test_has_its_own_verdict(pytester: pytest.Pytester, fixture: str) -> None:
+    tests = f"""
+@pytest.fixture
+def db({fixture}): return {fixture}
+def miss(db): db.network.cut([Link("n1", "n2")])
+
+@pytest.mark.xfail
+def test_known_bug(db): assert False
+def test_misses(db): miss(db)
+def test_passes(db): db.put("x", "1")
+def test_misses_again(db): miss(db)
+@pytest.mark.cluster(skip_untested=True)
+def test_untested(db): miss(db)
+def test_error(db): db.timeline.record(BenchFailed(db.now_s, "a proxy died"))
+@pytest.mark.xfail
+def test_known_violation(db): db.put("bad", "1")
+def test_violation(db): db.put("bad", "1")
+"""
+    result = run(pytester, tests)
+    result.assert_outcomes(xfailed=2, passed=3, skipped=1, failed=2, warnings=3)
+    assert dict(re.findall(r"::test_(\w+) \| (\w+)", (pytester.path / "summary.md").read_text())) == {
+        "known_bug": "FAILED",
+        "misses": "UNKNOWN",
+        "passes": "VALID",
+        "misses_again": "UNKNOWN",
+        "untested": "UNKNOWN",
+        "error": "ERROR",
+        "known_violation": "INVALID",
+        "violation": "INVALID",
+    }
+
+
+def test_a_fixture_of_the_module_is_set_up_again_for_a_new_shared_cluster(pytester: pytest.Pytester) -> None:
+    tests = """
+@pytest.fixture(scope="module")
+def filled(shared_cluster):
+    shared_cluster.put("x", "1")
+    return shared_cluster
+def test_violates(filled): filled.put("bad", "1")
+def test_reads(filled): assert filled.read_newest("x") == "1"
+"""
+    run(pytester, tests).assert_outcomes(failed=1, passed=1)
+
+
+@pytest.mark.parametrize(("key", "errors"), [("good", 0), ("bad", 1)])
+def test_an_expected_failure_hides_no_violation_at_teardown(pytester: pytest.Pytester, key: str, errors: int) -> None:
+    tests = f"""
+@pytest.fixture
+def tidy(shared_cluster):
+    yield
+    shared_cluster.put({key!r}, "1")
+@pytest.mark.xfail
+def test_known_bug(shared_cluster): assert False
+def test_it(tidy): pass
+"""
+    run(pytester, tests).assert_outcomes(xfailed=1, passed=1, errors=errors)
+
+
+def test_a_shared_cluster_refuses_a_marker_that_it_cannot_follow(pytester: pytest.Pytester) -> None:
+    tests = """
+@pytest.mark.cluster(5, flaw="ack_on_append")
+def test_differs(shared_cluster): pass
+@pytest.mark.cluster(5)
+def test_asks_late(request): request.getfixturevalue("shared_cluster")
+@pytest.mark.cluster(3, system="konsul", needs=["pause"])
+def test_agrees(shared_cluster): pass
+@pytest.mark.cluster(1)
+def test_has_its_own_too(cluster, shared_cluster): pass
+"""
+    result = run(pytester, tests)
+    result.assert_outcomes(errors=1, failed=1, passed=2)
+    result.stdout.fnmatch_lines(["shared_cluster cannot follow nodes, flaw in the test's marker: *"])
 
 
 def test_an_interrupted_test_is_an_error_of_its_shared_cluster(pytester: pytest.Pytester) -> None:
@@ -246,6 +318,23 @@ def test_a_case_of_rounds_is_a_regression_test_with_the_rounds_beside_it(pyteste
     result = run(pytester, "")
     result.assert_outcomes(failed=1, passed=1)
     result.stdout.fnmatch_lines(["INVALID *", "FAILED open.case.json*"])
+
+
+@pytest.mark.parametrize("options", [[], ["--cluster-keep"], ["--pdb"]])
+def test_a_case_that_never_reaches_its_state_is_skipped(
+    pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch, options: list[str]
+) -> None:
+    violation = KeptViolation(verdict="CRASH", situation=Situation("crash"), round="hopeless", shown=6, tries=6)
+    write_rounds(pytester.path)
+    (pytester.path / "found.case.json").write_bytes(case_of("hopeless").kept_for(violation).to_json())
+    monkeypatch.setattr("bench.pytest_plugin.runs.fetch", lambda *_: None)
+    monkeypatch.setattr("bench.runs.recurrence.MAX_FUTILE_TRIES", 1)
+    monkeypatch.setattr(
+        "bench.pytest_plugin.cases.run_case", lambda case, world, **rest: run_case(case, world="simulated", **rest)
+    )
+    result = pytester.runpytest(*PLUGIN, *options)
+    result.assert_outcomes(skipped=1)
+    result.stdout.fnmatch_lines(["SKIPPED *crash is untested*"])
 
 
 def test_rounds_are_played_by_name_and_prove_nothing_unless_they_complete(pytester: pytest.Pytester) -> None:
