@@ -13,6 +13,10 @@ from faults.errors import UserError, error_at_line
 
 REFUSED_KEY = "raft-bench/refused"
 NEMESIS = ("nemesis", ":nemesis")
+NO_RW_REGISTER = (
+    "cannot check Elle's rw-register histories: the bench checks only transactions that append to lists; "
+    "use Elle, or record a list-append history"
+)
 Numbered = Iterable[tuple[int, Any]]
 Value = TypeVar("Value")
 _SEPARATORS = re.compile(r"[\s,]*")
@@ -128,9 +132,16 @@ def _as_event(line: int, fields: Any, convert: Callable[[Any], Any]) -> JepsenEv
         return None
     try:
         event: JepsenEvent[Any] = msgspec.convert(fields, JepsenEvent)
+        if event.f in (None, "txn") and _writes_register(plain(event.value)):
+            raise error_at_line(line, NO_RW_REGISTER)
         return msgspec.structs.replace(event, value=convert(event.value), key=from_json(event.key))
     except (msgspec.ValidationError, RecursionError) as error:
         raise error_at_line(line, f"not an operation: {error}") from None
+
+
+def _writes_register(steps: Any) -> bool:
+    """Return whether a transaction has a step `[:w key value]`."""
+    return isinstance(steps, list) and any(isinstance(step, list) and step[:1] == ["w"] for step in steps)
 
 
 def pairs(events: Iterable[JepsenEvent[Any]]) -> Iterator[tuple[JepsenEvent[Any], JepsenEvent[Any]]]:

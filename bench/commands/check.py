@@ -6,6 +6,7 @@ import os
 import sys
 import time
 from collections.abc import Callable, Iterable
+from dataclasses import replace
 from pathlib import Path
 from typing import TypeVar
 
@@ -13,8 +14,10 @@ import click
 
 from bench import PROGRAM
 from bench.checkers.calls import describe_call
+from bench.checkers.edn import parse_edn
+from bench.checkers.jepsen import NO_RW_REGISTER
 from bench.checkers.linearizability import Budget, LinearizabilityResult, check_linearizable
-from bench.checkers.models import ILLEGAL, READS, Call, Model, as_model
+from bench.checkers.models import ILLEGAL, READS, Call, Model, as_model, format_value, register
 from bench.checkers.sets_and_counters import check_in_one_pass
 from bench.commands.options import DEFAULT_NAME, GoDuration, name_option, refuse, runs_path, system_option
 from bench.commands.output import VERDICT_COLOURS, console, describe_split_brain, print_lines
@@ -57,6 +60,7 @@ def _default_run(name: str) -> str:
 @click.argument("run", metavar="[RUN|FILE]", required=False)
 @system_option
 @click.option("--model", help=f"The model for a FILE: {MODEL_NAMES} or FILE.py::NAME. The default is kv.")
+@click.option("--initial", metavar="VALUE", help="The first value of each register, in EDN. The default is nil.")
 @click.option("--isolation", metavar="LEVEL", help=f"The level for {LIST_APPEND}: {', '.join(transactions.LEVELS)}.")
 @click.option("--for", "limit_ms", type=GoDuration(), default="1m", show_default=True, help="Time limit for a FILE.")
 @click.option("--to", type=click.Choice(list(history_formats.WRITERS)), help="Only print the history in this format.")
@@ -65,6 +69,7 @@ def check_command(
     run: str | None,
     system: SystemSpec | None,
     model: str | None,
+    initial: str | None,
     isolation: str | None,
     limit_ms: int,
     to: str | None,
@@ -82,6 +87,10 @@ def check_command(
     else:
         refuse(f"selects a running cluster, and conflicts with {run}; use one of them", "--name")
     is_file = os.path.exists(run) and not Path(run).is_dir()  # noqa: PTH110  Path.exists raises for a long name.
+    if model == "rw-register":
+        raise UserError(NO_RW_REGISTER)
+    if model != register.name:
+        refuse("is for --model register; pass that too, or leave it out", "--initial")
     if (model == LIST_APPEND) != (isolation is not None):
         levels = ", ".join(transactions.LEVELS)
         raise UserError(f"--model {LIST_APPEND} and --isolation need each other; pass both, with one of {levels}")
@@ -98,7 +107,8 @@ def check_command(
     if is_file and isolation is not None:
         verdict = _check_transactions(run, isolation)
     elif is_file:
-        verdict = _check_history(run, _find_model(model or "kv"), limit_ms / 1000)
+        chosen = _find_model(model or "kv") if initial is None else _register_with(initial)
+        verdict = _check_history(run, chosen, limit_ms / 1000)
     elif model is not None:
         raise UserError(f"--model is for a file with a history, and {run} is not a file")
     else:
@@ -163,13 +173,25 @@ def _check_history(file: str, model: Model, seconds: float) -> Verdict:
         result = LinearizabilityResult(Verdict.ERROR, f"{result.reason}: {advice}")
     found = result.counterexample
     details = found.lines(describe_call) if found else dict.fromkeys(map(describe_call, result.involved))
-    return _print_result(result.verdict, result.reason, details)
+    reason = result.reason
+    is_register = model.step is register.step or (model is MODELS["kv"] and all(map(register.supports, calls)))
+    if found and is_register and _precedes_writes(found.call, calls):
+        initial = format_value(model.initial) if model.step is register.step else "nil"
+        reason += f"; no write had completed before it, and the model begins with {initial}"
+        reason += "; for another first value, pass --model register --initial VALUE"
+    return _print_result(result.verdict, reason, details)
+
+
+def _precedes_writes(call: Call, calls: Iterable[Call]) -> bool:
+    """Return whether the call began before any write of its register was acknowledged."""
+    earlier = (other for other in calls if other.key == call.key and other.known and other.completed_s < call.invoked_s)
+    return all(map(register.read_only, earlier))
 
 
 def _observes_state(call: Call, model: Model) -> bool:
     """Return whether the call returned a part of the state or, like an acquire, succeeds only in some states."""
     is_read = call.function in READS or (model.read_only(call) and call.response is not False)
-    if is_read or model in MODELS.values():
+    if is_read or any(model.step is built_in.step for built_in in MODELS.values()):
         return is_read
     if call.response not in (None, call.value):
         return True
@@ -224,6 +246,14 @@ def _parse_file(file: str, parse: Callable[[str], T]) -> T:
         raise UserError(f"{file}: {error}") from error
     finally:
         gc.enable()
+
+
+def _register_with(initial: str) -> Model:
+    try:
+        ((_, value),) = parse_edn([(1, initial)])
+    except (UserError, ValueError):
+        raise UserError(f"--initial {initial!r} is not one value in EDN; pass one such as 0 or '\"text\"'") from None
+    return replace(register, initial=value)
 
 
 def _find_model(argument: str) -> Model:

@@ -153,3 +153,54 @@ def test_a_strong_level_forbids_a_stale_snapshot(level: str, elements: str, verd
     events = call("txn", "[[:append :x 1]]") + call("txn", "[[:r :x nil]]", f"[[:r :x {elements}]]")
     for history in events, f"; A comment.\n[{events}]":
         assert check(history, f"list-append --isolation {level}").startswith(verdict)
+
+
+@pytest.mark.parametrize(
+    ("history", "initial", "expected"),
+    [
+        (call("read", result=0), "0", "VALID"),
+        (call("read", result='"a"'), """'"a"'""", "VALID"),
+        (call("read", result="[1 true]"), "[1,true]", "VALID"),
+        (call("read", "[1 nil]", "[1 0]") + call("read", "[2 nil]", "[2 0]"), "0", "VALID"),
+        (call("read"), "0", "INVALID"),
+        (call("write", 1) + call("read", result=0), "0", "INVALID"),
+        (call("cas", "[0 1]"), "0", "UNKNOWN"),
+    ],
+)
+def test_a_register_begins_with_its_initial_value(history: str, initial: str, expected: str) -> None:
+    assert check(history, f"register --initial {initial}").startswith(expected)
+
+
+@pytest.mark.parametrize("initial", ["''", "'1 2'", "["])
+def test_the_initial_value_must_be_one_value(initial: str) -> None:
+    assert "is not one value" in check(call("read"), f"register --initial {initial}")
+
+
+def test_only_a_register_takes_an_initial_value() -> None:
+    assert "is for --model register" in check(call("read"), "set --initial 0")
+
+
+@pytest.mark.parametrize("model", ["register", "kv"])
+@pytest.mark.parametrize(
+    ("history", "is_named"),
+    [
+        (call("read", result=0) + call("write", 1), True),
+        (call("cas", "[0 1]"), True),
+        (call("write", 1, end="info", process=1) + call("read", result=0), True),
+        (call("write", "[1 5]") + call("read", "[2 nil]", "[2 0]"), True),
+        (call("write", 1) + call("read", result=0), False),
+    ],
+)
+def test_a_failure_before_the_first_write_names_the_option(model: str, history: str, is_named: bool) -> None:
+    result = check(history, model)
+    assert result.startswith("INVALID")
+    assert ("--initial" in result) == is_named
+
+
+@pytest.mark.parametrize("model", ["kv", "set", "list-append --isolation serializable", "rw-register"])
+@pytest.mark.parametrize(
+    "history",
+    [call("txn", "[[:r 1 nil]]") + call("txn", "[[:r 1 nil] [:w 2 1]]"), '{"type": "ok", "value": [["w", "x", 1]]}'],
+)
+def test_transactions_on_registers_are_refused_by_name(model: str, history: str) -> None:
+    assert "Elle's rw-register" in check(history, model)
