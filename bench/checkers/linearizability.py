@@ -198,13 +198,14 @@ class _Check:
 
     def result(self) -> LinearizabilityResult:
         parts = self._parts.values()
-        verdict = Verdict.UNKNOWN
         counterexample = None
         try:
             counterexample = self._search()
         except ModelFailedError as error:
+            verdict = Verdict.ERROR
             reason = str(error)
         except _OverBudgetError as error:
+            verdict = Verdict.UNKNOWN
             reason = f"{error}, with {len(self._undecided)} of {len(parts)} parts undecided"
         else:
             if counterexample is not None:

@@ -3,7 +3,7 @@
     GET /          the page, without cluster data; its scripts and styles are in /static and /report
     GET /poll      the status, with the events after the number `after`
     GET /picture   the timeline of the last minute, as SVG
-    GET /violation the first violation so far, or null
+    GET /violation the first violation or ERROR so far, or null
 
 All but the page require the control API's token.
 """

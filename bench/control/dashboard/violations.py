@@ -33,12 +33,12 @@ class RunningChecks:
         self._violation: Finding | None = None
 
     def violation(self) -> Finding | None:
-        """Return the first violation so far, if any, or else an UNKNOWN finding if the run cannot be checked."""
+        """Return the first violation or ERROR so far, if any, or else UNKNOWN if the run cannot be checked."""
         size = store.read(self._folder).evidence_bytes
         if size > MAX_BYTES:
             return self._violation or self._not_checked("the run has become too long")
         if size <= MAX_IN_PROCESS_BYTES:
-            self._violation = _first_violation(self._folder, self._system)
+            self._violation = _first_failure(self._folder, self._system)
             return self._violation
         try:
             self._violation = self._check_in_new_process()
@@ -60,12 +60,14 @@ class RunningChecks:
         return Finding("page", Verdict.UNKNOWN, f"this page cannot check the run: {why}; use: {command}")
 
 
-def _first_violation(folder: Path, system: str) -> Finding | None:
+def _first_failure(folder: Path, system: str) -> Finding | None:
     workload = default_workload(SystemSpec.parse(system).definition)
     result = recheck(store.read(folder), workload.all_checks)
-    return first_violation(result.findings.all)
+    # The outcome of a kept test is an ERROR only because its run has not ended yet.
+    errors = (finding for finding in result.findings.offline if finding.verdict is Verdict.ERROR)
+    return first_violation(result.findings.all) or next(errors, None)
 
 
 if __name__ == "__main__":
-    violation = _first_violation(Path(sys.argv[1]), sys.argv[2])
+    violation = _first_failure(Path(sys.argv[1]), sys.argv[2])
     sys.stdout.buffer.write(b"\n" + msgspec.json.encode(violation))  # A client file may have printed something.

@@ -38,7 +38,7 @@ def test_junit_counts_each_verdict(tmp_path: Path) -> None:
     write_junit(tmp_path / "junit.xml", *(JunitCase(verdict, verdict) for verdict in Verdict))
     (suite,) = ET.parse(tmp_path / "junit.xml").getroot()
     counted = {name: suite.get(name) for name in ("tests", "failures", "errors", "skipped")}
-    assert counted == {"tests": "7", "failures": "4", "errors": "1", "skipped": "1"}
+    assert counted == {"tests": "8", "failures": "4", "errors": "2", "skipped": "1"}
 
 
 def test_junit_escapes_characters_invalid_in_xml(tmp_path: Path) -> None:

@@ -216,7 +216,7 @@ def test_check_uses_partial_evidence_of_aborted_run(runs: Path) -> None:
     with start_up_run(runs):
         pass
     result = bench("check", "last")
-    assert (result.exit_code, "ERROR outcome: the run did not end" in result.output) == (2, True)
+    assert (result.exit_code, "ERROR   outcome: the run did not end" in result.output) == (2, True)
     assert "UNKNOWN traces_follow_raft: " in result.output
 
 

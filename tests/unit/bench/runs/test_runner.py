@@ -257,7 +257,7 @@ def test_client_timeout_follows_settings(tmp_path: Path) -> None:
     assert result.findings[0].verdict is Verdict.VALID, result.findings[0].reason
 
 
-def test_waiting_in_vain_for_a_fault_to_hit_is_unknown(tmp_path: Path) -> None:
+def test_waiting_in_vain_for_a_fault_to_hit_is_an_error(tmp_path: Path) -> None:
     def play(cluster: Cluster) -> None:
         leader = cluster.wait_for_leader()
         first, second = (node for node in cluster.nodes if node != leader)
@@ -265,7 +265,7 @@ def test_waiting_in_vain_for_a_fault_to_hit_is_unknown(tmp_path: Path) -> None:
             cluster.wait_until_faults_hit(timeout_s=1)
 
     result = run(play, tmp_path)
-    assert result.verdict is Verdict.UNKNOWN
+    assert result.verdict is Verdict.ERROR
     assert "a message hits a faulty link" in result.decisive.reason
 
 

@@ -158,7 +158,7 @@ def test_check_that_raises_base_exception_is_an_error(tmp_path: Path) -> None:
 
     run = run_test(lambda cluster: cluster.wait_for_leader(), tmp_path, world="simulated", checks=[cancelled])
     assert run.verdict is Verdict.ERROR
-    assert "ERROR cancelled: the check failed:" in explain(run.stored)
+    assert "ERROR   cancelled: the check failed:" in explain(run.stored)
 
 
 @pytest.mark.parametrize(

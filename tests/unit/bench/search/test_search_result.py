@@ -82,7 +82,7 @@ def test_interrupted_search_resumes(tmp_path: Path, options: str) -> None:
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL])
 def test_killed_search_resumes(tmp_path: Path, number: int) -> None:
     def done() -> int:
-        return sum(count(read(file).done) for file in tmp_path.rglob("search.json"))
+        return sum(count(read(file).done) for file in tmp_path.glob("searches/*/search.json"))
 
     command = f"{EXPLORE} --seeds 100000"
     environment = {**os.environ, "BENCH_RUNS": str(tmp_path)}

@@ -331,11 +331,13 @@ def test_majority_is_not_checked_without_a_configuration() -> None:
     assert check([*configured, *leads("n3", 3)]).verdict is Verdict.INVALID
 
 
-@pytest.mark.parametrize(
-    "lines", [[], STARTED, BOOTSTRAPPED, ELECTED[1:]], ids=["none", "starts", "no leader", "torn off"]
-)
-def test_trace_without_leader_or_start_is_unknown(lines: list[Line]) -> None:
+@pytest.mark.parametrize("lines", [[], STARTED, BOOTSTRAPPED], ids=["none", "starts", "no leader"])
+def test_trace_without_leader_is_unknown(lines: list[Line]) -> None:
     assert check(lines).verdict is Verdict.UNKNOWN
+
+
+def test_trace_without_start_is_an_error() -> None:
+    assert check(ELECTED[1:]).verdict is Verdict.ERROR
 
 
 def test_wiped_node_may_restart_from_scratch() -> None:

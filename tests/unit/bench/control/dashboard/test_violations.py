@@ -8,6 +8,7 @@ import pytest
 
 from bench.control.dashboard import violations
 from bench.control.dashboard.violations import RunningChecks
+from bench.core.timeline import BenchFailed
 from bench.core.verdict import Verdict
 from bench.runs import case_file
 from bench.runs.runner import run_case
@@ -26,6 +27,13 @@ def test_a_new_process_finds_the_same_violation_which_stays(tmp_path: Path, monk
     assert checks.violation() == violation
     monkeypatch.setattr(violations, "MAX_BYTES", 0)
     assert checks.violation() == violation
+
+
+def test_the_page_shows_an_error(tmp_path: Path) -> None:
+    run = run_test(lambda cluster: cluster.timeline.record(BenchFailed(0, "a proxy died")), tmp_path, world="simulated")
+    finding = RunningChecks(run.folder, run.stored.manifest.plan.system).violation()
+    assert finding is not None
+    assert finding.verdict is Verdict.ERROR
 
 
 def test_the_page_says_when_a_run_is_too_long_to_check(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

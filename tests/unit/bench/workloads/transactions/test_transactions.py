@@ -249,7 +249,7 @@ def test_check_reads_edn_and_json(tmp_path: Path, text: str) -> None:
     ("text", "error"),
     [
         (EDN[:-3], "line 5: [ is not closed"),
-        (EDN.replace(":r :x []", ":w :x 1"), "line 4: not an operation"),
+        (EDN.replace(":r :x []", ":add :x 1"), "line 4: not an operation"),
         (EDN.replace(":r :x []", ":r :x 1"), "line 4: not an operation"),
         (EDN.replace(":r :x []", ":r :z []"), "line 4: the steps differ from those invoked in line 1"),
         (EDN.replace(":ok, :process 1", ":ok, :process 2"), "line 5: process 2 has no call to complete"),
