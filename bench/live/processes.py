@@ -34,7 +34,7 @@ from faults.kinds import Crash, Pause, Shutdown
 from faults.kinds.base import Trigger
 from faults.kinds.mechanisms import Launch, Processes, RunningProgram
 from faults.nodes import DOWN, NodeState
-from faults.processes.managed import STOP_DEADLINE_S, pause_all, pause_all_but_helpers
+from faults.processes.managed import pause_all, pause_all_but_helpers
 
 T = TypeVar("T")
 OnCrash = Literal["raise", "restart", "ignore"]
@@ -287,8 +287,8 @@ class LiveProcesses(Processes):
     def settle(self, nodes: Iterable[str]) -> None:
         for node in filter(self._nodes.__contains__, nodes):
             incarnation = self[node].incarnation
-            if incarnation and self[node].state == "running" and incarnation.process.is_exiting:
-                incarnation.process.wait(STOP_DEADLINE_S)
+            if incarnation and self[node].state == "running":
+                incarnation.process.wait_while_exiting()
             with self.faults.lock:
                 self._adopt_signal(node)
 

@@ -36,7 +36,7 @@ from faults import stalls
 from faults.host import host
 from faults.processes import keeper, proc
 from faults.processes.private_api import replace
-from faults.processes.senders import Senders
+from faults.processes.senders import SHELL_OFFSET, Senders
 from faults.processes.signals import TERMINATION_SIGNALS, postponed
 from faults.syscalls import seccomp
 from faults.syscalls.interceptor import SyscallInterceptor
@@ -58,6 +58,10 @@ RESUME_EVERY_S = 1.0
 """A breakpoint can stop a program on its way out, so a graceful stop resumes it repeatedly."""
 HELPER_AGE_S = 2.0
 """A younger descendant counts as just forked. `kill -9 PID` would leave it running."""
+WRAPPER_EXIT_S = 2.0
+"""The time in which a wrapper exits after its child, if it does."""
+TREE_AGE_S = 0.5
+"""The time for which polls reuse a list of descendants, which costs a read for each thread."""
 DEFAULT_OPEN_FILES = 1024
 """The usual soft limit on open files. Not higher, because some programs scan all possible descriptors at startup."""
 EXIT_CANNOT_EXECUTE = 126
@@ -155,6 +159,10 @@ class ManagedProcess:
         self.is_halted = False
         """Whether the bench has sent SIGSTOP, and has not resumed the program since."""
         self._senders = Senders()
+        self._lost_s: dict[int, float] = {}
+        """When each descendant to which this process has sent a signal was first seen dead."""
+        self._tree: list[int] = []
+        self._tree_due_s = 0.0
         self._exit_code: int | None = None
         self._exit = select.poll()
         """Ready once the keeper has exited. Asking `multiprocessing` each time costs ten times as much."""
@@ -187,6 +195,8 @@ class ManagedProcess:
     @property
     def paused(self) -> bool:
         """Whether the program is stopped: by `pause`, by a signal from elsewhere, or by the user's debugger."""
+        if self._is_paused_by_user:
+            return self.alive and self._has_stopped_process()
         state = host.state(self.pid) if self.alive else None
         # A program that was paused during an fsync first finishes that call, and runs in the kernel to do so.
         on_its_way = (proc.DISK_SLEEP, proc.RUNNABLE, proc.STOPPED_BY_TRACER)
@@ -195,19 +205,45 @@ class ManagedProcess:
     @property
     def is_exiting(self) -> bool:
         """Whether the program has begun to exit, or this process has sent it a signal to that end."""
-        return host.is_exiting(self.pid) or self._sent_from_here() is not None
+        return host.is_exiting(self.pid) or self._senders.sent_from_here(self._keeper.pid) is not None
 
-    def _sent_from_here(self) -> signal.Signals | None:
-        return self._senders.sent_from_here((self.pid, self._keeper.pid))
+    def wait_while_exiting(self) -> None:
+        """Wait until the program has exited or has survived its signal, for at most `STOP_DEADLINE_S`."""
+        deadline_s = stalls.awake_s() + STOP_DEADLINE_S
+        while self.alive and self.is_exiting and stalls.awake_s() < deadline_s:
+            self.follow_signal()
+            self.wait(keeper.KILL_POLL_S)
+
+    def follow_signal(self) -> None:
+        """Kill a shell that outlives a child which this process has ended with a signal. Call this periodically.
+
+        After ``a & b & wait``, nothing would start that child again. Any other parent handles the loss by itself.
+        """
+        sent = self._senders.sent_from_here(self._keeper.pid)
+        if sent is None or is_alive(sent.pid) or not self.alive or not is_alive(self.pid):
+            return
+        lost_s = self._lost_s.setdefault(sent.pid, stalls.awake_s())
+        if stalls.awake_s() < lost_s + WRAPPER_EXIT_S:
+            return
+        if sent.is_under_shell:
+            keeper.send_signal([self.pid], signal.SIGKILL)
+        else:
+            self._senders.disregard(sent)
 
     def ending_signal(self, output: str) -> signal.Signals | None:
         """Return the signal from outside that has ended the program, or None unless there is evidence of one."""
         code = self.exit_code
         assert code is not None
-        sent = self._sent_from_here()
-        if sent and (code == -sent or (code >= 0 and sent is not signal.SIGKILL)):
-            return sent
-        return self._senders.infer(code, output, self._own_signals())
+        if sent := self._senders.sent_from_here(self._keeper.pid):
+            has_died_of_it = code in (-sent.number, SHELL_OFFSET + sent.number)
+            has_handled_it = code >= 0 and sent.number is not signal.SIGKILL
+            has_followed_child = sent.pid != self.pid and code >= 0 and code - SHELL_OFFSET not in set(signal.Signals)
+            if has_died_of_it or has_handled_it or has_followed_child:
+                return sent.number
+        return self._senders.infer(code, output, self._own_signals(), self._signals_to_descendants())
+
+    def _signals_to_descendants(self) -> Collection[int]:
+        return self.interceptor.signals_to_descendants if self.interceptor else ()
 
     def _own_signals(self) -> Collection[int]:
         """Return the signals that the program may have sent itself.
@@ -217,21 +253,29 @@ class ManagedProcess:
         return self.interceptor.own_signals if self.interceptor else {signal.SIGTERM}
 
     def pausing_signal(self) -> signal.Signals | None:
-        """Return SIGSTOP or SIGCONT if the program's state differs from the one in which the bench has left it."""
+        """Return SIGSTOP or SIGCONT if some process's state differs from the one in which the bench has left it."""
+        if self._is_paused_by_user:
+            has_resumed = not self._has_stopped_process() and not self.is_exiting
+            return signal.SIGCONT if has_resumed else None
+        pids = self._recent_pids()
         if self._is_paused:
-            # A thread that finishes an fsync runs in the kernel, while the others have stopped.
-            states = set(map(proc.state, host.threads(self.pid))) or {host.state(self.pid)}
-            return signal.SIGCONT if proc.SLEEPING in states and states.isdisjoint(proc.HALTED) else None
-        if self._is_at_breakpoint():
+            return signal.SIGCONT if any(map(_has_resumed, pids)) else None
+        if any(map(_is_at_breakpoint, pids)):
             return signal.SIGSTOP
-        may_be_own = self.is_halted or signal.SIGSTOP in self._own_signals()
-        return signal.SIGSTOP if not may_be_own and host.state(self.pid) == proc.STOPPED else None
+        if self.is_halted or signal.SIGSTOP in self._own_signals():
+            return None
+        if signal.SIGSTOP in self._signals_to_descendants():
+            pids = [self.pid]
+        return signal.SIGSTOP if proc.STOPPED in map(host.state, pids) else None
 
-    def _is_at_breakpoint(self) -> bool:
-        """Return whether a debugger holds all threads. A tracer of system calls stops each only for a moment."""
-        if host.state(self.pid) != proc.STOPPED_BY_TRACER:
-            return False
-        return set(map(proc.state, host.threads(self.pid))) == {proc.STOPPED_BY_TRACER}
+    def _has_stopped_process(self) -> bool:
+        return any(host.state(pid) in (proc.STOPPED, proc.STOPPED_BY_TRACER) for pid in self._recent_pids())
+
+    def _recent_pids(self) -> list[int]:
+        if time.monotonic() >= self._tree_due_s:
+            self._tree = self.pids()
+            self._tree_due_s = time.monotonic() + TREE_AGE_S
+        return self._tree
 
     def pids(self) -> list[int]:
         """Return the program and all its descendants, parents first."""
@@ -354,6 +398,19 @@ def _hang_up(control: socket.socket) -> None:
 
 def is_alive(pid: int) -> bool:
     return host.state(pid) not in proc.DEAD
+
+
+def _has_resumed(pid: int) -> bool:
+    # A thread that finishes an fsync runs in the kernel, while the others have stopped.
+    states = set(map(proc.state, host.threads(pid))) or {host.state(pid)}
+    return proc.SLEEPING in states and states.isdisjoint(proc.HALTED)
+
+
+def _is_at_breakpoint(pid: int) -> bool:
+    """Return whether a debugger holds all threads. A tracer of system calls stops each only for a moment."""
+    if host.state(pid) != proc.STOPPED_BY_TRACER:
+        return False
+    return set(map(proc.state, host.threads(pid))) == {proc.STOPPED_BY_TRACER}
 
 
 def _is_halted(pid: int) -> bool:

@@ -4,12 +4,16 @@ The kernel does not report the sender to a parent. But the interceptor sees the 
 audit hook sees those of this process, and the kernel counts the victims of its OOM killer.
 """
 
+import contextlib
 import re
 import signal
 import sys
 from collections.abc import Collection
 from functools import cache
-from typing import Any
+from pathlib import Path
+from typing import Any, NamedTuple
+
+import psutil
 
 from faults.processes import proc
 from faults.unpatched import time
@@ -23,35 +27,59 @@ REPORTS = {
     signal.SIGINT: re.compile(rf"{RECEIVED}(?:.*\bSIGINT\b|(?=.*\bsignal\b).*\binterrupt\b)|^KeyboardInterrupt$"),
 }
 """The lines by which programs report a signal that they have handled, such as "Received SIGTERM"."""
-_sent: dict[int, tuple[float, signal.Signals]] = {}
-"""The time and number of the last of the `ENDING_SIGNALS` that this process has sent to each process or group."""
+KILLED = re.compile(r"(?m)(?:^|\d )Killed\b")
+"""The line by which a shell reports that its child got SIGKILL."""
+SHELLS = re.compile(r"(ba|da|k|z)?sh|busybox")
+
+
+class SentSignal(NamedTuple):
+    at_s: float
+    number: signal.Signals
+    pid: int
+    is_under_shell: bool
+    """Whether the parent of the receiver was a shell."""
+
+
+_sent: dict[int, SentSignal] = {}
+"""By pid, the last of the `ENDING_SIGNALS` that this process has sent to that process or to a descendant."""
 
 
 class Senders:
-    """The observer of one process's signals, from the creation of this object on."""
+    """The observer of the signals to one program and its descendants, from the creation of this object on."""
 
     def __init__(self) -> None:
         _audit_kills()
         self._since_s = time.monotonic()
         self._oom_kills = proc.oom_kills()
 
-    def sent_from_here(self, pids: Collection[int]) -> signal.Signals | None:
-        """Return the last of the `ENDING_SIGNALS` that this process, such as a test, has sent to one of `pids`."""
-        sent = [_sent[pid] for pid in pids if pid in _sent]
-        at_s, number = max(sent, default=(0.0, None))
-        return number if at_s >= self._since_s else None
+    def sent_from_here(self, root: int) -> SentSignal | None:
+        """Return the last of the `ENDING_SIGNALS` that this process, such as a test, has sent to a process tree."""
+        sent = _sent.get(root)
+        return sent if sent and sent.at_s > self._since_s else None
 
-    def infer(self, exit_code: int, output: str, own_signals: Collection[int]) -> signal.Signals | None:
-        """Return the signal that only another program can have sent, by the process's exit status and its output."""
-        if exit_code == -signal.SIGKILL:
+    def disregard(self, sent: SentSignal) -> None:
+        """Keep a signal that the program has survived from explaining a later exit."""
+        self._since_s = sent.at_s
+
+    def infer(
+        self, exit_code: int, output: str, own_signals: Collection[int], to_descendants: Collection[int]
+    ) -> signal.Signals | None:
+        """Return the signal that only another program can have sent, by the process's exit status and its output.
+
+        The last two arguments are the program's own signals, as `SyscallInterceptor` has seen them.
+        """
+        relayed = exit_code - SHELL_OFFSET
+        if relayed in to_descendants:
+            return None
+        if exit_code == -signal.SIGKILL or (relayed == signal.SIGKILL and KILLED.search(output)):
             may_be_own = signal.SIGKILL in own_signals or proc.oom_kills() != self._oom_kills
             return None if may_be_own else signal.SIGKILL
         for number, report in REPORTS.items():
-            has_died_of_it = exit_code == -number
+            has_died_of_it = number in (-exit_code, relayed)
             is_reported = report.search(output) is not None
             if has_died_of_it and is_reported:  # Many handlers clean up, and then raise their signal again.
                 return number
-            has_handled_it = exit_code == SHELL_OFFSET + number or (is_reported and exit_code >= 0)
+            has_handled_it = is_reported and exit_code >= 0
             if (has_died_of_it or has_handled_it) and number not in own_signals:
                 return number
         return None
@@ -62,6 +90,17 @@ def _audit_kills() -> None:
     def note(event: str, arguments: tuple[Any, ...]) -> None:
         if event in ("os.kill", "os.killpg") and arguments[1] in ENDING_SIGNALS:
             target, number = arguments
-            _sent[abs(target)] = (time.monotonic(), signal.Signals(number))
+            _note_signal(abs(target), signal.Signals(number))
 
     sys.addaudithook(note)
+
+
+def _note_signal(pid: int, number: signal.Signals) -> None:
+    ancestors = []
+    parent_program = ""
+    with contextlib.suppress(psutil.Error):  # The receiver may be gone, or another user's.
+        ancestors = psutil.Process(pid).parents()
+        parent_program = Path(ancestors[0].exe()).name if ancestors else ""
+    sent = SentSignal(time.monotonic(), number, pid, is_under_shell=bool(SHELLS.fullmatch(parent_program)))
+    for root in (pid, *(ancestor.pid for ancestor in ancestors)):
+        _sent[root] = sent

@@ -57,6 +57,7 @@ from faults.network.sockets import (
     parse_sockaddr,
     protocol_of,
 )
+from faults.processes import proc, supervisor
 from faults.processes.keeper import descendants
 from faults.syscalls import seccomp
 from faults.syscalls.breakpoints import Breakpoint, FileWatcher
@@ -132,6 +133,8 @@ class SyscallInterceptor:
         """The destinations of connections and datagrams, after redirection. Another thread may remove them."""
         self.own_signals: set[int] = set()
         """The `seccomp.STOP_SIGNALS` that may have reached the program from its own processes, or from a breakpoint."""
+        self.signals_to_descendants: set[int] = set()
+        """Those that went to a descendant of their sender instead. Many servers stop their workers that way."""
         self._dial = dict(dial)
         relays = {dial[address] for address in self._datagram_filters if address in dial}
         self._datagram_dial = {address: link for address, link in dial.items() if link in relays}
@@ -213,9 +216,13 @@ class SyscallInterceptor:
             self._release_due(listener)
 
     def _note_signal(self, call: Syscall) -> None:
-        """Note a signal, unless it goes to a descendant of its sender. Many servers stop their workers that way."""
-        if call.name != "kill" or call.arguments[0] not in descendants(call.thread):
-            self.own_signals.add(call.arguments[seccomp.SIGNAL_CALLS[call.name]])
+        if os.fsencode(supervisor.__file__) in proc.read(f"{call.thread}/cmdline"):
+            return  # It only repeats the signal that has ended one of its programs.
+        number = call.arguments[seccomp.SIGNAL_CALLS[call.name]]
+        if call.name == "kill" and call.arguments[0] in descendants(call.thread):
+            self.signals_to_descendants.add(number)
+        else:
+            self.own_signals.add(number)
 
     def _next_release_ms(self) -> float | None:
         """Return the time until the next held or delayed call is due, or None if there is none."""
