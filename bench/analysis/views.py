@@ -40,7 +40,7 @@ def of_members(polled: ViewsPolled, members: Collection[str]) -> Iterator[Disagr
 
 
 def of_leader(polled: ViewsPolled, members: Collection[str]) -> Iterator[Disagreement]:
-    """Yield one disagreement unless all name the same leader, and that leader has responded."""
+    """Yield one disagreement unless all name and advertise the same leader, and that leader has responded."""
     if not polled.has_leader:
         return
     by_leader: dict[str, list[str]] = defaultdict(list)
@@ -57,7 +57,17 @@ def of_leader(polled: ViewsPolled, members: Collection[str]) -> Iterator[Disagre
         strays = tuple(node for leader in others for node in by_leader[leader])
         yield Disagreement(f"{sentence}, but {listed(clauses)}", strays)
     elif all(view.node != first for view in polled.views):
-        yield Disagreement(f"{sentence}, which does not respond", (first,))
+        concerned = [first] if first in members else by_leader[first]
+        yield Disagreement(f"{sentence}, which does not respond", tuple(concerned))
+    elif misdirecting := _misdirecting(polled, members, first):
+        clauses = [f"{node} directs clients to {target}" for node, target in misdirecting.items()]
+        yield Disagreement(f"{sentence}, but {listed(clauses)}", tuple(misdirecting))
+
+
+def _misdirecting(polled: ViewsPolled, members: Collection[str], leader: str) -> dict[str, str]:
+    """Return the nodes that advertise another leader, each with that one."""
+    non_members = {view.node for view in polled.views}.difference(members)
+    return {node: target for node, target in polled.advertised if target != leader and node not in non_members}
 
 
 def _names(nodes: Sequence[str], leader: str) -> str:

@@ -37,11 +37,13 @@ class ViewLog:
         backend = self._backend
         has_leader = backend.supports("leader")
         member_lists = backend.guarantees.get("member_lists", "all") if backend.supports("members") else "none"
-        queried = (status for status in statuses if status and status.name not in backend.without_clients)
+        responding = [status for status in statuses if status]
+        advertised = tuple((status.name, status.advertised_leader) for status in responding if status.advertised_leader)
+        queried = (status for status in responding if status.name not in backend.without_clients)
         views = tuple(view_of(status, has_leader=has_leader, member_lists=member_lists) for status in queried)
         with self._lock:
-            polled = ViewsPolled(backend.timeline.clock(), since_s, views, has_leader)
-            is_due = always or self._last is None or self._last.views != views
+            polled = ViewsPolled(backend.timeline.clock(), since_s, views, has_leader, advertised)
+            is_due = always or self._last is None or (self._last.views, self._last.advertised) != (views, advertised)
             if is_due and (has_leader or backend.supports("members")):
                 self._last = polled
                 backend.timeline.record(polled)

@@ -43,6 +43,10 @@ class NodeStatus:
     """The last index in the newest snapshot, taken or installed; 0 if there is none."""
     inferred: tuple[str, ...] = ()
     """The fields that the adapter filled in without a report from the node. They are never shown."""
+    unknown_leader: str = ""
+    """The address or ID that the node reports as its leader, if that belongs to no node. `leader` is then None."""
+    advertised_leader: str | None = None
+    """The node to which it directs clients, or else what it has reported. None without the action of that name."""
 
     def __post_init__(self) -> None:
         """Treat an empty role, and a missing or negative term, as unknown."""
@@ -72,7 +76,7 @@ class NodeStatus:
             return "responding, role unknown"
         text = f"{self.role}{in_term(self.term)}"
         if self.role != "Leader" and "leader" not in self.inferred:
-            text += f", led by {self.leader or 'nobody'}"
+            text += f", led by {self.leader or self.unknown_leader or 'nobody'}"
         if self.last_index:
             text += f", has committed {self.commit_index} and applied {self.applied_index} of {self.last_index}"
         return text
@@ -170,8 +174,9 @@ def divergence(statuses: Iterable[NodeStatus | None]) -> str:
     if leader is None:
         return "there is no leader after all faults were healed"
     for status in responding:
-        if status.name in leader.members and status.leader not in (None, leader.name):
-            return f"{leader.name} leads, but {status.name} names {status.leader} as the leader"
+        named = status.leader or status.unknown_leader
+        if status.name in leader.members and named not in ("", leader.name):
+            return f"{leader.name} leads, but {status.name} names {named} as the leader"
     _, *behind = lagging({status.name: status for status in responding})
     if behind:
         return f"{listed(behind)} did not catch up with leader {leader.name}"
@@ -198,7 +203,7 @@ def view_of(status: NodeStatus, *, has_leader: bool, member_lists: str) -> View:
     counts = member_lists == "all" or (member_lists == "leader" and status.role == "Leader")
     has_members = counts and "addresses" not in status.inferred
     names_leader = has_leader and "leader" not in status.inferred
-    leader = status.leader or ""
+    leader = status.leader or status.unknown_leader
     return View(status.name, tuple(sorted(status.members)) if has_members else None, leader if names_leader else None)
 
 

@@ -369,6 +369,8 @@ class ViewsPolled(Record, frozen=True):
     views: tuple[View, ...]
     has_leader: bool = False
     """Whether the system reports a leader."""
+    advertised: tuple[tuple[str, str], ...] = ()
+    """Each node that directs clients to a leader, with that leader. A node without clients has only this, no view."""
 
 
 class LinksUsed(Record, frozen=True):

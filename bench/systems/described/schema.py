@@ -62,7 +62,7 @@ GUARANTEES = {
 PLACEHOLDER = "TODO: "
 """The beginning of a value that `init` leaves to the user. The rest says what to write."""
 ACTIONS = (
-    *("init", "started", "ready", "leader", "members", "status"),
+    *("init", "started", "ready", "leader", "advertised_leader", "members", "status"),
     *("join", "leave", "transfer", "snapshot", "stop", "stacks"),
 )
 Word = Annotated[str, msgspec.Meta(pattern=r"^[A-Za-z]\w*\Z")]
@@ -210,7 +210,7 @@ class Role(_Table, frozen=True, kw_only=True):
     count: int
     """The number of nodes with this role."""
     clients: bool = True
-    """Whether clients connect to these nodes. If not, `started` is the only action that runs on them."""
+    """Whether clients connect to these nodes. If not, only `started` and `advertised_leader` run on them."""
     after: str | tuple[str, ...] = ()
     """A role above this one, or a list of them, whose nodes must have started before these nodes start."""
     command: CommandLine = ""
@@ -313,6 +313,9 @@ class Description(_Table, frozen=True, kw_only=True):
     must succeed on every member before the first fault. By default, the sign is an open port for clients."""
     leader: LeaderAction | None = None
     """Returns the leader according to one node, within one second. Most scenarios and many rounds need it."""
+    advertised_leader: NodeAction | None = None
+    """Returns the leader to which a node directs clients, as a Redis Sentinel does. The bench checks that it converges
+    with `leader`. It runs on the nodes of all roles, and a function returns `None` on those that direct no clients."""
     members: NodeAction | None = None
     """Returns any text or list that has the names or addresses of the members according to one node. The bench checks
     that these lists converge. `join` and `leave` need it."""

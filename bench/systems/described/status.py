@@ -23,6 +23,8 @@ MAY_BE_OMITTED = ("learners", "snapshot_index")
 """The fields whose absence from a response is no sign of a wrong JSON path."""
 NUMBERS = ("term", "last_index", "commit_index", "applied_index", "snapshot_index")
 """The fields of `NodeStatus` that are integers."""
+ADDRESS_OR_ID = re.compile(r"(?=.*[1-9])\w[\w.:/@-]{0,79}")
+"""One word with a digit other than 0. That excludes the usual reports of no leader: 0, -1, null, or an error."""
 
 
 class StatusReader:
@@ -75,11 +77,25 @@ class StatusReader:
             name=node,
             role=_role(reported, node, leader),
             leader=leader,
+            unknown_leader="" if leader else _address_or_id(reported.get("leader")),
+            advertised_leader=self._advertised_leader(running),
             addresses={name: str(self._peers[name].peer) for name in members},
             learners=tuple(sorted(set(self.nodes_in(reported.get("learners"))))),
             inferred=self._inferred_fields(reported, node),
             **numbers,
         )
+
+    def _advertised_leader(self, running: DescribedNode) -> str | None:
+        action = self._actions.get("advertised_leader")
+        if action is None:
+            return None
+        try:
+            result = running.perform(action)
+        except CallError as error:  # The node's own role still counts: a primary accepts writes without its Sentinel.
+            return f"no node ({error})"
+        if result is None:
+            return None
+        return next(self.nodes_in(result), _as_text(result)[:100] or "no node")
 
     def _inferred_fields(self, reported: Mapping[str, Any], node: str) -> tuple[str, ...]:
         is_inferred = {
@@ -135,9 +151,9 @@ class StatusReader:
 
     def nodes_in(self, result: object) -> Iterator[str]:
         """Yield the nodes whose ID, name, own host or own port number occurs in the result of a query."""
-        text = result.decode(errors="replace") if isinstance(result, bytes) else str(result)
+        text = _as_text(result)
         known = self._names_by_address_part() | {name: name for name in self._peers} | self._names_by_id
-        words = (text.strip(), *re.findall(r"[\w.-]+", text))
+        words = (text, *re.findall(r"[\w.-]+", text))
         return (known[word] for word in words if word in known)
 
     def _names_by_address_part(self) -> dict[str, str]:
@@ -150,6 +166,16 @@ class StatusReader:
             for public in (peer.proxy, *peer.proxies.values()):
                 owners[str(public.port)].add(peer.name)
         return {part: names.pop() for part, names in owners.items() if len(names) == 1 and part != LOCALHOST}
+
+
+def _as_text(result: object) -> str:
+    text = result.decode(errors="replace") if isinstance(result, bytes) else str(result)
+    return text.strip()
+
+
+def _address_or_id(result: object) -> str:
+    text = _as_text(result).strip('"')
+    return text if ADDRESS_OR_ID.fullmatch(text) else ""
 
 
 def _role(reported: Mapping[str, Any], node: str, leader: str | None) -> str:

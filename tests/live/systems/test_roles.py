@@ -2,12 +2,16 @@
 
 from __future__ import annotations
 
+from functools import partial
 from pathlib import Path
 
 import pytest
 
+from bench.analysis import views
 from bench.cluster import Cluster
 from bench.core.verdict import Verdict
+from bench.ending.convergence import differing_views
+from bench.live.backend import LiveCluster
 from bench.report.terminal import explain
 from bench.systems.spec import SystemSpec
 from faults.errors import UserError
@@ -40,9 +44,9 @@ def leader(db): return "n1" if db["role"] == "server" else 1 / 0
 """
 
 
-def describe(folder: Path, text: str = ROLES) -> str:
+def describe(folder: Path, text: str = ROLES, client: str = CLIENT) -> str:
     (folder / "system.toml").write_text(text)
-    (folder / "client.py").write_text(CLIENT)
+    (folder / "client.py").write_text(client)
     return str(folder)
 
 
@@ -57,6 +61,43 @@ def test_each_role_runs_its_own_command_and_only_servers_get_clients(tmp_path: P
     assert run.verdict is Verdict.VALID, explain(run.stored)
     assert {operation.node for operation in run.stored.evidence().history} == {"n1", "n2"}
     assert (run.folder / "nodes/n2/peers").read_text() == "server n3/127.0.0.1 n1\nn2 server\nserver\nwitness"
+
+
+REPORTS_FROM_FILES = """
+from pathlib import Path
+def reported(db, name, default):
+    file = Path(db["folder"], name)
+    return eval(file.read_text()) if file.exists() else default
+def leader(db): return reported(db, "leader", "n1")
+def advertised_leader(db): return reported(db, "advertised_leader", "n1" if db["role"] == "witness" else None)
+"""
+WRONG_REPORTS = [
+    ("n3", "advertised_leader", "'n2'", "but n3 directs clients to n2"),
+    ("n3", "advertised_leader", "open('missing')", "but n3 directs clients to no node (client.py:"),
+    ("n1", "advertised_leader", "'127.0.0.1:9'", "but n1 directs clients to 127.0.0.1:9"),
+    ("n2", "leader", "'127.0.0.1:9'", "n2 names 127.0.0.1:9"),
+    ("n2", "leader", "0", "n2 names none"),
+]
+
+
+@pytest.mark.usefixtures("toxiproxy")
+def test_a_wrong_leader_in_any_role_splits_the_views_and_is_shown_as_reported(tmp_path: Path) -> None:
+    def play(cluster: Cluster) -> None:
+        assert isinstance(cluster, LiveCluster)
+        draft = tmp_path / "draft"
+        for node, action, result, disagreement in WRONG_REPORTS:
+            file = cluster.backend.processes.plans[node].folder / action
+            draft.write_text(result)
+            draft.rename(file)  # A poll must not see an empty file.
+            cluster.wait_until(partial(is_shown, cluster, disagreement), disagreement)
+            assert cluster.leads("n1")
+            file.unlink()
+
+    def is_shown(cluster: Cluster, disagreement: str) -> bool:
+        return disagreement in views.summary(differing_views(cluster.backend))
+
+    run = run_test(play, tmp_path / "runs", system=describe(tmp_path, client=CLIENT + REPORTS_FROM_FILES))
+    assert run.verdict is Verdict.VALID, explain(run.stored)
 
 
 def test_a_size_that_contradicts_the_roles_is_refused_with_their_line(tmp_path: Path) -> None:

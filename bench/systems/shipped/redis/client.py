@@ -53,6 +53,13 @@ def leader(db: Redis) -> object:
     return info["master_port"] if info["master_link_status"] == "up" else None
 
 
+def advertised_leader(db: Redis, fields: dict[str, str]) -> str:
+    """Return the master according to the node's Sentinel."""
+    with Redis.from_url(f"redis://{fields['sentinel']}", socket_timeout=1) as sentinel:
+        master = sentinel.sentinel_master("bench")
+    return f"{master['ip']}:{master['port']}"
+
+
 def members(db: Redis, fields: dict[str, str]) -> list[object]:
     """Return this node, and the port of each Sentinel that its own has discovered."""
     with Redis.from_url(f"redis://{fields['sentinel']}", socket_timeout=1) as sentinel:

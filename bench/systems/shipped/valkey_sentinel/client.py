@@ -42,6 +42,14 @@ def leader(db: Valkey) -> object:
     return info["master_port"] if info["master_link_status"] == "up" else None
 
 
+def advertised_leader(db: Valkey, fields: dict[str, str]) -> str | None:
+    """Return the primary according to a Sentinel."""
+    if fields["role"] != "sentinel":
+        return None
+    primary = db.sentinel_master("bench")
+    return f"{primary['ip']}:{primary['port']}"
+
+
 def is_promoted(db: Valkey) -> bool:
     try:
         return leader(db) is True
