@@ -5,6 +5,7 @@ member.
 """
 
 import math
+from collections import Counter
 from collections.abc import Collection, Iterable, Sequence
 from enum import StrEnum
 
@@ -18,6 +19,7 @@ from bench.core.timeline import (
     FileDamaged,
     HeldBack,
     Record,
+    ShardsFound,
     Started,
     Status,
     UnrecordedRequest,
@@ -70,6 +72,21 @@ class Roster(dict[str, Standing]):
         """The members to which clients connect. Only they report a view, and only they must be listed."""
         without_clients = {start.node for start in select(self._timeline, Started) if not start.has_clients}
         return [node for node in self.members if node not in without_clients]
+
+    @property
+    def held_back(self) -> list[str]:
+        return [node for node, standing in self.items() if standing is Standing.HELD_BACK]
+
+    def lacks_majority(self) -> bool:
+        """Return whether the nodes that the bench holds back may leave some role or some shard without a majority."""
+        if len(self.held_back) > 1 and any(select(self._timeline, ShardsFound)):
+            return True  # They may hold the same shard.
+        roles = {start.node: start.role for start in select(self._timeline, Started)}
+        learners = self.leader.learners if self.leader else ()
+        voters = [node for node in (*self.members, *self.held_back) if node not in learners]
+        sizes = Counter(roles.get(node) for node in voters)
+        missing = Counter(roles.get(node) for node in voters if node in self.held_back)
+        return any(2 * count >= sizes[role] for role, count in missing.items())
 
     def was_asked_to_leave(self, node: str, at_s: float) -> bool:
         """Return whether a request may have removed the node by this time, and none had certainly added it again."""

@@ -368,7 +368,7 @@ class Cluster:
         """Kill those of `nodes` that are up, and then `start` all of them.
 
         `wipe` deletes their data in between; for `older` and `without`, see `DiskLoss`. Raises ValueError for a missing
-        copy or unknown files.
+        copy or unknown files, and UserError if wiped nodes must be added again, as in etcd, but no majority remains.
         """
         if [wipe, older, bool(without)].count(True) > 1:
             raise ValueError("wipe, older and without are mutually exclusive; choose one")

@@ -6,7 +6,9 @@ from functools import partial
 from bench.backend.protocol import UP_DEADLINE_S, Backend
 from bench.core.errors import DidNotStartError, WaitTimeoutError
 from bench.core.timeline import FileDamaged, Remark, select
+from faults.errors import UserError
 from faults.links import Link
+from faults.phrases import listed
 
 MINORITY_UP_S = 10.0
 """The wait for a restarted node that cannot reach a majority. Some systems open their client port only with one."""
@@ -16,7 +18,14 @@ def await_restarted(backend: Backend, nodes: Sequence[str]) -> None:
     """Wait until those of the nodes respond that no fault keeps down. Raises WaitTimeoutError and DidNotStartError.
 
     A node that has a damaged file or cannot reach a majority may stay silent, which the timeline then records.
+    Raises UserError if nodes have to be added again, and no majority remains to add them.
     """
+    roster = backend.roster()
+    if set(nodes).intersection(roster.held_back) and roster.lacks_majority():
+        raise UserError(
+            f"cannot start {listed(roster.held_back)}: in this system, a majority must add a wiped node again, and none"
+            " remains; wipe only a minority at a time, or restart without wipe to start all nodes during a fault"
+        )
     started = [node for node in nodes if node in backend.nodes and backend.processes.faults.states[node].may_start]
     damaged = {damage.node for damage in select(backend.timeline, FileDamaged)}
     for node in sorted(damaged.intersection(started)):

@@ -560,6 +560,8 @@ class StallOutcome(StrEnum):
     RESTART_DID_NOT_HELP = auto()
     TIME_LIMIT = auto()
     """The run reached its time limit before the ending had tried every step."""
+    NO_MAJORITY = auto()
+    """The bench itself has left too many nodes down, so it took no step."""
     DATA_IS_LOST = auto()
     """The nodes served, but the final reads waited for a write that was lost."""
 

@@ -16,7 +16,7 @@ from bench.checkers.liveness import liveness_deadline_s, recovery_deadline_s
 from bench.core.errors import WaitTimeoutError
 from bench.core.operations import Join, Request
 from bench.core.status import UNKNOWN_ROLE, divergence, lagging
-from bench.core.timeline import BareMajority, EndingBegan, Stall
+from bench.core.timeline import BareMajority, EndingBegan, HeldBack, Stall, select
 from bench.core.workload import NextRead, OpGenerator, Rate, Workload, until_done
 from bench.ending.convergence import Convergence, differing_views, has_converged, running_statuses
 from bench.ending.obligations import (
@@ -243,6 +243,11 @@ class Attempt:
 
     def _check_enough_members_run(self) -> None:
         """Raise StallError if too many nodes stay down for a wait to help."""
+        roster = self._backend.roster()
+        if roster.lacks_majority():
+            last = {record.node: record for record in select(self._backend.timeline, HeldBack)}
+            reasons = "; ".join(f"{node} {last[node].phrase}" for node in roster.held_back)
+            raise self._stall(f"too few nodes remain to test the recovery: {reasons}", roster.held_back)
         down = self._down()
         if 2 * len(down) >= len(self._backend.nodes):
             raise self._stall(f"{listed(down)} exited again after a restart", down)

@@ -147,6 +147,9 @@ class Ending:
     def _escalate(self, mode: EndingMode, first_stall: Stall) -> StallOutcome:
         """Try one step after the other against a stall, until one helps."""
         backend = self._backend
+        if backend.roster().lacks_majority():
+            self._last_attempt.read_what_is_served()
+            return StallOutcome.NO_MAJORITY
         backend.stacks.dump(Occasion.OUTAGE)
         if damaged := sorted(filter(self._processes.is_running, backend.roster().damaged)):
             self._last_attempt.read_what_is_served()

@@ -497,7 +497,9 @@ def obligations_are_met(evidence: Evidence) -> list[Finding]:
     refused = [row for row in rows if row.state is State.REFUSED]
     untried = [row for row in rows if row.state is State.NOT_TRIED]
     untested = [row for row in rows if row.state is State.NOT_TESTED]
-    if ended.stall and (refused or untried):
+    if ended.stall and ended.outcome is timeline.StallOutcome.NO_MAJORITY:
+        finding = Finding(CHECK, Verdict.UNKNOWN, f"{ended.stall.reason}; stop fewer nodes")
+    elif ended.stall and (refused or untried):
         if service_recovers(evidence).verdict is Verdict.OUTAGE:  # That finding has the row, and the outage's length.
             return list(_not_tested(untested))
         reason = f"{summarize(refused or untried)}; even if that is by design, it has left members unchecked"

@@ -102,9 +102,11 @@ class Membership:
         return node not in self.waiting
 
     def _add_wiped(self, node: str) -> None:
-        """Add the node through the leader. After a timeout it stays down, and the timeline says so."""
+        """Add the node through the leader. Without a majority in time it stays down, and the timeline says so."""
         self._wiped.discard(node)
         backend = self._backend
+        if backend.roster().lacks_majority():
+            return
         client = next(backend.client_numbers)
 
         def has_joined() -> bool:

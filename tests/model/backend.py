@@ -16,7 +16,7 @@ from bench.core.case import Plan
 from bench.core.errors import WaitTimeoutError
 from bench.core.operations import Operation, Outcome, Request, Response
 from bench.core.status import DEFAULT_KEY, UNKNOWN_ROLE, NodeStatus, to_record
-from bench.core.timeline import BenchStalled, Exited, Killed, Ready, ShutDown, Started
+from bench.core.timeline import BenchStalled, Exited, HeldBack, Killed, Ready, ShutDown, Started
 from bench.core.workload import ClientState, Rate
 from bench.live.external_clients import ExternalClients
 from bench.live.log import ErrorScanner
@@ -233,7 +233,11 @@ class _Processes(Processes):
             self.start(node)
 
     def start(self, node: str) -> None:
-        if not self.exists(node) and self.faults.states[node].may_start:
+        if self.exists(node) or not self.faults.states[node].may_start:
+            return
+        if self.starts[node] and not self._backend.supports("restart"):
+            self._backend.timeline.record(HeldBack(self._backend.now_s, node, "the system cannot restart a node"))
+        else:
             self._nodes[node].is_up = True
             self.starts[node] += 1
             self._backend.timeline.record(Started(self._backend.now_s, node))

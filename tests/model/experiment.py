@@ -183,6 +183,8 @@ def _write_description(design: Design, folder: Path) -> Path:
         served_by = "all" if design.shape in (Shape.FORWARDING, Shape.LEADERLESS) else "leader"
         lines.append(f'served_by = "{served_by}"')
     lines += [line for name, line in OTHER_FIELDS.items() if name in design.fields]
+    if not design.can_restart:
+        lines.append('unsupported = ["restart"]')
     file = folder / "model.toml"
     file.write_text("\n".join(lines))
     return file

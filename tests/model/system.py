@@ -61,6 +61,7 @@ class Design(NamedTuple):
     """Whether a node lists the peers that it reaches, as with gossip, and not a fixed configuration."""
     hangs: bool = False
     """Whether a request waits for a majority, and is not refused."""
+    can_restart: bool = True
 
     @property
     def reports_live_members(self) -> bool:

@@ -165,3 +165,14 @@ def test_etcd_survives_random_faults_and_nothing_leaks(tmp_path: Path, toxiproxy
         return all(now <= earlier for now, earlier in zip(count_resources(), before, strict=True))
 
     wait_until(has_given_all_back, "the idle threads of client calls have ended, and nothing is left")
+
+
+@pytest.mark.usefixtures("toxiproxy")
+def test_a_restart_of_a_wiped_majority_is_refused_and_is_no_outage(tmp_path: Path) -> None:
+    def play(cluster: Cluster) -> None:
+        with pytest.raises(UserError, match="wipe only a minority"):
+            cluster.restart(cluster.nodes, wipe=True)
+
+    run = run_test(play, tmp_path, system=SYSTEM)
+
+    assert run.verdict is Verdict.UNKNOWN, explain(run.stored)

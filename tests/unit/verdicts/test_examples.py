@@ -76,3 +76,15 @@ def test_the_bench_does_not_write_to_an_old_primary_that_has_returned(run: RunEx
     result = run(Experiment(Design(Shape.ASYNCHRONOUS, fields=LEADER), KILL_LEADER, sends_requests=False))
 
     assert result.verdict is Verdict.VALID, str(result)
+
+
+@pytest.mark.parametrize("shape", [Shape.LEADER, Shape.FORWARDING, Shape.NO_DATA])
+@pytest.mark.parametrize(("killed", "verdict"), [(["n1"], Verdict.VALID), (["n1", "n2"], Verdict.UNKNOWN)])
+def test_nodes_that_the_bench_leaves_down_are_no_outage(
+    run: RunExperiment, shape: Shape, killed: list[str], verdict: Verdict
+) -> None:
+    kills = tuple(Step(FaultKind.KILL, node, heals=False) for node in killed)
+
+    result = run(Experiment(Design(shape, fields=VIEWS, can_restart=False), kills))
+
+    assert result.verdict is verdict, str(result)
