@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import json
+from collections.abc import Callable, Collection
 from pathlib import Path
+from typing import NamedTuple
 
 import pytest
 from click.testing import CliRunner
@@ -43,14 +45,104 @@ def require(system: str) -> None:
         pytest.skip(str(error))
 
 
-@pytest.mark.parametrize("system", long_except(IN_CI, [RELEASES.get(name, name) for name in SHIPPED]))
+def leader_or_first(cluster: Cluster) -> str:
+    return cluster.wait_for_leader() if cluster.supports("leader") else cluster.nodes[0]
+
+
+def await_successor(cluster: Cluster, old: str) -> None:
+    if cluster.supports("leader"):
+        cluster.wait_for_leader(among=cluster.others(old))
+
+
+def idle_kill(cluster: Cluster) -> None:
+    """Only the bench writes, so even a system with asynchronous replicas must lose nothing."""
+    old = cluster.kill(leader_or_first(cluster))
+    await_successor(cluster, old)
+
+
+def kill(cluster: Cluster) -> None:
+    with cluster.run_clients():
+        cluster.wait_for_writes(10)
+        idle_kill(cluster)
+        cluster.wait_for_writes(10)
+
+
+def partition(cluster: Cluster) -> None:
+    with cluster.run_clients():
+        cluster.wait_for_writes(10)
+        old = leader_or_first(cluster)
+        with cluster.network.isolated(old):
+            await_successor(cluster, old)
+            # The first clients stay with the old leader for as long as it serves them.
+            with cluster.run_clients(nodes=cluster.others(old)):
+                cluster.wait_for_writes(10, on=cluster.others(old))
+
+
+class Expectation(NamedTuple):
+    """The right verdicts for each of the three scenarios, and the reason for any but VALID."""
+
+    idle_kill: Collection[Verdict] = (Verdict.VALID,)
+    kill: Collection[Verdict] = (Verdict.VALID,)
+    partition: Collection[Verdict] = (Verdict.VALID,)
+    reason: str = ""
+
+
+ALL_VALID = Expectation()
+ASYNCHRONOUS = Expectation(
+    kill=(Verdict.VALID, Verdict.INVALID),
+    partition=(Verdict.INVALID,),
+    reason="a primary acknowledges a write before a replica has it: for an instant, or for as long as it is cut off",
+)
+EXPECTATIONS = {
+    "consul": ALL_VALID,
+    "dqlite": ALL_VALID,
+    "etcd": ALL_VALID,
+    "galera": ALL_VALID,
+    "kafka": ALL_VALID,
+    "konsul-go": ALL_VALID,
+    "mongodb": ALL_VALID,
+    "nats": ALL_VALID,
+    "nomad": ALL_VALID,
+    "patroni": ASYNCHRONOUS,
+    "patroni_etcd": ASYNCHRONOUS,
+    "pysyncobj": ALL_VALID,
+    "rabbitmq": ALL_VALID,
+    "redis": ASYNCHRONOUS,
+    "redis_cluster": ASYNCHRONOUS,
+    "valkey_cluster": ASYNCHRONOUS,
+    "valkey_sentinel": ASYNCHRONOUS,
+    "vault": ALL_VALID,
+    "zookeeper": ALL_VALID,
+}
+
+
+def test_every_shipped_system_has_expected_verdicts() -> None:
+    assert set(EXPECTATIONS) == set(SHIPPED)
+
+
+def test_every_expected_verdict_but_valid_has_a_reason() -> None:
+    assert not [name for name, row in EXPECTATIONS.items() if row != ALL_VALID and not row.reason]
+
+
+@pytest.mark.long
 @pytest.mark.timeout(900)  # A release may have to be built.
+@pytest.mark.parametrize("scenario", [idle_kill, kill, partition])
+@pytest.mark.parametrize("name", EXPECTATIONS)
+def test_a_shipped_system_gets_its_expected_verdict(
+    name: str, scenario: Callable[[Cluster], None], tmp_path: Path
+) -> None:
+    system = RELEASES.get(name, name)
+    require(system)
+    run = run_test(scenario, tmp_path, system=system)
+    assert run.verdict in getattr(EXPECTATIONS[name], scenario.__name__), explain(run.stored)
+    hidden = {finding.verdict for finding in run.findings} - {run.verdict, Verdict.VALID, Verdict.SKIPPED}
+    assert not hidden, explain(run.stored)
+
+
+@pytest.mark.parametrize("system", IN_CI)
 def test_a_shipped_system_serves_clients(system: str, tmp_path: Path) -> None:
     require(system)
-    if SystemSpec.parse(system).definition.why_unsupported("leader"):
-        run = run_round("power_loss", tmp_path, system=system)
-    else:
-        run = run_test(test_basics.test_three_nodes, tmp_path, system=system)
+    run = run_test(test_basics.test_three_nodes, tmp_path, system=system)
     assert run.verdict is Verdict.VALID, explain(run.stored)
 
 
