@@ -44,8 +44,10 @@ class StatusReader:
         self._running = running
         self._names_by_id: dict[str, str] = {}
         """Node names by the ID that each node reports for itself."""
-        self._leader_since_s: dict[DescribedNode, float] = {}
-        """For each node that reports itself leader, the time at which it began to."""
+        self._claimants: set[DescribedNode] = set()
+        """The nodes that have reported themselves leader at their last query."""
+        self._leader_since_s: dict[str, float] = {}
+        """When each node began to report that. A restart or a pause must not make an old primary the newest leader."""
         self.wrong_paths: dict[str, tuple[str, str]] = {}
         """The action and the problem, for each node whose last response lacked the key of a plain JSON path."""
 
@@ -65,7 +67,7 @@ class StatusReader:
             running.last_query = str(error)
             is_client_error = isinstance(error, CallError) and error.response.is_client_error
             running.status_error = str(error) if is_client_error else ""
-            self._leader_since_s.pop(running, None)
+            self._claimants.discard(running)
             return None
         running.status_error = ""
         if reported.get("own_id") is not None:
@@ -137,17 +139,17 @@ class StatusReader:
         else:
             named = next(self.nodes_in(reported), None)
         if named == node:
-            self._leader_since_s.setdefault(self._running[node], time.monotonic())
+            self._leader_since_s.setdefault(node, time.monotonic())
+            self._claimants.add(self._running[node])
         else:
-            self._leader_since_s.pop(self._running[node], None)
+            self._leader_since_s.pop(node, None)
+            self._claimants.discard(self._running[node])
         return self._newest_leader() if reported is False else named
 
     def _newest_leader(self) -> str | None:
-        since_s = self._leader_since_s.copy()  # Other threads change it.
-        alive = [running for running in since_s if running.process.alive]
-        if not alive:
-            return None
-        return max(alive, key=lambda running: since_s[running]).name
+        claimants = self._claimants.copy()  # Other threads change it.
+        alive = [running.name for running in claimants if running.process.alive]
+        return max(alive, key=lambda node: self._leader_since_s.get(node, 0.0), default=None)
 
     def nodes_in(self, result: object) -> Iterator[str]:
         """Yield the nodes whose ID, name, own host or own port number occurs in the result of a query."""

@@ -100,6 +100,24 @@ def test_a_wrong_leader_in_any_role_splits_the_views_and_is_shown_as_reported(tm
     assert run.verdict is Verdict.VALID, explain(run.stored)
 
 
+@pytest.mark.usefixtures("toxiproxy")
+def test_a_role_without_clients_does_not_count_as_following_an_old_primary_that_returns(tmp_path: Path) -> None:
+    def play(cluster: Cluster) -> None:
+        assert isinstance(cluster, LiveCluster)
+        promotion = cluster.backend.processes.plans["n2"].folder / "promoted"
+        cluster.kill("n1")
+        promotion.touch()
+        cluster.wait_for_leader(other_than="n1")
+        cluster.start("n1")
+        leader = cluster.wait_for_leader()
+        promotion.unlink()
+        assert leader == "n2"
+
+    client = 'import os\ndef leader(db): return db["node"] == "n1" or os.path.exists(db["folder"] + "/promoted")'
+    run = run_test(play, tmp_path / "runs", system=describe(tmp_path, client=CLIENT + client))
+    assert run.verdict is Verdict.VALID, explain(run.stored)
+
+
 def test_a_size_that_contradicts_the_roles_is_refused_with_their_line(tmp_path: Path) -> None:
     with pytest.raises(UserError, match=r"system\.toml:5: the roles have 3 nodes, not 5"):
         SystemSpec.parse(describe(tmp_path)).definition.check_size(5)
