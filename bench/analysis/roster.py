@@ -1,34 +1,37 @@
 """The roster: the nodes that are members, and must therefore return to service. A pure function of the evidence.
 
-Only a request or an action of the bench takes a node off the roster. A node that the system has evicted remains a
-member.
+Only a request or an action of the bench takes a node off the roster. Another client's request must be decoded and
+acknowledged. A node that the system has evicted remains a member.
 """
 
 import math
 from collections import Counter
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from enum import StrEnum
 
 from msgspec.structs import replace
 
 from bench.core.evidence import Evidence
-from bench.core.operations import NO_RESPONSE, Access, Join, Leave, Operation, Outcome, removals
+from bench.core.operations import NO_RESPONSE, Access, Join, Leave, Operation, Outcome, Response, removals
 from bench.core.timeline import (
     Evicted,
     FaultBegan,
     FileDamaged,
     HeldBack,
     Record,
+    RequestEffect,
     ShardsFound,
     Started,
     Status,
     UnrecordedRequest,
+    UnrecordedResponse,
     select,
 )
 from faults.kinds import DiskLoss, MessageFaults
 
-OPERATOR_EFFECT_S = 15.0
-"""The time in which an operator's request shows its effect. A graceful stop or an election can come in between."""
+REMOVAL_SHOWS_S = 15.0
+"""The time in which a leader's status shows an acknowledged removal. An election can come in between."""
+OTHER_CLIENT = -1
 
 
 class Standing(StrEnum):
@@ -48,13 +51,12 @@ class Roster(dict[str, Standing]):
     def __init__(self, timeline: Sequence[Record], requests: Iterable[Operation], spares: Collection[str]) -> None:
         self._timeline = timeline
         self._requests = [op for op in requests if op.request.access is Access.ADMIN]
+        self._requests += _changes_by_other_clients(timeline)
         self._spares = spares
         self.leader = _last_leader(timeline)
         """The newest status of a leader. Its members settle each request of unknown outcome."""
         self.listed = {*self.leader.voters, *self.leader.learners} if self.leader else set()
         self.damaged = _damaged(timeline)
-        self.unrecorded_removals = _unrecorded_removals(timeline)
-        """The evictions that the request of another client may have caused."""
         last_starts = {record.node: record for record in timeline if isinstance(record, Started | HeldBack)}
         for node, start in sorted(last_starts.items()):
             self[node] = self._standing(node, is_held_back=isinstance(start, HeldBack))
@@ -93,6 +95,10 @@ class Roster(dict[str, Standing]):
         periods = removals(self._requests)
         return any(other == node and since_s <= at_s < until_s for other, since_s, until_s in periods)
 
+    def awaits_removal(self, at_s: float) -> bool:
+        """Return whether another client has just removed a member, and no status has shown yet which one."""
+        return any(not node and at_s <= done_s + REMOVAL_SHOWS_S for node, _, done_s in _other_removals(self._timeline))
+
     def was_removed(self, node: str, at_s: float) -> bool:
         """Return whether the evidence of the whole run confirms that the node was not a member at this time."""
         if self.get(node) is Standing.SPARE:
@@ -119,9 +125,6 @@ class Roster(dict[str, Standing]):
         if math.isfinite(left_s) and not may_be_back:
             return Standing.REMOVED
         if node not in self.listed:
-            evictions = [record for record in select(self._timeline, Evicted) if record.node == node]
-            if evictions and evictions[-1] in self.unrecorded_removals:
-                return Standing.REMOVED
             # A request without a response can take effect at any time, even after a later join.
             joined_s = max((join.invoked_s for join in joins if join.ok), default=-math.inf)
             if any(not leave.ok or leave.completed_s > joined_s for leave in leaves):
@@ -141,15 +144,41 @@ class Roster(dict[str, Standing]):
         return [op for op in changes if op.outcome is not Outcome.FAILED]
 
 
-def operator_requests(timeline: Iterable[Record], at_s: float) -> list[UnrecordedRequest]:
-    """Return the requests of other clients that may have stopped or removed a node at this time. A write has not."""
-    requests = (request for request in select(timeline, UnrecordedRequest) if not request.is_understood)
-    return [request for request in requests if at_s - OPERATOR_EFFECT_S <= request.at_s <= at_s]
+def _changes_by_other_clients(timeline: Sequence[Record]) -> Iterator[Operation]:
+    """Yield a leave for each node that another client has removed, and a join if a leader has then listed it again."""
+    for node, sent_s, done_s in _other_removals(timeline):
+        yield Operation(OTHER_CLIENT, node, Leave(node), Response(Outcome.OK), sent_s, done_s)
+        was_unlisted = False
+        for status in select(timeline, Status):
+            if status.role != "Leader" or status.at_s < sent_s or not status.voters:
+                continue
+            if node not in (*status.voters, *status.learners):
+                was_unlisted = True
+            elif was_unlisted:
+                yield Operation(OTHER_CLIENT, node, Join(node), Response(Outcome.OK), status.at_s, status.at_s)
+                break
 
 
-def _unrecorded_removals(timeline: Sequence[Record]) -> list[Evicted]:
-    evictions = (record for record in select(timeline, Evicted) if not record.is_back)
-    return [eviction for eviction in evictions if operator_requests(timeline, eviction.at_s)]
+def _other_removals(timeline: Sequence[Record]) -> Iterator[tuple[str, float, float]]:
+    """Yield the node of each acknowledged removal by another client, with the times of the request and its response.
+
+    A request with an ID in place of a name stands for the one node that leaves the leader's members next, or for "".
+    """
+    requests = [each for each in select(timeline, UnrecordedRequest) if each.effect is RequestEffect.REMOVE_MEMBER]
+    if not requests:
+        return
+    acknowledged_s = {each.number: each.at_s for each in select(timeline, UnrecordedResponse) if not each.is_refusal}
+    evictions = [record for record in select(timeline, Evicted) if not record.is_back]
+    for request in requests:
+        done_s = acknowledged_s.get(request.number)
+        if done_s is None:
+            continue
+        node = request.member
+        following = [record for record in evictions if request.at_s <= record.at_s <= done_s + REMOVAL_SHOWS_S]
+        if not node and following:
+            node = following[0].node
+            evictions.remove(following[0])
+        yield node, request.at_s, done_s
 
 
 def _last_leader(timeline: Sequence[Record]) -> Status | None:

@@ -23,8 +23,10 @@ from bench.analysis.views import have_ignored_partition
 from bench.checkers.availability import MAX_RETRY_DELAY_S, gaps_of
 from bench.checkers.followers import leaders_between
 from bench.checkers.majorities import ROUND_TRIPS, Majority, majorities, small_latencies
-from bench.checkers.notes import RecentFault, causes_since_s, is_announced, recent_faults, with_suggestion
+from bench.checkers.notes import RecentFault, causes_since_s, recent_faults, with_suggestion
+from bench.checkers.symptoms import Outage
 from bench.checkers.traces.leaderships import Leadership, leaderships
+from bench.checkers.waivers import waive
 from bench.core.capabilities import NOT_LIVE
 from bench.core.case import Settings
 from bench.core.evidence import Evidence
@@ -82,20 +84,8 @@ OUTAGES_OF_STALLS: dict[StallOutcome | None, tuple[str, str]] = {
     StallOutcome.RESTART_DID_NOT_HELP: ("never", "{stuck} after {seconds} s and a restart of all nodes"),
 }
 """The kind of outage and its phrase, for each outcome of a stall that is an outage."""
+WITHOUT_SOME_NODES = ("never", "{recovered} only without some nodes")
 SPLIT_VIEWS = Situation("split views")
-
-
-class Outage(NamedTuple):
-    finding: Finding
-    lasted_s: float
-    """Infinite if it did not end by itself."""
-    given_up_s: float = 0.0
-    """The time at which the ending finished, if the outage outlasted a restart of all nodes."""
-
-    @property
-    def interval(self) -> tuple[float, float]:
-        """The start and the end of the deadline that the cluster missed."""
-        return self.finding.since_s or 0.0, self.finding.at_s or 0.0
 
 
 class _Attempt(NamedTuple):
@@ -110,7 +100,7 @@ class _Attempt(NamedTuple):
 def healthy_majority_is_available(evidence: Evidence) -> list[Finding]:
     """Check that a healthy majority has a leader, and serves some writes and fresh reads, within the deadline.
 
-    Return a finding for each kind of outage, or else one that passes. The first has the matches of `expected`.
+    Return a finding for each kind of outage, or else one that passes. The first lists the waivers.
     """
     deadline_s = liveness_deadline_s(evidence.settings)
     is_traced = any(record["event"] == "membership" for trace in evidence.traces.values() for record in trace)
@@ -121,7 +111,7 @@ def healthy_majority_is_available(evidence: Evidence) -> list[Finding]:
     if gaps := gaps_of(evidence):
         reason += f"; writes waited up to {gaps[0].lasted_s:.2f} s"
     if outages:
-        why_not = f"each outage is expected, or reported by {RECOVERY}"
+        why_not = f"each outage is waived, or reported by {RECOVERY}"
     elif suspected:
         why_not = f"requests failed for {deadline_s:g} s, but not every healthy node was tried"
     elif is_traced:
@@ -131,11 +121,11 @@ def healthy_majority_is_available(evidence: Evidence) -> list[Finding]:
     otherwise = passed(CHECK, examined_s > 0 and not suspected, reason, why_not)
     otherwise = replace(otherwise, details=_unchecked(evidence))
 
-    findings = [first_unexpected(alike, evidence, otherwise) for alike in _grouped(outages, evidence)]
-    expected = tuple(entry for finding in findings for entry in finding.expected)
-    violations = [replace(finding, expected=()) for finding in findings if finding.verdict.is_violation]
+    findings = [first_unwaived(alike, evidence, otherwise) for alike in _grouped(outages, evidence)]
+    waived = tuple(waiver for finding in findings for waiver in finding.waived)
+    violations = [replace(finding, waived=()) for finding in findings if finding.verdict.is_violation]
     first, *others = violations or [otherwise]
-    return [replace(first, expected=expected), *others]
+    return [replace(first, waived=waived), *others]
 
 
 def _examine(evidence: Evidence, *, is_traced: bool) -> tuple[list[Outage | None], float]:
@@ -206,13 +196,12 @@ def service_recovers(evidence: Evidence) -> Finding:
     """
     outages = []
     unproven = []
-    expected = []
     in_time_s = []
     for ended in evidence.records(EndingFinished):
         if ended.stall is None:
             in_time_s.append(awake_between(evidence.timeline, ended.since_s, ended.at_s))
         elif ended.outcome is StallOutcome.SERVED_WITHOUT_DAMAGED_NODES:
-            expected.append("a node with a damaged file that does not return to service")
+            outages.append(_outage_of_ending(ended, ended.stall, evidence))
         elif ended.outcome in OUTAGES_OF_STALLS and not _was_tried(ended, ended.stall, evidence):
             unproven.append(ended.stall)
         elif ended.outcome in OUTAGES_OF_STALLS:
@@ -224,7 +213,7 @@ def service_recovers(evidence: Evidence) -> Finding:
         reason = f"{stall.reason}, but the ending sent no request meanwhile, so that shows no outage"
         advice = "if the description has no workload, add one; otherwise, please report this bug"
         otherwise = Finding(RECOVERY, Verdict.ERROR, f"{reason}; {advice}", at_s=stall.at_s, details=stall.details)
-    return first_unexpected(outages, evidence, replace(otherwise, expected=tuple(expected)))
+    return first_unwaived(outages, evidence, otherwise)
 
 
 def _what_was_shown(evidence: Evidence) -> str:
@@ -257,7 +246,7 @@ def _was_tried(ended: EndingFinished, stall: Stall, evidence: Evidence) -> bool:
 
 
 def _outage_of_ending(ended: EndingFinished, stall: Stall, evidence: Evidence) -> Outage:
-    kind, phrase = OUTAGES_OF_STALLS[ended.outcome]
+    kind, phrase = OUTAGES_OF_STALLS.get(ended.outcome, WITHOUT_SOME_NODES)
     lasted_s = awake_between(evidence.timeline, ended.since_s, ended.at_s)
     if stall.is_about_views:
         phrase = phrase.format(recovered="the views agreed", stuck="the views still differed", seconds=round(lasted_s))
@@ -267,28 +256,27 @@ def _outage_of_ending(ended: EndingFinished, stall: Stall, evidence: Evidence) -
     finding = Finding(RECOVERY, Verdict.OUTAGE, f"{phrase}: {stall.reason}", stall.at_s, stall.details, rule=kind)
     finding = replace(finding, nodes=stall.nodes, since_s=ended.since_s, situation=situation)
     if kind == "late":
-        return Outage(finding, lasted_s)
+        return Outage(finding, lasted_s, outcome=ended.outcome)
     given_up_s = ended.at_s if ended.outcome is StallOutcome.RESTART_DID_NOT_HELP else 0.0
-    return Outage(finding, math.inf, given_up_s)
+    return Outage(finding, math.inf, given_up_s, ended.outcome)
 
 
-def first_unexpected(outages: Iterable[Outage], evidence: Evidence, otherwise: Finding) -> Finding:
-    """Return the first outage that the description does not expect, or `otherwise`, with the matches of the others."""
-    expected = list(otherwise.expected)
-    unexpected = []
+def first_unwaived(outages: Iterable[Outage], evidence: Evidence, otherwise: Finding) -> Finding:
+    """Return the first outage that no waiver covers, or `otherwise`, with the waivers of the others."""
+    waived = []
+    standing = []
     for outage in outages:
-        causes = _likely_causes(outage, evidence)
-        if entry := _matching_entry(outage, causes, evidence):
-            expected.append(str(entry))
+        if waiver := waive(outage, evidence):
+            waived.append(waiver)
         else:
-            unexpected.append(_explained(outage, causes, evidence))
-    first = unexpected[0] if unexpected else otherwise
-    starts_s = [finding.since_s or 0 for finding in unexpected]
+            standing.append(_explained(outage, evidence))
+    first = standing[0] if standing else otherwise
+    starts_s = [finding.since_s or 0 for finding in standing]
     later_s = sorted({round(since_s) for since_s in starts_s if since_s > (first.at_s or 0)})
     notes = first.notes
     if later_s:
         notes = (f"further outages began at {', '.join(map(str, later_s))} s", *notes)
-    return replace(first, notes=notes, expected=tuple(expected))
+    return replace(first, notes=notes, waived=tuple(waived))
 
 
 def _likely_causes(outage: Outage, evidence: Evidence) -> list[RecentFault]:
@@ -312,25 +300,10 @@ def _likely_causes(outage: Outage, evidence: Evidence) -> list[RecentFault]:
     return sorted((recent for recent in of_all_nodes if recent.fault.kind not in NOT_LIVE), key=unlikeliness)
 
 
-def _matching_entry(outage: Outage, causes: Sequence[RecentFault], evidence: Evidence) -> Expected | None:
-    """Return the first entry of the description's `expected` that covers the outage."""
-    kinds = [cause.fault.kind for cause in causes]
-    for entry in evidence.expected:
-        if entry.outage != "any" and outage.lasted_s > (entry.outage or 0):
-            continue
-        if entry.fault and entry.fault not in kinds:
-            continue
-        interval = outage.interval
-        if entry.until == "restart" and outage.given_up_s:  # The restart has voided the earlier lines.
-            interval = (outage.given_up_s, outage.given_up_s)
-        if is_announced(entry, evidence, outage.finding.nodes, *interval):
-            return entry
-    return None
-
-
-def _explained(outage: Outage, causes: Sequence[RecentFault], evidence: Evidence) -> Finding:
+def _explained(outage: Outage, evidence: Evidence) -> Finding:
     """Return the outage's finding with the nodes' responses, and with the entry that would declare it expected."""
     since_s, due_s = outage.interval
+    causes = _likely_causes(outage, evidence)
     details = (*outage.finding.details, *_responses(evidence, outage.finding.nodes, since_s, due_s))
     finding = replace(outage.finding, details=details)
     ended_s = since_s + outage.lasted_s

@@ -8,7 +8,8 @@ import itertools
 import math
 from collections.abc import Iterator, Sequence
 
-from bench.checkers.liveness import Outage, first_unexpected, recovery_deadline_s
+from bench.checkers.liveness import first_unwaived, recovery_deadline_s
+from bench.checkers.symptoms import Outage
 from bench.checkers.views import calm_periods
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Join, Leave, Operation, Transfer
@@ -36,7 +37,7 @@ def operator_requests_succeed(evidence: Evidence) -> list[Finding]:
         else:
             outages.append(_outage(tries, lasted_s))
     by_design = Finding(CHECK, Verdict.SKIPPED, "the requests failed by design")
-    return [first_unexpected(outages, evidence, by_design)] if outages else skipped[:1]
+    return [first_unwaived(outages, evidence, by_design)] if outages else skipped[:1]
 
 
 def _futile_tries(requests: Sequence[Operation], evidence: Evidence) -> Iterator[tuple[list[Operation], float]]:

@@ -20,12 +20,12 @@ from bench.analysis.roster import Roster
 from bench.checkers.liveness import (
     OUTAGES_OF_STALLS,
     SPLIT_VIEWS,
-    Outage,
-    first_unexpected,
+    first_unwaived,
     healed_s,
     liveness_deadline_s,
     recovery_deadline_s,
 )
+from bench.checkers.symptoms import Outage
 from bench.core.evidence import Evidence
 from bench.core.operations import Access
 from bench.core.timeline import EndingBegan, EndingFinished, Ready, ViewsPolled
@@ -46,7 +46,7 @@ def views_converge(evidence: Evidence) -> list[Finding]:
     outages = [
         outage for calm in calm_periods(evidence, ready.at_s, admin) for outage in _outages(evidence, ready, *calm)
     ]
-    finding = first_unexpected(outages, evidence, Finding(CHECK, Verdict.SKIPPED, "the views differed by design"))
+    finding = first_unwaived(outages, evidence, Finding(CHECK, Verdict.SKIPPED, "the views differed by design"))
     return [finding] if outages else _undecided(evidence)
 
 

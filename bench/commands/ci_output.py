@@ -26,7 +26,7 @@ JUNIT_ELEMENTS = {
 """The JUnit element for each verdict. A test case with no such element passed."""
 JUNIT_COUNTERS = {"tests": "testcase", "failures": "failure", "errors": "error", "skipped": "skipped"}
 """The attributes of a suite, each with the element that it counts."""
-FINDING_FIELDS = ("check", "verdict", "reason", "details", "notes", "expected", "detected_by")
+FINDING_FIELDS = ("check", "verdict", "reason", "details", "notes", "waived", "detected_by")
 """The fields of a finding that the JSON output has."""
 REPLACE_ERRNOS = (errno.EBUSY, errno.EACCES, errno.EPERM)
 """If an atomic replace fails with one of these, as on a bind mount, the file is written in place."""

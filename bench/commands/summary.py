@@ -140,7 +140,7 @@ def summary_as_json(search: Search, seconds: float) -> dict[str, object]:
         "rounds": [row._asdict() for row in round_rows(search)],
         "faults": faults,
         "violations": [_violation_as_json(search, kind) for kind in search.result.kinds],
-        "expected": dict(coverage.expected.most_common()),
+        "waived": dict(coverage.waived.most_common()),
         "not_tested": not_tested(search),
         "changes": [
             {"change": change.advice, "weight": change.weight, "tests": [gap.name for gap in change.gaps]}
@@ -184,7 +184,7 @@ def _describe_violation(search: Search, kind: str, rows: float) -> list[str]:
 
 
 def _with_occurrences(search: Search, kind: str, *, names_round: bool = True) -> Finding:
-    """Return the finding with a note on how often and where it showed. What was expected is left to the totals."""
+    """Return the finding with a note on how often and where it showed. The waivers are left to the totals."""
     failure = search.result.failures[kind]
     cases = count(search.result.failing_seeds[kind])
     where = where_it_showed(failure) if names_round else ""
@@ -193,7 +193,7 @@ def _with_occurrences(search: Search, kind: str, *, names_round: bool = True) ->
         notes.append(f"{cases} cases showed it, this one in {where}" if where else f"{cases} cases showed it")
     elif where:
         notes.append(f"it showed in {where}")
-    return replace(failure.finding, notes=tuple(notes), expected=())
+    return replace(failure.finding, notes=tuple(notes), waived=())
 
 
 def _replay_command(search: Search, kind: str) -> str:
@@ -250,11 +250,7 @@ def _totals(search: Search, seconds: float, *, is_whole: bool) -> Iterator[str]:
     findings = (finding for played in search.totals.played if played.run for finding in played.run.findings)
     fallbacks = {finding.reason for finding in findings if finding.check == REAL_PARTITIONS}
     yield from (f"note: {fallback}" for fallback in fallbacks)
-    expected = terminal.expected(dict(coverage.expected.most_common()))
-    if is_whole or len(expected) <= 1:
-        yield from expected
-    else:
-        yield f"expected, {coverage.expected.total()} times: exits, log lines or outages that are by design"
+    yield from terminal.waivers(dict(coverage.waived.most_common()))
 
 
 def _covered(search: Search) -> str:

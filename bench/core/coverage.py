@@ -47,8 +47,8 @@ class Coverage:
     milliseconds: Counter[str] = field(default_factory=Counter)
     """The time for each part of the runs."""
     acknowledged: int = 0
-    expected: Counter[str] = field(default_factory=Counter)
-    """The exits, log lines and outages that were by design, by the rule that they matched."""
+    waived: Counter[str] = field(default_factory=Counter)
+    """How often each waiver was applied, by its line in `Finding.waived`."""
     results: tuple[RoundResult, ...] = ()
     """The result of each of the `rounds`."""
     write_gaps_ms: Counter[str] = field(default_factory=Counter)
@@ -72,7 +72,7 @@ class Coverage:
             max(self.longest_outage, other.longest_outage),
             self.milliseconds + other.milliseconds,
             self.acknowledged + other.acknowledged,
-            self.expected + other.expected,
+            self.waived + other.waived,
             self.results + other.results,
             self.write_gaps_ms | other.write_gaps_ms,
             self.writes + other.writes,

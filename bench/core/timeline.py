@@ -5,6 +5,7 @@ Checks select records by their class and fields. A record's `phrase` is only for
 
 import functools
 import operator
+import zlib
 from collections.abc import Callable, Iterable, Iterator
 from enum import StrEnum, auto
 from typing import Any, TypeVar
@@ -452,17 +453,38 @@ class Converged(Record, frozen=True):
 
 
 class Logged(NodeRecord, frozen=True):
-    """A line that reports a panic or corruption, or that the description's `expected` names."""
+    """A line that reports a panic, corruption or an I/O error, or that the description's `expected` names."""
 
     line: str
     panic: str = ""
     """For a panic, a failed assertion or a sanitizer's report: a regular expression for its message."""
     matches: tuple[str, ...] = ()
     """The patterns of `expected` that the whole line matches."""
+    has_io_error: bool = False
+    """Whether the whole line names EIO or ENOSPC."""
 
     @property
     def phrase(self) -> str:
         return f"logged: {self.line}"
+
+
+class RequestEffect(StrEnum):
+    """The effect of another client's request on its keys, or on a node."""
+
+    UNKNOWN = auto()
+    """The bench has decoded at most its keys, as with a script."""
+    SET = auto()
+    DELETE = auto()
+    SET_OR_DELETE = auto()
+    """It can do both, as a write with a time to live does."""
+    STOP = auto()
+    """It shuts down the node that gets it."""
+    REMOVE_MEMBER = auto()
+
+
+def value_digest(value: bytes) -> int:
+    """Return the checksum that a run stores in place of another client's value."""
+    return zlib.crc32(value)
 
 
 class UnrecordedRequest(NodeRecord, frozen=True):
@@ -475,9 +497,14 @@ class UnrecordedRequest(NodeRecord, frozen=True):
     ranges: tuple[tuple[str, str], ...] = ()
     """Further keys that it writes, from the first of each pair up to the second. An empty second one means no end."""
     is_understood: bool = False
-    """Whether it changes nothing but `keys` and `ranges`."""
+    """Whether it changes no data but `keys` and `ranges`."""
     is_in_block: bool = False
     """Whether it arrived during a block of `Cluster.record` that does not describe it for the built-in checks."""
+    effect: RequestEffect = RequestEffect.UNKNOWN
+    digests: tuple[int, ...] = ()
+    """The `value_digest` of each value that it sets, if it has them all. An INCR has none."""
+    member: str = ""
+    """The node that it removes, or "" if it has only an ID or an address for that."""
 
 
 class UnrecordedResponse(Record, frozen=True):

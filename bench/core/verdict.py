@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections import Counter
 from collections.abc import Callable, Collection, Iterable
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
@@ -150,8 +151,8 @@ class Finding:
     """The violated rule, if the check has several."""
     notes: tuple[str, ...] = ()
     """Other events at that time, such as a power loss. They never change the verdict."""
-    expected: tuple[str, ...] = ()
-    """For each exit, log line or outage that was by design, the rule that it matched."""
+    waived: tuple[str, ...] = ()
+    """For each symptom that the check saw and a waiver covers, the waiver's name and its evidence."""
     is_secondary: bool = field(default=False, compare=False)
     """Whether reports prefer any other violation of the run, because that describes the same event better."""
     anomaly: Anomaly | None = field(default=None, compare=False)
@@ -242,6 +243,14 @@ def distinct_violations(findings: Iterable[Finding], set_aside: Collection[str] 
             first.setdefault(name, finding)
             has_proof |= is_proof and name not in set_aside
     return list(first.values())
+
+
+def count_waivers(findings: Iterable[Finding]) -> Counter[str]:
+    """Return how often each waiver was applied. Several checks see the same symptom, so the highest count stands."""
+    counts = Counter[str]()
+    for finding in findings:
+        counts |= Counter(finding.waived)
+    return counts
 
 
 def worst(verdicts: Iterable[Verdict]) -> Verdict:

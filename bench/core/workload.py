@@ -36,8 +36,24 @@ ClientGenerator = Generator[Request | Callable[[], Request], Operation, None]
 NextRead = Callable[[Operation], Request | None]
 Unread = Callable[[Evidence, Collection[str], float], Sequence[Request]]
 """A pure function of the evidence, some nodes and a time: see `Workload.unread`."""
-WasWritten = Callable[[str, float, float], bool]
-"""Whether another client may have written a key between two times, in seconds."""
+
+
+class KeyState(NamedTuple):
+    """The state in which a request found a key. Only a write between the two times can have caused it."""
+
+    key: str
+    since_s: float
+    until_s: float
+    value: str | None = None
+    """None if the key was missing."""
+    is_recorded_value: bool = False
+    """Whether a write of the history has this value."""
+    is_condition: bool = False
+    """Whether a conditional write tested the key, so that `value` is not known."""
+
+
+WasWritten = Callable[[KeyState], bool]
+"""Whether another client may have left a key in this state."""
 
 
 @dataclass(frozen=True, kw_only=True)

@@ -85,7 +85,6 @@ ADVICE = {
     Duty.ROUNDS: "if the system is only slow, raise --patience",
 }
 BY_DESIGN = 'if it never serves, list it in `learners` of [status], or add served_by = "leader"'
-RECORD_REMOVAL = "to show that the system has not evicted it, remove it with `cluster.remove_member`"
 LIST_LIVE_MEMBERS = "let `members` return only the nodes that count as alive, or wait with `wait_until_dropped`"
 REPORT_IT = "the ending should have done that, so please report this bug"
 
@@ -510,9 +509,6 @@ def obligations_are_met(evidence: Evidence) -> list[Finding]:
         reason = f"{summarize(untried)}; {ADVICE.get(untried[0].duty, REPORT_IT)}"
         lacks_only_rounds = all(row.duty is Duty.ROUNDS for row in untried)
         finding = Finding(CHECK, Verdict.UNKNOWN if lacks_only_rounds else Verdict.ERROR, reason)
-    elif removals := Roster.of(evidence).unrecorded_removals:
-        seen = f"{removals[0].node} left the cluster by {removals[0].at_s:.4f}, after a request of another client"
-        finding = Finding(CHECK, Verdict.UNKNOWN, f"{seen}; {RECORD_REMOVAL}")
     elif views.have_ignored_partition(evidence) and not any(_shows_service(row) for row in rows):
         unchanged = [row for row in rows if row.duty is Duty.MEMBERS]
         finding = Finding(CHECK, Verdict.UNKNOWN, f"{summarize(unchanged)}; {LIST_LIVE_MEMBERS}")

@@ -154,7 +154,7 @@ class LiveBackend(Backend):
         self._connections = Connections(self._connect)
         self._statuses = StatusLog(self, lambda node, index: system.digest(self._nodes[node].plan, index))
         self._membership = Membership(plan, self, joins_before_start=system.definition.joins_before_start)
-        self._external = ExternalClients(history, timeline, system.definition.put_request)
+        self._external = ExternalClients(history, timeline, system.definition.http_api)
         self.links: LiveLinks = LiveLinks(self._nodes, self._applications, system, timeline, plan.seed, self._external)
         self.processes: LiveProcesses = LiveProcesses(
             self._nodes,

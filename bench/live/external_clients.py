@@ -2,7 +2,7 @@
 
 Each client link has a second proxy for them, at the address that users see. A relay behind that proxy notes in the
 timeline which keys their requests write, as far as `bench.systems.wire` can tell, and when the node responds. It stores
-no values. `bench.checkers.unrecorded` decides what that means for a finding.
+only checksums of values. `bench.checkers.waivers` decides what that means for a finding.
 """
 
 import contextlib
@@ -19,16 +19,17 @@ from bench.core.timeline import AddressDiscovered, Timeline, UnrecordedRequest, 
 from bench.systems.protocol import NodePlan
 from bench.systems.wire.connection import DecodedConnection
 from bench.systems.wire.decoder import Complete, Write, ignore
+from bench.systems.wire.http_api import HttpApi
 from bench.workloads.key_value.requests import REQUEST_TYPES, WriteRequest
 from faults.links import CLIENT, Link, Route
 from faults.network.relay import Relay
 
 
 class ExternalClients:
-    """The relays in front of the nodes. `put_request` is that of the system's definition."""
+    """The relays in front of the nodes. `http_api` is that of the system's definition."""
 
-    def __init__(self, history: History, timeline: Timeline, put_request: str) -> None:
-        self.put_request = put_request
+    def __init__(self, history: History, timeline: Timeline, http_api: HttpApi) -> None:
+        self.http_api = http_api
         self.messages = Counter[Link]()
         """The chunks that have passed each link. Unlike the kernel's counters, they outlast a close."""
         self._history = history
@@ -72,8 +73,20 @@ class ExternalClients:
         if any(_describes(request, write) for request in blocks):
             return ignore
         number = next(self._numbers)
-        reach = (write.command, write.keys, write.ranges, write.is_understood)
-        self._timeline.record(UnrecordedRequest(self._timeline.clock(), link.target, number, *reach, bool(blocks)))
+        request = UnrecordedRequest(
+            self._timeline.clock(),
+            link.target,
+            number,
+            write.command,
+            write.keys,
+            write.ranges,
+            is_understood=write.is_understood,
+            is_in_block=bool(blocks),
+            effect=write.effect,
+            digests=write.digests,
+            member=write.member,
+        )
+        self._timeline.record(request)
         return partial(self._complete, number)
 
     def _complete(self, number: int, outcome: Outcome) -> None:
@@ -109,7 +122,7 @@ class _Connection:
     def __init__(self, clients: ExternalClients, link: Link) -> None:
         self._clients = clients
         self._link = link
-        self._decoded = DecodedConnection(partial(clients.report, link), clients.put_request)
+        self._decoded = DecodedConnection(partial(clients.report, link), clients.http_api)
         self._looks_for_addresses = link.source == CLIENT  # All connections of an application pass a relay.
 
     def on_request(self, chunk: bytes) -> None:

@@ -42,7 +42,7 @@ class ErrorScanner:
         if found.message not in recent and len(recent) < MAX_MESSAGES:
             recent[found.message] = now_s
             panic = found.pattern if found.is_panic else ""
-            self._timeline.record(Logged(now_s, node, found.excerpt, panic, found.expected))
+            self._timeline.record(Logged(now_s, node, found.excerpt, panic, found.expected, found.has_io_error))
 
 
 def merged_log_handler(file: Path, zero_s: float) -> logging.FileHandler:

@@ -10,10 +10,10 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Literal, TypeVar
 
-from bench.analysis.roster import operator_requests
+from bench.analysis.other_clients import stop_requests
 from bench.backend.injector import Injector
 from bench.backend.protocol import Backend, Watch
-from bench.checkers.crashes import is_crash, may_be_requested
+from bench.checkers.crashes import is_crash
 from bench.core.case import Plan
 from bench.core.errors import NodeCrashedError
 from bench.core.steps import Inject, command_of_signal
@@ -47,7 +47,7 @@ class LiveProcesses(Processes):
     """The processes of `nodes` and `applications`, whose output goes to `log`.
 
     The `backend` has the capabilities and the evidence. `new_application` creates an application and its links.
-    A node is restarted after an expected exit. A crash ends one wait, except while `supervised` or `unsupervised`.
+    A node is restarted after a waived exit. A crash ends one wait, except while `supervised` or `unsupervised`.
     """
 
     injector: Injector
@@ -372,14 +372,15 @@ class LiveProcesses(Processes):
                 exited = self._kill_or_reap(node) if self[node].has_exited else None
                 if exited is None:
                     continue
-                if operator_requests(self._timeline, exited.at_s):
+                if self._backend.roster().awaits_removal(exited.at_s):
                     self._backend.statuses()  # The leader's members show whether another client has removed the node.
                 roster = self._backend.roster()
                 if node not in roster.members or roster.was_asked_to_leave(node, exited.at_s):
                     continue  # The ending starts it if it turns out to be a member.
                 evidence = self._backend.evidence()
-                if self._on_crash != "restart" and may_be_requested(exited, evidence):
-                    continue  # It stays down, as after `shut_down`.
+                may_be_requested = stop_requests(exited, evidence) or roster.awaits_removal(exited.at_s)
+                if self._on_crash != "restart" and may_be_requested:
+                    continue  # It stays down, as after `shut_down`. The checks decide whether it has crashed.
                 if self._on_crash != "restart" and is_crash(exited, evidence):
                     self._unraised.append(exited)
                 elif self._restarts[node] < MAX_RESTARTS:

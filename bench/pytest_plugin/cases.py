@@ -11,8 +11,8 @@ from msgspec.structs import replace
 from bench.core.case import Case, LoadSize, PlannedRound, Rounds
 from bench.core.errors import UnsupportedError
 from bench.core.steps import Steps
-from bench.core.verdict import Verdict
-from bench.pytest_plugin import runs
+from bench.core.verdict import Verdict, count_waivers
+from bench.pytest_plugin import reporting, runs
 from bench.pytest_plugin.options import OPTIONS
 from bench.runs import case_file
 from bench.runs.recurrence import REPRODUCTION_TRIES, Answer, Recurrence, retry, why_not_tested
@@ -150,6 +150,7 @@ def _ends_test(run: Run) -> bool:
 def _conclude(item: pytest.Item, played: Sequence[Run], preferred: Iterable[Run] = ()) -> None:
     """Report a preferred run, or else the worst. Raises pytest's failure or UnsupportedError."""
     decisive = next(iter(preferred), min(played, key=lambda run: run.verdict.rank))
+    reporting.attach_waivers(item, count_waivers(finding for run in played for finding in run.findings))
     try:
         runs.report(item, decisive.folder, decisive.findings, may_fail=True)
     finally:

@@ -287,6 +287,7 @@ def pytest_terminal_summary(terminalreporter: Any) -> None:
     _print_skip_reasons(terminalreporter)
     reports = (report for group in terminalreporter.stats.values() for report in group)
     checked = [report for report in reports if "cluster_verdict" in dict(getattr(report, "user_properties", ()))]
+    _print_waivers(terminalreporter, checked)
     is_xdist_worker = hasattr(terminalreporter.config, "workerinput")
     file = os.environ.get("GITHUB_STEP_SUMMARY")
     if checked and file and not is_xdist_worker:
@@ -294,6 +295,19 @@ def pytest_terminal_summary(terminalreporter: Any) -> None:
 
         with Path(file).open("a", encoding="utf-8") as summary:
             summary.write(summary_table(checked))
+
+
+def _print_waivers(terminalreporter: Any, reports: list[pytest.TestReport]) -> None:
+    """List each symptom that did not fail its test. The reports of a call and its teardown repeat the properties."""
+    lines = {
+        f"{report.nodeid}: {value}"
+        for report in reports
+        for name, value in report.user_properties
+        if name == "cluster_waiver"
+    }
+    if lines:
+        terminalreporter.section("waivers")
+        terminalreporter.line("\n".join(sorted(lines)))
 
 
 def _print_skip_reasons(terminalreporter: Any) -> None:

@@ -3,7 +3,7 @@
 import html
 import os
 import shlex
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from dataclasses import replace
 from pathlib import Path
 
@@ -49,6 +49,11 @@ def attach(item: pytest.Item, folder: Path, finding: Finding, *, has_headline: b
         if has_headline or not headline.endswith(finding.reason):
             lines.insert(0, headline)
         item.add_report_section("call", "cluster", "\n".join(lines))
+
+
+def attach_waivers(item: pytest.Item, counts: Mapping[str, int]) -> None:
+    """Add the applied waivers to the test's properties, which reach the terminal summary also under xdist."""
+    item.user_properties += [("cluster_waiver", line) for line in terminal.waivers(counts)]
 
 
 def _section(run: store.StoredRun, finding: Finding) -> list[str]:

@@ -2,6 +2,7 @@
 
 import contextlib
 import warnings
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import Any, Self
@@ -14,7 +15,7 @@ from bench.commands.prerequisites import fetch_programs
 from bench.core.capabilities import CAPABILITIES
 from bench.core.case import PROFILES, Settings
 from bench.core.errors import UnsupportedError
-from bench.core.verdict import Check, Finding, Verdict, by_precedence, combined, first_violation
+from bench.core.verdict import Check, Finding, Verdict, by_precedence, combined, count_waivers, first_violation
 from bench.pytest_plugin import reporting
 from bench.pytest_plugin.options import NO_FLAW, OPTIONS
 from bench.pytest_plugin.time_limits import TIME_LIMITS
@@ -114,6 +115,7 @@ class ClusterRun:
         self._options = owner.config.stash[OPTIONS]
         self._is_shared = isinstance(owner, pytest.Module)
         self._marker = {**(spec_of_marker.__kwdefaults__ or {}), **marker, "skip_untested": skip_untested}
+        self._reported_waivers = Counter[str]()
         self._life = contextlib.ExitStack()
         self._result: Run | None = None
         self._is_in_test = True
@@ -193,6 +195,9 @@ class ClusterRun:
                 _fail_or_warn(failure, self._session.folder)
             return
         findings = self._check_for_reuse(outcome, error) or self._unreported(self._finish())
+        waivers = count_waivers(findings)
+        reporting.attach_waivers(item, waivers - self._reported_waivers)
+        self._reported_waivers = waivers
         if is_skipped and not first_violation(findings):
             findings = [outcome]
         self.has_ended = self._result is not None

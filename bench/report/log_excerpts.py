@@ -5,8 +5,8 @@ import re
 from collections import deque
 from collections.abc import Iterable, Iterator
 
-from bench.checkers.crashes import LATE_LINES_S
 from bench.checkers.logs import CAUSE, LogPatterns, readable
+from bench.checkers.symptoms import LATE_LINES_S
 from bench.core.evidence import Evidence, LogLine
 from bench.core.timeline import Started
 from bench.core.verdict import Finding, Verdict

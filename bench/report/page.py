@@ -6,7 +6,6 @@ Keys, values and names are escaped, and only the page's own script may run.
 import base64
 import hashlib
 import inspect
-from collections import Counter
 from collections.abc import Iterator
 from functools import cache
 from pathlib import Path
@@ -24,6 +23,7 @@ from bench.core.verdict import (
     Finding,
     Verdict,
     by_precedence,
+    count_waivers,
     distinct_violations,
     first_violation,
 )
@@ -81,7 +81,7 @@ def page(view: RunView) -> str:
         obligations=_by_subject(rows),
         duties=[duty for duty in Duty if any(row.duty is duty for row in rows)],
         rounds=list(view.evidence.records(RoundEnded)),
-        expected=terminal.expected(Counter(rule for finding in view.findings for rule in finding.expected)),
+        waivers=terminal.waivers(count_waivers(view.findings)),
         flaw=about(manifest.plan.flaw) if manifest.plan.flaw and manifest.plan.flaw in BUGS else "",
         bug=BUGS.get(manifest.plan.flaw or ""),
         picture=Markup(svg(view.chart)),

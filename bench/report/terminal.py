@@ -1,7 +1,6 @@
 """A run as plain text: findings, timeline and commands to reproduce it."""
 
 import shlex
-from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
@@ -23,6 +22,7 @@ from bench.core.verdict import (
     Visibility,
     by_precedence,
     combined,
+    count_waivers,
     distinct_violations,
     first_violation,
 )
@@ -180,17 +180,17 @@ def outcome(run: StoredRun) -> str:
 
 
 def findings(items: Iterable[Finding], evidence: Evidence | None = None, system: str = "") -> list[str]:
-    """Return the findings `by_precedence`, the events that were expected, and what was not tested."""
-    ordered = _without_repeats(by_precedence(items), system)
+    """Return the findings `by_precedence`, the waivers that were applied, and what was not tested."""
+    ordered = by_precedence(items)
     lines: list[str] = []
     not_tested = []
-    for item in ordered:
+    for item in _without_repeats(ordered, system):
         if item.verdict is Verdict.SKIPPED:
             not_tested.append(f"  {item.check}: {item.reason}")
             not_tested += [f"    {line}" for line in item.details]
         else:
             lines += finding(item, evidence, system)
-    lines += expected(Counter(rule for item in ordered for rule in item.expected))
+    lines += waivers(count_waivers(ordered))
     if not_tested:
         lines += ["not tested", *not_tested]
     return lines
@@ -205,9 +205,9 @@ def _without_repeats(items: Iterable[Finding], system: str) -> list[Finding]:
     return list(distinct.values())
 
 
-def expected(counts: Mapping[str, int]) -> list[str]:
-    """Return a line for each rule that exits, log lines or outages have matched."""
-    return [f"expected, {times(count)}: {rule}" for rule, count in counts.items()]
+def waivers(counts: Mapping[str, int]) -> list[str]:
+    """Return a line for each waiver that was applied."""
+    return [f"waived, {times(count)}: {waiver}" for waiver, count in counts.items()]
 
 
 def finding(finding: Finding, evidence: Evidence | None = None, system: str = "") -> Iterator[str]:

@@ -11,13 +11,14 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 
+from bench.analysis.other_clients import UnrecordedWrites
 from bench.analysis.periods import fault_periods
 from bench.checkers.availability import enough_operations_succeed
 from bench.checkers.client_errors import unless_client_error
 from bench.checkers.fault_coverage import faults_hit, some_fault_hit
 from bench.checkers.liveness import healthy_majority_is_available, is_without_data, recovery_deadline_s
 from bench.checkers.notes import with_clues, with_consequences, with_notes
-from bench.checkers.unrecorded import UnrecordedWrites, unless_explained, with_note_on_blocks
+from bench.checkers.unrecorded import unless_explained, with_advice_on_requests, with_note_on_blocks
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation
 from bench.core.timeline import FaultArmed, FaultBegan, FaultEnded
@@ -157,11 +158,13 @@ def _despite_other_clients(violation: Finding, check: AnyCheck, evidence: Eviden
     if workload is not None:
         check_again = partial(workload.despite_other_clients, lambda part: run(check, part)[0], evidence)
         writes = UnrecordedWrites(evidence, knows_all_calls=not workload.request_types)
-        finding = unless_explained(violation, writes, check_again)
+        finding = unless_explained(violation, evidence, writes, check_again)
     elif name_of(check).startswith(USER_PREFIX) and (violation.operations or violation.check == OWN_CHECK):
-        finding = unless_explained(violation, UnrecordedWrites(evidence, knows_all_calls=True), lambda _: None)
+        finding = unless_explained(
+            violation, evidence, UnrecordedWrites(evidence, knows_all_calls=True), lambda _: None
+        )
     else:
-        return violation
+        return with_advice_on_requests(violation, evidence)
     return with_note_on_blocks(finding, evidence)
 
 

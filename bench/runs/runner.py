@@ -5,7 +5,6 @@
 
 from __future__ import annotations
 
-from collections import Counter
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass, field, replace
@@ -26,6 +25,7 @@ from bench.core.verdict import (
     Verdict,
     by_precedence,
     combined,
+    count_waivers,
     first_violation,
 )
 from bench.ending.ending import Ending, EndingMode
@@ -405,8 +405,7 @@ def _collect(cluster: Cluster, recording: Recording) -> str | None:
 
 
 def _coverage(spec: RunSpec, findings: Findings, evidence: Evidence) -> Coverage:
-    expected = Counter(rule for finding in findings.offline for rule in finding.expected)
-    coverage = replace(coverage_of(evidence), expected=expected)
+    coverage = replace(coverage_of(evidence), waived=count_waivers(findings.offline))
     if coverage.rounds and acknowledged_writes_survive in spec.checks:
         verified, writes = count_verified(evidence)
         coverage = replace(coverage, writes=writes, verified_writes=verified)

@@ -9,7 +9,15 @@ from bench.core.case import Plan
 from bench.core.operations import Request, Response
 from bench.core.status import DEFAULT_KEY, NodeStatus
 from bench.systems import forkserver, konsul_http
-from bench.systems.konsul_http import STATUS, UNREADABLE, StatusBody, build_request, parse_response, redirect_target
+from bench.systems.konsul_http import (
+    HTTP_API,
+    STATUS,
+    UNREADABLE,
+    StatusBody,
+    build_request,
+    parse_response,
+    redirect_target,
+)
 from bench.systems.module import NodeProcess
 from bench.systems.protocol import NodePlan, Obstacle, System, SystemDefinition
 from bench.systems.sessions import HttpConnection, ThreadLocalSession
@@ -36,7 +44,7 @@ class KonsulDefinition(SystemDefinition):
 
     both_ways = False
     http_scheme = "http"
-    put_request = "PUT /kv/{key}"
+    http_api = HTTP_API
     guarantees: Mapping[str, str] = {
         "deletes": "strict",
         "monotonic_reads": "all",

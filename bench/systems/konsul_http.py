@@ -3,6 +3,7 @@
 An unparsable response has the outcome UNKNOWN, regardless of its status.
 """
 
+import json
 from collections.abc import Callable, Mapping
 from http import HTTPStatus
 from typing import Any, Literal, TypeVar
@@ -13,7 +14,10 @@ from msgspec.json import Decoder
 
 from bench.core.errors import UnsupportedError
 from bench.core.operations import Join, Leave, Outcome, Request, Response, TakeSnapshot, Transfer
+from bench.core.timeline import RequestEffect, value_digest
 from bench.systems.http_request import HttpRequest
+from bench.systems.wire.decoder import Write
+from bench.systems.wire.http_api import HttpApi, HttpTemplate
 from bench.workloads import FUNCTIONS
 from bench.workloads.key_value import KEY_VALUE
 from bench.workloads.key_value.requests import Cas, Delete, DeleteAll, Freshness, Get, GetAll, Put, SetAll, WriteRequest
@@ -206,3 +210,32 @@ def redirect_target(location: str, nodes_by_address: Mapping[str, str]) -> str:
     """Return the node that a `Location` header points to, or the address if it is unknown."""
     address = urlsplit(location).netloc
     return nodes_by_address.get(address, address)
+
+
+# The requests of other clients
+
+
+def _decode_batch_set(body: bytes) -> Write:
+    items = json.loads(body)["items"]
+    digests = tuple(value_digest(value.encode()) for value in items.values())
+    return Write(
+        "a batch set", tuple(items), is_understood=True, plain_as="put", effect=RequestEffect.SET, digests=digests
+    )
+
+
+def _decode_batch_delete(body: bytes) -> Write:
+    keys = tuple(map(str, json.loads(body)["keys"]))
+    return Write("a batch delete", keys, is_understood=True, plain_as="delete", effect=RequestEffect.DELETE)
+
+
+HTTP_API = HttpApi(
+    put=HttpTemplate("PUT", "/kv/{key}", {"value": "{value}"}),
+    leave=HttpTemplate("DELETE", "/cluster/leave/{node:target}"),
+    others={
+        "POST /batch/kv/get": lambda _: None,
+        "POST /batch/kv/set": _decode_batch_set,
+        "POST /batch/kv/set-cas": _decode_batch_set,
+        "POST /batch/kv/delete": _decode_batch_delete,
+        "POST /batch/kv/delete-cas": _decode_batch_delete,
+    },
+)

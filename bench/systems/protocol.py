@@ -23,6 +23,7 @@ from bench.core.operations import Request, Response
 from bench.core.status import DEFAULT_KEY, NodeStatus
 from bench.core.workload import Workload
 from bench.systems.direct_traffic import DirectTraffic
+from bench.systems.wire.http_api import HttpApi
 from faults.disk.data_loss import DiskModel
 from faults.disk.power_loss import SyncTracker
 from faults.install.go_build import ReportStep
@@ -155,8 +156,8 @@ class SystemDefinition(abc.ABC):
     """The time after which a node has given up a silent peer, if the description states it."""
     http_scheme = ""
     """The scheme of the URL that is shown for a node, or "" unless clients use HTTP."""
-    put_request = ""
-    """The HTTP request that writes a key, as in ``PUT /kv/{key}``. It is "" unless a GET changes nothing."""
+    http_api = HttpApi()
+    """The HTTP requests of other clients that the bench can decode."""
     both_ways = True
     """Whether a node may also send on connections that its peer opened."""
     joins_before_start = False

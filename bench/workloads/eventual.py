@@ -15,12 +15,13 @@ from bench.analysis.backoff import backoff_end_s
 from bench.analysis.periods import after_awake, cluster_fault_periods
 from bench.analysis.roster import Roster, Standing
 from bench.checkers.calls import violation
-from bench.checkers.liveness import Outage, first_unexpected, healed_s, settling_s
+from bench.checkers.liveness import first_unwaived, healed_s, settling_s
+from bench.checkers.symptoms import Outage
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Request
 from bench.core.timeline import BenchStalled
 from bench.core.verdict import Anomaly, Check, Finding, Verdict, passed
-from bench.core.workload import OpGenerator, WasWritten, Workload
+from bench.core.workload import KeyState, OpGenerator, WasWritten, Workload
 from bench.text.phrases import short
 from bench.workloads.key_value.anomalies import shown_value
 from bench.workloads.key_value.histories import KeyHistory, key_histories
@@ -206,7 +207,7 @@ def replicas_agree(evidence: Evidence) -> Finding:
             reason += f"after its last write and the last fault: {listed(values)}"
             # No wait is long enough to prove that they will never agree.
             finding = replace(violation(check, reason, *reads), verdict=Verdict.OUTAGE, since_s=quiet_s)
-            return first_unexpected([Outage(finding, math.inf)], evidence, Finding(check, Verdict.UNKNOWN, reason))
+            return first_unwaived([Outage(finding, math.inf)], evidence, Finding(check, Verdict.UNKNOWN, reason))
         if differ or not reads or len(reads) < len(nodes):
             undecided += 1
     keys = counted(len(states), "written key")
@@ -265,9 +266,18 @@ def newer_writes_win(evidence: Evidence) -> Finding:
 
 
 def _despite_other_clients(check: Check, evidence: Evidence, was_written: WasWritten) -> Finding:
-    """Leave out the keys that others have written. Even an older write of theirs may win."""
-    theirs = {key for key in key_histories(evidence) if was_written(key, -math.inf, math.inf)}
-    history = tuple(op for op in evidence.history if theirs.isdisjoint(op.request.objects))
+    """Leave out the reads of their writes, and the keys that end with one. Even an older write of theirs may win."""
+    histories = key_histories(evidence)
+
+    def is_theirs(op: Operation) -> bool:
+        if not isinstance(op.request, Get) or not op.ok:
+            return False
+        key = op.request.key
+        return was_written(KeyState(key, -math.inf, op.completed_s, op.value, op.value in histories[key].effects))
+
+    last_reads = {(op.node, op.request.key): op for op in evidence.history if isinstance(op.request, Get) and op.ok}
+    their_keys = {key for (_, key), read in last_reads.items() if is_theirs(read)}
+    history = tuple(op for op in evidence.history if their_keys.isdisjoint(op.request.objects) and not is_theirs(op))
     return check(replace(evidence, history=history))
 
 

@@ -62,7 +62,7 @@ class ModelBackend(Backend):
         self._errors = ErrorScanner(definition.log_patterns, self.expected, timeline)
         self._statuses = StatusLog(self, lambda node, index: None)
         self._membership = Membership(plan, self, joins_before_start=False)
-        self._external = ExternalClients(history, timeline, definition.put_request)
+        self._external = ExternalClients(history, timeline, definition.http_api)
 
     def why_unsupported(self, need: str) -> str | None:
         return self._why_unsupported(need)
@@ -161,7 +161,7 @@ class ModelBackend(Backend):
     def connect_other_client(self, node: str) -> DecodedConnection:
         """Return the bench's decoder for a connection of a client whose requests the history lacks."""
         report = functools.partial(self._external.report, Link(CLIENT, node))
-        return DecodedConnection(report, self._external.put_request)
+        return DecodedConnection(report, self._external.http_api)
 
     def call(self, client: int, node: str, request: Request) -> Operation:
         completed: list[Operation] = []

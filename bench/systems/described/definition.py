@@ -24,6 +24,7 @@ from bench.systems.described.templates import fields_in, fill, settings_fields
 from bench.systems.files import with_mentioned
 from bench.systems.protocol import Obstacle, SystemDefinition
 from bench.systems.spec import NODE_ARGUMENTS, NODE_CONFIG, PICKS_WORKLOAD, SHIPPED
+from bench.systems.wire.http_api import HttpApi, HttpTemplate
 from bench.workloads import FUNCTIONS, VARIANTS, WORKLOADS, default_workload, served_workloads, supported_workloads
 from faults.errors import UserError
 from faults.install.go_build import ReportStep, UnavailableError
@@ -57,7 +58,7 @@ class Definition(SystemDefinition):
         self.forgets_after_s = description.forgets_after
         self.nodes = len(self.roles) or description.nodes
         self.http_scheme = "" if description.put is None else description.scheme
-        self.put_request = _put_request(description)
+        self.http_api = HttpApi(_put_template(description), _template(description.leave), _template(description.stop))
         self.checksummed_files = description.checksummed_files
         self.joins_before_start = description.join_arguments is not None
         self.description = description
@@ -328,11 +329,18 @@ def _functions_of_closest_workload(served: set[str]) -> list[str]:
     return max(candidates, key=lambda functions: len(served.intersection(functions)) / len(functions))
 
 
-def _put_request(description: Description) -> str:
-    """Return the method and the path of `put`, unless such a request may also be a read."""
+def _put_template(description: Description) -> HttpTemplate | None:
+    """Return the template of `put`, unless such a request may also be a read."""
     put = description.put
     get = description.get
     if put is None or put.method.upper() == "GET":
-        return ""
+        return None
     is_shared = get is not None and get.path == put.path and get.method.upper() != "GET"
-    return "" if is_shared else f"{put.method.upper()} {put.path}"
+    return None if is_shared else HttpTemplate(put.method.upper(), put.path, put.body)
+
+
+def _template(action: NodeAction | None) -> HttpTemplate | None:
+    """Return the template of an action that is an HTTP request, without the host of a whole URL."""
+    if action is None or not action.path:
+        return None
+    return HttpTemplate(action.method.upper(), re.sub(r"^https?://[^/]+", "", action.path), action.body)

@@ -1,6 +1,7 @@
 """Decoders of client protocols, which find the keys that a connection's requests write.
 
-* `connection`: picks the decoder from the first bytes. It is the only module that other packages need.
+* `connection`: picks the decoder from the first bytes.
+* `http_api`: the templates of one system's own HTTP requests.
 * `decoder`: what all decoders share.
 * `resp`, `http`, `grpc`, `zookeeper`: one protocol each. `etcd` has the requests that two of them carry.
 

@@ -5,17 +5,18 @@ from typing import NoReturn
 
 from bench.systems.wire import grpc, http, resp, zookeeper
 from bench.systems.wire.decoder import Decoder, Incoming, Parser, Report, Write
+from bench.systems.wire.http_api import HttpApi
 
 
 class DecodedConnection:
-    """Passes each write in a connection's bytes to `report`. `put_request` is that of `HttpDecoder`. Thread-safe.
+    """Passes each write in a connection's bytes to `report`. Thread-safe.
 
     In an unknown protocol, and after bytes that do not fit a known one, every request may write anything.
     """
 
-    def __init__(self, report: Report, put_request: str) -> None:
+    def __init__(self, report: Report, http_api: HttpApi) -> None:
         self._report = report
-        self._put_request = put_request
+        self._http_api = http_api
         self._lock = threading.Lock()
         self._has_begun = False
         self._use(_Opaque(report))
@@ -38,7 +39,7 @@ class DecodedConnection:
         if grpc.BEGINNING.match(first):
             return grpc.GrpcDecoder(self._report)
         if http.BEGINNING.match(first):
-            return http.HttpDecoder(self._report, self._put_request)
+            return http.HttpDecoder(self._report, self._http_api)
         if resp.BEGINNING.match(first):
             return resp.RespDecoder(self._report)
         if zookeeper.BEGINNING.match(first):

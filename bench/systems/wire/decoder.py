@@ -4,6 +4,7 @@ from collections.abc import Callable, Generator
 from typing import Literal, NamedTuple, NoReturn, Protocol, TypeVar
 
 from bench.core.operations import Outcome
+from bench.core.timeline import RequestEffect
 
 T = TypeVar("T")
 Parser = Generator[None, None, T]
@@ -19,11 +20,16 @@ class Write(NamedTuple):
     ranges: tuple[tuple[str, str], ...] = ()
     """Further keys, from the first of each pair up to the second. An empty second one means no end."""
     is_understood: bool = False
-    """Whether it changes nothing but `keys` and `ranges`."""
+    """Whether it changes no data but `keys` and `ranges`."""
     plain_as: Literal["put", "delete", ""] = ""
     """The function that it is the same as, if it has no condition and no time to live."""
     is_conditional: bool = False
     """Whether its response can say that it has changed nothing."""
+    effect: RequestEffect = RequestEffect.UNKNOWN
+    digests: tuple[int, ...] = ()
+    """The `value_digest` of each value that it sets, if it has them all."""
+    member: str = ""
+    """The node that it removes, if it has that node's name."""
 
 
 Complete = Callable[[Outcome], None]
@@ -79,3 +85,8 @@ class Decoder(Protocol):
 
 def as_key(name: bytes) -> str:
     return name.decode(errors="replace")
+
+
+def combined_effect(effects: set[RequestEffect]) -> RequestEffect:
+    """Return the effect of a transaction whose steps set or delete keys."""
+    return next(iter(effects)) if len(effects) == 1 else RequestEffect.SET_OR_DELETE

@@ -6,7 +6,8 @@ import re
 from collections.abc import Iterator
 from typing import Any
 
-from bench.systems.wire.decoder import Write, as_key
+from bench.core.timeline import RequestEffect, value_digest
+from bench.systems.wire.decoder import Write, as_key, combined_effect
 
 READS = re.compile(
     r"/v3\w*/(kv/range|watch|(kv/)?lease/\w+|cluster/member/list|maintenance/(status|hash\w*)|auth/authenticate)"
@@ -14,11 +15,13 @@ READS = re.compile(
 )
 """The paths of requests that name no key to write. A lease deletes only keys that a write has attached to it."""
 WRITES = re.compile(r"(?:/v3\w*/kv|/etcdserverpb\.KV)/(put|deleterange|txn)", re.IGNORECASE)
+MEMBER_REMOVE = re.compile(r"/v3\w*/cluster/member/remove|/etcdserverpb\.Cluster/MemberRemove")
+REMOVAL = Write("MemberRemove", is_understood=True, effect=RequestEffect.REMOVE_MEMBER)
 
 Message = dict[str, Any]
 """The fields of a request, by their names in lower case without underscores."""
 FIELDS = {
-    "put": {1: "key", 3: "lease", 5: "ignorevalue", 6: "ignorelease"},
+    "put": {1: "key", 2: "value", 3: "lease", 5: "ignorevalue", 6: "ignorelease"},
     "deleterange": {1: "key", 2: "rangeend"},
     "txn": {2: "success", 3: "failure"},
     "operation": {2: "requestput", 3: "requestdeleterange", 4: "requesttxn"},
@@ -54,18 +57,30 @@ def _write_of(method: str, request: Message) -> Write:
     changes = list(_changes(method, request))
     keys = tuple(as_key(change.get("key", b"")) for change in changes if not change.get("rangeend"))
     ranges = tuple(_range_of(change) for change in changes if change.get("rangeend"))
-    has_option = any(request.get(name) not in (None, 0, "0") for name in ("lease", "ignorevalue", "ignorelease"))
-    write = Write(method, keys, ranges, is_understood=True)
+    has_option = _has_any(request, "lease", "ignorevalue", "ignorelease")
+    write = Write(method, keys, ranges, is_understood=True, effect=combined_effect(set(map(_effect_of, changes))))
+    if not any(_has_any(change, "ignorevalue") for change in changes):
+        write = write._replace(digests=tuple(value_digest(change["value"]) for change in changes if "value" in change))
     if method == "txn":
         writes_otherwise = any(_changes(method, {"failure": request.get("failure", ())}))
         return write._replace(is_conditional=not writes_otherwise)
     return write if ranges or has_option else write._replace(plain_as="put" if method == "put" else "delete")
 
 
+def _effect_of(change: Message) -> RequestEffect:
+    if "value" not in change:
+        return RequestEffect.DELETE
+    return RequestEffect.SET_OR_DELETE if _has_any(change, "lease") else RequestEffect.SET
+
+
+def _has_any(message: Message, *options: str) -> bool:
+    return any(message.get(option) not in (None, 0, "0") for option in options)
+
+
 def _changes(method: str, request: Message) -> Iterator[Message]:
-    """Yield the puts and deletions of a request, from both branches of a transaction."""
+    """Yield the puts and deletions of a request, from both branches of a transaction. Only a put has a value."""
     if method != "txn":
-        yield request
+        yield {"value": b"", **request} if method == "put" else request
         return
     for operation in (*request.get("success", ()), *request.get("failure", ())):
         for name in FIELDS["operation"].values():
@@ -80,7 +95,7 @@ def _range_of(deletion: Message) -> tuple[str, str]:
 
 def _from_json(fields: dict[str, Any]) -> Message:
     message = {name.replace("_", "").lower(): value for name, value in fields.items() if value is not None}
-    for name in message.keys() & {"key", "rangeend"}:
+    for name in message.keys() & {"key", "value", "rangeend"}:
         message[name] = base64.urlsafe_b64decode(f"{message[name]}==")  # The gateway accepts every variant.
     return message
 

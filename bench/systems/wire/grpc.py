@@ -70,6 +70,8 @@ class GrpcDecoder:
     def _on_call(self, call: int, path: str) -> None:
         if write := etcd.WRITES.fullmatch(path):
             self._incomplete[call] = write[1], bytearray()
+        elif etcd.MEMBER_REMOVE.fullmatch(path):
+            self._pending[call] = etcd.REMOVAL, self._report(etcd.REMOVAL)
         elif not etcd.READS.fullmatch(path):
             self._report(Write(path))  # It may be a stream of requests, so no response completes it.
 

@@ -8,8 +8,10 @@ from urllib.parse import unquote, unquote_plus
 import httptools
 
 from bench.core.operations import Outcome
+from bench.core.timeline import RequestEffect, value_digest
 from bench.systems.wire import etcd
 from bench.systems.wire.decoder import Complete, Incoming, Parser, Report, Write, ignore
+from bench.systems.wire.http_api import HttpApi, HttpTemplate
 
 BEGINNING = re.compile(rb"[A-Z]+ \S+ HTTP/1\.")
 SUCCESS = re.compile(rb"HTTP/1\.[01] (?!202)(2|30[123])")
@@ -19,14 +21,11 @@ RECURSIVE = re.compile(r"\?recurs(e|ive)(=|=1|=[Tt]rue)?")
 
 
 class HttpDecoder:
-    """`put_request` is the bench's own write, such as ``PUT /kv/{key}``, if that has a method other than GET.
+    """Decodes the requests of `api` and of etcd's gateway."""
 
-    Without it, even a GET may write.
-    """
-
-    def __init__(self, report: Report, put_request: str) -> None:
+    def __init__(self, report: Report, api: HttpApi) -> None:
         self._report = report
-        self._put_method, _, self._put_path = put_request.partition(" ")
+        self._api = api
         self._parser = httptools.HttpRequestParser(self)
         self._target = b""
         self._body = bytearray()
@@ -63,22 +62,40 @@ class HttpDecoder:
         self._body.clear()
 
     def _write_of(self, method: str, target: str, body: bytes) -> Write | None:
-        if (self._put_path and method in ("GET", "HEAD", "OPTIONS")) or etcd.READS.fullmatch(target):
+        api = self._api
+        command = f"{method} {target.partition('?')[0]}"
+        if api.stop and api.stop.match(method, target, body) is not None:
+            return Write(command, is_understood=True, effect=RequestEffect.STOP)
+        if api.leave and (fields := api.leave.match(method, target, body)) is not None:
+            member = fields.get("node:target", "")
+            return Write(command, is_understood=True, effect=RequestEffect.REMOVE_MEMBER, member=member)
+        if command in api.others:
+            return api.others[command](body)
+        if (api.put and method in ("GET", "HEAD", "OPTIONS")) or etcd.READS.fullmatch(target):
             return None
         if found := etcd.WRITES.fullmatch(target):
             return etcd.write_in_json(found[1], body)
-        return self._write_by_path(method, target)
+        if etcd.MEMBER_REMOVE.fullmatch(target):
+            return etcd.REMOVAL
+        write = _write_by_path(api.put, method, target, body) if api.put else Write()
+        return write._replace(command=command)
 
-    def _write_by_path(self, method: str, target: str) -> Write:
-        command = f"{method} {target.partition('?')[0]}"
-        before, has_key, after = self._put_path.partition("{key}")
-        found = re.match(rf"{re.escape(before)}([^?&]*?){re.escape(after)}([?&].*)?$", target)
-        if not has_key or not found or method not in (self._put_method, "DELETE"):
-            return Write(command)
-        quoted, options = found.groups()
-        key = unquote_plus(quoted) if "?" in before else unquote(quoted)
-        if method == "DELETE" and RECURSIVE.fullmatch(options or ""):
-            return Write(command, ranges=((key, key + chr(sys.maxunicode)),), is_understood=True)
-        if options or "/" in quoted or not key:  # It may reach further keys.
-            return Write(command, (key,))
-        return Write(command, (key,), is_understood=True, plain_as="delete" if method == "DELETE" else "put")
+
+def _write_by_path(put: HttpTemplate, method: str, target: str, body: bytes) -> Write:
+    before, has_key, after = put.path.partition("{key}")
+    found = re.match(rf"{re.escape(before)}([^?&]*?){re.escape(after)}([?&].*)?$", target)
+    if not has_key or not found or method not in (put.method, "DELETE"):
+        return Write()
+    quoted, options = found.groups()
+    key = unquote_plus(quoted) if "?" in before else unquote(quoted)
+    if method == "DELETE" and RECURSIVE.fullmatch(options or ""):
+        return Write(ranges=((key, key + chr(sys.maxunicode)),), is_understood=True, effect=RequestEffect.DELETE)
+    write = Write(keys=(key,))
+    if method == "DELETE":
+        write = write._replace(effect=RequestEffect.DELETE)
+    elif not options and (fields := put.match_body(body)) is not None:  # Anything else may set a time to live.
+        digests = (value_digest(fields["value"].encode()),) if "value" in fields else ()
+        write = write._replace(effect=RequestEffect.SET, digests=digests)
+    if options or "/" in quoted or not key:  # It may reach further keys.
+        return write
+    return write._replace(is_understood=True, plain_as="delete" if method == "DELETE" else "put")

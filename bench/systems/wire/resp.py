@@ -2,10 +2,12 @@
 
 import hashlib
 import re
+import shlex
 from collections import deque
 from typing import NamedTuple, NoReturn
 
 from bench.core.operations import Outcome
+from bench.core.timeline import RequestEffect, value_digest
 from bench.systems.wire.decoder import Complete, Incoming, Parser, Report, Write, as_key, ignore
 
 BEGINNING = re.compile(rb"\*\d|[A-Za-z]+( [ -~]*)?\r\n")
@@ -41,6 +43,19 @@ KEY_POSITIONS = {
     "COPY": slice(1, 2),
 }
 """The arguments of each writing command that are keys."""
+SETS = re.compile(
+    r"APPEND|COPY|[HZ]?(INCR|DECR)\w*|(GET|H|HM|L|M)?SET(NX|BIT|RANGE)?|LINSERT|[LR]PUSHX?|(PF|S|X|Z)ADD|PERSIST"
+)
+"""The commands that cannot make a key vanish, unless SET has one of `EXPIRIES`."""
+EXPIRIES = frozenset((b"EX", b"PX", b"EXAT", b"PXAT"))
+DELETES = re.compile(r"DEL|GETDEL|GETEX|P?EXPIRE(AT)?|UNLINK")
+"""The commands that cannot give a key another value."""
+VALUE_POSITIONS = {
+    **dict.fromkeys(("GETSET", "SET", "SETNX"), slice(1, 2)),
+    **dict.fromkeys(("PSETEX", "SETEX"), slice(2, 3)),
+    **dict.fromkeys(("MSET", "MSETNX"), slice(1, None, 2)),
+}
+"""The arguments that are the whole new values of the keys."""
 CONDITIONAL = re.compile(r"COPY|DEL|GETDEL|GETEX|M?SETNX|PERSIST|P?EXPIRE(AT)?|RENAMENX|SET|UNLINK")
 """The commands that have changed nothing if their reply is one of `NOTHING`, unless SET has the option GET."""
 NOTHING = (b":0", b"$-1", b"*-1", b"_")
@@ -52,7 +67,7 @@ SCRIPT_CALL = re.compile(rb"""\.p?call\b(?:\(\s*["'](\w+))?""")
 """A call in a script, with its command if that is a constant."""
 REFUSAL = re.compile(
     rb"-(ASK|CLUSTERDOWN|EXECABORT|LOADING|MASTERDOWN|MOVED|NOAUTH|NOPERM|NOREPLICAS|NOSCRIPT|OOM|READONLY|WRONGTYPE)\b"
-    rb"|-ERR (invalid expire|no such key|syntax error|unknown command|value is not|wrong number)"
+    rb"|-ERR (Errors trying|invalid expire|no such key|syntax error|unknown command|value is not|wrong number)"
 )
 """The errors that a server sends in place of running a command. Any other may be a timeout."""
 _reading_scripts: set[bytes] = set()
@@ -114,7 +129,9 @@ class RespDecoder:
         if command in KEY_POSITIONS:
             return self._write_of_keys(command, arguments)
         if command == "FLUSHALL" or (command == "FLUSHDB" and self._database == "0"):
-            return Write(command, ranges=(("", ""),), is_understood=True)
+            return Write(command, ranges=(("", ""),), is_understood=True, effect=RequestEffect.DELETE)
+        if command == "SHUTDOWN" and b"ABORT" not in map(bytes.upper, arguments):
+            return Write(command, is_understood=True, effect=RequestEffect.STOP)
         if command in SCRIPTS:
             count = int(arguments[1])
             return Write(command, self._keys(arguments[2 : 2 + count]))
@@ -122,6 +139,8 @@ class RespDecoder:
 
     def _write_of_keys(self, command: str, arguments: list[bytes]) -> Write:
         write = Write(command, self._keys(arguments[KEY_POSITIONS[command]]), is_understood=True)
+        values = arguments[VALUE_POSITIONS.get(command, slice(0))]
+        write = write._replace(effect=_effect_of(command, arguments), digests=tuple(map(value_digest, values)))
         returns_old_value = command == "SET" and b"GET" in map(bytes.upper, arguments[2:])
         write = write._replace(is_conditional=bool(CONDITIONAL.fullmatch(command)) and not returns_old_value)
         if command == "MSET" or (command == "SET" and len(arguments) == 2):
@@ -131,6 +150,13 @@ class RespDecoder:
     def _keys(self, names: list[bytes]) -> tuple[str, ...]:
         prefix = "" if self._database == "0" else f"{self._database}/"
         return tuple(prefix + as_key(name) for name in names)
+
+
+def _effect_of(command: str, arguments: list[bytes]) -> RequestEffect:
+    expires = command == "SET" and not EXPIRIES.isdisjoint(map(bytes.upper, arguments[2:]))
+    if SETS.fullmatch(command) and not expires:
+        return RequestEffect.SET
+    return RequestEffect.DELETE if DELETES.fullmatch(command) else RequestEffect.SET_OR_DELETE
 
 
 def _only_reads(script: bytes) -> bool:
@@ -148,13 +174,20 @@ def _is_read(command: str, arguments: list[bytes]) -> bool:
 def _take_command(stream: Incoming) -> Parser[list[bytes]]:
     line = yield from stream.take_line()
     if not line.startswith(b"*"):
-        return line.split()
+        return _split_inline(line)
     words = []
     for _ in range(int(line[1:])):
         length = yield from stream.take_line()
         word = yield from stream.take(int(length.removeprefix(b"$")) + len(b"\r\n"))
         words.append(word.removesuffix(b"\r\n"))
     return words
+
+
+def _split_inline(line: bytes) -> list[bytes]:
+    """Return the words of an inline command. Its quotes are those of a shell, but its escapes are not."""
+    if b"\\" in line:
+        raise ValueError("the inline command has an escape")
+    return [word.encode("latin-1") for word in shlex.split(line.decode("latin-1"))]
 
 
 def _take_reply(stream: Incoming) -> Parser[bytes]:

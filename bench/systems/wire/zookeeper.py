@@ -7,7 +7,8 @@ from functools import partial
 from typing import NoReturn
 
 from bench.core.operations import Outcome
-from bench.systems.wire.decoder import Complete, Incoming, Parser, Report, Write, as_key
+from bench.core.timeline import RequestEffect, value_digest
+from bench.systems.wire.decoder import Complete, Incoming, Parser, Report, Write, as_key, combined_effect
 
 BEGINNING = re.compile(rb"\0\0\0[\x2c\x2d]\0\0\0\0")
 """The length of a request for a session, and the protocol's version."""
@@ -62,11 +63,12 @@ class ZooKeeperDecoder:
 
     def _on_write(self, number: int, command: str, arguments: bytes) -> None:
         """Report a write, whose first argument is the path. The last one is the mode of a creation, or a version."""
-        (length,) = INT.unpack_from(arguments)
-        path = as_key(arguments[INT.size : INT.size + length])
+        source = io.BytesIO(arguments)
+        path = as_key(_read_bytes(source))
+        digests = () if command == "delete" else (value_digest(_read_bytes(source)),)
         (last,) = INT.unpack(arguments[-INT.size :])
         keys = (path.removeprefix("/"), path)
-        write = Write(command, keys, is_understood=True)
+        write = Write(command, keys, is_understood=True, effect=_effect_of(command, last), digests=digests)
         if command != "create" and last == ANY_VERSION:
             write = write._replace(plain_as="delete" if command == "delete" else "put")
         elif command == "create" and last == PERSISTENT:
@@ -74,31 +76,39 @@ class ZooKeeperDecoder:
         elif command == "create" and last in SEQUENTIAL:
             write = write._replace(keys=(), ranges=tuple((f"{key}0", f"{key}:") for key in keys))  # ":" follows "9".
         complete = self._report(write)
-        can_vanish = command == "create" and last != PERSISTENT
+        can_vanish = write.effect is RequestEffect.SET_OR_DELETE
         self._pending[number] = partial(_complete_refusal, complete) if can_vanish else complete
 
 
 def _transaction(arguments: io.BytesIO) -> Write:
     """Return the write of a transaction. One that creates more than persistent znodes is not understood."""
     keys: list[str] = []
-    is_understood = True
+    effects: set[RequestEffect] = set()
+    digests: list[int] = []
     while True:
         operation, is_done, _ = STEP_HEADER.unpack(arguments.read(STEP_HEADER.size))
         if is_done:
-            return Write("multi", tuple(keys), is_understood=is_understood)
+            write = Write("multi", tuple(keys), effect=combined_effect(effects), digests=tuple(digests))
+            return write._replace(is_understood=RequestEffect.SET_OR_DELETE not in effects)
         command = "check" if operation == CHECK else WRITES[operation]
         path = as_key(_read_bytes(arguments))
-        if command != "check":
-            keys += [path.removeprefix("/"), path]
         if command in ("create", "setData"):
-            _read_bytes(arguments)
+            digests.append(value_digest(_read_bytes(arguments)))
         if command == "create":
             for _ in range(_read_int(arguments)):  # Each entry of the ACL has permissions, a scheme and an ID.
                 _read_int(arguments)
                 _read_bytes(arguments)
                 _read_bytes(arguments)
         mode_or_version = _read_int(arguments)
-        is_understood &= command != "create" or mode_or_version == PERSISTENT
+        if command != "check":
+            keys += [path.removeprefix("/"), path]
+            effects.add(_effect_of(command, mode_or_version))
+
+
+def _effect_of(command: str, mode_or_version: int) -> RequestEffect:
+    if command == "create" and mode_or_version != PERSISTENT:
+        return RequestEffect.SET_OR_DELETE
+    return RequestEffect.DELETE if command == "delete" else RequestEffect.SET
 
 
 def _read_int(source: io.BytesIO) -> int:

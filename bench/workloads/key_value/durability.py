@@ -15,8 +15,8 @@ from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 from functools import partial
 
+from bench.analysis.other_clients import unrecorded_writes
 from bench.analysis.periods import fault_periods
-from bench.checkers.unrecorded import unrecorded_writes
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Outcome, Request
 from bench.core.timeline import Commanded, Converged, EndingFinished, FaultBegan, RoundEnded
@@ -61,7 +61,7 @@ def acknowledged_writes_survive(evidence: Evidence) -> Finding:
 
 def _is_overwritten_by_others(history: KeyHistory, evidence: Evidence) -> bool:
     last_s = max(effect.write.invoked_s for effect in history.acknowledged)
-    return unrecorded_writes(evidence).have_named(history.key, last_s, math.inf)
+    return unrecorded_writes(evidence).have_named(history.key, last_s)
 
 
 def _readers(history: KeyHistory, replicas: Replicas) -> set[str]:

@@ -13,11 +13,11 @@ import math
 
 from msgspec.structs import replace
 
-from bench.checkers.unrecorded import unrecorded_writes
+from bench.analysis.other_clients import unrecorded_writes
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome
 from bench.core.verdict import Check, Finding, Verdict
-from bench.core.workload import WasWritten
+from bench.core.workload import KeyState, WasWritten
 from bench.workloads.key_value.histories import Replicas, fresh_reads, key_histories
 from bench.workloads.key_value.requests import Delete, DeleteAll, Get, GetAll, Item, SetAll, WriteRequest
 
@@ -46,7 +46,7 @@ def keys_of_other_clients(evidence: Evidence) -> list[Finding]:
     keys = set[str]().union(*_foreign_reads(evidence).values())
     for key, history in key_histories(evidence).items():
         first_s = min((write.invoked_s for write, _ in history.writes), default=math.inf)
-        if history.writes and unrecorded.have_named(key, first_s, math.inf):
+        if history.writes and unrecorded.have_named(key, first_s):
             keys.add(key)
     if not keys:
         return []
@@ -83,11 +83,12 @@ def check_certain_part(check: Check, evidence: Evidence, was_written: WasWritten
 class _Observations:
     def __init__(self, evidence: Evidence, was_written: WasWritten) -> None:
         self._was_written = was_written
+        self._histories = key_histories(evidence)
         self._replicas = evidence.derive(Replicas)
         self._is_fresh = fresh_reads(evidence)
         self._acknowledged = {
             key: sorted((effect.write for effect in history.acknowledged), key=lambda write: write.completed_s)
-            for key, history in key_histories(evidence).items()
+            for key, history in self._histories.items()
         }
         self._indexes = {(key, write.modify_index) for key, writes in self._acknowledged.items() for write in writes}
 
@@ -117,7 +118,11 @@ class _Observations:
                 return True
         since_s = last.invoked_s if last else -math.inf
         until_s = math.inf if op.outcome is Outcome.UNKNOWN else op.completed_s
-        return not self._was_written(key, since_s, until_s)
+        if isinstance(op.request, WriteRequest):
+            was_missing = op.ok and any(item.key == key and item.expected_index == 0 for item in op.request.items)
+            return not self._was_written(KeyState(key, since_s, until_s, is_condition=not was_missing))
+        value = op.values.get(key) if isinstance(op.request, GetAll) else op.value
+        return not self._was_written(KeyState(key, since_s, until_s, value, value in self._histories[key].effects))
 
     def _last_due_write(self, op: Operation, key: str) -> Operation | None:
         """Return the last acknowledged write of the key that the operation must reflect."""

@@ -26,6 +26,7 @@ from bench.live.waiting import wait_until
 from bench.simulated.backend import SimulatedBackend
 from bench.systems.protocol import NodePlan
 from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
+from bench.systems.wire.http_api import HttpApi
 from faults.active import ActiveFaults
 from faults.kinds import Trigger
 from faults.kinds.mechanisms import Hits
@@ -133,7 +134,7 @@ def test_links_drop_and_count_datagrams_only_during_a_cut(one: OneNode) -> None:
     class LinksWithoutProxies(LiveLinks):
         faults = ActiveFaults([link], UP, lambda _: None)
 
-    external = ExternalClients(History(), one.timeline, put_request="")
+    external = ExternalClients(History(), one.timeline, HttpApi())
     links = LinksWithoutProxies(one.nodes, {}, one.system, one.timeline, seed=0, external=external)
     (drops,) = links.datagram_filters("n2").values()
     hits = links.count_hits([link], LinkState(loss=1.0))

@@ -1,6 +1,8 @@
 """The requests of an application's own client are never held against the system."""
 
+import contextlib
 from collections.abc import Callable
+from http.client import HTTPConnection
 from pathlib import Path
 
 import pytest
@@ -27,7 +29,9 @@ def deletes(cluster: Cluster) -> None:
 
 
 def deletes_in_a_way_that_the_bench_cannot_decode(cluster: Cluster) -> None:
-    requests.post(f"http://{cluster.client_address('n1')}/batch/kv/delete", json={"keys": ["order"]}, timeout=10)
+    with contextlib.closing(HTTPConnection(*cluster.client_address("n1"), timeout=10)) as connection:
+        connection.request("DELETE", "/%6Bv/order")
+        assert connection.getresponse().status == 200
 
 
 def declares_the_key_of_that_deletion(cluster: Cluster) -> None:

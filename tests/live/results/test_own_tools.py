@@ -128,9 +128,10 @@ def run_on(system: str, folder: Path) -> Run:
 
 @pytest.mark.long
 @pytest.mark.parametrize(("system", "starts"), [("redis", 4), ("etcd", 3)])
-def test_an_exit_on_the_users_request_passes_with_a_warning(system: str, starts: int, tmp_path: Path) -> None:
+def test_an_exit_on_the_users_request_is_waived(system: str, starts: int, tmp_path: Path) -> None:
     run = run_on(system, tmp_path)
 
     has_panicked = "panic" in run.decisive.reason  # A removed member of etcd 3.4 does so if it gets a status request.
-    assert run.verdict is (Verdict.ERROR if has_panicked else Verdict.UNKNOWN), explain(run.stored)
+    assert run.verdict is (Verdict.CRASH if has_panicked else Verdict.VALID), explain(run.stored)
+    assert has_panicked or run.coverage.waived.total() == 1
     assert has_panicked or len(list(run.stored.evidence().records(Started))) == starts

@@ -227,8 +227,9 @@ def test_an_expected_panic_is_no_crash_and_the_summary_counts_it(tmp_path: Path)
         system,
     )
     summary = json.loads(result.stdout)["summary"]
-    assert (summary["violations"], list(summary["expected"])) == ([], [entry]), result.output
-    assert f"expected, {times(summary['expected'][entry])}: {entry}" in result.stderr
+    waiver = f"declared crash: {entry}"
+    assert (summary["violations"], list(summary["waived"])) == ([], [waiver]), result.output
+    assert f"waived, {times(summary['waived'][waiver])}: {waiver}" in result.stderr
 
 
 # OUTAGE
@@ -385,7 +386,7 @@ def test_the_history_shows_an_outage_while_a_minority_is_down(
     assert run.verdict == ("OUTAGE" if verdict == "OUTAGE" else "VALID"), explain(run.stored)
     assert finding_of(run, "healthy_majority_is_available").verdict == verdict, explain(run.stored)
     assert finding_of(run, "service_recovers").verdict is Verdict.VALID
-    assert run.coverage.expected.total() == bool(keys)
+    assert run.coverage.waived.total() == bool(keys)
 
 
 # FAILED, and not tested

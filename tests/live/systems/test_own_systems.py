@@ -342,7 +342,7 @@ def test_a_node_may_exit_after_asking_for_an_operator(
     case = Case(workload="keys", system=str(tmp_path), body=schedule).with_body(retries=False)
     run = run_case(case, runs=tmp_path / "runs", world="live")
     (found,) = (found for found in run.findings if found.check == "no_node_crashes")
-    assert (found.verdict, len(found.expected)) == (verdict, verdict is Verdict.VALID), explain(run.stored)
+    assert (found.verdict, len(found.waived)) == (verdict, verdict is Verdict.VALID), explain(run.stored)
 
 
 @pytest.mark.long

@@ -4,7 +4,7 @@ import pytest
 
 from bench.analysis.roster import Roster, Standing
 from bench.core.operations import Join, Leave, Operation, Outcome, Request, Response
-from bench.core.timeline import Evicted, HeldBack, Started, Status, UnrecordedRequest
+from bench.core.timeline import Evicted, HeldBack, RequestEffect, Started, Status, UnrecordedRequest, UnrecordedResponse
 
 STARTS = (Started(0, "n1"), Started(0, "n2"))
 LEFT = (Leave("n2"), Outcome.OK)
@@ -51,9 +51,14 @@ def test_a_node_that_the_bench_holds_back_is_no_member_until_it_starts() -> None
     assert Roster([*timeline, Started(2, "n2")], [], spares=()).members == ["n1", "n2"]
 
 
-@pytest.mark.parametrize(("sent_s", "standing"), [(59, Standing.REMOVED), (1, Standing.MEMBER), (61, Standing.MEMBER)])
-def test_an_eviction_just_after_another_clients_request_is_a_removal(sent_s: float, standing: Standing) -> None:
+@pytest.mark.parametrize(
+    ("effect", "standing"), [(RequestEffect.REMOVE_MEMBER, Standing.REMOVED), (RequestEffect.UNKNOWN, Standing.MEMBER)]
+)
+def test_another_client_removes_a_node_only_by_a_decoded_request(effect: RequestEffect, standing: Standing) -> None:
+    request = (UnrecordedRequest(58, "n1", 0, effect=effect), UnrecordedResponse(59, 0))
     status = Status(60, "n1", 60, "Leader", 1, voters=("n1",))
-    timeline = [*STARTS, UnrecordedRequest(sent_s, "n1", 0), status, Evicted(60, "n2")]
 
-    assert Roster(timeline, [], spares=())["n2"] is standing
+    roster = Roster([*STARTS, *request, status, Evicted(60, "n2")], [], spares=())
+
+    assert roster["n2"] is standing
+    assert roster.was_asked_to_leave("n2", 60) == (standing is Standing.REMOVED)

@@ -2,9 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterable, Iterator
+
 import msgspec
 
+from bench.checkers.logs import LogPatterns
 from bench.core.expected import Expected
+from bench.core.timeline import Logged, Record
 from bench.core.verdict import Finding
 from bench.systems.described.schema import Description
 
@@ -16,3 +20,13 @@ def entries(toml: str) -> tuple[Expected, ...]:
 def suggested(finding: Finding) -> tuple[Expected, ...]:
     """Return the entries of a description into which the finding's suggestion was pasted."""
     return entries(finding.advice[-1].split("add to the description: ")[1])
+
+
+def scanned(records: Iterable[Record], expected: tuple[Expected, ...]) -> Iterator[Record]:
+    """Yield the records, after searching each logged line as a live run does."""
+    for record in records:
+        if not isinstance(record, Logged):
+            yield record
+        elif found := LogPatterns().search(record.line, [entry.log for entry in expected if entry.log]):
+            panic = found.pattern if found.is_panic else ""
+            yield Logged(record.at_s, record.node, record.line, panic, found.expected, found.has_io_error)

@@ -1,4 +1,4 @@
-"""An exit, a hang or a panic is a CRASH, unless a default or the description expects it."""
+"""An exit, a hang or a panic is a CRASH, unless a waiver covers it."""
 
 from __future__ import annotations
 
@@ -7,15 +7,12 @@ from collections.abc import Iterable
 import pytest
 
 from bench.checkers.crashes import no_node_crashes
-from bench.checkers.logs import LogPatterns
 from bench.core.evidence import Evidence
 from bench.core.expected import Expected
 from bench.core.operations import Invoke, Leave, Operation, Outcome, Response
 from bench.core.timeline import (
     ApplicationStarted,
     BenchFailed,
-    Commanded,
-    Evicted,
     Exited,
     Killed,
     Logged,
@@ -24,24 +21,16 @@ from bench.core.timeline import (
     ShutDown,
     Started,
     Status,
-    UnrecordedRequest,
 )
 from bench.core.verdict import Finding, Verdict
 from faults.kinds import Crash, Cut, DamagedFile, DiskLoss, FailedFsync, FullDisk, PowerLoss, Shutdown
 from faults.kinds.mechanisms import Hits
-from tests.unit.bench.checkers.expectations import entries, suggested
+from tests.unit.bench.checkers.expectations import entries, scanned, suggested
 from tests.unit.bench.records import NODES, active, in_order
 
 
 def check(records: Iterable[Record], expected: tuple[Expected, ...] = ()) -> list[Finding]:
-    """Return the findings, after searching each logged line as a live run does."""
-    timeline: list[Record] = [*(Started(0, node) for node in NODES), ScenarioEnded(100)]
-    for record in records:
-        if not isinstance(record, Logged):
-            timeline.append(record)
-        elif found := LogPatterns().search(record.line, [entry.log for entry in expected if entry.log]):
-            panic = found.pattern if found.is_panic else ""
-            timeline.append(Logged(record.at_s, record.node, record.line, panic, found.expected))
+    timeline = [*(Started(0, node) for node in NODES), ScenarioEnded(100), *scanned(records, expected)]
     return no_node_crashes(Evidence((), {}, in_order(*timeline), expected=expected))
 
 
@@ -50,8 +39,9 @@ def stop(status: int, *, forced: bool = False) -> list[Record]:
 
 
 EXIT, SEGFAULT = Exited(20, "n1", 1), Exited(20, "n1", -11)
-PANIC, RACE = Logged(19.9, "n1", 'panic: cannot write "wal[17]"'), Logged(19.9, "n1", "WARNING: DATA RACE")
-FULL = active(FullDisk("n1"), 18, 19)
+PANIC, RACE = Logged(19.9, "n1", 'panic: cannot write "wal[17]": ENOSPC'), Logged(19.9, "n1", "WARNING: DATA RACE")
+NO_SPACE = Logged(19.95, "n1", "no space left on device")
+FULL = [*active(FullDisk("n1"), 18, 19), NO_SPACE]
 CRASH_AND_TWIN: dict[str, tuple[list[Record], list[Record]]] = {
     "an exit with status 0": ([Exited(20, "n1", 0)], [Killed(20, "n1")]),
     "a panic": ([PANIC], [Logged(20, "n1", "the log is corrupt")]),
@@ -63,8 +53,8 @@ CRASH_AND_TWIN: dict[str, tuple[list[Record], list[Record]]] = {
     "a race on a full disk": ([*FULL, RACE, EXIT], [*FULL, PANIC, EXIT]),
     "a race, and then a kill": ([*FULL, RACE, Killed(20, "n1")], [*FULL, PANIC, Killed(20, "n1")]),
     "a panic before the fault": ([PANIC, *active(FullDisk("n1"), 20), Killed(21, "n1")], [*FULL, PANIC, EXIT]),
-    "another node's fault": ([*active(FullDisk("n2"), 18), EXIT], [*active(FullDisk("n1"), 18), EXIT]),
-    "a later fault": ([*active(FailedFsync("n1"), 21), EXIT], [*active(FailedFsync("n1"), 18), EXIT]),
+    "another node's fault": ([*active(FullDisk("n2"), 18), EXIT], [*active(FullDisk("n1"), 18), NO_SPACE, EXIT]),
+    "a later fault": ([*active(FailedFsync("n1"), 21), EXIT], [*active(FailedFsync("n1"), 18), NO_SPACE, EXIT]),
     "long after a full disk": ([*FULL, EXIT, Started(21, "n1"), Exited(60, "n1", 1)], [*FULL, EXIT]),
     "a slow exit": ([*FULL, Exited(25.2, "n1", 2)], [*FULL, PANIC, Exited(25.2, "n1", 2)]),
     "a restart after a full disk": ([*FULL, Started(19.5, "n1"), EXIT], [*FULL, EXIT]),
@@ -78,7 +68,7 @@ CRASH_AND_TWIN: dict[str, tuple[list[Record], list[Record]]] = {
 
 
 @pytest.mark.parametrize("name", CRASH_AND_TWIN)
-def test_the_defaults_separate_a_crash_from_its_twin(name: str) -> None:
+def test_the_waivers_separate_a_crash_from_its_twin(name: str) -> None:
     assert [[finding.verdict for finding in check(records)] for records in CRASH_AND_TWIN[name]] == [
         ["CRASH"],
         ["VALID"],
@@ -99,7 +89,7 @@ def test_the_suggested_line_makes_the_crash_expected_and_counted(name: str) -> N
     expected = suggested(*check(records))
     (finding,) = check(records, expected)
     assert finding.verdict is Verdict.VALID
-    assert [finding.expected.count(str(entry)) for entry in expected] == [1] * len(expected)
+    assert [finding.waived.count(f"declared crash: {entry}") for entry in expected] == [1] * len(expected)
 
 
 @pytest.mark.parametrize(
@@ -107,7 +97,7 @@ def test_the_suggested_line_makes_the_crash_expected_and_counted(name: str) -> N
     [
         ([EXIT], [Exited(50, "n2", 1)], [SEGFAULT]),
         ([EXIT], [EXIT], [PANIC, EXIT]),
-        ([PANIC], [Logged(50, "n2", 'panic: cannot write "wal[4]"')], [Logged(20, "n1", "panic: cannot read")]),
+        ([PANIC], [Logged(50, "n2", 'panic: cannot write "wal[4]": ENOSPC')], [Logged(20, "n1", "panic: cannot read")]),
         ([PANIC], [PANIC], [PANIC, SEGFAULT]),
         ([PANIC, EXIT], [PANIC, EXIT], [RACE, EXIT]),
         ([PANIC, EXIT], [PANIC, EXIT], [EXIT]),
@@ -182,7 +172,7 @@ def test_a_hang_is_not_put_down_to_the_last_logged_error() -> None:
     ],
 )
 def test_a_disk_fault_covers_no_form_of_a_runtime_error(line: str, verdict: str, end: Record) -> None:
-    assert check([*FULL, Logged(18.5, "n1", line), end])[0].verdict == verdict
+    assert check([*FULL, Logged(19.5, "n1", line), end])[0].verdict == verdict
 
 
 def test_a_disk_fault_covers_only_the_panics_of_its_own_time() -> None:
@@ -202,7 +192,7 @@ def test_a_known_panic_hides_no_other_panic_of_its_process() -> None:
 def test_a_line_announces_no_exit_of_a_later_process() -> None:
     records = [Logged(19, "n1", "restart me"), EXIT, Started(21, "n1"), Exited(60, "n1", 1)]
     (finding,) = check(records, entries("expected = [{ exit = 1, log = 'restart me' }]"))
-    assert (finding.verdict, finding.at_s, len(finding.expected)) == ("CRASH", 60, 1)
+    assert (finding.verdict, finding.at_s, len(finding.waived)) == ("CRASH", 60, 1)
 
 
 @pytest.mark.parametrize(
@@ -235,36 +225,3 @@ def test_a_cut_of_an_application_is_not_the_fault_that_an_entry_expects(party: s
     records = [ApplicationStarted(0, "alice", "worker"), *active(Cut(sources=(party,)), 1), Exited(2, "n2", 1)]
     (finding,) = check(records, entries("expected = [{ exit = 1, fault = 'cut' }]"))
     assert finding.verdict == verdict
-
-
-CLEAN = Exited(20, "n1", 0)
-TO_N1 = UnrecordedRequest(19, "n1", 0)
-TO_N2 = UnrecordedRequest(19, "n2", 0)
-BY_HAND = Commanded(1, 1)
-
-
-@pytest.mark.parametrize(
-    ("records", "verdict"),
-    [
-        pytest.param([TO_N1, CLEAN], "UNKNOWN", id="a shutdown"),
-        pytest.param([TO_N2, Evicted(22, "n1"), CLEAN], "UNKNOWN", id="a removal"),
-        pytest.param([TO_N2, Evicted(19.5, "n1"), EXIT], "UNKNOWN", id="a removal that ends with status 1"),
-        pytest.param([TO_N2, Evicted(19.5, "n1"), PANIC, EXIT], "ERROR", id="a panic after a removal"),
-        pytest.param([TO_N2, CLEAN], "ERROR", id="a request to another node"),
-        pytest.param([BY_HAND, CLEAN], "ERROR", id="a SIGTERM that the node does not report"),
-        pytest.param([BY_HAND, EXIT], "CRASH", id="an error in a run by hand"),
-        pytest.param([UnrecordedRequest(19, "n1", 0, is_understood=True), CLEAN], "CRASH", id="a plain write"),
-        pytest.param([TO_N1, EXIT], "CRASH", id="an error after a request"),
-        pytest.param([TO_N1, PANIC, CLEAN], "CRASH", id="a panic after a request"),
-        pytest.param([TO_N1, Evicted(19.5, "n1"), SEGFAULT], "CRASH", id="SIGSEGV after a removal"),
-        pytest.param([TO_N1, EXIT, Evicted(24, "n1")], "CRASH", id="an eviction after an error"),
-        pytest.param([Evicted(19.5, "n1"), CLEAN], "CRASH", id="an eviction without a request"),
-        pytest.param([UnrecordedRequest(1, "n1", 0), CLEAN], "CRASH", id="an old request"),
-        pytest.param([TO_N1, Started(19.5, "n1"), CLEAN], "CRASH", id="a request to an earlier process"),
-    ],
-)
-def test_only_an_exit_that_the_user_may_have_requested_is_no_crash(records: list[Record], verdict: str) -> None:
-    (finding,) = check(records)
-
-    assert finding.verdict == verdict
-    assert finding.reason.startswith("n1 ")

@@ -400,7 +400,7 @@ def test_the_suggested_line_covers_no_longer_outage_and_no_other_fault() -> None
     history, pause = requests(2, 14) + requests(14, 30, OK), active(Pause("n3"), 1.0)
     expected = suggested(check_history(history, *pause))
     finding = check_history(history, *pause, expected=expected)
-    assert (finding.verdict, finding.expected) == (Verdict.SKIPPED, (str(*expected),))
+    assert (finding.verdict, finding.waived) == (Verdict.SKIPPED, (f"declared outage: {expected[0]}",))
     assert check_history(requests(), *pause, expected=expected).verdict is Verdict.OUTAGE
     assert check_history(history, expected=expected).verdict is Verdict.OUTAGE
 
@@ -587,7 +587,7 @@ def test_the_step_that_helped_is_the_finding_and_can_be_expected(outcome: StallO
     finding = check_recovery(outcome)
     assert (finding.verdict, finding.reason[: len(reason)]) == (Verdict.OUTAGE, reason)
     declared = check_recovery(outcome, suggested(finding))
-    assert (declared.verdict.exit_status, len(declared.expected)) == (0, 1)
+    assert (declared.verdict.exit_status, len(declared.waived)) == (0, 1)
 
 
 def test_an_expected_delay_does_not_cover_the_need_for_a_restart() -> None:
@@ -595,17 +595,9 @@ def test_an_expected_delay_does_not_cover_the_need_for_a_restart() -> None:
     assert check_recovery(StallOutcome.SERVED_AFTER_RESTART, expected).verdict is Verdict.OUTAGE
 
 
-@pytest.mark.parametrize(
-    ("outcome", "verdict", "matches"),
-    [
-        (None, "VALID", 0),
-        (StallOutcome.SERVED_WITHOUT_DAMAGED_NODES, "SKIPPED", 1),
-        (StallOutcome.DATA_IS_LOST, "SKIPPED", 0),
-    ],
-)
-def test_other_recoveries_are_no_outage(outcome: StallOutcome | None, verdict: str, matches: int) -> None:
-    finding = check_recovery(outcome)
-    assert (finding.verdict, len(finding.expected)) == (verdict, matches)
+@pytest.mark.parametrize(("outcome", "verdict"), [(None, "VALID"), (StallOutcome.DATA_IS_LOST, "SKIPPED")])
+def test_other_recoveries_are_no_outage(outcome: StallOutcome | None, verdict: str) -> None:
+    assert check_recovery(outcome).verdict == verdict
 
 
 # Nodes with liveness bugs

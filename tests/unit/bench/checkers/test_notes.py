@@ -8,8 +8,9 @@ from pathlib import Path
 import pytest
 
 from bench.checkers.fault_coverage import no_bench_failure
-from bench.checkers.liveness import Outage, first_unexpected
+from bench.checkers.liveness import first_unwaived
 from bench.checkers.notes import HOLD_NOTE, with_notes
+from bench.checkers.symptoms import Outage
 from bench.checkers.traces.elections import one_leader_at_a_time
 from bench.cluster import Cluster
 from bench.core.case import PlannedRound
@@ -90,7 +91,7 @@ def test_a_high_load_is_a_note_on_an_outage_of_that_time() -> None:
 def test_the_suggested_entry_names_a_fault_that_has_just_ended_rather_than_the_cut_after_it() -> None:
     timeline = in_order(*active(FullDisk("n1"), 8, 9), *active(Cut(links=links("n2->n3")), 9))
     outage = Outage(Finding("check", Verdict.OUTAGE, "no writes", 20.0, since_s=10.0, nodes=("n1", "n2")), 15.0)
-    found = first_unexpected([outage], Evidence((), {}, timeline), Finding("check", Verdict.VALID, ""))
+    found = first_unwaived([outage], Evidence((), {}, timeline), Finding("check", Verdict.VALID, ""))
     assert 'fault = "full_disk"' in found.advice[-1]
 
 
@@ -98,7 +99,7 @@ def test_the_suggested_entry_names_the_active_cut_rather_than_a_fault_of_the_pre
     faults = *active(FullDisk("n1"), 7, 8), *active(Cut(links=links("n2->n3")), 9)
     timeline = in_order(*faults, RoundEnded(30.0, 8.5, PlannedRound("longer_log")))
     outage = Outage(Finding("check", Verdict.OUTAGE, "no writes", 20.0, since_s=10.0, nodes=("n1", "n2")), 15.0)
-    found = first_unexpected([outage], Evidence((), {}, timeline), Finding("check", Verdict.VALID, ""))
+    found = first_unwaived([outage], Evidence((), {}, timeline), Finding("check", Verdict.VALID, ""))
     assert 'fault = "cut"' in found.advice[-1]
 
 

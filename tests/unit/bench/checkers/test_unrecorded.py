@@ -6,7 +6,7 @@ import pytest
 
 from bench.core.evidence import Evidence
 from bench.core.operations import Invoke, Operation, Outcome, Response
-from bench.core.timeline import KeysShared, Record, UnrecordedRequest, UnrecordedResponse
+from bench.core.timeline import KeysShared, Record, RequestEffect, UnrecordedRequest, UnrecordedResponse
 from bench.core.verdict import Finding, Verdict, by_precedence
 from bench.core.workload import Rate
 from bench.runs.checking import check_all
@@ -30,7 +30,9 @@ def other_client(at_s: float) -> list[Record]:
 
 
 def writes(at_s: float, *keys: str, ranges: tuple[tuple[str, str], ...] = (), is_refused: bool = False) -> list[Record]:
-    request = UnrecordedRequest(at_s, "n1", 0, "DEL", keys, ranges, is_understood=True)
+    request = UnrecordedRequest(
+        at_s, "n1", 0, "txn", keys, ranges, is_understood=True, effect=RequestEffect.SET_OR_DELETE
+    )
     return [request, UnrecordedResponse(at_s + 0.1, 0, is_refused)]
 
 
@@ -163,6 +165,12 @@ def test_a_batch_read_is_still_checked_for_the_keys_of_the_bench() -> None:
     assert any(finding.verdict is Verdict.ERROR for finding in findings)
 
 
+def test_their_deletion_explains_no_value_in_an_eventual_store() -> None:
+    deletion = UnrecordedRequest(5, "n1", 0, "DEL", ("k",), is_understood=True, effect=RequestEffect.DELETE)
+    evidence = Evidence((OLD, stale_read(30, "theirs")), {}, (deletion,))
+    assert by_precedence(check_all(EVENTUAL.checks, evidence))[0].verdict is Verdict.INVALID
+
+
 @pytest.mark.parametrize(("position", "verdict"), [(1, Verdict.INVALID), (2, Verdict.ERROR)])
 def test_they_can_add_an_entry_to_a_log_but_not_replace_one(position: int, verdict: Verdict) -> None:
     append = at(10, Append("ours"), Append("ours").response_to(1, ()))
@@ -186,7 +194,10 @@ def test_a_correct_cluster_is_not_invalid_if_one_of_its_clients_goes_unrecorded(
     timeline = list(evidence.timeline)
     for number, op in enumerate(op for op in evidence.history if op.client == 0):
         keys = op.request.objects if is_decoded else ()
-        timeline.append(UnrecordedRequest(op.invoked_s, op.node, number, keys=keys, is_understood=is_decoded))
+        effect = RequestEffect.SET_OR_DELETE if is_decoded else RequestEffect.UNKNOWN
+        timeline.append(
+            UnrecordedRequest(op.invoked_s, op.node, number, "txn", keys, is_understood=is_decoded, effect=effect)
+        )
         if op.outcome is not Outcome.UNKNOWN:
             timeline.append(UnrecordedResponse(op.completed_s, number))
     history = tuple(op for op in evidence.history if op.client != 0)

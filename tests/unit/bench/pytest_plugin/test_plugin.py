@@ -55,6 +55,25 @@ def test_the_documented_tests_pass_with_each_seed_and_leave_no_runs(pytester: py
     assert not list(pytester.path.glob("runs/*/*"))
 
 
+@pytest.mark.parametrize("fixture", ["cluster", "shared_cluster"])
+def test_the_summary_lists_the_waivers_of_a_test_that_passes(pytester: pytest.Pytester, fixture: str) -> None:
+    tests = f"""
+def test_it({fixture}):
+    {fixture}.share_keys("a")
+    {fixture}.put("a", "1")
+    with {fixture}.record("put", "a", "never sent", node="n1"):
+        pass
+
+def test_next({fixture}):
+    {fixture}.put("b", "1")
+"""
+    result = run(pytester, tests)
+
+    result.assert_outcomes(passed=2)
+    result.stdout.fnmatch_lines(["*= waivers =*", "test_it.py::test_it: waived, *: shared key: 'a'"])
+    result.stdout.no_fnmatch_line("*test_next: waived*")
+
+
 def test_a_violation_fails_the_test_with_evidence_and_a_command_that_repeats_it(pytester: pytest.Pytester) -> None:
     result = run(pytester, "def test_it(cluster): cluster.put('bad', '1')", "--cluster-seeds=7")
     result.assert_outcomes(failed=1)

@@ -14,8 +14,11 @@ from kazoo.security import OPEN_ACL_UNSAFE
 from redis import Connection
 
 from bench.core.operations import Outcome
+from bench.core.timeline import value_digest
+from bench.systems.konsul_http import HTTP_API
 from bench.systems.wire.connection import DecodedConnection
 from bench.systems.wire.decoder import Complete, Write
+from bench.systems.wire.http_api import HttpApi, HttpTemplate
 
 RETURN = hashlib.sha1(b"return").hexdigest()
 
@@ -23,10 +26,10 @@ RETURN = hashlib.sha1(b"return").hexdigest()
 class Tap:
     """A connection whose requests arrive in pieces, with its writes and their outcomes."""
 
-    def __init__(self, *requests: bytes, put_request: str = "PUT /kv/{key}") -> None:
+    def __init__(self, *requests: bytes, api: HttpApi = HTTP_API) -> None:
         self.writes: list[Write] = []
         self.outcomes: dict[int, Outcome] = {}
-        self.connection = DecodedConnection(self._report, put_request)
+        self.connection = DecodedConnection(self._report, api)
         self.connection.on_request(requests[0][:60])
         for byte in b"".join(requests)[min(60, len(requests[0])) :]:
             self.connection.on_request(bytes([byte]))
@@ -95,6 +98,9 @@ def zookeeper(*requests: Create | Delete | GetData | SetData | Transaction) -> b
         (resp("HELLO 3", "CLIENT SETINFO LIB-NAME x", "GET a", "GETEX a", "SENTINEL masters", "CONFIG GET dir"), ""),
         (resp("SET a b", "incr b", "SET c d PX 200", "GETEX d PERSIST"), "a= b c d"),
         (resp("MSET a 1 b 2", "DEL c d", "RENAME e f", "BLPOP g 5"), "a= b= c= d= e f g"),
+        (b"MSET \"a b\" 1 'c' 2\r\n", "a b= c="),
+        (b'SET "\\x61" 1\r\n', "?"),
+        (http("POST /batch/kv/get", keys=["a"]) + http("POST /batch/kv/set", items={"b": "1"}), "b="),
         (resp("FLUSHALL"), ".."),
         (resp("SELECT 1", "SET a 1", "FLUSHDB"), "1/a= ?"),
         (resp("EVAL redis.call('del',KEYS[1]) 1 a b"), "a ?"),
@@ -111,12 +117,12 @@ def zookeeper(*requests: Create | Delete | GetData | SetData | Transaction) -> b
         (http("POST /v3/kv/put", key=b64("a")) + http("POST /v3/kv/put", key=b64("b"), lease="7"), "a= b"),
         (http("POST /v3/kv/deleterange", key=b64("a"), range_end=b64("b")), "a..b"),
         (http("POST /v3/kv/txn", compare=[{"key": b64("a")}], failure=[{"requestPut": {"key": b64("b")}}]), "b"),
-        (http("POST /v3/cluster/member/remove"), "?"),
+        (http("POST /v3/cluster/member/add"), "?"),
         (grpc(("KV/Range", field(1, b"a")), ("Watch/Watch", b"")), ""),
         (grpc(("KV/Put", field(1, b"a") + field(2, b"1")), ("KV/Put", field(1, b"b") + b"\x18\x81\x01")), "a= b"),
         (grpc(("KV/DeleteRange", field(1, b"a") + field(2, b"\0"))), "a.."),
         (grpc(("KV/Txn", field(1, field(3, b"a")) + field(2, field(2, field(1, b"b"))))), "b"),
-        (grpc(("Cluster/MemberRemove", b"")), "?"),
+        (grpc(("Cluster/MemberAdd", b"")), "?"),
         (b"srvr", ""),
         (zookeeper(GetData("/a", None)), ""),
         (zookeeper(SetData("/a", b"1", -1), Delete("/b", 4)), "a= /a= b /b"),
@@ -130,8 +136,66 @@ def test_the_requests_tell_what_they_write(requests: bytes, reach: str) -> None:
     assert Tap(requests).reach == reach
 
 
+@pytest.mark.parametrize(
+    ("request_", "effect", "values"),
+    [
+        (resp("SET a ex NX"), "set", [b"ex"]),
+        (resp("MSET a 1 b 2"), "set", [b"1", b"2"]),
+        (resp("INCR a"), "set", []),
+        (resp("SET a 1 px 5"), "set_or_delete", [b"1"]),
+        (resp("SETEX a 5 1"), "set_or_delete", [b"1"]),
+        (resp("RENAME a b"), "set_or_delete", []),
+        (resp("PEXPIRE a 5"), "delete", []),
+        (resp("FLUSHALL"), "delete", []),
+        (resp("EVAL redis.call('del',KEYS[1]) 1 a"), "unknown", []),
+        (resp("SHUTDOWN NOSAVE"), "stop", []),
+        (resp("SHUTDOWN abort"), "unknown", []),
+        (http("PUT /kv/a", value='"1"'), "set", [b'"1"']),
+        (http("PUT /kv/a", value="1", ttl=5), "unknown", []),
+        (http("PUT /kv/a?ttl=5", value="1"), "unknown", []),
+        (http("DELETE /kv/a"), "delete", []),
+        (http("POST /batch/kv/set", items={"a": "1"}), "set", [b"1"]),
+        (http("POST /batch/kv/delete", keys=["a"]), "delete", []),
+        (http("DELETE /cluster/leave/n2"), "remove_member", []),
+        (http("POST /v3/kv/put", key=b64("a"), value=b64("1")), "set", [b"1"]),
+        (http("POST /v3/kv/put", key=b64("a"), lease="7", ignore_value=True), "set_or_delete", []),
+        (http("POST /v3/cluster/member/remove"), "remove_member", []),
+        (grpc(("KV/Txn", field(2, field(2, field(1, b"a") + field(2, b"1"))))), "set", [b"1"]),
+        (grpc(("KV/DeleteRange", field(1, b"a"))), "delete", []),
+        (grpc(("Cluster/MemberRemove", b"")), "remove_member", []),
+        (zookeeper(SetData("/a", b"1", -1)), "set", [b"1"]),
+        (zookeeper(Create("/ephemeral", b"1", [], 1)), "set_or_delete", [b"1"]),
+        (zookeeper(Transaction([SetData("/a", b"1", 3), Delete("/b", -1)])), "set_or_delete", [b"1"]),
+    ],
+)
+def test_a_request_has_its_effect_and_the_digests_of_its_values(
+    request_: bytes, effect: str, values: list[bytes]
+) -> None:
+    (write,) = Tap(request_).writes
+
+    assert write.effect == effect
+    assert write.digests == tuple(map(value_digest, values))
+
+
+@pytest.mark.parametrize(
+    ("request_", "effect", "member"),
+    [
+        (b"POST /quit HTTP/1.1\r\n\r\n", "stop", ""),
+        (b"GET /quit HTTP/1.1\r\n\r\n", "unknown", ""),
+        (http("POST /members", action="remove", name="n2"), "remove_member", "n2"),
+        (http("POST /members", action="add", name="n2"), "unknown", ""),
+    ],
+)
+def test_only_the_whole_template_of_an_action_is_that_action(request_: bytes, effect: str, member: str) -> None:
+    leave = HttpTemplate("POST", "/members", {"action": "remove", "name": "{node:target}"})
+
+    (write,) = Tap(request_, api=HttpApi(leave=leave, stop=HttpTemplate("POST", "/quit"))).writes
+
+    assert (write.effect, write.member) == (effect, member)
+
+
 def test_a_get_may_write_unless_the_system_writes_with_another_method() -> None:
-    assert Tap(http("GET /set?key=a"), put_request="").reach == "?"
+    assert Tap(http("GET /set?key=a"), api=HttpApi()).reach == "?"
 
 
 CAS = http("POST /v3/kv/txn", success=[{"requestPut": {"key": b64("a")}}])

@@ -1,0 +1,168 @@
+"""The requests that the history lacks: those of other clients, and calls of functions that no workload knows."""
+
+import bisect
+import fnmatch
+import math
+import re
+from collections import defaultdict
+from collections.abc import Iterator
+from typing import NamedTuple
+
+from bench.core.evidence import Evidence
+from bench.core.operations import Access, Invoke, Outcome
+from bench.core.timeline import (
+    AddressDiscovered,
+    Exit,
+    KeysShared,
+    RequestEffect,
+    Started,
+    UnrecordedRequest,
+    UnrecordedResponse,
+)
+from bench.core.workload import KeyState
+
+DISCOVERY = "one whose response names an address that the bench does not watch"
+SEPARATOR = re.compile(r"[\W_]")
+
+
+class UnrecordedWrite(NamedTuple):
+    request: UnrecordedRequest
+    until_s: float
+    """The time up to which it may have taken effect."""
+
+
+class UnrecordedWrites:
+    """The unrecorded writes of a run. With `knows_all_calls`, they are for a check that reads every `Invoke`."""
+
+    def __init__(self, evidence: Evidence, *, knows_all_calls: bool = False) -> None:
+        declarations = list(evidence.records(KeysShared))
+        self._shared = [pattern for declaration in declarations for pattern in declaration.patterns]
+        self._writes = list(_relayed_writes(evidence))
+        if knows_all_calls:
+            self._writes = [write for write in self._writes if not write.request.is_in_block]
+        else:
+            self._writes += _unknown_calls(evidence)
+        self._writes.sort(key=lambda write: write.request.at_s)
+        self._by_key: dict[str, _Periods] = defaultdict(_Periods)
+        self._by_range: dict[tuple[str, str], _Periods] = defaultdict(_Periods)
+        self._by_bare_name: dict[str, _Periods] = defaultdict(_Periods)
+        self._anywhere = _Periods()
+        for write in self._writes:
+            self._index(write, is_declared=bool(declarations))
+
+    def _index(self, write: UnrecordedWrite, *, is_declared: bool) -> None:
+        for key in write.request.keys:
+            self._by_key[key].add(write)
+        for keys in write.request.ranges:
+            self._by_range[keys].add(write)
+        if is_declared:
+            return
+        if not write.request.is_understood:
+            self._anywhere.add(write)
+        for key in write.request.keys:
+            for name in set(_names_without_prefixes(key)).difference(write.request.keys):
+                self._by_bare_name[name].add(write)
+
+    @property
+    def first_s(self) -> float:
+        """The time from which other clients may have written, or infinity."""
+        if self._shared:
+            return -math.inf
+        return self._writes[0].request.at_s if self._writes else math.inf
+
+    def until(self, at_s: float) -> list[UnrecordedRequest]:
+        """Return the requests that had arrived by this time."""
+        return [write.request for write in self._writes if write.request.at_s <= at_s]
+
+    def shared_as(self, key: str) -> list[str]:
+        """Return the arguments of `Cluster.share_keys` that match the key."""
+        return [pattern for pattern in self._shared if key == pattern or fnmatch.fnmatchcase(key, pattern)]
+
+    def naming(self, key: str, since_s: float, until_s: float) -> Iterator[UnrecordedRequest]:
+        """Yield the writes that name the key, and may have taken effect in this interval."""
+        yield from self._by_key[key].during(since_s, until_s)
+        for (first, end), periods in self._by_range.items():
+            if first <= key and (not end or key < end):
+                yield from periods.during(since_s, until_s)
+
+    def have_named(self, key: str, since_s: float) -> bool:
+        """Return whether the key is shared, or a write that names it may have taken effect since then."""
+        return bool(self.shared_as(key)) or any(self.naming(key, since_s, math.inf))
+
+    def cast_doubt_on(self, state: KeyState) -> bool:
+        """Return whether a write with unknown keys or an unknown effect may have caused the state."""
+        interval = state.since_s, state.until_s
+        if any(self._anywhere.during(*interval)) or any(self._by_bare_name[state.key].during(*interval)):
+            return True
+        return any(request.effect is RequestEffect.UNKNOWN for request in self.naming(state.key, *interval))
+
+
+def unrecorded_writes(evidence: Evidence) -> UnrecordedWrites:
+    """Return the writes that the built-in checks cannot see."""
+    return evidence.derive(UnrecordedWrites)
+
+
+class _Periods:
+    """The periods of some writes, which are added in the order of their starts."""
+
+    def __init__(self) -> None:
+        self._open: list[UnrecordedRequest] = []
+        self._completed: list[UnrecordedWrite] = []
+        self._latest_ends_s: list[float] = []
+
+    def add(self, write: UnrecordedWrite) -> None:
+        if math.isinf(write.until_s):
+            self._open.append(write.request)
+        else:
+            self._completed.append(write)
+            self._latest_ends_s.append(max([write.until_s, *self._latest_ends_s[-1:]]))
+
+    def during(self, since_s: float, until_s: float) -> Iterator[UnrecordedRequest]:
+        first = bisect.bisect_left(self._latest_ends_s, since_s)
+        end = bisect.bisect_right(self._completed, until_s, key=lambda write: write.request.at_s)
+        yield from (write.request for write in self._completed[first:end] if write.until_s >= since_s)
+        yield from (request for request in self._open if request.at_s <= until_s)
+
+
+def _names_without_prefixes(key: str) -> list[str]:
+    """Return the names that a client file may have for a key, if it adds a prefix: "a/b" gives "b"."""
+    return [key[separator.end() :] for separator in SEPARATOR.finditer(key)]
+
+
+def _relayed_writes(evidence: Evidence) -> Iterator[UnrecordedWrite]:
+    responses = {response.number: response for response in evidence.records(UnrecordedResponse)}
+    for request in evidence.records(UnrecordedRequest):
+        if request.effect in (RequestEffect.STOP, RequestEffect.REMOVE_MEMBER):
+            continue
+        response = responses.get(request.number)
+        if not (response and response.is_refusal) or request.is_in_block:  # The block may claim that it succeeded.
+            yield UnrecordedWrite(request, response.at_s if response else math.inf)
+    for discovery in evidence.records(AddressDiscovered):
+        yield UnrecordedWrite(UnrecordedRequest(discovery.at_s, discovery.node, -1, DISCOVERY), math.inf)
+
+
+def _unknown_calls(evidence: Evidence) -> Iterator[UnrecordedWrite]:
+    """Yield a write of any key for each call of a function that no workload knows, unless a relay has seen it."""
+    relayed = sorted((each for each in evidence.records(UnrecordedRequest) if each.is_in_block), key=_time_of)
+    for op in evidence.history:
+        if not isinstance(op.request, Invoke) or op.request.access is not Access.WRITE or op.outcome is Outcome.FAILED:
+            continue
+        first = bisect.bisect_left(relayed, op.invoked_s, key=_time_of)
+        meanwhile = relayed[first : bisect.bisect_right(relayed, op.completed_s, key=_time_of)]
+        if not any(request.ranges or any(key in op.request.arguments for key in request.keys) for request in meanwhile):
+            request = UnrecordedRequest(op.invoked_s, op.node, number=-1, command=op.request.function)
+            yield UnrecordedWrite(request, op.completed_s if op.ok else math.inf)
+
+
+def _time_of(request: UnrecordedRequest) -> float:
+    return request.at_s
+
+
+def stop_requests(exited: Exit, evidence: Evidence) -> list[UnrecordedRequest]:
+    """Return the requests to stop that the process got before this exit, and did not refuse."""
+    starts_s = [start.at_s for start in evidence.records(Started) if start.node == exited.node]
+    started_s = max((at_s for at_s in starts_s if at_s <= exited.at_s), default=0.0)
+    refused = {response.number for response in evidence.records(UnrecordedResponse) if response.is_refusal}
+    stops = [request for request in evidence.records(UnrecordedRequest) if request.effect is RequestEffect.STOP]
+    own = [stop for stop in stops if stop.node == exited.node and started_s <= stop.at_s <= exited.at_s]
+    return [stop for stop in own if stop.number not in refused]

@@ -1,0 +1,89 @@
+"""The symptoms that a waiver can cover. A check reports them as it saw them, and `waivers` decides."""
+
+from typing import Literal, NamedTuple
+
+from bench.checkers.logs import last_error
+from bench.checkers.notes import recent_faults
+from bench.core.evidence import Evidence
+from bench.core.timeline import Exit, Logged, NodeRecord, ShutDown, StallOutcome, Started, Stopped
+from bench.core.verdict import Finding
+from bench.core.workload import KeyState
+
+LATE_LINES_S = 1.0
+"""The last lines of a process may reach the bench this long after its exit."""
+SIGNALS = {-4: "SIGILL", -6: "SIGABRT", -7: "SIGBUS", -8: "SIGFPE", -9: "SIGKILL", -11: "SIGSEGV"}
+SHELL_OFFSET = 128
+"""A shell reports a signal as this plus the signal's number."""
+
+
+class CrashEvent(NamedTuple):
+    """A panic or an exit."""
+
+    record: Logged | Exit
+    end: Stopped | None
+    """The exit or the kill of its process. None for a panic that the process survived."""
+    panics: tuple[Logged, ...]
+    """All panics that led to this end."""
+
+    @property
+    def node(self) -> str:
+        return self.record.node
+
+    @property
+    def began_s(self) -> float:
+        """The time of the first panic, or else of the exit."""
+        return min(record.at_s for record in (self.record, *self.panics))
+
+    @property
+    def output(self) -> str:
+        """The panics and the last lines of the process."""
+        printed = self.end.printed if isinstance(self.end, Exit) else ""
+        return "\n".join([*(panic.line for panic in self.panics), printed])
+
+
+class Outage(NamedTuple):
+    """A deadline that the cluster missed."""
+
+    finding: Finding
+    lasted_s: float
+    """Infinite if it did not end by itself."""
+    given_up_s: float = 0.0
+    """The time at which the ending finished, if the outage outlasted a restart of all nodes."""
+    outcome: StallOutcome | None = None
+    """The result of the ending's steps against it."""
+
+    @property
+    def interval(self) -> tuple[float, float]:
+        """The start and the end of the deadline."""
+        return self.finding.since_s or 0.0, self.finding.at_s or 0.0
+
+
+Symptom = CrashEvent | Outage | KeyState
+
+
+def exit_status(exited: Exit) -> int | Literal["hang"] | None:
+    """Return the status as an entry of `expected` has it, or None for an exception in a simulated node."""
+    return "hang" if isinstance(exited, ShutDown) and exited.forced else exited.exit_code
+
+
+def exit_error(exited: Exit) -> str:
+    """Return the line that best explains the exit, or "". A process that hangs logs unrelated errors."""
+    return "" if exit_status(exited) == "hang" else last_error(exited.printed)
+
+
+def process_start_s(record: NodeRecord, evidence: Evidence) -> float:
+    """Return the time at which the record's process started."""
+    starts_s = (start.at_s for start in evidence.records(Started) if start.node == record.node)
+    return max((at_s for at_s in starts_s if at_s <= record.at_s), default=0.0)
+
+
+def has_served(node: str, since_s: float, until_s: float, evidence: Evidence) -> bool:
+    return any(op.ok and op.node == node and since_s < op.invoked_s < until_s for op in evidence.history)
+
+
+def recent_fault_kinds(record: Exit | Logged, evidence: Evidence) -> list[str]:
+    """Return the kinds of the node's recent faults. A shutdown concerns only the process that it stops."""
+    started_s = process_start_s(record, evidence)
+    recent = recent_faults(evidence, [record.node], record.at_s, record.at_s)
+    kinds = [fault.kind for fault, period in recent if fault.kind != "shutdown" or started_s <= period.since_s]
+    return sorted(kinds, key=lambda kind: kind == "cut")  # Most rounds cut links, so another fault says more.

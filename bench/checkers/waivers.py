@@ -1,0 +1,294 @@
+"""The table of waivers: the only reasons for which a symptom does not fail a run.
+
+A waiver needs positive evidence: a declaration by the user, a fault that the bench injected, or a decoded request that
+can cause exactly this symptom. Each predicate returns the evidence that it has found, for the reports, or else "".
+docs/reference/results.md has the same table.
+"""
+
+import itertools
+from collections.abc import Callable
+from typing import Any, NamedTuple
+
+from bench.analysis.other_clients import stop_requests, unrecorded_writes
+from bench.analysis.periods import Period, fault_periods
+from bench.analysis.roster import Roster
+from bench.checkers.logs import BUG_LINES, FAILED_ASSERTION, IO_ERROR, PROGRAMMING_ERROR, LogPatterns
+from bench.checkers.notes import aftermath_s, is_announced, recent_faults
+from bench.checkers.symptoms import (
+    LATE_LINES_S,
+    SHELL_OFFSET,
+    SIGNALS,
+    CrashEvent,
+    Outage,
+    Symptom,
+    exit_error,
+    exit_status,
+    has_served,
+    process_start_s,
+    recent_fault_kinds,
+)
+from bench.core.evidence import Evidence
+from bench.core.expected import Expected
+from bench.core.timeline import (
+    Exit,
+    Logged,
+    PortTaken,
+    RequestEffect,
+    StallOutcome,
+    Stopped,
+    UnrecordedRequest,
+    value_digest,
+)
+from bench.core.workload import KeyState
+from faults.kinds import DamagedFile, DiskLoss, FailedFsync, FullDisk
+
+BUG_STATUSES = ("hang", None, -7, -11, SHELL_OFFSET + 7, SHELL_OFFSET + 11)
+"""A hang, an exception in a simulated node, SIGBUS and SIGSEGV."""
+
+
+class Waiver(NamedTuple):
+    name: str
+    symptom: str
+    required_evidence: str
+    kind: type[Symptom]
+    predicate: Callable[[Any, Evidence], str]
+
+
+def waive(symptom: Symptom, evidence: Evidence) -> str:
+    """Return the line for `Finding.waived` of the first waiver that covers the symptom, or "" if it stands."""
+    for waiver in WAIVERS:
+        if isinstance(symptom, waiver.kind) and (found := waiver.predicate(symptom, evidence)):
+            return f"{waiver.name}: {found}"
+    return ""
+
+
+# Injected faults
+
+
+def _disk_error(crash: CrashEvent, evidence: Evidence) -> str:
+    if not _is_deliberate_exit(crash) or not _names_io_error(crash, evidence):
+        return ""
+    if FAILED_ASSERTION.search(crash.output) or PROGRAMMING_ERROR.search(crash.output):
+        return ""
+    for period in _faults_that_hit(crash, evidence):
+        # Only a process that has run during the fault may still fail after it.
+        has_run = process_start_s(crash.record, evidence) < period.until_s
+        is_recent = crash.began_s <= period.until_s + aftermath_s(evidence)
+        if isinstance(period.fault, FullDisk | FailedFsync) and has_run and is_recent:
+            return period.fault.kind
+    return ""
+
+
+def _names_io_error(crash: CrashEvent, evidence: Evidence) -> bool:
+    """Return whether a panic's message, or the last output before an exit, has an I/O error."""
+    record = crash.record
+    errors = [line for line in evidence.records(Logged) if line.node == crash.node and line.has_io_error]
+    errors = [line for line in errors if line.at_s <= record.at_s + LATE_LINES_S]
+    if isinstance(record, Logged):
+        # Rust and Java name the cause on a later line, and Go repeats a logged panic without it.
+        return any(line.at_s >= record.at_s - (LATE_LINES_S if line.panic else 0) for line in errors)
+    # A crash report can take seconds, and push the error out of the output that an exit keeps.
+    since_s = crash.began_s - aftermath_s(evidence)
+    return any(line.at_s >= since_s for line in errors) or IO_ERROR.search(record.printed) is not None
+
+
+def _damaged_files(crash: CrashEvent, evidence: Evidence) -> str:
+    faults = [period.fault for period in _faults_that_hit(crash, evidence)]
+    losses = [fault for fault in faults if isinstance(fault, DamagedFile | DiskLoss)]
+    if not losses or not _is_deliberate_exit(crash):
+        return ""
+    last = losses[-1]
+    is_disk_intact = isinstance(last, DiskLoss) and not last.without
+    settled_s = process_start_s(crash.record, evidence) + aftermath_s(evidence)
+    if is_disk_intact or has_served(crash.node, settled_s, crash.record.at_s, evidence):
+        return ""
+    return last.kind
+
+
+def _damaged_node(outage: Outage, evidence: Evidence) -> str:
+    if outage.outcome is not StallOutcome.SERVED_WITHOUT_DAMAGED_NODES:
+        return ""
+    return ", ".join(sorted(Roster.of(evidence).damaged))
+
+
+def _faults_that_hit(crash: CrashEvent, evidence: Evidence) -> list[Period]:
+    """Return the periods of the node's faults that had begun by then, except those that are known to have missed."""
+    own = [period for period in fault_periods(evidence.timeline) if period.target == crash.node]
+    begun = [period for period in own if period.since_s <= crash.record.at_s]
+    return [period for period in begun if period.hits is None or period.hits.amount]
+
+
+def _is_deliberate_exit(crash: CrashEvent) -> bool:
+    """Return whether the process ended without a hang or a memory error. A kill may cut a panic short."""
+    has_bug_status = isinstance(crash.end, Exit) and exit_status(crash.end) in BUG_STATUSES
+    return crash.end is not None and not has_bug_status and not BUG_LINES.search(crash.output)
+
+
+# Decoded requests
+
+
+def _removed_node(crash: CrashEvent, evidence: Evidence) -> str:
+    exited = _plain_exit(crash)
+    if exited is None or evidence.guarantees.get("removed_nodes") == "keep-running":
+        return ""
+    roster = Roster.of(evidence)
+    is_leaving = exited.exit_code == 0 and roster.was_asked_to_leave(crash.node, exited.at_s)
+    return crash.node if is_leaving or roster.was_removed(crash.node, exited.at_s) else ""
+
+
+def _requested_stop(crash: CrashEvent, evidence: Evidence) -> str:
+    exited = _plain_exit(crash)
+    if exited is None or exited.exit_code != 0:
+        return ""
+    return next((f"{request.command} to {crash.node}" for request in stop_requests(exited, evidence)), "")
+
+
+def _plain_exit(crash: CrashEvent) -> Exit | None:
+    """Return the exit, unless it came with a panic, a failed assertion or a fatal signal."""
+    if crash.panics or not _is_deliberate_exit(crash) or FAILED_ASSERTION.search(crash.output):
+        return None
+    assert isinstance(crash.end, Exit)
+    return None if crash.end.exit_code in SIGNALS else crash.end
+
+
+def _other_write(state: KeyState, evidence: Evidence) -> str:
+    for request in unrecorded_writes(evidence).naming(state.key, state.since_s, state.until_s):
+        if _can_cause(request, state):
+            return f"{request.command} of {state.key!r}" if state.key in request.keys else request.command
+    return ""
+
+
+def _can_cause(request: UnrecordedRequest, state: KeyState) -> bool:
+    if state.is_condition:  # Every write changes the key's version.
+        return True
+    if state.value is None:
+        return request.effect in (RequestEffect.DELETE, RequestEffect.SET_OR_DELETE)
+    if not state.is_recorded_value:  # The description's client may decode values, so digests cannot be compared.
+        return request.effect is not RequestEffect.DELETE
+    may_be_equal = not request.digests or value_digest(state.value.encode()) in request.digests
+    return request.effect in (RequestEffect.SET, RequestEffect.SET_OR_DELETE) and may_be_equal
+
+
+# Failures that the run reports as ERROR
+
+
+def _failed_start(crash: CrashEvent, evidence: Evidence) -> str:
+    exited = _plain_exit(crash)
+    if exited is not None and exited.at_first_start:
+        return f"the first start of {crash.node}"
+    if not _is_deliberate_exit(crash):
+        return ""
+    own = [
+        record for record in evidence.timeline if isinstance(record, PortTaken | Stopped) and record.node == crash.node
+    ]
+    for previous, record in itertools.pairwise(own):
+        if record is crash.end and isinstance(previous, PortTaken):
+            return f"{crash.node} {previous.phrase}"
+    return ""
+
+
+# Declarations
+
+
+def _declared_crash(crash: CrashEvent, evidence: Evidence) -> str:
+    record = crash.record
+    for entry in evidence.expected:
+        if isinstance(record, Logged):
+            matches = entry.exit is None and entry.outage is None and entry.log in record.matches
+        else:
+            matches = (
+                entry.exit is not None and entry.exit == exit_status(record) and _has_logged(entry, record, evidence)
+            )
+        if matches and (not entry.fault or entry.fault in recent_fault_kinds(record, evidence)):
+            return str(entry)
+    return ""
+
+
+def _has_logged(entry: Expected, exited: Exit, evidence: Evidence) -> bool:
+    """Return whether the entry's line is the error that names the exit, or has announced it."""
+    error = LogPatterns().search(exit_error(exited), [entry.log])
+    if error and error.expected:
+        return True
+    return is_announced(entry, evidence, [exited.node], exited.at_s, exited.at_s + LATE_LINES_S)
+
+
+def _declared_outage(outage: Outage, evidence: Evidence) -> str:
+    kinds = [recent.fault.kind for recent in recent_faults(evidence, (), *outage.interval)]
+    for entry in evidence.expected:
+        if entry.outage != "any" and outage.lasted_s > (entry.outage or 0):
+            continue
+        if entry.fault and entry.fault not in kinds:
+            continue
+        interval = outage.interval
+        if entry.until == "restart" and outage.given_up_s:  # The restart has voided the earlier lines.
+            interval = (outage.given_up_s, outage.given_up_s)
+        if is_announced(entry, evidence, outage.finding.nodes, *interval):
+            return str(entry)
+    return ""
+
+
+def _shared_key(state: KeyState, evidence: Evidence) -> str:
+    return ", ".join(map(repr, unrecorded_writes(evidence).shared_as(state.key)))
+
+
+WAIVERS = (
+    Waiver(
+        "disk error",
+        "an exit or a fatal panic",
+        "A full disk or a failed fsync has just hit the node, which names an I/O error and no failed assertion.",
+        CrashEvent,
+        _disk_error,
+    ),
+    Waiver(
+        "damaged files",
+        "an exit or a fatal panic",
+        "The bench has damaged or deleted some of the node's files, and it has not returned to service.",
+        CrashEvent,
+        _damaged_files,
+    ),
+    Waiver(
+        "damaged node",
+        "an outage in the ending",
+        "The cluster served once the bench had killed the nodes whose files it had damaged.",
+        Outage,
+        _damaged_node,
+    ),
+    Waiver(
+        "removed node",
+        "an exit without a panic",
+        "A request of the bench, or a decoded and acknowledged one, has removed this node.",
+        CrashEvent,
+        _removed_node,
+    ),
+    Waiver(
+        "requested stop",
+        "an exit with status 0",
+        "This process got a decoded request to stop, and did not refuse it.",
+        CrashEvent,
+        _requested_stop,
+    ),
+    Waiver(
+        "other client's write",
+        "a changed or missing key",
+        "A decoded write of this key, since the bench last wrote it, can leave it in this state.",
+        KeyState,
+        _other_write,
+    ),
+    Waiver(
+        "failed start",
+        "an exit at a start",
+        "The cluster was never ready, or another program had the node's port. The run is an ERROR instead.",
+        CrashEvent,
+        _failed_start,
+    ),
+    Waiver(
+        "declared crash",
+        "an exit, a hang or a panic",
+        "An entry of `expected` matches it.",
+        CrashEvent,
+        _declared_crash,
+    ),
+    Waiver("declared outage", "an outage", "An entry of `expected` matches it.", Outage, _declared_outage),
+    Waiver("shared key", "any state of a key", "The test has passed the key to `share_keys`.", KeyState, _shared_key),
+)
+"""Declarations come last, so that their counts show whether a description still needs them."""

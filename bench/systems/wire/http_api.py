@@ -1,0 +1,65 @@
+"""The HTTP requests of one system that the bench can decode, as the templates of its description."""
+
+import json
+import re
+from collections.abc import Callable, Mapping
+from typing import Any, NamedTuple
+
+from bench.systems.wire.decoder import Write
+
+FIELD = re.compile(r"\{([\w.:-]+)\}")
+FieldValues = dict[str, str]
+
+
+class HttpTemplate(NamedTuple):
+    """A request whose path and body may have fields, such as ``{key}``. A table stands for JSON."""
+
+    method: str
+    path: str
+    body: str | dict[str, Any] | None = None
+
+    def match(self, method: str, target: str, body: bytes) -> FieldValues | None:
+        """Return the values of the fields, or None unless the template can give this request."""
+        in_path = _match(self.path, target, field="[^/?&]+")
+        if method != self.method or in_path is None:
+            return None
+        in_body = self.match_body(body)
+        return None if in_body is None else in_path | in_body
+
+    def match_body(self, body: bytes) -> FieldValues | None:
+        """Return the same for the body alone."""
+        template = self.body
+        if not template:
+            return {} if body in (b"", b"{}") else None
+        try:
+            if isinstance(template, str) and not re.match(r'\s*\{\s*"', template):
+                return _match(template, body.decode())
+            return _match(json.loads(template) if isinstance(template, str) else template, json.loads(body))
+        except ValueError:
+            return None
+
+
+class HttpApi(NamedTuple):
+    put: HttpTemplate | None = None
+    """The request that writes a key. Without it, even a GET may write."""
+    leave: HttpTemplate | None = None
+    stop: HttpTemplate | None = None
+    others: Mapping[str, Callable[[bytes], Write | None]] = {}
+    """The decoders of further requests' bodies, by method and path, as in "POST /batch". A read gives None."""
+
+
+def _match(template: object, found: object, field: str = ".*") -> FieldValues | None:
+    """Match a text or a JSON value. `field` is the pattern for the value of a field."""
+    if isinstance(template, str) and isinstance(found, str):
+        literals = FIELD.split(template)[::2]
+        matched = re.fullmatch(f"({field})".join(map(re.escape, literals)), found, re.DOTALL)
+        return dict(zip(FIELD.findall(template), matched.groups(), strict=True)) if matched else None
+    if isinstance(template, dict) and isinstance(found, dict) and template.keys() == found.keys():
+        values: FieldValues = {}
+        for name in template:
+            part = _match(template[name], found[name])
+            if part is None:
+                return None
+            values |= part
+        return values
+    return {} if template == found else None

@@ -1,0 +1,302 @@
+"""Each waiver on written evidence: a run to which it applies, and a near miss for each of its conditions."""
+
+from dataclasses import replace
+from pathlib import Path
+
+import pytest
+
+from bench.checkers.crashes import no_node_crashes
+from bench.checkers.liveness import service_recovers
+from bench.checkers.waivers import WAIVERS
+from bench.core.evidence import Evidence
+from bench.core.operations import Leave, Operation, Outcome, Request, Response
+from bench.core.timeline import (
+    EndingFinished,
+    Evicted,
+    Exited,
+    FileDamaged,
+    KeysShared,
+    Killed,
+    Logged,
+    PortTaken,
+    Record,
+    RequestEffect,
+    ShutDown,
+    Stall,
+    StallOutcome,
+    Started,
+    Status,
+    UnrecordedRequest,
+    UnrecordedResponse,
+    value_digest,
+)
+from bench.core.verdict import Finding, combined, count_waivers
+from bench.runs.checking import check_all, run_unguarded
+from bench.workloads.key_value import CLIENTS
+from bench.workloads.key_value.requests import MISMATCH, Cas, Freshness, Get, Put
+from faults.kinds import DamagedFile, DiskLoss, FailedFsync, FullDisk, Pause
+from faults.kinds.mechanisms import Hits
+from tests.unit.bench.checkers.expectations import entries, scanned
+from tests.unit.bench.records import NODES, active, in_order
+
+REFERENCE = Path(__file__).parents[4] / "docs/reference/results.md"
+OK = Response(Outcome.OK)
+
+
+def run(*events: Record | Operation, entry: str = "") -> Evidence:
+    """Return the evidence of three nodes, whose description has this entry of `expected`."""
+    expected = entries(f"expected = [{{ {entry} }}]") if entry else ()
+    records = scanned((event for event in events if isinstance(event, Record)), expected)
+    history = tuple(event for event in events if isinstance(event, Operation))
+    return Evidence(history, {}, in_order(*(Started(0, node) for node in NODES), *records), expected=expected)
+
+
+def sent(at_s: float, request: Request, response: Response = OK) -> Operation:
+    return Operation(0, "n1", request, response, at_s, at_s + 0.1)
+
+
+def their(
+    effect: RequestEffect,
+    at_s: float = 19,
+    *,
+    to: str = "n1",
+    key: str = "k",
+    value: bytes = b"",
+    member: str = "",
+    is_refused: bool = False,
+) -> tuple[UnrecordedRequest, UnrecordedResponse]:
+    """Return another client's decoded request, and its response."""
+    number = round(at_s)
+    digests = (value_digest(value),) if value else ()
+    request = UnrecordedRequest(
+        at_s, to, number, "X", (key,), is_understood=True, effect=effect, digests=digests, member=member
+    )
+    return request, UnrecordedResponse(at_s + 0.1, number, is_refused)
+
+
+def stall(outcome: StallOutcome = StallOutcome.SERVED_AFTER_LONGER_WAIT) -> list[Record | Operation]:
+    """Return an ending in which n1 does not serve from 10 s to 50 s."""
+    refused = sent(29, Put("k", "1"), Response(Outcome.FAILED))
+    return [refused, EndingFinished(50, 10, Stall(30, "n1 did not respond", ("n1",)), outcome)]
+
+
+def read(value: str | None) -> list[Operation]:
+    """Return two writes of the bench, and a read at 30 s that finds this value instead of the second one."""
+    return [*WRITES, sent(30, Get("k", Freshness.LINEARIZABLE), Response(Outcome.OK, result=value))]
+
+
+def members(at_s: float, *voters: str) -> Status:
+    return Status(at_s, "n2", at_s, "Leader", 1, voters=voters)
+
+
+def exit_after(output: str, status: int = 1) -> Exited:
+    return Exited(20, "n1", status, output)
+
+
+WRITES = (
+    sent(5, Put("k", "old"), Response(Outcome.OK, modify_index=1)),
+    sent(10, Put("k", "new"), Response(Outcome.OK, modify_index=2)),
+)
+EIO = "sync wal: input/output error"
+EXIT = exit_after("")
+CLEAN_EXIT = exit_after("", 0)
+IO_EXIT = exit_after(EIO)
+SEGFAULT = exit_after(EIO, -11)
+KILL = Killed(20, "n1")
+PANIC = Logged(19.9, "n1", "panic: oops")
+IO_PANIC = Logged(19.8, "n1", f"panic: {EIO}")
+FSYNC = active(FailedFsync("n1"), 18, 19)
+DAMAGE = active(DamagedFile("n1"), 1, 2)
+PAUSE = active(Pause("n1"), 9, 19)
+ANNOUNCEMENT = Logged(11, "n1", "help")
+UNDECODED = (UnrecordedRequest(19, "n1", 0), UnrecordedResponse(19.1, 0))
+REMOVAL = their(RequestEffect.REMOVE_MEMBER, member="n1")
+REMOVAL_BY_ID = their(RequestEffect.REMOVE_MEMBER)
+OPEN_LEAVE = (sent(18, Leave("n1"), Response(Outcome.UNKNOWN)), members(30, *NODES))
+STOP = their(RequestEffect.STOP)
+PORT_TAKEN = PortTaken(10, "n1", "127.0.0.1:1", "nc")
+
+APPLIES = {
+    "declared crash: its status": run(EXIT, entry="exit = 1"),
+    "declared crash: its error and its fault": run(*PAUSE, IO_EXIT, entry="exit = 1, log = 'wal', fault = 'pause'"),
+    "declared crash: its panic": run(PANIC, entry="log = 'oops'"),
+    "declared outage: its length and its fault": run(*PAUSE, *stall(), entry="outage = 41, fault = 'pause'"),
+    "declared outage: its line": run(ANNOUNCEMENT, *stall(), entry="outage = 'any', log = 'help', until = 'restart'"),
+    "shared key: a pattern": run(KeysShared(1, ("k*",)), *read(None)),
+    "disk error: a failed fsync": run(*FSYNC, IO_EXIT),
+    "disk error: a start on a full disk": run(*active(FullDisk("n1"), 10), Started(19, "n1"), IO_EXIT),
+    "disk error: a panic": run(*FSYNC, IO_PANIC, EXIT),
+    "disk error: a panic in two forms, and a kill": run(*FSYNC, IO_PANIC, PANIC, KILL),
+    "disk error: a panic whose cause follows": run(*FSYNC, PANIC, Logged(19.91, "n1", EIO), EXIT),
+    "disk error: a long crash report": run(*FSYNC, Logged(18, "n1", EIO), EXIT),
+    "damaged files: a panic": run(*DAMAGE, PANIC, EXIT),
+    "damaged files: a lost file": run(*active(DiskLoss("n1", without="log"), 1, 2), EXIT),
+    "damaged node: the others serve": run(
+        FileDamaged(1, "n1", "wal", 0, 1), *stall(StallOutcome.SERVED_WITHOUT_DAMAGED_NODES)
+    ),
+    "removed node: by the bench": run(sent(18, Leave("n1")), EXIT),
+    "removed node: a clean exit before the response": run(*OPEN_LEAVE, CLEAN_EXIT),
+    "removed node: by its name": run(*REMOVAL, EXIT),
+    "removed node: by its ID": run(*REMOVAL_BY_ID, EXIT, Evicted(22, "n1")),
+    "requested stop: among other starts": run(*STOP, Started(19.5, "n2"), CLEAN_EXIT, Started(21, "n1")),
+    "requested stop: without a response": run(STOP[0], CLEAN_EXIT),
+    "other client's write: a deletion": run(*their(RequestEffect.DELETE), *read(None)),
+    "other client's write: an expiry": run(*their(RequestEffect.SET_OR_DELETE), *read(None)),
+    "other client's write: a new value": run(*their(RequestEffect.SET, value=b'"x"'), *read("x")),
+    "other client's write: the old value again": run(*their(RequestEffect.SET, value=b"old"), *read("old")),
+    "other client's write: an increment": run(*their(RequestEffect.SET), *read("old")),
+    "other client's write: a new version": run(
+        *their(RequestEffect.SET), *WRITES, sent(30, Cas("k", "x", 2), Response(Outcome.FAILED, MISMATCH))
+    ),
+    "failed start: the first one": run(Exited(1, "n1", 1, at_first_start=True)),
+    "failed start: a port is taken": run(PORT_TAKEN, PANIC, EXIT),
+}
+NEAR_MISSES = {
+    "declared crash: another status": run(EXIT, entry="exit = 2"),
+    "declared crash: another error": run(IO_EXIT, entry="exit = 1, log = 'lease'"),
+    "declared crash: another fault": run(*PAUSE, EXIT, entry="exit = 1, fault = 'cut'"),
+    "declared crash: another panic": run(PANIC, entry="log = 'broken pipe'"),
+    "declared crash: the line of an exit": run(PANIC, entry="exit = 1, log = 'oops'"),
+    "declared crash: the line of an outage": run(PANIC, entry="outage = 9, log = 'oops'"),
+    "declared crash: an entry without an exit": run(Exited(20, "n1"), entry="outage = 9"),
+    "declared outage: too long": run(*stall(), entry="outage = 39"),
+    "declared outage: an entry without an outage": run(*stall(), entry="exit = 1"),
+    "declared outage: another fault": run(*PAUSE, *stall(), entry="outage = 'any', fault = 'cut'"),
+    "declared outage: no line": run(*stall(), entry="outage = 'any', log = 'help'"),
+    "declared outage: a line before a restart": run(
+        ANNOUNCEMENT,
+        Started(40, "n1"),
+        *stall(StallOutcome.RESTART_DID_NOT_HELP),
+        entry="outage = 'any', log = 'help', until = 'restart'",
+    ),
+    "declared outage: a line after the deadline": run(
+        Logged(45, "n1", "help"), *stall(StallOutcome.RESTART_DID_NOT_HELP), entry="outage = 'any', log = 'help'"
+    ),
+    "shared key: another key": run(KeysShared(1, ("other",)), *read(None)),
+    "disk error: another kind of fault": run(*PAUSE, IO_EXIT),
+    "disk error: another node's fault": run(*active(FailedFsync("n2"), 18), IO_EXIT),
+    "disk error: a fault that missed": run(*active(FailedFsync("n1"), 18, 19, Hits(0, "call")), IO_EXIT),
+    "disk error: a later fault": run(*active(FailedFsync("n1"), 21), IO_EXIT),
+    "disk error: an old fault": run(*active(FailedFsync("n1"), 1, 2), IO_EXIT),
+    "disk error: a later process": run(*FSYNC, Started(19.5, "n1"), IO_EXIT),
+    "disk error: another error": run(*FSYNC, Logged(19.9, "n1", "the log is corrupt"), EXIT),
+    "disk error: another node's error": run(*FSYNC, Logged(19.9, "n2", EIO), EXIT),
+    "disk error: a later error": run(*FSYNC, EXIT, Logged(30, "n1", EIO)),
+    "disk error: an old error": run(*FSYNC, Logged(3, "n1", EIO), EXIT),
+    "disk error: another panic after the error": run(*FSYNC, Logged(19.8, "n1", EIO), PANIC, KILL),
+    "disk error: a panic that the node survives": run(*FSYNC, IO_PANIC),
+    "disk error: an assertion of C": run(*FSYNC, exit_after(f"{EIO}\nAssertion `a == b' failed.", -6)),
+    "disk error: an assertion of Python": run(*FSYNC, exit_after(f"{EIO}\nAssertionError")),
+    "disk error: an assertion of Rust": run(*FSYNC, exit_after(f"{EIO}\nassertion failed: a == b")),
+    "disk error: a bug in the handler": run(*FSYNC, exit_after(f"{EIO}\nKeyError: 7")),
+    "disk error: a runtime error": run(*FSYNC, exit_after(f"{EIO}\nruntime error: index out of range")),
+    "disk error: SIGSEGV": run(*FSYNC, SEGFAULT),
+    "disk error: a hang": run(*FSYNC, ShutDown(20, "n1", -9, EIO, forced=True)),
+    "damaged files: another node's": run(*active(DamagedFile("n2"), 1, 2), EXIT),
+    "damaged files: an empty disk since": run(*DAMAGE, *active(DiskLoss("n1"), 3, 4), EXIT),
+    "damaged files: back in service": run(*DAMAGE, *WRITES, EXIT),
+    "damaged files: SIGSEGV": run(*DAMAGE, SEGFAULT),
+    "damaged node: no damage": run(*stall(StallOutcome.SERVED_WITHOUT_DAMAGED_NODES)),
+    "damaged node: the others stall too": run(FileDamaged(1, "n1", "wal", 0, 1), *stall()),
+    "removed node: an undecodable request": run(*UNDECODED, Evicted(19.5, "n1"), CLEAN_EXIT),
+    "removed node: another name": run(*their(RequestEffect.REMOVE_MEMBER, member="n3"), Evicted(19.5, "n1"), EXIT),
+    "removed node: another ID": run(*REMOVAL_BY_ID, Evicted(19.4, "n3"), Evicted(19.5, "n1"), EXIT),
+    "removed node: an earlier eviction": run(Evicted(9, "n1"), *REMOVAL_BY_ID, EXIT),
+    "removed node: a much later eviction": run(*REMOVAL_BY_ID, EXIT, Evicted(60, "n1")),
+    "removed node: a return": run(*REMOVAL_BY_ID, Evicted(19.5, "n1", is_back=True), EXIT),
+    "removed node: no response": run(REMOVAL[0], CLEAN_EXIT),
+    "removed node: a refusal": run(*their(RequestEffect.REMOVE_MEMBER, member="n1", is_refused=True), CLEAN_EXIT),
+    "removed node: added again": run(*REMOVAL, members(19.2, "n2", "n3"), members(19.5, *NODES), CLEAN_EXIT),
+    "removed node: an error of a node that is still listed": run(*OPEN_LEAVE, EXIT),
+    "removed node: a panic": run(*REMOVAL, PANIC, EXIT),
+    "removed node: an assertion": run(*REMOVAL, exit_after("AssertionError")),
+    "removed node: SIGABRT": run(*REMOVAL, exit_after("", -6)),
+    "removed node: SIGSEGV behind a shell": run(*REMOVAL, exit_after("", 139)),
+    "removed node: it must keep running": replace(run(*REMOVAL, EXIT), guarantees={"removed_nodes": "keep-running"}),
+    "requested stop: an undecodable request": run(*UNDECODED, CLEAN_EXIT),
+    "requested stop: another node": run(*their(RequestEffect.STOP, to="n2"), CLEAN_EXIT),
+    "requested stop: an earlier process": run(*STOP, Started(19.5, "n1"), CLEAN_EXIT),
+    "requested stop: a later request": run(CLEAN_EXIT, *their(RequestEffect.STOP, 25)),
+    "requested stop: a refusal": run(*their(RequestEffect.STOP, is_refused=True), CLEAN_EXIT),
+    "requested stop: an error": run(*STOP, EXIT),
+    "requested stop: a panic": run(*STOP, PANIC, CLEAN_EXIT),
+    "other client's write: an undecodable request": run(*UNDECODED, *read(None)),
+    "other client's write: a script, and no key": run(*their(RequestEffect.UNKNOWN), *read(None)),
+    "other client's write: another key": run(*their(RequestEffect.DELETE, key="other"), *read(None)),
+    "other client's write: before that of the bench": run(*their(RequestEffect.DELETE, 7), *read(None)),
+    "other client's write: after the read": run(
+        *their(RequestEffect.SET), their(RequestEffect.DELETE, 40)[0], *their(RequestEffect.DELETE, 41), *read(None)
+    ),
+    "other client's write: a refusal": run(*their(RequestEffect.DELETE, is_refused=True), *read(None)),
+    "other client's write: a set, and no key": run(*their(RequestEffect.SET), *read(None)),
+    "other client's write: a set, and a creation": run(
+        *their(RequestEffect.SET), *WRITES, sent(30, Cas("k", "x", 0), Response(Outcome.OK, modify_index=9))
+    ),
+    "other client's write: a set, and an older value": run(*their(RequestEffect.SET, value=b"x"), *read("old")),
+    "other client's write: a deletion, and an older value": run(*their(RequestEffect.DELETE), *read("old")),
+    "other client's write: a deletion, and a new value": run(*their(RequestEffect.DELETE), *read("x")),
+    "failed start: a later one": run(Killed(10, "n1"), Started(19, "n1"), EXIT),
+    "failed start: SIGABRT": run(Exited(1, "n1", -6, at_first_start=True)),
+    "failed start: SIGSEGV": run(PORT_TAKEN, SEGFAULT),
+    "failed start: another node's port": run(PORT_TAKEN, Exited(20, "n2", 1)),
+    "failed start: an earlier process's port": run(PORT_TAKEN, Killed(11, "n1"), Started(12, "n1"), EXIT),
+}
+
+
+def check(evidence: Evidence) -> tuple[Finding, ...]:
+    return check_all([no_node_crashes, service_recovers, *CLIENTS], evidence, run_unguarded)
+
+
+def waiver_of(line: str) -> str:
+    return line.partition(":")[0]
+
+
+@pytest.mark.parametrize("name", APPLIES)
+def test_the_waiver_covers_the_symptom_and_is_listed(name: str) -> None:
+    findings = check(APPLIES[name])
+
+    assert not combined(findings).is_failure, findings
+    assert set(map(waiver_of, count_waivers(findings))) == {waiver_of(name)}
+
+
+@pytest.mark.parametrize("name", NEAR_MISSES)
+def test_a_near_miss_fails_the_run(name: str) -> None:
+    findings = check(NEAR_MISSES[name])
+
+    assert not count_waivers(findings)
+    assert combined(findings).is_failure
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "fsync: Input/output error",
+        "write /data/wal: no space left on device",
+        "java.io.SyncFailedException: sync failed",
+        "Error: Os { code: 28, kind: StorageFull }",
+        "OSError: [Errno 28] No space left on device",
+        "sqlite3.OperationalError: disk I/O error",
+        "database or disk is full",
+        "{badmatch,{error,enospc}}",
+    ],
+)
+def test_each_runtime_can_name_the_error_of_its_disk(line: str) -> None:
+    assert count_waivers(check(run(*FSYNC, Logged(19.9, "n1", line), EXIT))) == {"disk error: failed_fsync": 1}
+
+
+def test_a_crash_after_an_undecodable_request_says_how_to_declare_that() -> None:
+    crash, *_ = check(run(*UNDECODED, CLEAN_EXIT))
+
+    assert "as `stop` or `leave`" in crash.advice[0]
+
+
+@pytest.mark.parametrize("runs", [APPLIES, NEAR_MISSES])
+def test_every_waiver_is_tested(runs: dict[str, Evidence]) -> None:
+    assert set(map(waiver_of, runs)) == {waiver.name for waiver in WAIVERS}
+
+
+def test_the_reference_has_the_same_table() -> None:
+    _, rest = REFERENCE.read_text().split("| waiver | symptom | required evidence |\n|---|---|---|\n")
+    rows = rest.partition("\n\n")[0].splitlines()
+
+    assert rows == [f"| {waiver.name} | {waiver.symptom} | {waiver.required_evidence} |" for waiver in WAIVERS]
