@@ -13,7 +13,7 @@ from typing import cast
 import msgspec
 
 from bench.analysis.roster import Standing
-from bench.backend.protocol import Backend, Watch
+from bench.backend.protocol import Backend, Watch, with_same_role
 from bench.core.errors import WaitTimeoutError
 from bench.core.status import members_of
 from bench.core.timeline import FaultArmed, FaultBegan, FaultEnded, ScenarioEnded, ScenarioFailed
@@ -337,9 +337,9 @@ class Injector:
 
     def _require_minority(self, node: str) -> None:
         backend = self._backend
-        damaged = backend.with_same_role(node, sorted(backend.roster().damaged | {node}))
+        damaged = with_same_role(backend, node, sorted(backend.roster().damaged | {node}))
         nodes = backend.roles or members_of(backend.statuses().values()) or backend.plan.members
-        members = backend.with_same_role(node, nodes)
+        members = with_same_role(backend, node, nodes)
         if 2 * len(damaged) >= len(members):
             problem = f"{listed(damaged)} would be no minority of {counted(len(members), 'member')}"
             raise UserError(f"cannot damage a file of {node}: {problem}; damage fewer nodes, or use more")

@@ -36,7 +36,7 @@ T = TypeVar("T")
 UP_DEADLINE_S = 60.0
 """Databases can start slowly, especially on a busy machine."""
 RETRY_RATE = Rate(0.2)
-"""The pace at which `Backend.requesting` repeats a request that has not succeeded."""
+"""The pace at which `requesting` repeats a request that has not succeeded."""
 
 
 class Lifecycle(Enum):
@@ -343,10 +343,6 @@ class Backend(abc.ABC):
         """Return those of the nodes to which clients connect."""
         return [node for node in nodes if node not in self.without_clients]
 
-    def with_same_role(self, node: str, among: Iterable[str]) -> list[str]:
-        """Return those of `among` that have the role of `node`. Majorities are counted within one role."""
-        return [other for other in among if self.roles.get(other) == self.roles.get(node)]
-
     def resolve(self, name: str, key: str = "") -> str:
         """Return the node that a name or role means now, with `key` as for `status`. Raises NoSuchNodeError."""
         if name in self.nodes:
@@ -416,17 +412,6 @@ class Backend(abc.ABC):
         for application in self.processes.applications.values():
             application.check()
 
-    @contextlib.contextmanager
-    def requesting(self, target: str, request: Request, until_s: float) -> Iterator[None]:
-        """Send a request now, and retry until it succeeds, the block ends, or `awake_s` is near `until_s`."""
-        generator = until_done(request, lambda: self.clock.awake_s + RETRY_RATE.pause_s < until_s)
-        group = self.client_group([generator], [target], RETRY_RATE)
-        group.start(at_once=True)
-        try:
-            yield
-        finally:
-            group.stop()
-
     # Optional methods
 
     def watching(self, watch: Watch, needs: Collection[str]) -> AbstractContextManager[None]:
@@ -438,3 +423,20 @@ class Backend(abc.ABC):
 
     def monitor(self, speedup: int = 1) -> Monitor:
         raise UnsupportedError(self.why_unsupported("prometheus"))
+
+
+def with_same_role(backend: Backend, node: str, among: Iterable[str]) -> list[str]:
+    """Return those of `among` that have the role of `node`. Majorities are counted within one role."""
+    return [other for other in among if backend.roles.get(other) == backend.roles.get(node)]
+
+
+@contextlib.contextmanager
+def requesting(backend: Backend, target: str, request: Request, until_s: float) -> Iterator[None]:
+    """Send a request now, and retry until it succeeds, the block ends, or `awake_s` is near `until_s`."""
+    generator = until_done(request, lambda: backend.clock.awake_s + RETRY_RATE.pause_s < until_s)
+    group = backend.client_group([generator], [target], RETRY_RATE)
+    group.start(at_once=True)
+    try:
+        yield
+    finally:
+        group.stop()

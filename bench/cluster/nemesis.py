@@ -13,6 +13,7 @@ from functools import partial
 
 import msgspec
 
+from bench.backend.protocol import requesting
 from bench.cluster.cluster import Cluster
 from bench.core.case import Case
 from bench.core.operations import Access
@@ -104,7 +105,7 @@ class Nemesis:
                 if node != "leader":  # The leader may change between retries, so each resolves it.
                     node = self._resolve(node, self._backend.with_clients(self._backend.nodes))
                 until_s = self._began_s + action.at_s + action.for_s
-                return self._backend.requesting(node, request.renamed(self._resolve), until_s)
+                return requesting(self._backend, node, request.renamed(self._resolve), until_s)
             case DamagedFile(on=None):
                 return self._damaged(action)
             case fault:

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from functools import partial
 
-from bench.backend.protocol import UP_DEADLINE_S, Backend
+from bench.backend.protocol import UP_DEADLINE_S, Backend, with_same_role
 from bench.core.errors import DidNotStartError, WaitTimeoutError
 from bench.core.timeline import FileDamaged, Remark, select
 from faults.errors import UserError
@@ -69,5 +69,5 @@ def _reaches_majority(backend: Backend, node: str) -> bool:
     cut = backend.blockers().cut
     running = filter(backend.processes.is_running, set(members) - backend.roster().damaged)
     reached = [peer for peer in running if Link(node, peer) not in cut and Link(peer, node) not in cut]
-    roles = (backend.with_same_role(member, members) for member in members)
+    roles = (with_same_role(backend, member, members) for member in members)
     return all(2 * len(set(role).intersection(reached)) > len(role) for role in roles)

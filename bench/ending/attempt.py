@@ -10,7 +10,7 @@ from operator import length_hint
 import msgspec
 
 from bench.analysis import views
-from bench.backend.protocol import RETRY_RATE, Backend
+from bench.backend.protocol import RETRY_RATE, Backend, requesting
 from bench.backend.shards import shard_keys
 from bench.checkers.liveness import liveness_deadline_s, recovery_deadline_s
 from bench.core.errors import WaitTimeoutError
@@ -212,7 +212,7 @@ class Attempt:
                     # Repeat periodically: a delayed earlier request may undo this one.
                     if backend.now_s - corrected_s.get(node, -math.inf) >= REJOIN_INTERVAL_S:
                         corrected_s[node] = backend.now_s
-                        joins.enter_context(backend.requesting("leader", Join(node), self._deadline_s))
+                        joins.enter_context(requesting(backend, "leader", Join(node), self._deadline_s))
                 backend.poll_statuses()
                 backend.pass_time(backend.now_s + POLL_S)
         self._check_enough_members_run()

@@ -10,6 +10,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from bench.analysis.views import disagreements
+from bench.backend.protocol import with_same_role
 from bench.cluster.cluster import Cluster
 from bench.cluster.nemesis import Nemesis
 from bench.core.case import Case, PlannedRound
@@ -216,7 +217,7 @@ class RoundContext:
         the leader's role take part.
         """
         leader = self.choose_leader()
-        followers = self._cluster.backend.with_same_role(leader, self._cluster.others(leader))
+        followers = with_same_role(self._cluster.backend, leader, self._cluster.others(leader))
         followers = self.rng.sample(followers, len(followers))
         followers.sort(key=lambda node: node != shared)
         shared_end = 1 + len(followers) % 2

@@ -9,7 +9,7 @@ from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
 
-from bench.backend.protocol import Backend
+from bench.backend.protocol import Backend, requesting
 from bench.checkers.traces.clocks import drift_is_bounded
 from bench.core.case import Plan
 from bench.core.errors import UnsupportedError, ViolationError
@@ -155,7 +155,7 @@ class SimulatedProcesses(Processes):
     def _joining(self, join: Join, for_s: float, unreachable: frozenset[str]) -> Iterator[None]:
         """Request the join during the block. Only then do the `unreachable` addresses lead to its node."""
         try:
-            with self._backend.requesting("leader", join, self._backend.now_s + for_s):
+            with requesting(self._backend, "leader", join, self._backend.now_s + for_s):
                 yield
         finally:
             self._world.addresses[join.node] |= unreachable
