@@ -154,6 +154,7 @@ APPLIES = {
 NEAR_MISSES = {
     "declared crash: another status": run(EXIT, entry="exit = 2"),
     "declared crash: another error": run(IO_EXIT, entry="exit = 1, log = 'lease'"),
+    "declared crash: no error": run(EXIT, entry="exit = 1, log = 'lease'"),
     "declared crash: another fault": run(*PAUSE, EXIT, entry="exit = 1, fault = 'cut'"),
     "declared crash: another panic": run(PANIC, entry="log = 'broken pipe'"),
     "declared crash: the line of an exit": run(PANIC, entry="exit = 1, log = 'oops'"),
