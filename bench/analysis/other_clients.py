@@ -8,6 +8,8 @@ from collections import defaultdict
 from collections.abc import Iterator
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Invoke, Outcome
 from bench.core.timeline import (
@@ -135,8 +137,10 @@ def _relayed_writes(evidence: Evidence) -> Iterator[UnrecordedWrite]:
         if request.effect in (RequestEffect.STOP, RequestEffect.REMOVE_MEMBER):
             continue
         response = responses.get(request.number)
-        if not (response and response.is_refusal) or request.is_in_block:  # The block may claim that it succeeded.
+        if response is None or not response.is_refusal:
             yield UnrecordedWrite(request, response.at_s if response else math.inf)
+        elif request.is_in_block:  # The history may have it as a success, while its keys have kept any earlier state.
+            yield UnrecordedWrite(replace(request, effect=RequestEffect.SET_OR_DELETE, digests=()), response.at_s)
     for discovery in evidence.records(AddressDiscovered):
         yield UnrecordedWrite(UnrecordedRequest(discovery.at_s, discovery.node, -1, DISCOVERY), math.inf)
 

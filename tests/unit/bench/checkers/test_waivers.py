@@ -144,6 +144,11 @@ APPLIES = {
     "other client's write: an expiry": run(*their(RequestEffect.SET_OR_DELETE), *read(None)),
     "other client's write: a new value": run(*their(RequestEffect.SET, value=b'"x"'), *read("x")),
     "other client's write: the old value again": run(*their(RequestEffect.SET, value=b"old"), *read("old")),
+    "other client's write: a refusal that a block records as a success": run(
+        UnrecordedRequest(10, "n1", 0, "SETNX", ("k",), is_in_block=True, effect=RequestEffect.SET, digests=(1,)),
+        UnrecordedResponse(10.05, 0, is_refusal=True),
+        *read("old"),
+    ),
     "other client's write: an increment": run(*their(RequestEffect.SET), *read("old")),
     "other client's write: a new version": run(
         *their(RequestEffect.SET), *WRITES, sent(30, Cas("k", "x", 2), Response(Outcome.FAILED, MISMATCH))
