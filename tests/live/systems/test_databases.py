@@ -105,7 +105,10 @@ EXPECTATIONS = {
     "nomad": ALL_VALID,
     "patroni": ASYNCHRONOUS,
     "patroni_etcd": ASYNCHRONOUS,
-    "pysyncobj": ALL_VALID,
+    "pysyncobj": Expectation(
+        partition=(Verdict.VALID, Verdict.INVALID),
+        reason="a deposed leader that gets a snapshot acknowledges a write that is lost: findings/pysyncobj_snapshot",
+    ),
     "rabbitmq": ALL_VALID,
     "redis": ASYNCHRONOUS,
     "redis_cluster": ASYNCHRONOUS,
