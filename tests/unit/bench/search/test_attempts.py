@@ -98,7 +98,7 @@ def test_a_pass_clears_the_suspicion_of_its_own_attempt(search: Search) -> None:
 def test_an_interrupted_case_with_the_violation_of_another_raises_no_doubt(search: Search) -> None:
     repeated = CaseEvent(1, "the ending", Verdict.INVALID, is_known=True)
     play(search, repeated, "first", STALE)
-    assert not search.result.why_unknown
+    assert not search.result.reason
 
 
 def test_a_violation_is_stored_before_it_can_be_printed(search: Search, tmp_path: Path) -> None:
