@@ -12,6 +12,7 @@ from bench.analysis.backoff import backoff_end_s
 from bench.backend.protocol import Backend, ClientGroup, Recorder, new_history_and_timeline
 from bench.backend.shards import find_shards
 from bench.checkers.liveness import liveness_deadline_s
+from bench.core.capabilities import NOT_LIVE
 from bench.core.case import Plan
 from bench.core.errors import WaitTimeoutError
 from bench.core.operations import Operation, Outcome, Request, Response
@@ -65,7 +66,7 @@ class ModelBackend(Backend):
         self._external = ExternalClients(history, timeline, definition.http_api)
 
     def why_unsupported(self, need: str) -> str | None:
-        return self._why_unsupported(need)
+        return NOT_LIVE.get(need) or self._why_unsupported(need)
 
     @contextmanager
     def opened(self) -> Iterator[None]:

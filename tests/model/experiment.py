@@ -220,6 +220,8 @@ class _Test:
                 self._take(step)
         except WaitTimeoutError as error:
             return error
+        finally:
+            self._backend.system.is_in_test = False
         return None
 
     def _client(self, number: int) -> OpGenerator:

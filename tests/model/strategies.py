@@ -26,7 +26,7 @@ noises = st.builds(
     has_slow_follower=st.booleans(),
     machine_stalls=st.booleans(),
     is_shared=st.booleans(),
-    ending=st.sampled_from([*[EndingMode.QUICK] * 7, EndingMode.FULL]),
+    ending=st.sampled_from([*[EndingMode.QUICK] * 15, EndingMode.FULL]),
 )
 
 

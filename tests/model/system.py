@@ -139,6 +139,8 @@ class System:
         self._blocked_since_s = math.inf
         """Since when a healthy majority has kept a write of the test waiting."""
         self._effects: set[str] = set()
+        self.is_in_test = True
+        """False during the ending, in which a healed cluster has a longer deadline."""
         self.is_under_load = False
         """Whether the test has background clients that write, however rarely."""
         self.has_misbehaved = False
@@ -175,7 +177,8 @@ class System:
             if self._victim is None and now_s - node.contact_s >= ELECTION_S / 2:
                 self._victim = name
                 self._trigger_bug(name)
-        self._measure_outage()
+        if self.is_in_test:
+            self._measure_outage()
 
     def _has_majority(self, name: str) -> bool:
         return 2 * len(self.nodes[name].peers) > len(self.nodes)

@@ -4,7 +4,7 @@ Add --hypothesis-show-statistics to see how often a bug took effect.
 """
 
 import pytest
-from hypothesis import HealthCheck, event, given, settings
+from hypothesis import HealthCheck, Phase, event, given, settings
 from hypothesis import strategies as st
 
 from tests.model.experiment import Experiment, Noise, RunExperiment
@@ -22,6 +22,7 @@ def sample(examples: int, scale: int) -> settings:
     return settings(
         max_examples=examples * scale,
         derandomize=scale == 1,
+        phases=[Phase.generate, Phase.shrink],
         database=None,
         deadline=None,
         suppress_health_check=[HealthCheck.too_slow],
