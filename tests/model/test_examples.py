@@ -17,6 +17,12 @@ def other_client(client: OtherClient) -> Noise:
 
 
 OUTAGES = {
+    "the test sends a single write": Experiment(Design(Shape.LEADER, bug=Bug.NEEDS_EVERY_NODE), ISOLATE_N3),
+    "the machine stalls in the middle of the outage": Experiment(
+        Design(Shape.LEADER, bug=Bug.NEEDS_EVERY_NODE),
+        (Step(FaultKind.ISOLATE, "n3", deadlines=1.9),),
+        Noise(clients=1, requests_per_deadline=20, machine_stalls=True),
+    ),
     "every client waits for its timeout": Experiment(
         Design(Shape.LEADERLESS, bug=Bug.NEEDS_EVERY_NODE, hangs=True), ISOLATE_N3, Noise(clients=3)
     ),

@@ -1,12 +1,16 @@
 """The selection, the order and the stored names of the checks follow from one table."""
 
+import pytest
+
 from bench.checkers.fault_coverage import some_fault_hit
+from bench.core.case import PlannedRound
 from bench.core.evidence import Evidence
-from bench.core.timeline import Exited, NoPacketDrops
+from bench.core.timeline import BenchStalled, Exited, HalfClosed, NoPacketDrops, NotFollowed, Record, RoundEnded
 from bench.core.verdict import Check, Finding, Verdict, Visibility
 from bench.runs.check_table import BUILT_IN_CHECKS, table
 from bench.runs.checking import check_all, checks_of_run, find, name_of
 from bench.workloads import WORKLOADS
+from faults.links import Link
 
 
 def mine(evidence: Evidence) -> Finding:
@@ -45,6 +49,20 @@ def test_a_built_in_check_may_have_several_findings_and_what_was_not_tested_foll
     timeline = (NoPacketDrops(0, "no permission"), Exited(1, "n1", 1), Exited(2, "n2", -11))
     findings = check_all([BUILT_IN_CHECKS["no_node_crashes"].check], Evidence((), {}, timeline))
     assert [finding.verdict for finding in findings] == [Verdict.CRASH, Verdict.CRASH, Verdict.SKIPPED]
+
+
+@pytest.mark.parametrize(
+    ("record", "name"),
+    [
+        (NotFollowed(1, "n1", "io_uring", "its writes escape the faults"), "io_uring"),
+        (HalfClosed(1, Link("n1", "n2")), "half-close"),
+        (BenchStalled(3, 1, 2), "availability during stalls"),
+        (RoundEnded(2, 1, PlannedRound("power_loss"), missed="it timed out"), "the state of power_loss"),
+    ],
+)
+def test_whatever_limits_a_run_is_listed_as_not_tested(record: Record, name: str) -> None:
+    findings = check_all([], Evidence((), {}, (record,)))
+    assert {finding.check: finding.verdict for finding in findings} == {name: Verdict.SKIPPED}
 
 
 def test_a_users_check_that_returns_no_finding_is_an_error() -> None:
