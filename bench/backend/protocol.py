@@ -21,7 +21,7 @@ from bench.core.errors import ClusterStoppedError, NoSuchNodeError, UnknownNodeE
 from bench.core.evidence import Evidence
 from bench.core.expected import Expected
 from bench.core.history import History, HistoryRecord
-from bench.core.operations import Operation, Request
+from bench.core.operations import Access, Operation, Request
 from bench.core.status import UNKNOWN_ROLE, NodeStatus, leader_among
 from bench.core.timeline import Occasion, Record, StacksDumped, Timeline
 from bench.core.workload import FULL_SPEED, ClientGenerator, ClientState, Rate, Workload, until_done
@@ -87,9 +87,8 @@ class ClientGroup(Protocol):
         On a live cluster, it re-raises the exception that ended a client.
         """
 
-    @property
-    def is_running(self) -> bool:
-        """Whether some client will send a further request."""
+    def keeps_sending(self, access: Access) -> bool:
+        """Return whether a client that is still running has completed a request of this kind."""
 
     def acknowledged(self) -> int:
         """Return the number of writes and admin requests of all clients that have succeeded so far.

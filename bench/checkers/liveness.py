@@ -37,6 +37,7 @@ from bench.core.timeline import (
     EndingBegan,
     EndingFinished,
     FaultEnded,
+    Probed,
     Ready,
     ShardsFound,
     Stall,
@@ -105,6 +106,9 @@ def healthy_majority_is_available(evidence: Evidence) -> list[Finding]:
     deadline_s = liveness_deadline_s(evidence.settings)
     is_traced = any(record["event"] == "membership" for trace in evidence.traces.values() for record in trace)
     suspected, examined_s = _examine(evidence, is_traced=is_traced)
+    if not any(suspected) and any(evidence.records(Probed)):
+        hidden, _ = _examine(_without_probes(evidence), is_traced=False)
+        suspected += filter(None, hidden)
     outages = [outage for outage in suspected if outage is not None]
 
     reason = f"no outage of {deadline_s:g} s in {examined_s:.1f} s with a healthy majority"
@@ -126,6 +130,20 @@ def healthy_majority_is_available(evidence: Evidence) -> list[Finding]:
     violations = [replace(finding, waived=()) for finding in findings if finding.verdict.is_violation]
     first, *others = violations or [otherwise]
     return [replace(first, waived=waived), *others]
+
+
+def _without_probes(evidence: Evidence) -> Evidence:
+    """Leave out the probes that could hide an outage of the test's own requests, such as of those for existing keys.
+
+    A success after the timeout of the clients stays: it shows that they gave up on a system that was serving.
+    """
+    probes = {probed.client for probed in evidence.records(Probed)}
+    timeout_s = evidence.settings.client_timeout_s
+
+    def stays(op: Operation) -> bool:
+        return op.client not in probes or (op.is_final and op.completed_s - op.invoked_s > timeout_s)
+
+    return replace(evidence, history=tuple(filter(stays, evidence.history)))
 
 
 def _examine(evidence: Evidence, *, is_traced: bool) -> tuple[list[Outage | None], float]:

@@ -202,6 +202,8 @@ class ClientState:
         self._next = next(generator, None)
         self.acknowledged = 0
         """Number of acknowledged writes and admin requests."""
+        self.accesses = frozenset[Access]()
+        """The kinds of request that it has completed."""
 
     @property
     def next_request(self) -> Request | None:
@@ -214,6 +216,7 @@ class ClientState:
 
     def on_response(self, operation: Operation) -> None:
         """Process the completed operation, and choose the next request and node."""
+        self.accesses |= {operation.request.access}
         if operation.outcome is Outcome.OK:
             if operation.request.access in (Access.WRITE, Access.ADMIN):
                 self.acknowledged += 1

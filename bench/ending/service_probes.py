@@ -5,14 +5,16 @@ majority would have served. Once they have gone unserved for a while, the bench 
 It sends only the kinds of request that the test has sent, so an idle cluster stays idle.
 """
 
+import itertools
 import math
+from collections import defaultdict
 from collections.abc import Collection, Sequence
 
 from bench.backend.protocol import Backend, ClientGroup
 from bench.backend.shards import shard_keys
 from bench.checkers.liveness import ACCESSES, liveness_deadline_s, service_periods
 from bench.core.operations import Access, Operation
-from bench.core.timeline import EndingBegan, EndingFinished, Record, ScenarioEnded
+from bench.core.timeline import EndingBegan, EndingFinished, Probed, Record, ScenarioEnded
 from bench.core.workload import OpGenerator, Rate, Workload, until_done
 from bench.ending.probes import PROBES_PER_DEADLINE, probe_targets, single_write
 
@@ -45,8 +47,8 @@ class ServiceProbes:
         self._began_s = at_s
         self._served_s: dict[tuple[Access, str], float] = {}
         """The last success, by kind and shard."""
-        self._wanted_s: dict[tuple[Access, str], float] = {}
-        """The test's first request after that success."""
+        self._wanted_s: dict[tuple[Access, str], dict[tuple[str, ...], float]] = defaultdict(dict)
+        """The test's first unserved request for each object after that success."""
         self._refused_s: dict[tuple[Access, str], float] = {}
         """The last refusal of a request of the test, by kind and node."""
 
@@ -64,13 +66,19 @@ class ServiceProbes:
         for operation in (*backend.history.completed_since(since_s), *backend.history.in_flight()):
             if operation.invoked_s >= self._began_s and operation.request.access in self._accesses:
                 self._note(operation)
-        has_load = any(group.is_running for group in self._clients)
-        waiting_s = self._wanted_s | self._served_s if has_load else self._wanted_s
         overdue_s = backend.now_s - self._deadline_s / PROBES_PER_DEADLINE
-        overdue = [service for service, at_s in waiting_s.items() if at_s <= overdue_s]
+        services = itertools.product(self._accesses, self._keys)
+        overdue = [service for service in services if self._waiting_since_s(*service) <= overdue_s]
         if overdue and self._polls % POLLS_PER_PROBE == 0:
             self._probe(overdue)
         self._polls = self._polls + 1 if overdue else 0
+
+    def _waiting_since_s(self, access: Access, key: str) -> float:
+        """Return the time since which the test has gone without this service, or infinity if it does not want it."""
+        since_s = min(self._wanted_s[access, key].values(), default=math.inf)
+        if not any(group.keeps_sending(access) for group in self._clients):
+            return since_s
+        return min(since_s, self._served_s.setdefault((access, key), max(self._polled_s, self._began_s)))
 
     def _note(self, operation: Operation) -> None:
         access = operation.request.access
@@ -79,8 +87,10 @@ class ServiceProbes:
             if operation.is_final and key in (ANY_KEY, *operation.request.objects):
                 self._served_s[access, key] = operation.completed_s
                 self._wanted_s.pop((access, key), None)
+            elif operation.is_final:
+                self._wanted_s[access, key].pop(operation.request.objects, None)
             elif is_unserved_demand and operation.invoked_s >= self._served_s.get((access, key), 0.0):
-                self._wanted_s.setdefault((access, key), operation.invoked_s)
+                self._wanted_s[access, key].setdefault(operation.request.objects, operation.invoked_s)
         latency_s = operation.completed_s - operation.invoked_s
         if is_unserved_demand and latency_s < self._backend.plan.settings.client_timeout_s:
             self._refused_s[access, operation.node] = operation.invoked_s
@@ -108,5 +118,7 @@ class ServiceProbes:
         backend = self._backend
         first_number = next(backend.client_numbers)
         group = backend.client_group([client], [node], Rate(0), self._deadline_s)
-        self._own_clients.update(range(first_number, next(backend.client_numbers)))
+        for number in range(first_number + 1, next(backend.client_numbers)):
+            self._own_clients.add(number)
+            backend.timeline.record(Probed(backend.now_s, node, number))
         group.start(at_once=True)

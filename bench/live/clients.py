@@ -7,7 +7,7 @@ from collections.abc import Callable, Sequence
 
 from bench.backend.protocol import ClientGroup
 from bench.core.errors import ClusterStoppedError, NoSuchNodeError
-from bench.core.operations import Operation, Request
+from bench.core.operations import Access, Operation, Request
 from bench.core.workload import ClientState, Rate
 from faults import stalls
 
@@ -57,9 +57,9 @@ class LiveClientGroup:
         self._raise_failure()
         return is_idle
 
-    @property
-    def is_running(self) -> bool:
-        return not self._stopping.is_set() and any(thread.is_alive() for thread in self._threads)
+    def keeps_sending(self, access: Access) -> bool:
+        running = (client for client in self._clients if not client.has_ended)
+        return not self._stopping.is_set() and any(access in client.accesses for client in running)
 
     def acknowledged(self) -> int:
         """Count acknowledged writes and admin requests. Re-raises a client's error, so that pollers fail fast."""

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Sequence
 
 from bench.core.errors import NoSuchNodeError
-from bench.core.operations import Operation, Request
+from bench.core.operations import Access, Operation, Request
 from bench.core.workload import ClientState, Rate
 from bench.simulated.engine import Engine
 
@@ -32,9 +32,8 @@ class SimulatedClientGroup:
     def idle(self) -> bool:
         return not self._in_flight
 
-    @property
-    def is_running(self) -> bool:
-        return self._running and not all(client.has_ended for client in self._clients)
+    def keeps_sending(self, access: Access) -> bool:
+        return self._running and any(access in client.accesses for client in self._clients if not client.has_ended)
 
     def acknowledged(self) -> int:
         if self._failure is not None:

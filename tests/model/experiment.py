@@ -102,6 +102,8 @@ class Experiment(NamedTuple):
     noise: Noise = Noise()
     sends_requests: bool = True
     """Whether the test writes a key at its start, and writes and reads it during each fault."""
+    script: Callable[[Cluster], None] | None = None
+    """What the test does after its steps."""
 
 
 class Result(NamedTuple):
@@ -218,6 +220,8 @@ class _Test:
                 cluster.start_clients([self._client(number) for number in range(noise.clients)], rate=rate)
             for step in self._experiment.steps:
                 self._take(step)
+            if self._experiment.script:
+                self._experiment.script(cluster)
         except WaitTimeoutError as error:
             return error
         finally:
