@@ -16,6 +16,7 @@ from bench.core.timeline import (
     AddressDiscovered,
     Exit,
     KeysShared,
+    Ready,
     RequestEffect,
     Started,
     UnrecordedRequest,
@@ -49,6 +50,9 @@ class UnrecordedWrites:
         self._by_range: dict[tuple[str, str], _Periods] = defaultdict(_Periods)
         self._by_bare_name: dict[str, _Periods] = defaultdict(_Periods)
         self._anywhere = _Periods()
+        self._may_encode_values = any(ready.may_encode_values for ready in evidence.records(Ready))
+        self.digests = {digest for write in self._writes for digest in write.request.digests}
+        """The digests of all values that other clients have sent."""
         for write in self._writes:
             self._index(write, is_declared=bool(declarations))
 
@@ -92,11 +96,13 @@ class UnrecordedWrites:
         return bool(self.shared_as(key)) or any(self.naming(key, since_s, math.inf))
 
     def cast_doubt_on(self, state: KeyState) -> bool:
-        """Return whether a write with unknown keys or an unknown effect may have caused the state."""
+        """Return whether a write whose keys, effect or encoding are unknown may have caused the state."""
         interval = state.since_s, state.until_s
         if any(self._anywhere.during(*interval)) or any(self._by_bare_name[state.key].during(*interval)):
             return True
-        return any(request.effect is RequestEffect.UNKNOWN for request in self.naming(state.key, *interval))
+        effects = {request.effect for request in self.naming(state.key, *interval)}
+        may_be_encoded = self._may_encode_values and state.value is not None
+        return RequestEffect.UNKNOWN in effects or (may_be_encoded and bool(effects - {RequestEffect.DELETE}))
 
 
 def unrecorded_writes(evidence: Evidence) -> UnrecordedWrites:
@@ -140,7 +146,8 @@ def _relayed_writes(evidence: Evidence) -> Iterator[UnrecordedWrite]:
         if response is None or not response.is_refusal:
             yield UnrecordedWrite(request, response.at_s if response else math.inf)
         elif request.is_in_block:  # The history may have it as a success, while its keys have kept any earlier state.
-            yield UnrecordedWrite(replace(request, effect=RequestEffect.SET_OR_DELETE, digests=()), response.at_s)
+            any_state = replace(request, effect=RequestEffect.SET_OR_DELETE, digests=(), ttl_s=0.0)
+            yield UnrecordedWrite(any_state, response.at_s)
     for discovery in evidence.records(AddressDiscovered):
         yield UnrecordedWrite(UnrecordedRequest(discovery.at_s, discovery.node, -1, DISCOVERY), math.inf)
 

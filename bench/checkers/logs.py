@@ -15,11 +15,12 @@ GO_BUGS = r"(?<!fatal )runtime error: |fatal error: (concurrent|sync: |stack ove
 BUG_LINES = re.compile(rf"{MEMORY_BUGS}|{GO_BUGS}|SIGSEGV|SIGBUS|Segmentation fault")
 """Memory and runtime errors. Go and the JVM catch SIGSEGV and SIGBUS, and exit with another status."""
 PROGRAMMING_ERROR = re.compile(
-    r"\b(Type|Reference|Attribute|Name|Key|Index)Error\b|NullPointerException|nil pointer dereference"
+    r"\b(Type|Reference|Attribute|Name|Key|Index|UnboundLocal|ZeroDivision)Error\b"
+    r"|IndexOutOfBoundsException|NullPointerException|nil pointer dereference"
 )
 """No design ends a process with one of these."""
 FAILED_ASSERTION = re.compile(
-    r"(?i)assertion (.{0,1000} )?fail|AssertionError|fatal assertion|failed assert|\] check failed: "
+    r"(?i)assertion (.{0,1000} )?fail|AssertionError|fatal assertion|failed ?\w*assert|assert fail|\] check failed: "
     r"|invariant (fail|violat)"
 )
 IO_ERRORS = (

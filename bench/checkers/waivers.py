@@ -40,10 +40,12 @@ from bench.core.timeline import (
     value_digest,
 )
 from bench.core.workload import KeyState
-from faults.kinds import DamagedFile, DiskLoss, FailedFsync, FullDisk
+from faults.kinds import ClockDrift, ClockJump, DamagedFile, DiskLoss, FailedFsync, FullDisk
 
 BUG_STATUSES = ("hang", None, -7, -11, SHELL_OFFSET + 7, SHELL_OFFSET + 11)
 """A hang, an exception in a simulated node, SIGBUS and SIGSEGV."""
+EARLY_EXPIRY_S = 1.0
+"""A node may round the end of a time to live."""
 
 
 class Waiver(NamedTuple):
@@ -131,6 +133,8 @@ def _removed_node(crash: CrashEvent, evidence: Evidence) -> str:
     exited = _plain_exit(crash)
     if exited is None or evidence.guarantees.get("removed_nodes") == "keep-running":
         return ""
+    if PROGRAMMING_ERROR.search(exit_error(exited)):
+        return ""
     roster = Roster.of(evidence)
     is_leaving = exited.exit_code == 0 and roster.was_asked_to_leave(crash.node, exited.at_s)
     return crash.node if is_leaving or roster.was_removed(crash.node, exited.at_s) else ""
@@ -153,20 +157,28 @@ def _plain_exit(crash: CrashEvent) -> Exit | None:
 
 def _other_write(state: KeyState, evidence: Evidence) -> str:
     for request in unrecorded_writes(evidence).naming(state.key, state.since_s, state.until_s):
-        if _can_cause(request, state):
+        if _can_cause(request, state, evidence):
             return f"{request.command} of {state.key!r}" if state.key in request.keys else request.command
     return ""
 
 
-def _can_cause(request: UnrecordedRequest, state: KeyState) -> bool:
+def _can_cause(request: UnrecordedRequest, state: KeyState, evidence: Evidence) -> bool:
     if state.is_condition:  # Every write changes the key's version.
         return True
     if state.value is None:
-        return request.effect in (RequestEffect.DELETE, RequestEffect.SET_OR_DELETE)
+        deletes = request.effect in (RequestEffect.DELETE, RequestEffect.SET_OR_DELETE)
+        is_due = request.at_s + request.ttl_s <= state.until_s + EARLY_EXPIRY_S
+        return deletes and (is_due or evidence.derive(_has_wrong_clock))
+    digest = value_digest(state.value.encode(errors="replace"))
+    if request.digests and (state.is_recorded_value or digest in unrecorded_writes(evidence).digests):
+        return digest in request.digests
     if not state.is_recorded_value:  # The description's client may decode values, so digests cannot be compared.
         return request.effect is not RequestEffect.DELETE
-    may_be_equal = not request.digests or value_digest(state.value.encode()) in request.digests
-    return request.effect in (RequestEffect.SET, RequestEffect.SET_OR_DELETE) and may_be_equal
+    return request.effect in (RequestEffect.SET, RequestEffect.SET_OR_DELETE)
+
+
+def _has_wrong_clock(evidence: Evidence) -> bool:
+    return any(isinstance(period.fault, ClockDrift | ClockJump) for period in fault_periods(evidence.timeline))
 
 
 # Failures that the run reports as ERROR

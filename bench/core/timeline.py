@@ -322,6 +322,8 @@ class Ready(Record, frozen=True):
     startup_s: float
     has_workload: bool = True
     """False if the description has no requests for clients."""
+    may_encode_values: bool = False
+    """Whether a client file of the user's may send other bytes than the values in the history."""
 
     @property
     def restart_s(self) -> float:
@@ -505,6 +507,8 @@ class UnrecordedRequest(NodeRecord, frozen=True):
     """The `value_digest` of each value that it sets, if it has them all. An INCR has none."""
     member: str = ""
     """The node that it removes, or "" if it has only an ID or an address for that."""
+    ttl_s: float = 0.0
+    """The time to live that it sets, or 0 if it has none that the bench knows."""
 
 
 class UnrecordedResponse(Record, frozen=True):
@@ -544,7 +548,7 @@ class EndingBegan(Record, frozen=True):
 
 
 class Probed(NodeRecord, frozen=True):
-    """The first response to a `client` that wrote only because the state of a wait had not come."""
+    """A `client` that the bench added because the state of a wait had not come, or the test had gone unserved."""
 
     client: int
 

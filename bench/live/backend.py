@@ -487,7 +487,8 @@ class LiveBackend(Backend):
                 incarnation.printed()  # Reads the lines of the start, which a fault could otherwise overtake.
         began_s = next((start.at_s for start in select(self.timeline, Started)), self.now_s)
         self._record_stalls()
-        ready = Ready(self.now_s, awake_between(self.timeline, began_s, self.now_s), self.supports("workload"))
+        startup_s = awake_between(self.timeline, began_s, self.now_s)
+        ready = Ready(self.now_s, startup_s, self.supports("workload"), self.system.definition.may_encode_values)
         self.timeline.record(ready)
         self.lifecycle = Lifecycle.READY
         self._restart_s = ready.restart_s

@@ -85,6 +85,7 @@ class ExternalClients:
             effect=write.effect,
             digests=write.digests,
             member=write.member,
+            ttl_s=write.ttl_s,
         )
         self._timeline.record(request)
         return partial(self._complete, number)

@@ -158,6 +158,8 @@ class SystemDefinition(abc.ABC):
     """The scheme of the URL that is shown for a node, or "" unless clients use HTTP."""
     http_api = HttpApi()
     """The HTTP requests of other clients that the bench can decode."""
+    may_encode_values = False
+    """Whether a client file of the user's may send other bytes than the values in the history."""
     both_ways = True
     """Whether a node may also send on connections that its peer opened."""
     joins_before_start = False

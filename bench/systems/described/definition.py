@@ -64,6 +64,7 @@ class Definition(SystemDefinition):
         self.description = description
         self._source = source
         self.folder = source.parent if source.is_file() else source
+        self.may_encode_values = bool(description.client) and self.folder not in SHIPPED.values()
         self._loaded = {source: _content(source)}
         """The content that the description and the client file had when they were loaded."""
         picked = _values(variants, PICKS_WORKLOAD)

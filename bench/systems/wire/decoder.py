@@ -30,6 +30,8 @@ class Write(NamedTuple):
     """The `value_digest` of each value that it sets, if it has them all."""
     member: str = ""
     """The node that it removes, if it has that node's name."""
+    ttl_s: float = 0.0
+    """The time to live that it sets, or 0 if it has none that the bench knows."""
 
 
 Complete = Callable[[Outcome], None]

@@ -32,6 +32,8 @@ class HttpTemplate(NamedTuple):
         if not template:
             return {} if body in (b"", b"{}") else None
         try:
+            if isinstance(template, str) and re.match(r"\w+=", template):  # A form may have escapes, or further fields.
+                return _match(template, body.decode(), field="[^&%+]*")
             if isinstance(template, str) and not re.match(r'\s*\{\s*"', template):
                 return _match(template, body.decode())
             return _match(json.loads(template) if isinstance(template, str) else template, json.loads(body))

@@ -1,6 +1,7 @@
 """The protocol of Redis and Valkey, RESP2 and RESP3 (https://redis.io/docs/latest/develop/reference/protocol-spec)."""
 
 import hashlib
+import itertools
 import re
 import shlex
 from collections import deque
@@ -48,6 +49,8 @@ SETS = re.compile(
 )
 """The commands that cannot make a key vanish, unless SET has one of `EXPIRIES`."""
 EXPIRIES = frozenset((b"EX", b"PX", b"EXAT", b"PXAT"))
+TTL_UNITS_S = {"EX": 1, "EXPIRE": 1, "SETEX": 1, "PX": 0.001, "PEXPIRE": 0.001, "PSETEX": 0.001}
+"""The commands and options that take a time to live."""
 DELETES = re.compile(r"DEL|GETDEL|GETEX|P?EXPIRE(AT)?|UNLINK")
 """The commands that cannot give a key another value."""
 VALUE_POSITIONS = {
@@ -141,6 +144,7 @@ class RespDecoder:
         write = Write(command, self._keys(arguments[KEY_POSITIONS[command]]), is_understood=True)
         values = arguments[VALUE_POSITIONS.get(command, slice(0))]
         write = write._replace(effect=_effect_of(command, arguments), digests=tuple(map(value_digest, values)))
+        write = write._replace(ttl_s=_ttl_s(command, arguments))
         returns_old_value = command == "SET" and b"GET" in map(bytes.upper, arguments[2:])
         write = write._replace(is_conditional=bool(CONDITIONAL.fullmatch(command)) and not returns_old_value)
         if command == "MSET" or (command == "SET" and len(arguments) == 2):
@@ -157,6 +161,14 @@ def _effect_of(command: str, arguments: list[bytes]) -> RequestEffect:
     if SETS.fullmatch(command) and not expires:
         return RequestEffect.SET
     return RequestEffect.DELETE if DELETES.fullmatch(command) else RequestEffect.SET_OR_DELETE
+
+
+def _ttl_s(command: str, arguments: list[bytes]) -> float:
+    options = {"SET": arguments[2:], "GETEX": arguments[1:]}.get(command, [command.encode(), *arguments[1:2]])
+    for name, amount in itertools.pairwise(options):
+        if amount.isdigit() and (unit_s := TTL_UNITS_S.get(as_key(name).upper())):
+            return int(amount) * unit_s
+    return 0.0
 
 
 def _only_reads(script: bytes) -> bool:

@@ -19,6 +19,7 @@ from bench.core.timeline import (
     Killed,
     Logged,
     PortTaken,
+    Ready,
     Record,
     RequestEffect,
     ShutDown,
@@ -30,11 +31,11 @@ from bench.core.timeline import (
     UnrecordedResponse,
     value_digest,
 )
-from bench.core.verdict import Finding, combined, count_waivers
+from bench.core.verdict import Finding, Verdict, combined, count_waivers
 from bench.runs.checking import check_all, run_unguarded
 from bench.workloads.key_value import CLIENTS
 from bench.workloads.key_value.requests import MISMATCH, Cas, Freshness, Get, Put
-from faults.kinds import DamagedFile, DiskLoss, FailedFsync, FullDisk, Pause
+from faults.kinds import ClockJump, DamagedFile, DiskLoss, FailedFsync, FullDisk, Pause
 from faults.kinds.mechanisms import Hits
 from tests.unit.bench.checkers.expectations import entries, scanned
 from tests.unit.bench.records import NODES, active, in_order
@@ -63,13 +64,14 @@ def their(
     key: str = "k",
     value: bytes = b"",
     member: str = "",
+    ttl_s: float = 0,
     is_refused: bool = False,
 ) -> tuple[UnrecordedRequest, UnrecordedResponse]:
     """Return another client's decoded request, and its response."""
     number = round(at_s)
     digests = (value_digest(value),) if value else ()
     request = UnrecordedRequest(
-        at_s, to, number, "X", (key,), is_understood=True, effect=effect, digests=digests, member=member
+        at_s, to, number, "X", (key,), is_understood=True, effect=effect, digests=digests, member=member, ttl_s=ttl_s
     )
     return request, UnrecordedResponse(at_s + 0.1, number, is_refused)
 
@@ -142,6 +144,10 @@ APPLIES = {
     "requested stop: without a response": run(STOP[0], CLEAN_EXIT),
     "other client's write: a deletion": run(*their(RequestEffect.DELETE), *read(None)),
     "other client's write: an expiry": run(*their(RequestEffect.SET_OR_DELETE), *read(None)),
+    "other client's write: a time to live that is over": run(*their(RequestEffect.DELETE, ttl_s=11), *read(None)),
+    "other client's write: a time to live, and a wrong clock": run(
+        *their(RequestEffect.DELETE, ttl_s=60), *active(ClockJump("n1", 60), 20, 21), *read(None)
+    ),
     "other client's write: a new value": run(*their(RequestEffect.SET, value=b'"x"'), *read("x")),
     "other client's write: the old value again": run(*their(RequestEffect.SET, value=b"old"), *read("old")),
     "other client's write: a refusal that a block records as a success": run(
@@ -194,6 +200,10 @@ NEAR_MISSES = {
     "disk error: an assertion of C": run(*FSYNC, exit_after(f"{EIO}\nAssertion `a == b' failed.", -6)),
     "disk error: an assertion of Python": run(*FSYNC, exit_after(f"{EIO}\nAssertionError")),
     "disk error: an assertion of Rust": run(*FSYNC, exit_after(f"{EIO}\nassertion failed: a == b")),
+    "disk error: an assertion of PostgreSQL": run(*FSYNC, exit_after(f'{EIO}\nTRAP: FailedAssertion("a")', -6)),
+    "disk error: an assertion of Ceph": run(*FSYNC, exit_after(f"{EIO}\nFAILED ceph_assert(a)", -6)),
+    "disk error: an assertion of Redpanda": run(*FSYNC, exit_after(f"{EIO}\nAssert failure: (log.cc:7) 'a'", -4)),
+    "disk error: an unset variable": run(*FSYNC, exit_after(f"{EIO}\nUnboundLocalError: offset")),
     "disk error: a bug in the handler": run(*FSYNC, exit_after(f"{EIO}\nKeyError: 7")),
     "disk error: a runtime error": run(*FSYNC, exit_after(f"{EIO}\nruntime error: index out of range")),
     "disk error: SIGSEGV": run(*FSYNC, SEGFAULT),
@@ -216,6 +226,7 @@ NEAR_MISSES = {
     "removed node: an error of a node that is still listed": run(*OPEN_LEAVE, EXIT),
     "removed node: a panic": run(*REMOVAL, PANIC, EXIT),
     "removed node: an assertion": run(*REMOVAL, exit_after("AssertionError")),
+    "removed node: a bug in the handler": run(*REMOVAL, exit_after("KeyError: 'n1'")),
     "removed node: SIGABRT": run(*REMOVAL, exit_after("", -6)),
     "removed node: SIGSEGV behind a shell": run(*REMOVAL, exit_after("", 139)),
     "removed node: it must keep running": replace(run(*REMOVAL, EXIT), guarantees={"removed_nodes": "keep-running"}),
@@ -234,6 +245,10 @@ NEAR_MISSES = {
         *their(RequestEffect.SET), their(RequestEffect.DELETE, 40)[0], *their(RequestEffect.DELETE, 41), *read(None)
     ),
     "other client's write: a refusal": run(*their(RequestEffect.DELETE, is_refused=True), *read(None)),
+    "other client's write: a time to live that is not over": run(*their(RequestEffect.DELETE, ttl_s=60), *read(None)),
+    "other client's write: a set, and their value from before that of the bench": run(
+        *their(RequestEffect.SET, 7, value=b"x"), *their(RequestEffect.SET, value=b"y"), *read("x")
+    ),
     "other client's write: a set, and no key": run(*their(RequestEffect.SET), *read(None)),
     "other client's write: a set, and a creation": run(
         *their(RequestEffect.SET), *WRITES, sent(30, Cas("k", "x", 0), Response(Outcome.OK, modify_index=9))
@@ -288,6 +303,18 @@ def test_a_near_miss_fails_the_run(name: str) -> None:
 )
 def test_each_runtime_can_name_the_error_of_its_disk(line: str) -> None:
     assert count_waivers(check(run(*FSYNC, Logged(19.9, "n1", line), EXIT))) == {"disk error: failed_fsync": 1}
+
+
+@pytest.mark.parametrize(
+    ("may_encode_values", "found", "verdict"),
+    [(True, "old", Verdict.ERROR), (True, None, Verdict.INVALID), (False, "old", Verdict.INVALID)],
+)
+def test_other_bytes_prove_another_value_only_if_the_encoding_is_known(
+    may_encode_values: bool, found: str | None, verdict: Verdict
+) -> None:
+    ready = Ready(1, 1, may_encode_values=may_encode_values)
+
+    assert combined(check(run(ready, *their(RequestEffect.SET, value=b'"old"'), *read(found)))) is verdict
 
 
 def test_a_crash_after_an_undecodable_request_says_how_to_declare_that() -> None:

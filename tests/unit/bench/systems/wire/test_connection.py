@@ -194,6 +194,21 @@ def test_only_the_whole_template_of_an_action_is_that_action(request_: bytes, ef
     assert (write.effect, write.member) == (effect, member)
 
 
+@pytest.mark.parametrize(
+    ("command", "ttl_s"),
+    [("SET a 1 NX ex 5", 5), ("PSETEX a 500 1", 0.5), ("EXPIRE a 5", 5), ("EXPIREAT a 5", 0), ("DEL a ex 5", 0)],
+)
+def test_a_command_has_its_time_to_live(command: str, ttl_s: float) -> None:
+    (write,) = Tap(resp(command)).writes
+
+    assert write.ttl_s == ttl_s
+
+
+@pytest.mark.parametrize(("body", "fields"), [(b"v=1", {"value": "1"}), (b"v=1&ttl=5", None), (b"v=a+b", None)])
+def test_a_form_matches_only_without_further_fields_and_escapes(body: bytes, fields: dict[str, str] | None) -> None:
+    assert HttpTemplate("PUT", "/{key}", "v={value}").match_body(body) == fields
+
+
 def test_a_get_may_write_unless_the_system_writes_with_another_method() -> None:
     assert Tap(http("GET /set?key=a"), api=HttpApi()).reach == "?"
 
