@@ -25,7 +25,7 @@ FAILED_ASSERTION = re.compile(
 )
 IO_ERRORS = (
     r"input/output error|i/o error|no space left|\b(eio|enospc)\b"  # C, Go, Python, Rust, Node.js, Erlang
-    r"|\bos error (5|28)\b|storagefull"  # Rust
+    r"|\b(os error|errno)[ =:]+(5|28)\b|storagefull"  # The number alone, and Rust
     r"|syncfailedexception"  # Java
     r"|disk (is )?full|sqlite_(ioerr|full)"  # SQLite, MySQL
 )
@@ -53,7 +53,7 @@ Options such as --corrupt-check do not match."""
 KEYWORDS = re.compile(
     "pani|fatal|assert|invariant|check failed|exception in|data race|sanitizer|runtime error|corrupt"
     "|sigsegv|sigbus|signal 11|terminate called"
-    "|output error|i/o error|no space|eio|enospc|os error|full|syncfailed|ioerr"
+    "|output error|i/o error|no space|eio|enospc|os error|errno|full|syncfailed|ioerr"
 )
 """Every built-in pattern contains one of these. Looking for them is far faster than the patterns."""
 ERROR = re.compile(r"(?i)\b(fatal|cannot|failed|\w*error|\w*exception)\b")

@@ -77,7 +77,7 @@ def _disk_error(crash: CrashEvent, evidence: Evidence) -> str:
         has_run = process_start_s(crash.record, evidence) < period.until_s
         is_recent = crash.began_s <= period.until_s + aftermath_s(evidence)
         if isinstance(period.fault, FullDisk | FailedFsync) and has_run and is_recent:
-            return period.fault.kind
+            return f"{crash.node} exited after {period.fault.kind}"
     return ""
 
 
@@ -104,7 +104,7 @@ def _damaged_files(crash: CrashEvent, evidence: Evidence) -> str:
     settled_s = process_start_s(crash.record, evidence) + aftermath_s(evidence)
     if is_disk_intact or has_served(crash.node, settled_s, crash.record.at_s, evidence):
         return ""
-    return last.kind
+    return f"{crash.node} exited after {last.kind}"
 
 
 def _damaged_node(outage: Outage, evidence: Evidence) -> str:

@@ -257,5 +257,5 @@ def test_a_node_that_exits_just_after_a_disk_fault_is_restarted_even_if_the_next
         cluster.begin(SlowDisk("n1", 1))
         cluster.wait_until(lambda: cluster.client("n1").put("a", "value").ok, "n1 serves again")
 
-    run = run_store(tmp_path, play, "{data} --bug fsync_retried")
+    run = run_store(tmp_path, play, "{data} --bug fsync_retried", 'expected = [{ exit = -1, fault = "failed_fsync" }]')
     assert not run.verdict.is_violation, explain(run.stored)

@@ -298,11 +298,14 @@ def test_a_near_miss_fails_the_run(name: str) -> None:
         "OSError: [Errno 28] No space left on device",
         "sqlite3.OperationalError: disk I/O error",
         "database or disk is full",
+        "cannot save: [Errno 28] short write",
         "{badmatch,{error,enospc}}",
     ],
 )
 def test_each_runtime_can_name_the_error_of_its_disk(line: str) -> None:
-    assert count_waivers(check(run(*FSYNC, Logged(19.9, "n1", line), EXIT))) == {"disk error: failed_fsync": 1}
+    assert count_waivers(check(run(*FSYNC, Logged(19.9, "n1", line), EXIT))) == {
+        "disk error: n1 exited after failed_fsync": 1
+    }
 
 
 @pytest.mark.parametrize(
