@@ -75,6 +75,8 @@ class Attempt:
         self._deadline_s = backend.deadline_s(self._timeout_s)
         self._progress: set[object] = set()
         """The reads that were served, and the rows that were met. Each new one extends the deadline."""
+        self._have_served_all: set[str] = set()
+        """Nodes whose further reads are no progress. Each probe adds a read, so a flapping node would never stall."""
         self._readers: dict[str, int] = defaultdict(lambda: next(backend.client_numbers))
         """The client that follows a log or queue on each node. A subscription may deliver only at its second poll."""
         self._started: set[str] = set()
@@ -99,6 +101,9 @@ class Attempt:
             table = self._table()
             rows = [row for row in table.service_rows if row.is_open]
             self._progress.update((row.subject, row.duty) for row in table.service_rows if not row.is_open)
+            if all(row.subject != CLUSTER or row.duty in VIEW_DUTIES for row in rows):
+                unread = {row.subject for row in rows if row.duty is Duty.READ}
+                self._have_served_all |= set(table.servers) - unread
             if not rows and has_checked_state:
                 return at_s
             if not rows:
@@ -363,7 +368,8 @@ class Attempt:
                 if not operation.ok:
                     return
                 have_served.add(node)
-                self._progress.add((node, msgspec.json.encode(request)))
+                if node not in self._have_served_all:
+                    self._progress.add((node, msgspec.json.encode(request)))
 
         while have_served:  # One refusal must not hide what the node has under other keys.
             nodes: list[str] = []
@@ -386,7 +392,7 @@ class Attempt:
                 return
             self._serving.add(node)
             step = (node, msgspec.json.encode([request, self._workload.reads_consume and op.value]))
-            if step not in self._progress:
+            if step not in self._progress and node not in self._have_served_all:
                 self._progress.add(step)
                 until_s = backend.clock.awake_s + self._timeout_s
             request = next_read(op)

@@ -40,6 +40,8 @@ LATENCY_S = 0.02
 """The time that a request takes to its node, and a response back."""
 TEST_PREFIX = "test-"
 """The beginning of every value that a test writes, as opposed to the bench."""
+MAX_DEADLINES = 200
+"""The limit on the length of a run. The time limits of the bench count real seconds."""
 TIMED_OUT = Response(Outcome.UNKNOWN, "timeout")
 
 
@@ -82,6 +84,8 @@ class ModelBackend(Backend):
         find_shards(self)
 
     def _tick(self) -> None:
+        if self.engine.now > MAX_DEADLINES * liveness_deadline_s(self.plan.settings):
+            raise TimeoutError("the run does not end")
         self.system.tick(self.engine.now, self._links.reachable)
 
     def _on_exit(self, node: str, status: int, line: str) -> None:

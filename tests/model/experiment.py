@@ -23,6 +23,8 @@ from bench.ending.ending import EndingMode
 from bench.pytest_plugin import reporting, runs
 from bench.pytest_plugin.options import OPTIONS, read
 from bench.runs import runner, store
+from bench.runs.checking import CRASHED
+from bench.runs.outcomes import TIME_LIMIT
 from bench.runs.specs import RunSpec
 from bench.workloads.key_value.requests import Freshness, Get, Put
 from faults.kinds import Crash, Cut, Delay, FailedFsync, Pause, Shutdown, SlowDisk
@@ -146,6 +148,8 @@ def run_experiment(experiment: Experiment, item: pytest.Item, folder: Path) -> R
     truth = run.cluster.backend.system
     (stored,) = finished
     store.remove(stored.folder)
+    errors = [finding for finding in stored.findings if finding.rule in (CRASHED, TIME_LIMIT)]
+    assert not errors, "an error of the bench must not count as the detection of a bug"
     return Result(is_green, stored.findings, truth.effects, truth.has_misbehaved)
 
 

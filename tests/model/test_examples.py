@@ -17,6 +17,12 @@ def other_client(client: OtherClient) -> Noise:
 
 
 OUTAGES = {
+    "a node of a store flaps, and each probe gives the ending more to read": Experiment(
+        Design(Shape.ASYNCHRONOUS, bug=Bug.FLAPS, fields=VIEWS, lists_live_members=True, hangs=True),
+        (Step(FaultKind.KILL, "n3"),),
+        Noise(patience=0.3),
+        sends_requests=False,
+    ),
     "the test sends a single write": Experiment(Design(Shape.LEADER, bug=Bug.NEEDS_EVERY_NODE), ISOLATE_N3),
     "the machine stalls in the middle of the outage": Experiment(
         Design(Shape.LEADER, bug=Bug.NEEDS_EVERY_NODE),

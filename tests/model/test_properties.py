@@ -4,12 +4,12 @@ Add --hypothesis-show-statistics to see how often a bug took effect.
 """
 
 import pytest
-from hypothesis import HealthCheck, Phase, event, given, settings
+from hypothesis import HealthCheck, Phase, event, example, given, settings
 from hypothesis import strategies as st
 
-from tests.model.experiment import Experiment, Noise, RunExperiment
+from tests.model.experiment import Experiment, FaultKind, Noise, RunExperiment, Step
 from tests.model.strategies import experiments, noises, optional_fields, with_fields
-from tests.model.system import Bug
+from tests.model.system import Bug, Design, Shape
 
 LONG = 25
 """The factor on the number of examples in a long run, which then has 10,000."""
@@ -46,8 +46,11 @@ def test_a_correct_system_passes(run: RunExperiment, scale: int) -> None:
 @pytest.mark.parametrize("bug", Bug)
 def test_a_bug_fails_the_test_if_it_took_effect(run: RunExperiment, bug: Bug, scale: int) -> None:
     effective: list[Experiment] = []
+    shape = Shape.SHARDED if bug is Bug.DEAD_SHARD else Shape.FORWARDING
+    design = Design(shape, bug=bug, fields=frozenset({"leader", "members"}), lists_live_members=True)
 
     @sample(20, scale)
+    @example(Experiment(design, (Step(FaultKind.ISOLATE, "n3"),)))
     @given(experiments(bug))
     def check(experiment: Experiment) -> None:
         result = run(experiment)
