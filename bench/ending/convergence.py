@@ -20,12 +20,21 @@ def has_converged(backend: Backend) -> bool:
     statuses = running_statuses(backend)
     if not backend.supports("leader"):
         return None not in statuses.values()
-    converged = have_converged(statuses)
+    converged = have_converged(statuses) and not _may_have_old_leader(backend, statuses)
     leader = leader_among(statuses.values())
     if converged and leader is not None and backend.supports("applied_index"):
         members = tuple(node for node in leader.members if node in statuses)
         backend.timeline.record(Converged(backend.now_s, since_s, members))
     return converged
+
+
+def _may_have_old_leader(backend: Backend, statuses: Mapping[str, NodeStatus | None]) -> bool:
+    """Return whether a member that the leader does not list claims to lead too, or has not reported its role."""
+    leader = leader_among(statuses.values())
+    listed = (leader.name, *leader.members) if leader else ()
+    may_lead = {node for node, status in statuses.items() if status is None or status.role == "Leader"}
+    unlisted = may_lead.difference(listed)
+    return bool(unlisted) and not unlisted.isdisjoint(backend.roster().members)
 
 
 def differing_views(backend: Backend) -> list[Disagreement]:
@@ -79,7 +88,7 @@ class Convergence:
 
     def _has_reached_goal(self, statuses: Mapping[str, NodeStatus | None]) -> bool:
         leader = leader_among(statuses.values())
-        if leader is None:
+        if leader is None or _may_have_old_leader(self._backend, statuses):
             return False
         goal = self._goal
         if goal is None or (goal.leader, goal.term) != (leader.name, leader.term):

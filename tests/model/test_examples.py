@@ -17,12 +17,6 @@ def other_client(client: OtherClient) -> Noise:
 
 
 OUTAGES = {
-    "a node of a store flaps, and each probe gives the ending more to read": Experiment(
-        Design(Shape.ASYNCHRONOUS, bug=Bug.FLAPS, fields=VIEWS, lists_live_members=True, hangs=True),
-        (Step(FaultKind.KILL, "n3"),),
-        Noise(patience=0.3),
-        sends_requests=False,
-    ),
     "the test sends a single write": Experiment(Design(Shape.LEADER, bug=Bug.NEEDS_EVERY_NODE), ISOLATE_N3),
     "the machine stalls in the middle of the outage": Experiment(
         Design(Shape.LEADER, bug=Bug.NEEDS_EVERY_NODE),
@@ -84,8 +78,13 @@ def test_the_correct_system_is_valid(run: RunExperiment, name: str) -> None:
     assert result.verdict is Verdict.VALID, str(result)
 
 
-def test_the_bench_does_not_write_to_an_old_primary_that_has_returned(run: RunExperiment) -> None:
-    result = run(Experiment(Design(Shape.ASYNCHRONOUS, fields=LEADER), KILL_LEADER, sends_requests=False))
+@pytest.mark.parametrize("fields", [LEADER, VIEWS], ids=["listed", "not yet listed by its successor"])
+def test_the_bench_does_not_write_to_an_old_primary_that_has_returned(
+    run: RunExperiment, fields: frozenset[str]
+) -> None:
+    design = Design(Shape.ASYNCHRONOUS, fields=fields, lists_live_members=True)
+
+    result = run(Experiment(design, KILL_LEADER, sends_requests=False))
 
     assert result.verdict is Verdict.VALID, str(result)
 
