@@ -205,6 +205,8 @@ class System:
         """Give the node the current data if it is in sync, and otherwise a copy of its own."""
         node = self.nodes[name]
         is_in_sync = self._has_majority(name)
+        if self._design.shape is Shape.FORWARDING:
+            is_in_sync |= self._leader_of(name, "") is not None
         if self._design.shape is Shape.ASYNCHRONOUS:
             if self._now_s - node.returned_s > DEMOTION * self._deadline_s:
                 self._old_primaries.discard(name)
