@@ -41,7 +41,7 @@ class SentSignal(NamedTuple):
 
 
 _sent: dict[int, SentSignal] = {}
-"""By pid, the last of the `ENDING_SIGNALS` that this process has sent to that process or to a descendant."""
+"""The last of the `ENDING_SIGNALS` that this process has sent to each pid, or to one of its descendants."""
 
 
 class Senders:

@@ -105,7 +105,7 @@ class Experiment(NamedTuple):
     sends_requests: bool = True
     """Whether the test writes a key at its start, and writes and reads it during each fault."""
     script: Callable[[Cluster], None] | None = None
-    """What the test does after its steps."""
+    """Further actions of the test, after its steps."""
 
 
 class Result(NamedTuple):
