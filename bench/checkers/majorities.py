@@ -20,7 +20,7 @@ from bench.analysis.periods import DECIMALS, Period, after_awake, disturbances, 
 from bench.analysis.roster import Roster
 from bench.core.evidence import Evidence
 from bench.core.timeline import Exited, FileDamaged, Ready, ShutDown, Started, Status
-from faults.kinds import Delay, Move, SlowDisk, Target
+from faults.kinds import Delay, FailedFsync, FullDisk, Move, SlowDisk, Target
 from faults.links import Link
 
 Nodes = frozenset[str]
@@ -188,8 +188,18 @@ def _exits(evidence: Evidence) -> Iterator[Period]:
         signs_of_life = (record for record in evidence.timeline if isinstance(record, Started | Status))
         alive_s = [record.at_s for record in signs_of_life if record.node == exited.node]
         alive_s += [record["at_s"] for record in evidence.traces.get(exited.node, ())]
+        alive_s += [op.invoked_s for op in evidence.history if op.ok and op.node == exited.node]
+        alive_s += _disk_hits_s(exited.node, evidence)
         alive_s += [0.0, exited.at_s - DYING_S * evidence.settings.wait_factor]
         yield Period(max(at_s for at_s in alive_s if at_s <= exited.at_s), exited.at_s, exited.node)
+
+
+def _disk_hits_s(node: str, evidence: Evidence) -> Iterator[float]:
+    """Yield the start of each disk error that has hit the node, which was therefore still writing."""
+    for period in fault_periods(evidence.timeline):
+        has_hit = period.hits is None or period.hits.amount
+        if period.target == node and isinstance(period.fault, FailedFsync | FullDisk) and has_hit:
+            yield period.since_s
 
 
 class _ClusterState:

@@ -17,6 +17,10 @@ def other_client(client: OtherClient) -> Noise:
 
 
 OUTAGES = {
+    "a healthy node exits at a disk error just after the outage": Experiment(
+        Design(Shape.LEADERLESS, bug=Bug.NEEDS_EVERY_NODE),
+        (Step(FaultKind.PAUSE, "n1"), Step(FaultKind.FAIL_FSYNC, "n3", deadlines=0.5)),
+    ),
     "the test sends a single write": Experiment(Design(Shape.LEADER, bug=Bug.NEEDS_EVERY_NODE), ISOLATE_N3),
     "the machine stalls in the middle of the outage": Experiment(
         Design(Shape.LEADER, bug=Bug.NEEDS_EVERY_NODE),
