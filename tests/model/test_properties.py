@@ -1,10 +1,10 @@
 """The bench's verdicts against the ground truth of the model. `tests.model.system` says what a client can observe.
 
-Add --hypothesis-show-statistics to see how often a bug took effect.
+Add -rP to see how often each bug took effect.
 """
 
 import pytest
-from hypothesis import HealthCheck, Phase, event, example, given, settings
+from hypothesis import HealthCheck, Phase, example, given, settings
 from hypothesis import strategies as st
 
 from tests.model.experiment import Experiment, FaultKind, Noise, RunExperiment, Step
@@ -35,9 +35,7 @@ def test_a_correct_system_passes(run: RunExperiment, scale: int) -> None:
     def check(experiment: Experiment) -> None:
         result = run(experiment)
 
-        if result.has_misbehaved:
-            event("an asynchronous primary may have lost a write of the test")
-        else:
+        if not result.has_misbehaved:  # An asynchronous primary may really lose a write of the test.
             assert result.is_green, str(result)
 
     check()
@@ -56,13 +54,13 @@ def test_a_bug_fails_the_test_if_it_took_effect(run: RunExperiment, bug: Bug, sc
         result = run(experiment)
 
         if result.effects:
-            event("the bug took effect")
             effective.append(experiment)
             assert not result.is_green, str(result)
         elif not result.has_misbehaved:
             assert result.is_green, str(result)
 
     check()
+    print(f"{bug} took effect in {len(effective)} examples")
     assert effective, "the bug never took effect, so nothing was tested"
 
 
@@ -79,7 +77,6 @@ def test_neither_noise_nor_a_further_field_turns_a_failure_into_a_pass(
         result = run(plain._replace(design=with_fields(plain.design, fields), noise=noise))
 
         if result.effects:
-            event("the bug took effect")
             assert not result.is_green, str(result)
 
     check()
