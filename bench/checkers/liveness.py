@@ -136,12 +136,22 @@ def _without_probes(evidence: Evidence) -> Evidence:
     """Leave out the probes that could hide an outage of the test's own requests, such as of those for existing keys.
 
     A success after the timeout of the clients stays: it shows that they gave up on a system that was serving.
+    The test's requests go too if a correct system may fail them: those to an unhealthy node, and the refusals in a
+    sharded system, where most nodes do not lead the key.
     """
     probes = {probed.client for probed in evidence.records(Probed)}
     timeout_s = evidence.settings.client_timeout_s
+    is_sharded = any(evidence.records(ShardsFound))
+    healthy = list(majorities(evidence))
 
     def stays(op: Operation) -> bool:
-        return op.client not in probes or (op.is_final and op.completed_s - op.invoked_s > timeout_s)
+        has_outlasted_timeout = op.completed_s - op.invoked_s > timeout_s
+        if op.client in probes:
+            return op.is_final and has_outlasted_timeout
+        if op.is_final:
+            return True
+        was_healthy = any(op.node in part.nodes and part.since_s <= op.invoked_s < part.until_s for part in healthy)
+        return was_healthy and (has_outlasted_timeout or not is_sharded)
 
     return replace(evidence, history=tuple(filter(stays, evidence.history)))
 

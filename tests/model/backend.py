@@ -40,8 +40,8 @@ LATENCY_S = 0.02
 """The time that a request takes to its node, and a response back."""
 TEST_PREFIX = "test-"
 """The beginning of every value that a test writes, as opposed to the bench."""
-MAX_DEADLINES = 200
-"""The limit on the length of a run. The time limits of the bench count real seconds."""
+MAX_WAITS = 100
+"""The limit on a run, in deadlines and client timeouts. The time limits of the bench count real seconds."""
 TIMED_OUT = Response(Outcome.UNKNOWN, "timeout")
 
 
@@ -84,7 +84,8 @@ class ModelBackend(Backend):
         find_shards(self)
 
     def _tick(self) -> None:
-        if self.engine.now > MAX_DEADLINES * liveness_deadline_s(self.plan.settings):
+        settings = self.plan.settings
+        if self.engine.now > MAX_WAITS * (liveness_deadline_s(settings) + settings.client_timeout_s):
             raise TimeoutError("the run does not end")
         self.system.tick(self.engine.now, self._links.reachable)
 
@@ -295,6 +296,9 @@ class _Links(Links):
                 self._cut_s.setdefault(link, now_s)
             elif link in self._cut_s:
                 self._silent_until_s[link] = now_s + (now_s - self._cut_s.pop(link))
+            if not self._faults.states[link].latency_ms:  # New messages wait behind the delayed ones.
+                drained_s = now_s + previous[link].latency_ms / 1000
+                self._silent_until_s[link] = max(self._silent_until_s[link], drained_s)
         for at_s in {now_s, *(self._silent_until_s[link] for link in previous)}:
             self._engine.at(max(at_s, now_s), self._update)
 

@@ -103,3 +103,13 @@ def test_nodes_that_the_bench_leaves_down_are_no_outage(
     result = run(Experiment(Design(shape, fields=VIEWS, can_restart=False), kills))
 
     assert result.verdict is verdict, str(result)
+
+
+def test_a_slow_client_that_keeps_missing_the_leader_of_its_shard_sees_no_outage(run: RunExperiment) -> None:
+    design = Design(Shape.SHARDED, fields=LEADER, hangs=True)
+    pause = Step(FaultKind.SIGSTOP, "n1", heals=False)
+    noise = Noise(client_timeout_s=60, clients=1, requests_per_deadline=0.5, machine_stalls=True)
+
+    result = run(Experiment(design, (pause, Step(FaultKind.SIGKILL, "n1"), pause), noise))
+
+    assert result.verdict is Verdict.VALID, str(result)
