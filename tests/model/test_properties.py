@@ -14,7 +14,10 @@ from tests.model.system import Bug, Design, Shape
 LONG = 25
 """The factor on the number of examples in a long run, which then has 10,000."""
 
-pytestmark = pytest.mark.parametrize("scale", [1, pytest.param(LONG, marks=[pytest.mark.long, pytest.mark.timeout(0)])])
+pytestmark = [
+    pytest.mark.parametrize("scale", [1, pytest.param(LONG, marks=pytest.mark.long)]),
+    pytest.mark.timeout(0),  # One test has many runs, and each of them has a limit.
+]
 
 
 def sample(examples: int, scale: int) -> settings:
