@@ -16,7 +16,7 @@ from bench.workloads import default_workload
 ROUND_SETTINGS = Settings(
     client_timeout_s=2.0, node=NodeSettings(snapshot_threshold=100, trailing_logs=20, snapshot_interval_s=0.3)
 )
-"""As in a search, compactions come soon, and clients give up soon."""
+"""Settings with early compactions and short client timeouts, as in a search."""
 ROUND_ATTEMPTS = 3
 """A round can lose a race on a correct system, but rarely three times."""
 

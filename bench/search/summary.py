@@ -1,4 +1,4 @@
-"""What a search has tested, and what it has not."""
+"""The summary of a search: its coverage and its gaps."""
 
 from collections.abc import Iterator
 from functools import cache

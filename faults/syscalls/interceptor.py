@@ -134,7 +134,7 @@ class SyscallInterceptor:
         self.own_signals: set[int] = set()
         """The `seccomp.STOP_SIGNALS` that may have reached the program from its own processes, or from a breakpoint."""
         self.signals_to_descendants: set[int] = set()
-        """Those that went to a descendant of their sender instead. Many servers stop their workers that way."""
+        """The signals that went to a descendant of their sender. Many servers stop their workers that way."""
         self._dial = dict(dial)
         relays = {dial[address] for address in self._datagram_filters if address in dial}
         self._datagram_dial = {address: link for address, link in dial.items() if link in relays}
