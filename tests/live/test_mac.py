@@ -120,12 +120,14 @@ def test_a_simulated_run_can_be_listed_checked_and_shown(python: Python) -> None
 
 def test_a_search_has_worker_processes(python: Python) -> None:
     done = bench(python, f"{SHORT_SEARCH} --seeds 1 --jobs 1")
-    assert (done.returncode, "Traceback" in done.stderr) == (0, False), done.stderr
+    assert done.returncode == 0, done.stderr
+    assert "Traceback" not in done.stderr
 
 
 def test_doctor_passes_and_names_what_needs_linux(python: Python) -> None:
     done = bench(python, "doctor --system konsul")
-    assert (done.returncode, done.stderr) == (0, "")
+    assert done.returncode == 0
+    assert done.stderr == ""
     assert ADVICE in done.stdout
 
 
@@ -133,7 +135,8 @@ def test_doctor_passes_and_names_what_needs_linux(python: Python) -> None:
 def test_a_search_that_needs_linux_is_refused_in_one_line(options: str, python: Python) -> None:
     done = bench(python, f"explore {options}")
     (line,) = done.stderr.splitlines()
-    assert (done.returncode, ADVICE in line) == (2, True)
+    assert done.returncode == 2
+    assert ADVICE in line
 
 
 def test_a_cluster_by_hand_takes_the_faults_of_links_and_processes_and_refuses_the_others(python: Python) -> None:
@@ -144,7 +147,9 @@ def test_a_cluster_by_hand_takes_the_faults_of_links_and_processes_and_refuses_t
             assert done.returncode == 0, done.stderr
         for command in ("power-off n2", "clock n2 +1h", "spawn app -- true"):
             done = bench(python, command)
-            assert (done.returncode, ADVICE in done.stderr, done.stderr.count("\n")) == (2, True, 1), done.stderr
+            assert done.returncode == 2, done.stderr
+            assert ADVICE in done.stderr
+            assert done.stderr.count("\n") == 1
     finally:
         result = bench(python, "down")
     assert "VALID" in result.stdout
@@ -153,7 +158,8 @@ def test_a_cluster_by_hand_takes_the_faults_of_links_and_processes_and_refuses_t
 
 def test_a_users_own_signals_are_faults_and_no_crash(python: Python) -> None:
     done = python(*PYTEST, "test_signals.py")
-    assert (done.returncode, "1 passed" in done.stdout) == (0, True), done.stdout
+    assert done.returncode == 0, done.stdout
+    assert "1 passed" in done.stdout
 
 
 def test_a_node_dies_with_its_keeper(python: Python) -> None:
@@ -205,4 +211,5 @@ def test_the_four_main_files_pass_on_the_portable_host(
     else:
         monkeypatch.setenv("BENCH_HOST", "portable")
         done = subprocess.run([sys.executable, *arguments], cwd=ROOT, capture_output=True, text=True, check=False)
-    assert (done.returncode, " skipped" in done.stdout) == (0, False), done.stdout
+    assert done.returncode == 0, done.stdout
+    assert " skipped" not in done.stdout

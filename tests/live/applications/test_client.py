@@ -103,15 +103,18 @@ def test_its_links_cover_every_port_for_clients(tmp_path: Path) -> None:
         assert {main, admin} == set(cluster.network.address_map().values())
         cluster.wait_until(lambda: responds(admin), "the second port responds")
         with cluster.network.cutting(cuts.between(CLIENT, "n1")):
-            assert (responds(main), responds(admin)) == (False, False)
+            assert not responds(main)
+            assert not responds(admin)
         with cluster.network.cutting([Link(CLIENT, "n1")], port="admin"):
-            assert (responds(main), responds(admin)) == (True, False)
+            assert responds(main)
+            assert not responds(admin)
         with pytest.raises(UserError, match="did you mean admin"):
             cluster.client_address("n1", "amdin")
 
     run = play(body, tmp_path, description=TWO_PORTS)
     verdicts = {finding.check: finding.verdict for finding in run.findings}
-    assert (verdicts["outcome"], verdicts["faults_hit"]) == (Verdict.VALID, Verdict.VALID), explain(run.stored)
+    assert verdicts["outcome"] == Verdict.VALID, explain(run.stored)
+    assert verdicts["faults_hit"] == Verdict.VALID
 
 
 @pytest.mark.parametrize(("port", "description"), [("client", ""), ("admin", TWO_PORTS)], ids=["bundled", "described"])

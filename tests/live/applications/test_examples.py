@@ -78,7 +78,8 @@ def test_the_bug_fails_and_the_fix_is_valid(example: str, variant: str, tmp_path
         assert verdict == "FAILED", output
         assert failure.startswith(f"AssertionError: {ASSERTIONS[example]}"), output
     else:
-        assert (verdict, failure) == ("VALID", ""), output
+        assert verdict == "VALID", output
+        assert failure == ""
 
 
 @pytest.mark.long

@@ -124,7 +124,8 @@ def test_it_is_paused_killed_and_started_like_a_node(cluster: Cluster) -> None:
     cluster.resume(alice)
     alice.wait_for_line(new=True)
     cluster.kill(alice)
-    assert (alice.wait_for_exit(), cluster.is_running(alice)) == (-9, False)
+    assert alice.wait_for_exit() == -9
+    assert not cluster.is_running(alice)
     cluster.start(alice)
     alice.wait_for_line("reached", new=True)
     cluster.shut_down(alice)

@@ -13,7 +13,8 @@ def test_a_test_reads_a_nodes_lines_through_its_restarts(cluster: Cluster) -> No
     with cluster.network.isolated(node):
         cluster.process(node).wait_for_line("Follower in term")
     cluster.kill(node)
-    assert (node.pid, node.wait_for_exit()) == (None, -9)
+    assert node.pid is None
+    assert node.wait_for_exit() == -9
     with pytest.raises(WaitTimeoutError, match="exited with status -9"):
         node.wait_for_line("never logged")
     cluster.start(node)

@@ -79,9 +79,11 @@ def test_invalid_joins_and_leaves_are_rejected(shell: Shell) -> None:
     }
     for error, changes in refused.items():
         response = cluster.join("n2", **changes)
-        assert (400, error) == (response.status_code, response.json()["error"])
+        assert response.status_code == 400
+        assert error == response.json()["error"]
     response = other.join("n1", node_id="n1", address=f"127.0.0.1:{cluster.ports['n1']}")
-    assert (response.status_code, response.json()["error"]) == (409, "another cluster")
+    assert response.status_code == 409
+    assert response.json()["error"] == "another cluster"
     assert cluster.status("n1")["peers"] == before
     assert cluster.call("n1", "DELETE", "/cluster/leave/nobody").status_code == 400
     assert cluster.call("n1", "DELETE", "/cluster/leave/n1").status_code == 400, "the last voter stays"

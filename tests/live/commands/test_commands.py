@@ -165,7 +165,8 @@ def test_member_and_limit_commands_change_the_cluster(terminal: Terminal) -> Non
         assert terminal.status()["leader"] == "n4"
         assert terminal.run("member", "leave", "n1").stdout == "n1 is no longer a member\n"
         again = terminal.run("member", "leave", "n1")
-        assert (again.returncode, "n1 is not a member; the members are n2, n3, n4" in again.stderr) == (2, True)
+        assert again.returncode == 2
+        assert "n1 is not a member; the members are n2, n3, n4" in again.stderr
 
     under_one_leader(terminal.leadership, steps)
     assert terminal.run("member", "snapshot", "n4").stdout == "n4 has taken a snapshot\n"
@@ -188,10 +189,13 @@ def test_client_commands_use_client_links_and_are_recorded(up: Terminal) -> None
         assert up.run("delete", key).stdout.startswith(f"{key} is deleted, acknowledged by {leader} (index ")
         for command in ("get", "delete"):
             missing = up.run(command, key)
-            assert (missing.returncode, missing.stdout, missing.stderr) == (2, "", f"bench: there is no key {key}\n")
+            assert missing.returncode == 2
+            assert missing.stdout == ""
+            assert missing.stderr == f"bench: there is no key {key}\n"
         assert up.run("cut", "client", leader, "--mode", "refuse").returncode == 0
         unanswered = up.run("put", key, "v")
-        assert (unanswered.returncode, unanswered.stdout) == (2, "")
+        assert unanswered.returncode == 2
+        assert unanswered.stdout == ""
         assert f"put {key} = v may or may not have happened" in unanswered.stderr
 
     under_one_leader(up.leadership, steps)
@@ -244,7 +248,8 @@ def test_disk_can_be_slow_or_fail_or_kill_during_fsync(up: Terminal) -> None:
         wait_until(stopped, f"{victim} has stopped")
         assert row()["faults"] == []
         assert up.run("restart", victim).returncode == 0
-        assert (row()["state"], row()["faults"]) == ("running", [])
+        assert row()["state"] == "running"
+        assert row()["faults"] == []
 
 
 def test_node_restarts_on_older_or_partial_data(up: Terminal) -> None:
@@ -252,14 +257,17 @@ def test_node_restarts_on_older_or_partial_data(up: Terminal) -> None:
     assert up.run("disk", victim, "copy").stdout == f"the disk of {victim} is copied\n"
     assert up.run("restart", victim).returncode == 0
     running = up.run("disk", victim, "copy")
-    assert (running.returncode, f"{victim} is running and may be writing" in running.stderr) == (2, True)
+    assert running.returncode == 2
+    assert f"{victim} is running and may be writing" in running.stderr
     assert up.run("restart", victim, "--older").stdout == f"{victim} is restarted\n"
     unknown = up.run("restart", victim, "--without", "manners")
-    assert (unknown.returncode, "there are log, snapshots" in unknown.stderr) == (2, True)
+    assert unknown.returncode == 2
+    assert "there are log, snapshots" in unknown.stderr
     assert up.run("restart", victim).returncode == 0
     wait_until(lambda: up.run("member", "snapshot", victim).returncode == 0, "it has applied something to snapshot")
     refused = up.run("restart", victim, "--without", "log")
-    assert (refused.returncode, f"{victim} did not start" in refused.stderr) == (2, True)
+    assert refused.returncode == 2
+    assert f"{victim} did not start" in refused.stderr
     assert up.run("restart", victim, "--wipe").returncode == 0
 
 
@@ -278,7 +286,8 @@ def test_faults_are_injected_and_healed_from_another_terminal(up: Terminal) -> N
     killed = up.succeed("kill", "follower").split()[0]
     assert {row["node"]: row["state"] for row in up.status()["nodes"]}[killed] == "down"
     again = up.run("kill", killed)
-    assert (again.returncode, f"{killed} is down; start it with: restart" in again.stderr) == (2, True)
+    assert again.returncode == 2
+    assert f"{killed} is down; start it with: restart" in again.stderr
     up.run("restart", killed)
     up.run("pause", killed)
     assert {row["node"]: row["state"] for row in up.status()["nodes"]}[killed] == "paused"
@@ -290,7 +299,8 @@ def test_faults_are_injected_and_healed_from_another_terminal(up: Terminal) -> N
     assert up.run("cut", "n1", "n2", "--one-way", "--mode", "hold").returncode == 0
     assert up.run("cut", "client", "n3", "--mode", "refuse").returncode == 0
     lines = up.run("heal", "n1", "n2", "--only", "delay").stdout.splitlines()
-    assert (lines[0], lines[-1]) == ("healed: n1->n2, n2->n1", "still on n1->n2: cut (hold)")
+    assert lines[0] == "healed: n1->n2, n2->n1"
+    assert lines[-1] == "still on n1->n2: cut (hold)"
     assert up.status()["links"] == {"n1->n2": "cut (hold)", "client->n3": "cut (refuse)", "n3->client": "cut (refuse)"}
     assert up.run("heal", "client", "n3").stdout.splitlines()[0] == "healed: client->n3, n3->client"
     assert up.run("heal", "n2", "n3").stdout.startswith("nothing to heal there")
@@ -382,7 +392,8 @@ def test_prometheus_exits_with_the_bench(terminal: Terminal, prometheus: Path, k
 def test_cluster_starts_without_prometheus(terminal: Terminal) -> None:
     terminal.environment["PROMETHEUS"] = "/nowhere/prometheus"
     result = terminal.run("up", "1", "--detach", "--prometheus")
-    assert (result.returncode, len(result.stderr.splitlines())) == (0, 1)
+    assert result.returncode == 0
+    assert len(result.stderr.splitlines()) == 1
     assert "running without Prometheus: PROMETHEUS is /nowhere/prometheus" in result.stderr
     assert terminal.status()["prometheus"] is None
 
@@ -418,7 +429,8 @@ def test_up_reports_the_process_that_stopped_it(terminal: Terminal) -> None:
 def test_failed_detach_reports_error_and_leaves_no_run(terminal: Terminal) -> None:
     terminal.environment["TOXIPROXY_SERVER"] = str(terminal.folder / "gone")
     result = terminal.run("up", "1", "--detach")
-    assert (result.returncode, len(result.stderr.splitlines())) == (2, 1), result.stderr
+    assert result.returncode == 2, result.stderr
+    assert len(result.stderr.splitlines()) == 1
     assert "TOXIPROXY_SERVER cannot be used" in result.stderr
     assert list((terminal.folder / "runs").iterdir()) == []
 
@@ -447,7 +459,8 @@ def test_clusters_with_different_names_run_together(up: Terminal) -> None:
     first, other = up.status(), json.loads(up.run("status", "--json", "--name", "other").stdout)
     assert not set(ports(first)) & set(ports(other))
     again = up.run("up", "1")
-    assert (again.returncode, "is running" in again.stderr) == (2, True)
+    assert again.returncode == 2
+    assert "is running" in again.stderr
     assert [line.split()[0] for line in up.run("status", "--all").stdout.splitlines()] == ["default", "other"]
     down = up.run("down", "--all")
     assert down.returncode == 0, down.stderr
@@ -462,7 +475,8 @@ def test_only_one_concurrent_up_gets_a_name(terminal: Terminal) -> None:
     arguments = ("up", "1", "--detach", "--profile", "low-latency", "--name", "twice")
     with ThreadPoolExecutor() as threads:
         first, second = sorted(threads.map(lambda _: terminal.run(*arguments), range(2)), key=lambda a: a.returncode)
-    assert (first.returncode, second.returncode) == (0, 2)
+    assert first.returncode == 0
+    assert second.returncode == 2
     assert "end it with: python -m bench down --name twice" in first.stdout
     assert "a cluster named twice is" in second.stderr
     assert len(list(terminal.folder.glob("runs/up-twice/*"))) == 1, "both started a cluster"
@@ -495,7 +509,8 @@ def test_invalid_command_prints_one_line_and_changes_nothing(
     shared: Terminal, arguments: list[str], message: str
 ) -> None:
     result = shared.run(*arguments)
-    assert (result.returncode, message in result.stderr) == (2, True), result.stderr
+    assert result.returncode == 2, result.stderr
+    assert message in result.stderr
     assert len(result.stderr.splitlines()) == 1
     status = shared.status()
     assert status["links"] == {}
@@ -536,11 +551,13 @@ def test_bad_input_exits_with_2_and_one_line(terminal: Terminal, arguments: list
 def test_invalid_variable_is_reported_before_start(terminal: Terminal, command: str, variable: str, value: str) -> None:
     terminal.environment[variable] = value
     result = terminal.run(*command.split())
-    assert (result.returncode, len(result.stderr.splitlines())) == (2, 1), result.stderr
+    assert result.returncode == 2, result.stderr
+    assert len(result.stderr.splitlines()) == 1
     assert variable in result.stderr
     assert not list(terminal.folder.glob("runs/*"))
     doctor = terminal.run("doctor")
-    assert (doctor.returncode, variable in doctor.stdout) == (2, True), doctor.stdout
+    assert doctor.returncode == 2, doctor.stdout
+    assert variable in doctor.stdout
 
 
 def test_missing_packages_error_points_to_the_venv() -> None:

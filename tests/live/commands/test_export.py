@@ -74,7 +74,8 @@ def test_a_failed_pytest_test_gives_its_report_and_logs_and_asks_for_the_test(ru
     manifest = run.folder / store.MANIFEST
     manifest.write_bytes(msgspec.json.encode(msgspec.structs.replace(run.stored.manifest, kind=RunKind.TEST)))
     result = export(run, tmp_path / "out")
-    assert (result.exit_code, "add your test" in result.output) == (0, True)
+    assert result.exit_code == 0
+    assert "add your test" in result.output
     assert {file.name for file in (tmp_path / "out").iterdir()} == {"report.html", "logs"}
 
 
@@ -86,7 +87,8 @@ def test_a_folder_with_files_is_refused(run: Run, tmp_path: Path) -> None:
 def test_a_forged_run_cannot_export_a_private_file(run: Run, tmp_path: Path) -> None:
     (private := tmp_path / "private.toml").write_text('key = "hunter2"')
     store.pack(run.folder, str(private), None)
-    assert (export(run, tmp_path / "sent").exit_code, (tmp_path / "sent").exists()) == (2, False)
+    assert export(run, tmp_path / "sent").exit_code == 2
+    assert not (tmp_path / "sent").exists()
     store.pack(run.folder, "konsul", private)
     assert "no replay.sh" in export(run, tmp_path / "sent").output
     assert "hunter2" not in all_text(tmp_path / "sent")
@@ -116,4 +118,5 @@ def test_an_own_system_and_round_replay_elsewhere_with_an_empty_home(tmp_path: P
     program.chmod(0o755)
     env = {"HOME": str(home), "PATH": f"{tmp_path}:{os.defpath}", "TOXIPROXY_SERVER": str(toxiproxy)}
     done = subprocess.run(["sh", "../sent/replay.sh"], cwd=home, env=env, capture_output=True, text=True, check=False)
-    assert (done.returncode, "INVALID" in done.stdout) == (1, True), done
+    assert done.returncode == 1, done
+    assert "INVALID" in done.stdout

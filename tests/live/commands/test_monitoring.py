@@ -53,7 +53,8 @@ def test_alert_rules_pass_their_promtool_cases(promtool: str, tmp_path: Path, ti
 def test_promtool_accepts_the_configuration(promtool: str, tmp_path: Path) -> None:
     write_configuration(tmp_path, FASTER)
     result = run_promtool(promtool, "check", "config", str(tmp_path / CONFIGURATION))
-    assert (result.returncode, b"4 rules found" in result.stdout) == (0, True), result.stderr.decode()
+    assert result.returncode == 0, result.stderr.decode()
+    assert b"4 rules found" in result.stdout
 
 
 # A monitored cluster

@@ -104,7 +104,8 @@ def test_commands_take_an_application_and_become_a_test(terminal: Terminal) -> N
     assert bench(terminal, "resume") == "alice is resumed"
     bench(terminal, "clock alice 0s")
     bench(terminal, "kill alice")
-    assert (alice(terminal)["state"], alice(terminal)["exit_code"]) == ("down", -9)
+    assert alice(terminal)["state"] == "down"
+    assert alice(terminal)["exit_code"] == -9
     assert bench(terminal, "restart alice") == "alice is restarted"
 
     pid = alice(terminal)["pid"]

@@ -151,7 +151,8 @@ def test_signal_stops_kept_cluster_and_stores_run(kept: Kept, number: str, statu
     processes = psutil.Process(kept.program.pid).children(recursive=True)
     kept.program.send_signal(signal.Signals[f"SIG{number}"])
     rest, _ = kept.program.communicate(timeout=60)
-    assert (kept.program.returncode, text in rest) == (status, True), rest
+    assert kept.program.returncode == status, rest
+    assert text in rest
     assert kept.run().manifest.verdict is Verdict.FAILED
     wait_until(lambda: not any(process.is_running() for process in processes), "all of it has ended")
 
@@ -176,6 +177,7 @@ def test_user_file_runs_and_leaves_no_processes(
         timeout=60,
         check=False,
     )
-    assert (result.returncode, text in result.stdout) == (status, True), result.stdout + result.stderr
+    assert result.returncode == status, result.stdout + result.stderr
+    assert text in result.stdout
     assert result.stderr == ""
     assert not [process for process in psutil.process_iter(["cwd"]) if process.info["cwd"] == str(tmp_path)]

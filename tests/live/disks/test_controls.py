@@ -228,7 +228,8 @@ def test_the_corrected_store_passes(name: str, tmp_path: Path) -> None:
 def test_a_power_loss_says_what_it_reached(arguments: str, verdict: Verdict, words: str, tmp_path: Path) -> None:
     run = run_store(tmp_path, power_loss, arguments)
     (finding,) = (finding for finding in run.findings if finding.check == "faults_hit")
-    assert (run.verdict, finding.verdict) == (verdict, verdict), explain(run.stored)
+    assert run.verdict == verdict, explain(run.stored)
+    assert finding.verdict == verdict
     assert words in finding.reason
 
 

@@ -463,7 +463,8 @@ def test_data_that_may_be_durable_survives_power_loss(launcher: Launcher, tmp_pa
 @pytest.mark.parametrize("how", VOLATILE)
 def test_volatile_writes_are_lost_on_power_loss(launcher: Launcher, tmp_path: Path, how: str) -> None:
     content, loss = after_power_loss(launcher, tmp_path / "data", VOLATILE[how])
-    assert (content, loss.lost_bytes) == (b"", {"log": 4})
+    assert content == b""
+    assert loss.lost_bytes == {"log": 4}
 
 
 def test_io_uring_is_denied_and_reported(launcher: Launcher, tmp_path: Path) -> None:

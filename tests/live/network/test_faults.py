@@ -413,7 +413,8 @@ def test_delayed_link_can_refuse_and_heal_with_data_in_flight(
                     connection.recv(1)
             network.cut(links, Mode.REFUSE)
         network.heal()
-        assert (network.events(), network.restarts) == (["+Delay", "+Cut", "-Delay", "-Cut"], [])
+        assert network.events() == ["+Delay", "+Cut", "-Delay", "-Cut"]
+        assert network.restarts == []
         with proxy.connect() as again:
             assert echoes(again)
 
@@ -655,7 +656,8 @@ def test_data_held_for_a_closed_connection_does_not_block_healing(
         reader.close()
         proxy.network.heal()
         assert connection.recv(4) == b"late"
-        assert (proxy.network.events(), proxy.network.restarts) == (["+Cut", "-Cut"], [])
+        assert proxy.network.events() == ["+Cut", "-Cut"]
+        assert proxy.network.restarts == []
 
 
 def test_two_servers_are_independent(proxy: EchoProxy, toxiproxy: Path, tmp_path: Path, ports: Ports) -> None:

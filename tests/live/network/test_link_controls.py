@@ -145,7 +145,8 @@ def write_past_a_cut(cluster: Cluster) -> None:
 
 def test_a_failure_during_a_bypassed_cut_names_the_bypass(tmp_path: Path) -> None:
     run = run_forwarder(tmp_path, write_past_a_cut, "--udp")
-    assert (run.verdict, "crossed the cut" in run.decisive.reason) == (Verdict.FAILED, True), explain(run.stored)
+    assert run.verdict == Verdict.FAILED, explain(run.stored)
+    assert "crossed the cut" in run.decisive.reason
     for words in "was bypassed through UDP", 'peer = "peers over udp"':
         assert words in "\n".join(run.decisive.notes)
 

@@ -92,7 +92,8 @@ def test_join_at_an_address_without_a_link_is_rejected(cluster: LiveCluster) -> 
         victim = follower_of(cluster)
         for port in (cluster.backend.processes[victim].plan.listen.port, 9):
             refused = cluster.client(leader).call(Join(victim, f"localhost:{port}"))
-            assert (refused.outcome, refused.reason) == (Outcome.FAILED, "unreachable")
+            assert refused.outcome == Outcome.FAILED
+            assert refused.reason == "unreachable"
 
     under_one_leader(leadership_of(cluster), steps)
 

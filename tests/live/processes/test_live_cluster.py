@@ -394,7 +394,8 @@ def test_operation_is_recorded_before_its_response(cluster: LiveCluster) -> None
         return [op for op in cluster.backend.recording.evidence().history if op.node == leader]
 
     (pending,) = cluster.wait_until(written, "the operation is recorded")
-    assert (pending.request, pending.outcome) == (Put("w0-0-0", "0-0"), Outcome.UNKNOWN)
+    assert pending.request == Put("w0-0-0", "0-0")
+    assert pending.outcome == Outcome.UNKNOWN
     assert pending.completed_s == float("inf")
     workers.stop()
     assert not workers.idle
@@ -565,5 +566,6 @@ def test_stolen_port_is_a_bench_failure_not_a_node_crash(cluster: LiveCluster) -
     cluster.wait_until_converged()
     assert crash_reasons(cluster) == []
     finding = no_bench_failure(Evidence((), {}, tuple(cluster.timeline)))
-    assert (finding.verdict, f"(pid {os.getpid()})" in finding.reason) == (Verdict.ERROR, True)
+    assert finding.verdict == Verdict.ERROR
+    assert f"(pid {os.getpid()})" in finding.reason
     assert "cannot listen on" in "".join(finding.details)

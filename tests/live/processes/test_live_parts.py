@@ -102,7 +102,8 @@ def test_a_crash_ends_a_wait_and_its_node_stays_down(one: OneNode) -> None:
     (processes := one.processes()).start("n1")
     with pytest.raises(NodeCrashedError, match="n1 exited with status 7 while waiting until: never"):
         wait_until(lambda: processes.poll(lambda: False, "never"), "the crash")
-    assert (processes.reap(), processes.starts["n1"]) == (["n1"], 1)
+    assert processes.reap() == ["n1"]
+    assert processes.starts["n1"] == 1
 
 
 def test_a_supervised_node_that_keeps_crashing_gets_a_few_restarts(one: OneNode) -> None:
@@ -125,7 +126,8 @@ def test_disks_damage_restore_and_wipe_a_folder(one: OneNode) -> None:
     disks.restore("n1")
     assert file.read_bytes() == b"entries"
     disks.wipe("n1")
-    assert (file.exists(), wiped) == (False, ["n1"])
+    assert not file.exists()
+    assert wiped == ["n1"]
 
 
 def test_links_drop_and_count_datagrams_only_during_a_cut(one: OneNode) -> None:
@@ -149,4 +151,5 @@ def test_a_trigger_fires_once(one: OneNode) -> None:
     with triggers.armed(Watch(trigger, lambda _, event: trigger.matches(event), fired.append)):
         for line in ("starting", "snapshot 1", "snapshot 2"):
             triggers.on_event("n1", line)
-    assert (fired, [it.what for it in select(one.timeline, Triggered)]) == (["n1"], ["snapshot 1"])
+    assert fired == ["n1"]
+    assert [it.what for it in select(one.timeline, Triggered)] == ["snapshot 1"]

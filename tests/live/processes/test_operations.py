@@ -59,7 +59,8 @@ def test_clock_offsets_add_up_survive_restarts_and_end(system: str, tmp_path: Pa
         with cluster.inject(ClockJump("n1", 2 * 3600)):
             assert cluster.backend.processes["n1"].state == "paused"
             cluster.resume("n1")
-            assert (hours_off(cluster, "n1"), hours_off(cluster, "n2")) == ({2}, {0})
+            assert hours_off(cluster, "n1") == {2}
+            assert hours_off(cluster, "n2") == {0}
             with cluster.inject(ClockJump("n1", -24 * 3600)):
                 cluster.restart("n1")
                 assert hours_off(cluster, "n1") == {-22}
@@ -105,7 +106,8 @@ def test_a_clock_jump_that_misses_a_process_is_unknown(system: str, tmp_path: Pa
     if (tmp_path / "unmapped").read_text() != "0":
         pytest.skip("this kernel seals the vDSO")
     (finding,) = (finding for finding in run.findings if finding.check == "faults_hit")
-    assert (finding.verdict, "did not reach a process of n1" in finding.reason) == ("UNKNOWN", True)
+    assert finding.verdict == "UNKNOWN"
+    assert "did not reach a process of n1" in finding.reason
 
 
 @pytest.mark.parametrize(("listed", "initial"), [("12", ["1", "2"]), ("132", ["1", "1"])])
@@ -128,4 +130,5 @@ def test_a_panic_in_a_log_is_a_crash(system: str, tmp_path: Path) -> None:
         query(cluster, "n1", "panic: oh")
 
     run = run_test(play, tmp_path / "runs", system=system, nodes=1)
-    assert (run.verdict, run.decisive.reason) == ("CRASH", "n1 logged: panic: oh")
+    assert run.verdict == "CRASH"
+    assert run.decisive.reason == "n1 logged: panic: oh"

@@ -164,7 +164,8 @@ def test_programs_start_with_default_signals(workdir: Path, supervised: bool) ->
     argv = ["/bin/grep", "-E", "Sig(Ign|Blk)", "/proc/self/status"]
     done = run_program(supervisor.command_for([argv]) if supervised else argv, env={}, folder=workdir, timeout_s=20)
     blocked, ignored = (int(mask, 16) for mask in done.stdout.split()[1:4:2])
-    assert (blocked, ignored) == (0, 0)
+    assert blocked == 0
+    assert ignored == 0
 
 
 def test_a_command_that_times_out_leaves_no_process(workdir: Path) -> None:
@@ -230,4 +231,5 @@ def test_a_launch_does_not_run_the_main_script_again(workdir: Path) -> None:
         "from faults.processes.managed import launch\nprint('once', flush=True)\nlaunch(int, (), name='n').join()"
     )
     done = subprocess.run([sys.executable, script], env={"PYTHONPATH": str(ROOT)}, capture_output=True, check=True)
-    assert (done.stdout, done.stderr) == (b"once\n", b"")
+    assert done.stdout == b"once\n"
+    assert done.stderr == b""

@@ -105,7 +105,8 @@ def test_different_digests_are_invalid_in_a_scenario_and_in_a_case(tmp_path: Pat
     system, runs = describe(tmp_path, "diverges", DIGESTS), tmp_path / "runs"
     scenario = run_test(test_basics.test_three_nodes, runs, system=system)
     for run in scenario, run_case(case_of(system), runs=runs, world="live"):
-        assert (run.verdict, run.decisive.check) == (Verdict.INVALID, "statuses_are_consistent"), explain(run.stored)
+        assert run.verdict == Verdict.INVALID, explain(run.stored)
+        assert run.decisive.check == "statuses_are_consistent"
 
 
 def test_two_leaders_of_one_term_are_invalid_even_if_the_scenario_never_looks(tmp_path: Path) -> None:
@@ -117,9 +118,9 @@ def test_two_leaders_of_one_term_are_invalid_even_if_the_scenario_never_looks(tm
         switch(cluster, "n2", "usurps").unlink()
 
     run = run_toy(tmp_path, play)
-    assert (run.verdict, {*run.decisive.nodes}, run.decisive.terms) == ("INVALID", {"n1", "n2"}, (1,)), explain(
-        run.stored
-    )
+    assert run.verdict == "INVALID", explain(run.stored)
+    assert {*run.decisive.nodes} == {"n1", "n2"}
+    assert run.decisive.terms == (1,)
 
 
 def fail_a_wait(cluster: Cluster) -> None:
@@ -141,7 +142,8 @@ def test_a_lost_write_is_found_however_the_scenario_ends(end: Play, tmp_path: Pa
         end(cluster)
 
     run = run_toy(tmp_path, play, "forgets")
-    assert (run.verdict, run.decisive.objects) == (Verdict.INVALID, ("x",)), explain(run.stored)
+    assert run.verdict == Verdict.INVALID, explain(run.stored)
+    assert run.decisive.objects == ("x",)
 
 
 def test_refused_reads_do_not_hide_a_lost_write(tmp_path: Path) -> None:
@@ -151,7 +153,8 @@ def test_refused_reads_do_not_hide_a_lost_write(tmp_path: Path) -> None:
         switch(cluster, "n3", "patchy").touch()
 
     run = run_toy(tmp_path, play, keys=TERMS + IMPATIENT)
-    assert (run.verdict, run.decisive.objects) == (Verdict.INVALID, ("k9",)), explain(run.stored)
+    assert run.verdict == Verdict.INVALID, explain(run.stored)
+    assert run.decisive.objects == ("k9",)
 
 
 # CRASH
@@ -193,7 +196,8 @@ def segfault_on_a_full_disk(cluster: Cluster) -> None:
 )
 def test_no_fault_hides_a_crash(play: Play, reason: str, note: str, tmp_path: Path) -> None:
     run = run_toy(tmp_path, play)
-    assert (run.verdict, run.decisive.reason.startswith(reason)) == (Verdict.CRASH, True), explain(run.stored)
+    assert run.verdict == Verdict.CRASH, explain(run.stored)
+    assert run.decisive.reason.startswith(reason)
     assert note in "\n".join(run.decisive.notes + run.decisive.advice)
     assert finding_of(run, "acknowledged_writes_survive").verdict is Verdict.VALID
 
@@ -207,7 +211,8 @@ def test_a_node_that_crashes_during_a_case_is_restarted_at_once(tmp_path: Path) 
     with ThreadPoolExecutor(1) as thread:
         thread.submit(crash_n2)
         run = run_case(case, runs=tmp_path / "runs", world="live")
-    assert (run.verdict, finding_of(run, "outcome").verdict) == (Verdict.CRASH, Verdict.VALID), explain(run.stored)
+    assert run.verdict == Verdict.CRASH, explain(run.stored)
+    assert finding_of(run, "outcome").verdict == Verdict.VALID
     evidence = run.stored.evidence()
     (exited,), (*_, restarted), (recovery,) = (
         evidence.records(Exited),
@@ -228,7 +233,8 @@ def test_an_expected_panic_is_no_crash_and_the_summary_counts_it(tmp_path: Path)
     )
     summary = json.loads(result.stdout)["summary"]
     waiver = f"declared crash: {entry}"
-    assert (summary["violations"], list(summary["waived"])) == ([], [waiver]), result.output
+    assert summary["violations"] == [], result.output
+    assert list(summary["waived"]) == [waiver]
     assert f"waived, {times(summary['waived'][waiver])}: {waiver}" in result.stderr
 
 
@@ -237,7 +243,9 @@ def test_an_expected_panic_is_no_crash_and_the_summary_counts_it(tmp_path: Path)
 
 def assert_outage(run: Run, rule: str, words: str) -> None:
     finding = finding_of(run, "service_recovers")
-    assert (run.verdict, finding.rule, finding.nodes) == (Verdict.OUTAGE, rule, ("n3",)), explain(run.stored)
+    assert run.verdict == Verdict.OUTAGE, explain(run.stored)
+    assert finding.rule == rule
+    assert finding.nodes == ("n3",)
     assert words in finding.reason
     assert finding_of(run, "acknowledged_writes_survive").verdict is Verdict.VALID
 
@@ -300,7 +308,9 @@ def test_a_stall_is_an_outage_although_the_time_limit_ends_the_longer_wait(
     # The final reads get only one try here, which a busy machine can fail. So their verdict may rightly be UNKNOWN.
     run = run_toy(tmp_path, play, keys=IMPATIENT)
     finding = finding_of(run, "service_recovers")
-    assert (run.verdict, finding.rule, finding.nodes) == (Verdict.OUTAGE, "late", ("n3",)), explain(run.stored)
+    assert run.verdict == Verdict.OUTAGE, explain(run.stored)
+    assert finding.rule == "late"
+    assert finding.nodes == ("n3",)
     assert "cut short" in finding.reason
 
 
@@ -343,7 +353,8 @@ def test_followers_that_served_must_serve_again_even_after_the_last_recovery(tmp
         cluster.client("n2").get("x")
 
     run = run_toy(tmp_path, play, keys=TERMS + IMPATIENT)
-    assert (run.verdict, run.decisive.nodes) == (Verdict.OUTAGE, ("n2", "n3")), explain(run.stored)
+    assert run.verdict == Verdict.OUTAGE, explain(run.stored)
+    assert run.decisive.nodes == ("n2", "n3")
 
 
 def test_only_files_with_checksums_are_damaged(tmp_path: Path) -> None:
@@ -412,7 +423,8 @@ def test_no_node_of_a_system_without_a_disk_ever_restarts(first: str, tmp_path: 
         body=Rounds(rounds=(PlannedRound(first), *counted_cut, PlannedRound("minority_dies"))),
     )
     run = run_case(case, runs=tmp_path / "runs", world="live", round_file=write_rounds(tmp_path))
-    assert (run.verdict, run.coverage.hit["crash"]) == (Verdict.VALID, 1), explain(run.stored)
+    assert run.verdict == Verdict.VALID, explain(run.stored)
+    assert run.coverage.hit["crash"] == 1
     assert sorted(it.node for it in run.stored.evidence().records(Started)) == [*NODES]
 
 
@@ -428,7 +440,8 @@ def test_the_correct_register_passes_only_the_checks_that_examined_something(tmp
         "batch_reads_are_atomic",
         "healthy_majority_is_available",
     ):
-        assert (check in passed, check in output.partition("not tested")[2]) == (False, True), output
+        assert check not in passed, output
+        assert check in output.partition("not tested")[2]
 
 
 # pytest
@@ -491,4 +504,6 @@ def test_a_wrong_json_path_is_reported_with_the_response(right: str, wrong: str,
     system = Path(describe(tmp_path))
     system.write_text(system.read_text().replace(right, wrong))
     reason = run_case(case_of(str(system)), runs=tmp_path, world="live").decisive.reason
-    assert ("`raft.typo`" in reason, body in reason, "--patience" in reason) == (True, True, False), reason
+    assert "`raft.typo`" in reason, reason
+    assert body in reason
+    assert "--patience" not in reason

@@ -68,14 +68,16 @@ def test_seeded_bug_in_case_file_is_detected(world: str, tmp_path: Path) -> None
     """A node that never adopts a higher term cannot follow any leader."""
     run = run_from_file(case_of(length_s=0.5, flaw="stuck_terms").with_patience(0.2), world, tmp_path)
     violated = {finding.check: finding.rule for finding in run.findings if finding.verdict.is_violation}
-    assert (run.verdict, violated.get("service_recovers")) == (Verdict.OUTAGE, "never"), explain(run.stored)
+    assert run.verdict == Verdict.OUTAGE, explain(run.stored)
+    assert violated.get("service_recovers") == "never"
     assert set(violated) <= {"service_recovers", "healthy_majority_is_available"}, explain(run.stored)
 
 
 def test_live_run_drops_and_reports_unsupported_faults(toxiproxy: Path, tmp_path: Path) -> None:
     case = case_of(Clients(at_s=0, for_s=1, number=1), MessageFaults(at_s=0.2, for_s=0.5, loss=0.5), length_s=1)
     run = run_from_file(case, "live", tmp_path)
-    assert (run.verdict, "every fault was left out" in run.decisive.reason) == (Verdict.UNKNOWN, True)
+    assert run.verdict == Verdict.UNKNOWN
+    assert "every fault was left out" in run.decisive.reason
     (left_out,) = run.findings[0].details
     assert "50% lost" in left_out
     stored = case_file.load(run.folder / CASE)
@@ -98,4 +100,5 @@ def test_a_node_that_exits_at_its_restart_ends_the_case_with_its_last_output(tmp
 def test_a_node_can_be_killed_during_the_first_fsync_of_its_life(tmp_path: Path) -> None:
     case = case_of(Crash("n1", during_fsync=True, for_s=1), Clients(for_s=2, number=2), length_s=2)
     run = run_from_file(case, "live", tmp_path)
-    assert (run.coverage.hit["crash_during_fsync"], run.verdict) == (1, Verdict.VALID), explain(run.stored)
+    assert run.coverage.hit["crash_during_fsync"] == 1, explain(run.stored)
+    assert run.verdict == Verdict.VALID

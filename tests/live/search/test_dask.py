@@ -161,8 +161,10 @@ def test_description_reaches_a_worker_by_content_and_the_failing_run_comes_back(
         list(search.run(workers))
     (run,) = store.runs_in(tmp_path / "runs").runs
     worst = search.result.failures[search.result.kinds[0]]
-    assert ("panic: at every start" in worst.finding.reason, run.manifest.verdict) == (True, "CRASH")
-    assert (run.manifest.plan.system, bool(run.evidence().timeline)) == (str(description), True)
+    assert "panic: at every start" in worst.finding.reason
+    assert run.manifest.verdict == "CRASH"
+    assert run.manifest.plan.system == str(description)
+    assert bool(run.evidence().timeline)
     assert {row.round for row in round_rows(search)} == {"once"}
     assert search.activities.count_begun(["once"]), "the case's events have reached the search"
     assert run.manifest.file == str(own), "the replay command names this file"

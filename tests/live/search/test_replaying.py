@@ -117,7 +117,8 @@ def test_live_search_stops_only_at_invalid_unless_it_keeps_going(
     search = f"explore --nodes 3 --seeds 1-2 --rounds {rounds} --faults pause --jobs 1 --no-shrink --json"
     explore = bench(*search.split(), "--system", describe(tmp_path, mode, DIGESTS), *options)
     output, _ = explore.communicate()
-    assert (explore.returncode, len(json.loads(output.splitlines()[-1])["failed"])) == (status, cases), output
+    assert explore.returncode == status, output
+    assert len(json.loads(output.splitlines()[-1])["failed"]) == cases
 
 
 @pytest.mark.long
@@ -144,7 +145,8 @@ def test_ctrl_c_ends_shrinking_with_the_smallest_case_so_far(bench: Start, tmp_p
     wait_until(lambda: fewest_rounds(tmp_path) == 1, "a smaller case is saved", 60)
     os.killpg(shrink.pid, signal.SIGINT)
     output, _ = shrink.communicate(timeout=60)
-    assert (shrink.returncode, "may reduce it further" in output) == (130, True), output
+    assert shrink.returncode == 130, output
+    assert "may reduce it further" in output
 
 
 @pytest.mark.timeout(600)  # Shrinking and its replays may each use their whole time limit.
@@ -154,13 +156,15 @@ def test_lost_writes_in_toy_database_are_found_shrunk_replayed_and_kept_as_a_tes
     search = "explore --nodes 2 --seeds 9-99 --rounds full_restart --jobs 1"
     explore = bench(*search.split(), "--system", describe(tmp_path, "hoards", ""))
     output, _ = explore.communicate()
-    assert (explore.returncode, "shrunk to " in output) == (1, True), output
+    assert explore.returncode == 1, output
+    assert "shrunk to " in output
     assert re.search("(lost write|replicas differ|stale read): ", output)
     found = output
     *_, line = re.findall("bench (replay .*smallest.json.*)", found)
     replay = bench(*line.split())
     output, _ = replay.communicate()
-    assert (replay.returncode, " is still there: " in output) == (1, True), output
+    assert replay.returncode == 1, output
+    assert " is still there: " in output
 
     (command,) = re.findall("as a test: python -m bench (.*) >", found)
     source, _ = bench(*command.split()).communicate(timeout=60)
@@ -195,6 +199,9 @@ def test_only_the_first_run_of_shrinking_waits_out_an_outage(bench: Start, tmp_p
     outcomes = [it.outcome for run in store.runs_in(tmp_path).runs for it in run.evidence().records(EndingFinished)]
     *tries, first = outcomes
     stalled = {outcome for outcome in tries if outcome}
-    assert (first, stalled) == (StallOutcome.RESTART_DID_NOT_HELP, {StallOutcome.GAVE_UP_WITHOUT_RESTART}), output
+    assert first == StallOutcome.RESTART_DID_NOT_HELP, output
+    assert stalled == {StallOutcome.GAVE_UP_WITHOUT_RESTART}
     (smallest,) = map(case_file.read, tmp_path.rglob("smallest.json"))
-    assert (smallest.settings, rounds_of(smallest).repeat, "again in 1 of 1" in output) == (settings, 1, True)
+    assert smallest.settings == settings
+    assert rounds_of(smallest).repeat == 1
+    assert "again in 1 of 1" in output

@@ -57,9 +57,11 @@ def test_clients_get_the_result_of_each_operation(cluster: LiveCluster) -> None:
         written = client.put("k", "one")
         assert written.modify_index is not None
         read = client.get("k", consistent=True)
-        assert (read.value, read.modify_index) == ("one", written.modify_index)
+        assert read.value == "one"
+        assert read.modify_index == written.modify_index
         refused = client.cas("k", "two", written.modify_index + 1)
-        assert (refused.reason, refused.modify_index) == ("cas mismatch", written.modify_index)
+        assert refused.reason == "cas mismatch"
+        assert refused.modify_index == written.modify_index
         assert client.cas("k", "two", written.modify_index).outcome is Outcome.OK
         assert client.set_all({"k": "three", "l": "four"}).outcome is Outcome.OK
         assert client.get_all(["k", "l", "m"]).values == {"k": "three", "l": "four"}
@@ -107,7 +109,8 @@ def test_a_member_whose_data_differs_is_detected(tmp_path: Path, toxiproxy: Path
 
     run = run_test(play, tmp_path, system=SYSTEM)
     (finding,) = (finding for finding in run.findings if finding.check == "statuses_are_consistent")
-    assert (finding.verdict, "n2" in finding.nodes) == (Verdict.INVALID, True), explain(run.stored)
+    assert finding.verdict == Verdict.INVALID, explain(run.stored)
+    assert "n2" in finding.nodes
 
 
 def test_an_unsupported_admin_request_gives_the_reason(cluster: LiveCluster) -> None:
@@ -129,7 +132,8 @@ def test_a_one_way_cut_passes_black_box_checks(tmp_path: Path, toxiproxy: Path) 
     done = run_test(one_way_cut, tmp_path, system=SYSTEM)
     assert done.verdict is Verdict.VALID, explain(done.stored)
     verdicts = {finding.check: finding.verdict for finding in done.findings}
-    assert (verdicts["linearizable"], verdicts["traces_follow_raft"]) == (Verdict.VALID, Verdict.SKIPPED)
+    assert verdicts["linearizable"] == Verdict.VALID
+    assert verdicts["traces_follow_raft"] == Verdict.SKIPPED
 
 
 AT_RANDOM: tuple[Callable[[random.Random, dict[str, Any]], AnyAction], ...] = (

@@ -45,7 +45,8 @@ def test_clients_get_the_result_of_each_operation(cluster: LiveCluster) -> None:
         written = client.put("k", "one")
         assert written.modify_index is not None
         read = client.get("k", consistent=True)
-        assert (read.value, read.modify_index) == ("one", written.modify_index)
+        assert read.value == "one"
+        assert read.modify_index == written.modify_index
         assert client.cas("k", "two", written.modify_index + 1).reason == "cas mismatch"
         assert client.cas("k", "two", written.modify_index).outcome is Outcome.OK
         assert client.delete("k").outcome is Outcome.OK
@@ -74,7 +75,8 @@ def test_built_in_scenarios_pass(
     done = run_test(scenario, tmp_path, system=konsul)
     assert done.verdict is Verdict.VALID, explain(done.stored)
     verdicts = {finding.check: finding.verdict for finding in done.findings}
-    assert (verdicts["linearizable"], verdicts["traces_follow_raft"]) == (Verdict.VALID, Verdict.SKIPPED)
+    assert verdicts["linearizable"] == Verdict.VALID
+    assert verdicts["traces_follow_raft"] == Verdict.SKIPPED
 
 
 def test_a_binary_that_is_not_there_is_named(interceptor: None) -> None:

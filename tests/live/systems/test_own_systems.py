@@ -58,7 +58,8 @@ def test_a_database_that_serves_an_old_value_is_invalid(tmp_path: Path, toxiprox
     done = played(str(TOYS / "forgetful.toml"), toxiproxy, tmp_path)
     found = first_violation(done.findings)
     assert found is not None, explain(done.stored)
-    assert (found.check, found.detected_by) == ("linearizable", Visibility.BLACK_BOX)
+    assert found.check == "linearizable"
+    assert found.detected_by == Visibility.BLACK_BOX
     explanation = view_of(store.read(done.folder)).explanation
     assert explanation is not None
     assert re.search("(?s)n1 lost the links.*to n1: put.*new.*to n2: .*get.*old", "".join(map(str, explanation.events)))
@@ -342,7 +343,8 @@ def test_a_node_may_exit_after_asking_for_an_operator(
     case = Case(workload="keys", system=str(tmp_path), body=schedule).with_body(retries=False)
     run = run_case(case, runs=tmp_path / "runs", world="live")
     (found,) = (found for found in run.findings if found.check == "no_node_crashes")
-    assert (found.verdict, len(found.waived)) == (verdict, verdict is Verdict.VALID), explain(run.stored)
+    assert found.verdict == verdict, explain(run.stored)
+    assert len(found.waived) == (verdict is Verdict.VALID)
 
 
 @pytest.mark.long
@@ -364,7 +366,8 @@ def test_a_case_is_an_error_if_a_node_never_reports_its_status(tmp_path: Path, m
     schedule = Schedule(nodes=("n1", "n2"), members=("n1", "n2"), length_s=1, faults=())
     case = Case(workload="keys", system=str(system), body=schedule).with_body(retries=False)
     run = run_case(case, runs=tmp_path, world="live")
-    assert (run.verdict, "sh exited" in run.decisive.reason) == (Verdict.ERROR, True), explain(run.stored)
+    assert run.verdict == Verdict.ERROR, explain(run.stored)
+    assert "sh exited" in run.decisive.reason
 
 
 DIALER = """
@@ -465,7 +468,10 @@ def test_status_of_a_bare_command_has_no_url_member_or_leader(tmp_path: Path, to
     with unopened(plan(1, system=system), tmp_path, toxiproxy) as found, found:
         status, address = Commands(found, print).status(), str(found.client_address("n1"))
     (row,) = status["nodes"]
-    assert (status["reports_leader"], row["member"], row["http"], row["address"]) == (False, None, None, address)
+    assert status["reports_leader"] is False
+    assert row["member"] is None
+    assert row["http"] is None
+    assert row["address"] == address
 
 
 @pytest.mark.parametrize("action", ["leader", "status"])

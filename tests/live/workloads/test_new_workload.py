@@ -96,4 +96,5 @@ def test_a_case_is_checked_by_its_workload(copy: Path, tmp_path: Path, shared_by
 def test_explore_chooses_the_workload_that_the_client_serves(copy: Path, tmp_path: Path) -> None:
     system = describe(tmp_path, "port")
     done = bench(copy, "explore", "--system", system, "--seeds", 1, "--no-shrink", "--json")
-    assert (done.returncode, "tally_is_linearizable" in done.stdout) == (1, True), done.stdout + done.stderr
+    assert done.returncode == 1, done.stdout + done.stderr
+    assert "tally_is_linearizable" in done.stdout

@@ -71,7 +71,8 @@ def play(folder: Path, client: str) -> Run:
 )
 def test_the_users_model_or_check_decides(client: str, verdict: Verdict, words: str, tmp_path: Path) -> None:
     run = play(tmp_path, client)
-    assert (run.verdict, words in run.decisive.reason) == (verdict, True), run.decisive
+    assert run.verdict == verdict, run.decisive
+    assert words in run.decisive.reason
 
 
 def test_a_generator_without_a_check_is_refused(tmp_path: Path) -> None:

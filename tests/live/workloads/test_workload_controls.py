@@ -65,7 +65,8 @@ def play(workload: str, bug: str, folder: Path) -> Run:
 def test_the_bug_is_found(bug: str, tmp_path: Path) -> None:
     workload, text = CONTROLS[bug]
     run = play(workload, bug, tmp_path)
-    assert (run.verdict, text in run.decisive.reason) == (Verdict.INVALID, True), explain(run.stored)
+    assert run.verdict == Verdict.INVALID, explain(run.stored)
+    assert text in run.decisive.reason
 
 
 @pytest.mark.parametrize("workload", long_except({"queue", "log"}, PLAYS))

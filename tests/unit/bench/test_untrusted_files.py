@@ -112,7 +112,8 @@ def test_a_case_or_a_run_cannot_start_an_application(command: str, options: list
     for source in ("sent.case.json", run):
         result = bench(command, source, *options)
         (line,) = result.output.splitlines()
-        assert (result.exit_code, "--as-test" in line) == (2, True)
+        assert result.exit_code == 2
+        assert "--as-test" in line
     assert 'cluster.spawn("alice", ["./program"])' in bench("show", run, "--as-test").output
 
 
@@ -146,7 +147,8 @@ def test_the_installed_command_imports_nothing_from_the_working_folder() -> None
     script.write_text("from bench.__main__ import main\nif __name__ == '__main__': main()")
     arguments = shlex.split(f"{SHORT_SEARCH} --seeds 1 --jobs 1")
     done = subprocess.run([sys.executable, script, *arguments], env={**os.environ, "PYTHONPATH": str(ROOT)})
-    assert (done.returncode, Path("executed").exists()) == (0, False)
+    assert done.returncode == 0
+    assert not Path("executed").exists()
 
 
 @pytest.mark.parametrize("system", ["notes.py", "mydb", "/on/another/machine.toml", "a_later_system@1.0"])
@@ -181,7 +183,8 @@ def test_a_run_cannot_control_the_terminal() -> None:
 
 def test_a_node_name_cannot_leave_the_folder() -> None:
     result = bench("show", forged_run({"nodes": ["../../elsewhere"]}))
-    assert (result.exit_code, "plan.nodes" in result.output) == (2, True)
+    assert result.exit_code == 2
+    assert "plan.nodes" in result.output
     Path("up.json").write_bytes(CASE.to_json().replace(b'"n1"', b'"../n1"'))
     assert "at body.nodes[0]" in bench("replay", "up.json").output
 
@@ -226,7 +229,8 @@ def test_a_stored_search_cannot_bring_a_system(explore: list[str]) -> None:
     (file,) = Path("runs").rglob("search.json")
     file.write_text(file.read_text().replace('"system":"konsul"', '"system":"notes.py"'))
     result = bench(*explore, "--resume")
-    assert (result.exit_code, "another system than its search" in result.output) == (2, True)
+    assert result.exit_code == 2
+    assert "another system than its search" in result.output
 
 
 def test_a_stored_search_cannot_name_a_folder_to_write_to(explore: list[str]) -> None:
@@ -234,12 +238,14 @@ def test_a_stored_search_cannot_name_a_folder_to_write_to(explore: list[str]) ->
     run = '{"name":"","folder":"mydb","findings":[],"seconds":0,"digest":null}'
     file.write_text(file.read_text().replace('"run":null', f'"run":{run}'))
     result = bench(*explore, "--resume")
-    assert (result.exit_code, "cannot read" in result.output) == (2, True)
+    assert result.exit_code == 2
+    assert "cannot read" in result.output
 
 
 def test_a_resumed_search_is_shrunk_on_the_system_of_the_command_line(explore: list[str]) -> None:
     (file,) = Path("runs").rglob("search.json")
     file.write_text(file.read_text().replace('"konsul"', '"notes.py"'))
     result = bench(*explore, "--jobs", "1", "--resume")
-    assert ("0 to run" in result.output, "shrunk to" in result.output) == (True, True), result.output
+    assert "0 to run" in result.output, result.output
+    assert "shrunk to" in result.output
     assert "notes.py" not in result.output

@@ -40,7 +40,9 @@ def test_strictest_cut_wins(one: Mode | None, other: Mode, expected: Mode) -> No
 
 def test_noise_probabilities_combine_independently() -> None:
     both = ONE + OTHER
-    assert (both.loss, both.duplication, both.reordering) == (0.75, 0.1, 0.2)
+    assert both.loss == 0.75
+    assert both.duplication == 0.1
+    assert both.reordering == 0.2
 
 
 def test_fault_order_does_not_matter() -> None:

@@ -53,7 +53,8 @@ def test_normal_exit_heals_fault(cluster: Cluster) -> None:
 def test_error_keeps_link_faults_without_recording_their_end(cluster: Cluster) -> None:
     with expect_failure(), cluster.network.cutting([LINK]), cluster.network.delayed([LINK, OTHER], 5):
         raise AssertionError
-    assert (links_of(cluster)[LINK].cut is not None, links_of(cluster)[OTHER].latency_ms) == (True, 5)
+    assert links_of(cluster)[LINK].cut is not None
+    assert links_of(cluster)[OTHER].latency_ms == 5
     assert not list(select(cluster.timeline, FaultEnded))
     assert len(list(select(cluster.timeline, ScenarioFailed))) == 1
 
@@ -71,7 +72,8 @@ def test_handled_error_heals_fault_before_next_action(cluster: Cluster) -> None:
     with expect_failure(), cluster.network.cutting([LINK]):
         raise AssertionError
     with cluster.network.cutting([OTHER]):
-        assert (links_of(cluster)[LINK], links_of(cluster)[OTHER].cut is not None) == (UP, True)
+        assert links_of(cluster)[LINK] == UP
+        assert links_of(cluster)[OTHER].cut is not None
 
 
 def test_action_during_unwinding_keeps_fault(cluster: Cluster) -> None:

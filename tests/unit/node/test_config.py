@@ -20,14 +20,22 @@ def test_defaults_match_konsul() -> None:
     config = read_config(BASE)
     assert config.raft is not None
     timing = config.raft.timing
-    assert (timing.heartbeat_timeout_s, timing.election_timeout_s, timing.leader_lease_timeout_s) == (1, 1, 0.5)
-    assert (config.http_port, config.metrics_port) == (FirstFree(8500), FirstFree(8080))
+    assert timing.heartbeat_timeout_s == 1
+    assert timing.election_timeout_s == 1
+    assert timing.leader_lease_timeout_s == 0.5
+    assert config.http_port == FirstFree(8500)
+    assert config.metrics_port == FirstFree(8080)
     assert config.raft.bind == config.raft.advertise == Address("127.0.0.1", 7001)
     assert str(config.raft.data_dir) == "data/raft/node1"
     assert config.raft.snapshots == SnapshotPolicy(120, 8192, 2, 10240)
-    assert (config.raft.flow.entries_per_message, timing.commit_timeout_s) == (64, 0.05)
-    assert (config.raft.flow, config.raft.transport, config.raft.flaw) == (FlowLimits(), TransportLimits(), None)
-    assert (config.raft.bootstrap, config.raft.peers, config.raft.trace_file) == (False, (), None)
+    assert config.raft.flow.entries_per_message == 64
+    assert timing.commit_timeout_s == 0.05
+    assert config.raft.flow == FlowLimits()
+    assert config.raft.transport == TransportLimits()
+    assert config.raft.flaw is None
+    assert not config.raft.bootstrap
+    assert config.raft.peers == ()
+    assert config.raft.trace_file is None
 
 
 EVERY_VARIABLE = {

@@ -294,7 +294,9 @@ def test_failed_driver_reports_shutdown(start: Callable[..., Node]) -> None:
     node.storage.failing = OSError
     assert node.driver.submit(write(SetKey("k", "x"))).exception(WAIT_S) is not None
     status, now = node.driver.status, time.monotonic()
-    assert (status.state_at(now), status.is_leader_at(now), status.leader_at(now)) == ("Shutdown", False, None)
+    assert status.state_at(now) == "Shutdown"
+    assert not status.is_leader_at(now)
+    assert status.leader_at(now) is None
 
 
 def test_requests_fail_promptly_after_disk_failure(start: Callable[..., Node]) -> None:

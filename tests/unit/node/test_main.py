@@ -181,17 +181,18 @@ def test_environment_configures_driver(wiring: Wiring) -> None:
     wiring.run()
     transport = wiring.driver["transport"]
     assert wiring.driver["trace"] == ("trace", Path("n1.trace"), 90.5)
-    assert (wiring.driver["raft_address"], wiring.driver["http_address"]) == (
-        "n1.example:7001",
-        f"10.0.0.1:{HTTP_PORT}",
-    )
+    assert wiring.driver["raft_address"] == "n1.example:7001"
+    assert wiring.driver["http_address"] == f"10.0.0.1:{HTTP_PORT}"
     limits = TransportLimits(unanswered_bytes=13)
-    assert (transport.func, transport.keywords) == (Transport, {"dial": DIAL, "stable_after_s": 0.04, "limits": limits})
+    assert transport.func == Transport
+    assert transport.keywords == {"dial": DIAL, "stable_after_s": 0.04, "limits": limits}
     assert wiring.server["policy"] == SnapshotPolicy(retention=3)
     assert wiring.server["process"] == os.getpid()
     core = wiring.server["core"]
-    assert (core.id, core.limits) == ("n1", FlowLimits(entries_per_message=11, bytes_in_flight=12))
-    assert (core.timing.heartbeat_timeout_s, core.timing.leader_lease_timeout_s) == (0.4, 0.3)
+    assert core.id == "n1"
+    assert core.limits == FlowLimits(entries_per_message=11, bytes_in_flight=12)
+    assert core.timing.heartbeat_timeout_s == 0.4
+    assert core.timing.leader_lease_timeout_s == 0.3
     assert logging.getLogger().level == logging.ERROR
     wiring.run(KONSUL_HTTP_ADVERTISE_ADDR="public.example:80")
     assert wiring.driver["http_address"] == "public.example:80"
@@ -225,7 +226,8 @@ def test_apis_get_allowed_hosts_and_store(wiring: Wiring) -> None:
     assert all("raft.example" in app.hosts for app in wiring.apps.values())
     _, store, identify = wiring.apps["clients"].parts
     assert store is wiring.server["machine"].store
-    assert (identify.func, identify.keywords) == (fetch_identity, {"dial": DIAL})
+    assert identify.func == fetch_identity
+    assert identify.keywords == {"dial": DIAL}
 
 
 def test_metrics_server_can_be_disabled(wiring: Wiring) -> None:
@@ -262,9 +264,13 @@ def test_node_resumes_from_disk(wiring: Wiring, tmp_path: Path) -> None:
     storage.close()
     wiring.run()
     core, restored = wiring.server["core"], wiring.server["machine"]
-    assert (core.current_term, core.voted_for, core.log.last_index) == (5, "n2", 2)
-    assert (core.last_applied, core.snapshot.meta.index) == (1, 1)
-    assert (restored.store.get("k1"), restored.digest) == (machine.store.get("k1"), machine.digest)
+    assert core.current_term == 5
+    assert core.voted_for == "n2"
+    assert core.log.last_index == 2
+    assert core.last_applied == 1
+    assert core.snapshot.meta.index == 1
+    assert restored.store.get("k1") == machine.store.get("k1")
+    assert restored.digest == machine.digest
 
 
 def test_driver_failure_exits_1_without_closing_storage(wiring: Wiring) -> None:

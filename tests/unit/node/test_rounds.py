@@ -464,8 +464,10 @@ def test_snapshot_is_written_in_background_then_reported(make_harness: MakeHarne
     assert [len(harness.next_items()) for _ in range(2)] == [0, 1]
     assert harness.next_items() == (SnapshotWritten(STORED, FALLBACK_INDEX),)
     ((meta, data),) = harness.disk.written
-    assert (meta, FrozenState.decode(data).digest) == (META, draft().content.digest)
-    assert (harness.metric("snapshot_total"), harness.metric("snapshot_duration_seconds_count")) == (1, 1)
+    assert meta == META
+    assert FrozenState.decode(data).digest == draft().content.digest
+    assert harness.metric("snapshot_total") == 1
+    assert harness.metric("snapshot_duration_seconds_count") == 1
 
 
 @pytest.mark.parametrize("error", [OSError("no space"), ValueError("checksum mismatch")])

@@ -605,7 +605,8 @@ def test_installed_snapshot_is_restored_before_later_entries() -> None:
     cluster.advance(1.0)
     n1, n3 = cluster.servers["n1"], cluster.servers["n3"]
     assert n3.raft.snapshot is not None
-    assert (n3.raft.last_applied, n3.machine.digest) == (n1.raft.last_applied, n1.machine.digest)
+    assert n3.raft.last_applied == n1.raft.last_applied
+    assert n3.machine.digest == n1.machine.digest
     applied = [(record.index, record.digest) for record in cluster.trace["n3"] if isinstance(record, Applied)]
     assert (n3.status.applied_index, n3.status.digest.hex()) == applied[-1]
 
@@ -620,7 +621,8 @@ def test_status_matches_trace() -> None:
     for name, server in cluster.servers.items():
         records = cluster.trace[name]
         applied = [record for record in records if isinstance(record, Applied)][-1]
-        assert (server.status.applied_index, server.status.digest.hex()) == (applied.index, applied.digest)
+        assert server.status.applied_index == applied.index
+        assert server.status.digest.hex() == applied.digest
         assert isinstance(records[0], Started)
     lease = [record for record in cluster.trace["n1"] if isinstance(record, Leased)][-1]
     assert cluster.leader.status.lease_until_s == lease.until_s
@@ -634,7 +636,9 @@ def test_startup_traces_membership() -> None:
     started, membership = restarted.saved(10.0).trace
     assert isinstance(started, Started)
     assert isinstance(membership, MembershipChanged)
-    assert (membership.term, membership.index, membership.voters) == (3, 1, NODES)
+    assert membership.term == 3
+    assert membership.index == 1
+    assert membership.voters == NODES
 
 
 def test_applied_batch_is_traced_with_last_index() -> None:
@@ -643,14 +647,16 @@ def test_applied_batch_is_traced_with_last_index() -> None:
     cluster.settle()
     applied = [record for record in cluster.trace["n1"] if isinstance(record, Applied)][-1]
     status = cluster.leader.status
-    assert (applied.index, applied.digest) == (5, status.digest.hex())
+    assert applied.index == 5
+    assert applied.digest == status.digest.hex()
     assert status.applied_index == status.last_index == 5
 
 
 def test_expired_leader_reports_no_leader() -> None:
     status = Cluster().leader.status
     for now, leader, state in ((status.lease_until_s - 0.1, "n1", "Leader"), (status.lease_until_s, None, "Follower")):
-        assert (status.leader_at(now), status.state_at(now)) == (leader, state)
+        assert status.leader_at(now) == leader
+        assert status.state_at(now) == state
 
 
 def test_new_leader_is_published_in_same_round() -> None:
@@ -702,7 +708,8 @@ def test_one_round_leadership_counts_as_two_changes() -> None:
     )
     done = cluster.round("n2", *votes(), Envelope(votes()[0].origin, (later,)))
     roles = [record.role for record in done.trace if isinstance(record, RoleChanged)]
-    assert (roles[-2:], done.status.leader_changes) == ([Role.LEADER, Role.FOLLOWER], 2)
+    assert roles[-2:] == [Role.LEADER, Role.FOLLOWER]
+    assert done.status.leader_changes == 2
 
 
 def test_shortened_lease_is_published_immediately() -> None:
@@ -727,7 +734,9 @@ def test_leadership_ends_at_membership_change_that_loses_quorum() -> None:
     changed = [record for record in cluster.trace["n4"] if isinstance(record, MembershipChanged)][-1]
     assert isinstance(since, RoleChanged)
     assert isinstance(leases[-1], Leased)
-    assert (since.role, leases[-1].until_s, end.at_s) == (Role.LEADER, changed.at_s, changed.at_s)
+    assert since.role == Role.LEADER
+    assert leases[-1].until_s == changed.at_s
+    assert end.at_s == changed.at_s
 
 
 # Admission and addresses
@@ -987,7 +996,8 @@ def test_stop_waits_for_running_transfer() -> None:
 def test_stopped_server_starts_no_snapshot() -> None:
     cluster = Cluster()
     done = cluster.round("n2", Stop(), IncomingRequest(MakeSnapshot(), "me"))
-    assert (done.ended, done.draft) == (True, None)
+    assert done.ended
+    assert done.draft is None
     assert [type(response.error) for response in cluster.servers["n2"].fail_all()] == [StoppingError]
 
 

@@ -31,7 +31,9 @@ def live(*records: Record) -> tuple[Record, ...]:
 )
 def test_the_backoff_lasts_as_long_again_as_packets_were_dropped(fault: AnyFault, target: Target) -> None:
     (period,) = backoff_periods(live(*active(fault, 10, 25)))
-    assert (period.target, period.since_s, period.until_s) == (target, 25, 40)
+    assert period.target == target
+    assert period.since_s == 25
+    assert period.until_s == 40
 
 
 @pytest.mark.parametrize("fault", [Cut(links=(LINK,), mode=Mode.HOLD), Delay(links=(LINK,), latency_ms=9), Crash("n1")])

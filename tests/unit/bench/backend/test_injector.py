@@ -229,7 +229,8 @@ def test_healing_is_idempotent() -> None:
     wire.network.heal()
     before = list(wire.cluster.timeline)
     wire.network.heal()
-    assert (wire.state(), wire.cluster.timeline) == (UP, before)
+    assert wire.state() == UP
+    assert wire.cluster.timeline == before
 
 
 def test_block_exit_heals_only_its_own_links() -> None:
@@ -421,10 +422,8 @@ def test_restart_clears_a_full_disk_but_not_a_slow_one(cluster: SimulatedCluster
         cluster.wait_until(lambda: not cluster.is_running("n3"), "n3 exits")
     cluster.restart("n3")
     cluster.wait_until_converged()
-    assert (cluster.backend.world.nodes["n3"].disk.full, cluster.backend.world.nodes["n3"].disk.extra_s) == (
-        False,
-        0.02,
-    )
+    assert not cluster.backend.world.nodes["n3"].disk.full
+    assert cluster.backend.world.nodes["n3"].disk.extra_s == 0.02
 
 
 def test_wiped_bootstrap_node_does_not_bootstrap_again(cluster: SimulatedCluster) -> None:

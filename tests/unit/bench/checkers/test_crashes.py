@@ -121,13 +121,16 @@ def test_a_line_announces_only_a_later_exit_of_its_node(node: str, at_s: float, 
 
 def test_a_crash_suggests_no_entry_if_the_system_claims_that_nothing_else_is_by_design() -> None:
     (finding,) = no_node_crashes(Evidence((), {}, (EXIT,), guarantees={"by_design": "nothing-else"}))
-    assert (finding.verdict, finding.advice) == (Verdict.CRASH, ())
+    assert finding.verdict == Verdict.CRASH
+    assert finding.advice == ()
 
 
 def test_each_kind_of_crash_has_one_finding() -> None:
     exits, segfault = check([EXIT, Exited(30, "n2", 1), Exited(40, "n3", -11)])
-    assert (exits.reason, exits.notes) == ("n1 exited with status 1", ("1 more time, last on n2 at 30.0000",))
-    assert (segfault.reason, segfault.notes) == ("n3 died of SIGSEGV", ())
+    assert exits.reason == "n1 exited with status 1"
+    assert exits.notes == ("1 more time, last on n2 at 30.0000",)
+    assert segfault.reason == "n3 died of SIGSEGV"
+    assert segfault.notes == ()
 
 
 @pytest.mark.parametrize(("server", "verdict"), [("n1", "CRASH"), ("n2", "VALID")])
@@ -192,7 +195,9 @@ def test_a_known_panic_hides_no_other_panic_of_its_process() -> None:
 def test_a_line_announces_no_exit_of_a_later_process() -> None:
     records = [Logged(19, "n1", "restart me"), EXIT, Started(21, "n1"), Exited(60, "n1", 1)]
     (finding,) = check(records, entries("expected = [{ exit = 1, log = 'restart me' }]"))
-    assert (finding.verdict, finding.at_s, len(finding.waived)) == ("CRASH", 60, 1)
+    assert finding.verdict == "CRASH"
+    assert finding.at_s == 60
+    assert len(finding.waived) == 1
 
 
 @pytest.mark.parametrize(

@@ -180,7 +180,10 @@ def test_counterexample_is_the_shortest_illegal_prefix() -> None:
     slow, wrong = write(77, 15, 30), read(3, 25, 26)
     result = check(*before, slow, wrong, read(77, 31, 32)).counterexample
     assert result is not None
-    assert (result.call, result.completed, result.overlapping, result.state) == (wrong, 21, (slow,), 77)
+    assert result.call == wrong
+    assert result.completed == 21
+    assert result.overlapping == (slow,)
+    assert result.state == 77
     assert set(before) <= set(result.order)
     assert [line for line in result.lines() if "read: returned 3" in line]
 
@@ -189,7 +192,9 @@ def test_counterexample_names_the_key() -> None:
     calls = [call("write", 1, at=(0, 1), key=f"k{number}") for number in range(9)]
     result = check(*calls, call("read", None, 2, at=(2, 3), key="k5"))
     assert result.counterexample is not None
-    assert (result.verdict, result.counterexample.part, result.counterexample.completed) == (Verdict.INVALID, "k5", 2)
+    assert result.verdict == Verdict.INVALID
+    assert result.counterexample.part == "k5"
+    assert result.counterexample.completed == 2
     assert "of k5" in result.reason
 
 
@@ -228,10 +233,8 @@ def hard(width: int) -> list[Call]:
 def test_exhausted_budget_is_unknown() -> None:
     calls = hard(20)
     result = check(*calls, budget=Budget(steps=20_000))
-    assert (result.verdict, result.reason) == (
-        Verdict.UNKNOWN,
-        "not decided within 20,000 steps, with 1 of 1 parts undecided",
-    )
+    assert result.verdict == Verdict.UNKNOWN
+    assert result.reason == "not decided within 20,000 steps, with 1 of 1 parts undecided"
     assert result.steps < 21_000
     result = check(*calls, budget=Budget(in_memory=2_000))
     assert "not decided with 2,000 search states in memory" in result.reason
@@ -246,7 +249,8 @@ def test_hard_part_does_not_hide_an_illegal_one() -> None:
     at_k = [item._replace(key="k") for item in hard(25)]
     at_j = [call("write", 1, at=(0, 1), key="j"), call("read", None, 2, at=(2, 3), key="j")]
     result = check(*at_k, *at_j, budget=Budget(steps=100_000))
-    assert (result.verdict, result.counterexample and result.counterexample.part) == (Verdict.INVALID, "j")
+    assert result.verdict == Verdict.INVALID
+    assert (result.counterexample and result.counterexample.part) == "j"
 
 
 def test_many_crashed_writes_stay_within_the_budget() -> None:
@@ -300,7 +304,8 @@ class Odd:
 def test_a_model_whose_states_cannot_be_compared_is_named() -> None:
     odd = Model("odd", Odd(), lambda *_: Odd(), read_only=lambda call: call.function == "read")
     result = check(read(1, 0, 1), write(1, 0, 1), model=odd)
-    assert (result.verdict, result.reason) == (Verdict.ERROR, "the model odd failed: LookupError: which one")
+    assert result.verdict == Verdict.ERROR
+    assert result.reason == "the model odd failed: LookupError: which one"
 
 
 def test_unprintable_state_keeps_the_counterexample() -> None:
@@ -523,12 +528,14 @@ def test_typical_run_takes_few_steps_per_call() -> None:
     many = [item._replace(key=f"k{number}") for number in range(50) for item in calls]
     many = [item._replace(client=(item.client, item.key)) for item in many]
     result = check_linearizable(many, kv)
-    assert (result.verdict, result.steps < 10 * len(many)) == (Verdict.VALID, True)
+    assert result.verdict == Verdict.VALID
+    assert result.steps < 10 * len(many)
 
 
 def test_long_single_key_history_takes_under_ten_steps_per_call() -> None:
     result = check_linearizable(history("register", random.Random(5), 10_000, clients=5, crashes=0), register)
-    assert (result.verdict, result.steps < 100_000) == (Verdict.VALID, True)
+    assert result.verdict == Verdict.VALID
+    assert result.steps < 100_000
 
 
 # Stale reads
@@ -546,7 +553,8 @@ def test_stale_read_must_return_an_earlier_write() -> None:
     assert "which no client wrote" in check_stale(PUT, got(3, "b", old)).reason
     assert "which n1 had refused" in check_stale(refused(1, Put("k", "b"), None, "no leader"), got(3, "b", old)).reason
     late = check_stale(got(3, "b", old), done(4, Put("k", "b"), 6))
-    assert (late.verdict, late.at_s) == (Verdict.INVALID, 3.5)
+    assert late.verdict == Verdict.INVALID
+    assert late.at_s == 3.5
     assert "was not written until 4.0000" in late.reason
     several = op(3, GetAll(("k", "j")), Response(Outcome.OK, result={"k": "a", "j": "z"}))
     assert check_stale(PUT, several).verdict is Verdict.INVALID
@@ -563,7 +571,8 @@ def test_counterexample_lists_legal_responses() -> None:
     result = check_linearizable(history, kv).counterexample
     assert result is not None
     ((read, seen),) = result.legal_responses
-    assert (read.response, seen) == ("a", ("b", "c"))
+    assert read.response == "a"
+    assert seen == ("b", "c")
     assert 'it could have returned "b", "c"' in [line.strip() for line in result.lines()]
 
 

@@ -140,7 +140,8 @@ LED = up(n1=leads(1.0, None))
 
 def test_leaderless_majority_fails_at_the_deadline() -> None:
     finding = check()
-    assert (finding.verdict, finding.at_s) == (Verdict.OUTAGE, 10.0)
+    assert finding.verdict == Verdict.OUTAGE
+    assert finding.at_s == 10.0
     expected = "n1, n2, n3 were up and connected, but had no leader for 30.0 s from 0.0000"
     assert finding.reason == expected
 
@@ -161,7 +162,8 @@ def test_valid_finding_reports_the_healthy_time() -> None:
 def test_deadline_grows_with_the_election_timeout() -> None:
     slow = Settings().with_profile("high-latency")
     led = up(n1=leads(15.0, None))
-    assert (check(traces=led).verdict, check(traces=led, settings=slow).verdict) == (Verdict.OUTAGE, Verdict.VALID)
+    assert check(traces=led).verdict == Verdict.OUTAGE
+    assert check(traces=led, settings=slow).verdict == Verdict.VALID
 
 
 def on_two(fault: Callable[[str], AnyFault], until_s: float = math.inf) -> list[Record]:
@@ -335,7 +337,9 @@ def check_history(history: Iterable[Operation], *timeline: Record, expected: tup
 def test_history_alone_shows_an_outage_and_its_length(request_: Request, name: str) -> None:
     history = requests(2, 16, LOST, request_) + requests(16, 30, OK, request_)
     finding = check_history(history)
-    assert (finding.verdict, finding.at_s, len(finding.operations)) == (Verdict.OUTAGE, 12.0, 3)
+    assert finding.verdict == Verdict.OUTAGE
+    assert finding.at_s == 12.0
+    assert len(finding.operations) == 3
     assert finding.reason.endswith(f"served none of 42 {name} for 14.5 s from 2.0000")
     assert check_history([*history, operation(7.0, request_, OK)]).verdict is Verdict.VALID
 
@@ -393,14 +397,16 @@ def test_a_short_client_timeout_hides_no_outage() -> None:
 def test_pending_requests_are_unserved_and_a_hung_client_is_a_note(timeout_s: float, is_hung: bool) -> None:
     pending = [Operation(0, op.node, PUT, LOST, op.invoked_s, math.inf) for op in requests()]
     finding = check(*pending, traces=LED, settings=Settings(client_timeout_s=timeout_s))
-    assert (finding.verdict, "past its timeout" in "".join(finding.notes)) == (Verdict.OUTAGE, is_hung)
+    assert finding.verdict == Verdict.OUTAGE
+    assert ("past its timeout" in "".join(finding.notes)) == is_hung
 
 
 def test_the_suggested_line_covers_no_longer_outage_and_no_other_fault() -> None:
     history, pause = requests(2, 14) + requests(14, 30, OK), active(Pause("n3"), 1.0)
     expected = suggested(check_history(history, *pause))
     finding = check_history(history, *pause, expected=expected)
-    assert (finding.verdict, finding.waived) == (Verdict.SKIPPED, (f"declared outage: {expected[0]}",))
+    assert finding.verdict == Verdict.SKIPPED
+    assert finding.waived == (f"declared outage: {expected[0]}",)
     assert check_history(requests(), *pause, expected=expected).verdict is Verdict.OUTAGE
     assert check_history(history, expected=expected).verdict is Verdict.OUTAGE
 
@@ -513,7 +519,8 @@ def test_the_others_must_serve_while_a_disk_hangs(node: str, rule: str) -> None:
     timeline = Status(0.5, "n1", 0.5, "Leader", 1), *active(SlowDisk(node, 18_000), 2, 19)
     stalled = requests(2, 20) + requests(20, 30, OK)
     finding = check_history(stalled, *timeline)
-    assert (finding.verdict, finding.rule) == (Verdict.OUTAGE, rule)
+    assert finding.verdict == Verdict.OUTAGE
+    assert finding.rule == rule
     assert check_history(stalled, *timeline, expected=suggested(finding)).verdict is Verdict.SKIPPED
     assert check_history(stalled + requests(5, 20, OK, nodes=["n2"]), *timeline).verdict is Verdict.VALID
 
@@ -585,9 +592,11 @@ def test_a_missed_deadline_is_an_outage_only_with_requests_or_a_node_that_is_dow
 )
 def test_the_step_that_helped_is_the_finding_and_can_be_expected(outcome: StallOutcome, reason: str) -> None:
     finding = check_recovery(outcome)
-    assert (finding.verdict, finding.reason[: len(reason)]) == (Verdict.OUTAGE, reason)
+    assert finding.verdict == Verdict.OUTAGE
+    assert finding.reason[: len(reason)] == reason
     declared = check_recovery(outcome, suggested(finding))
-    assert (declared.verdict.exit_status, len(declared.waived)) == (0, 1)
+    assert declared.verdict.exit_status == 0
+    assert len(declared.waived) == 1
 
 
 def test_an_expected_delay_does_not_cover_the_need_for_a_restart() -> None:

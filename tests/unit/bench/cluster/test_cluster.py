@@ -85,7 +85,8 @@ def test_restart_during_startup_takes_the_full_startup_time() -> None:
         with cluster.inject(Crash("n1")):
             assert not cluster.is_running("n1")
         cluster.backend.pass_time(1.8)
-        assert (cluster.is_running("n1"), cluster.status("n1")) == (True, None)
+        assert cluster.is_running("n1")
+        assert cluster.status("n1") is None
         cluster.wait_until(lambda: cluster.status("n1"), "n1 is up", timeout_s=1.2)
 
 
@@ -134,7 +135,8 @@ def test_clock_rate_is_restored_after_drift() -> None:
 
 def test_violation_error_survives_pickling() -> None:
     restored = pickle.loads(pickle.dumps(ViolationError("logs_match", "n1 and n2 differ")))
-    assert (restored.finding.check, str(restored)) == ("logs_match", "logs_match: n1 and n2 differ")
+    assert restored.finding.check == "logs_match"
+    assert str(restored) == "logs_match: n1 and n2 differ"
 
 
 def member_status(role: str, term: int, members: str, *learners: str, last_index: int = 1) -> NodeStatus:
@@ -259,7 +261,8 @@ def test_nodes_that_need_a_majority_can_be_restarted_one_by_one() -> None:
 def test_isolated_node_need_not_respond_after_its_restart() -> None:
     with Cluster(NeedsMajority(plan(3, seed=1))) as cluster, cluster.network.isolated("n1"):
         cluster.restart("n1")
-        assert (cluster.is_running("n1"), cluster.status("n1")) == (True, None)
+        assert cluster.is_running("n1")
+        assert cluster.status("n1") is None
 
 
 def test_restarted_node_that_reaches_a_majority_must_respond(monkeypatch: pytest.MonkeyPatch) -> None:

@@ -45,7 +45,9 @@ def test_fault_times_are_relative_to_start_of_case() -> None:
     crash, clients = Crash(at_s=1.0, for_s=0.5, node="n2"), Clients(at_s=0.5, for_s=1.5, number=1)
     backend = run_faults(crash, clients)
     (period,) = fault_periods(backend.timeline)
-    assert (period.fault, period.since_s, period.until_s) == (crash, BEFORE_S + 1.0, BEFORE_S + 1.5)
+    assert period.fault == crash
+    assert period.since_s == BEFORE_S + 1.0
+    assert period.until_s == BEFORE_S + 1.5
     assert BEFORE_S + 0.5 < min(op.invoked_s for op in backend.history) < BEFORE_S + 1.0
 
 
@@ -70,7 +72,8 @@ def test_admin_request_is_retried_until_its_interval_ends() -> None:
     backend = run_faults(Crash(at_s=0.0, for_s=3.0, node="n2"), snapshot)
     invoked_s = [op.invoked_s - BEFORE_S for op in backend.history if op.request == TakeSnapshot()]
     assert len(invoked_s) > 3
-    assert (invoked_s[0], invoked_s[-1] < 2.0) == (0.5, True)
+    assert invoked_s[0] == 0.5
+    assert invoked_s[-1] < 2.0
 
 
 def test_clients_stop_when_their_interval_ends() -> None:
@@ -120,7 +123,8 @@ class LateCrash(SimulatedBackend):
 def test_unexpected_exit_is_a_crash() -> None:
     evidence = run_faults(kind=LateCrash, recovers=False).evidence()
     first = by_precedence(check_all([no_node_crashes, service_recovers], evidence))[0]
-    assert (first.verdict, first.nodes) == (Verdict.CRASH, ("n2",))
+    assert first.verdict == Verdict.CRASH
+    assert first.nodes == ("n2",)
 
 
 class LostMajority(SimulatedBackend):
@@ -140,7 +144,8 @@ class LostMajority(SimulatedBackend):
 def test_crashed_majority_is_reported_as_crash_not_divergence() -> None:
     evidence = run_faults(kind=LostMajority, recovers=False).evidence()
     first = by_precedence(check_all([no_node_crashes, service_recovers], evidence))[0]
-    assert (first.verdict, first.nodes) == (Verdict.CRASH, ("n2",))
+    assert first.verdict == Verdict.CRASH
+    assert first.nodes == ("n2",)
 
 
 @pytest.mark.parametrize(

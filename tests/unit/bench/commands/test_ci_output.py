@@ -29,7 +29,8 @@ def test_replay_prints_its_run_as_json(tmp_path: Path, monkeypatch: pytest.Monke
     file.write_bytes(case_of(0, 5, "commit_old_term").to_json())
     result = CliRunner().invoke(cli, ["replay", str(file), "--json"])
     document = json.loads(result.stdout)
-    assert (result.exit_code, document["verdict"]) == (1, "INVALID")
+    assert result.exit_code == 1
+    assert document["verdict"] == "INVALID"
     assert document["digest"] in CliRunner().invoke(cli, ["replay", str(file)]).output
     assert [item["verdict"] for item in document["findings"] if item["check"] == "traces_follow_raft"]
 
@@ -101,4 +102,5 @@ def test_junit_agrees_with_the_exit_status(
         simulate_clusters(monkeypatch, lambda _: Finding("outcome", Verdict.UNKNOWN, "too slow"))
     result = CliRunner().invoke(cli, f"{command} --junit junit.xml", env={"BENCH_RUNS": str(tmp_path)})
     (case,) = ET.parse("junit.xml").iter("testcase")
-    assert (result.exit_code, [it.get("type") for it in case if it.get("message")]) == (status, types)
+    assert result.exit_code == status
+    assert [it.get("type") for it in case if it.get("message")] == types

@@ -38,7 +38,9 @@ def forbid_requests(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.mark.parametrize("command", ["get", "put", "delete"])
 def test_invalid_key_is_refused_before_sending(command: str, key: str) -> None:
     result = CliRunner().invoke(cli, [command, "--", key, *(["v"] if command == "put" else [])])
-    assert (result.exit_code, len(result.stderr.splitlines()), result.stdout) == (2, 1, "")
+    assert result.exit_code == 2
+    assert len(result.stderr.splitlines()) == 1
+    assert result.stdout == ""
     assert "invalid key" in result.stderr
 
 
@@ -54,4 +56,6 @@ def test_invalid_key_is_refused_before_sending(command: str, key: str) -> None:
 )
 def test_invalid_arguments_are_refused_before_sending(arguments: list[str], message: str) -> None:
     result = CliRunner().invoke(cli, arguments)
-    assert (result.exit_code, len(result.stderr.splitlines()), message in result.stderr) == (2, 1, True), result.stderr
+    assert result.exit_code == 2, result.stderr
+    assert len(result.stderr.splitlines()) == 1
+    assert message in result.stderr

@@ -54,11 +54,10 @@ def clusters(runs: Path) -> Iterator[dict[str, Recording]]:
 
 def test_commands_report_that_no_cluster_is_running() -> None:
     listed, ended = bench("status", "--all"), bench("down", "--all")
-    assert (listed.exit_code, listed.output) == (
-        0,
-        "no cluster is running; start one with: python -m bench up 3\n",
-    )
-    assert (ended.exit_code, ended.output) == (0, "no cluster is running\n")
+    assert listed.exit_code == 0
+    assert listed.output == "no cluster is running; start one with: python -m bench up 3\n"
+    assert ended.exit_code == 0
+    assert ended.output == "no cluster is running\n"
 
 
 def test_logs_without_a_cluster_points_to_the_log_of_a_finished_run() -> None:
@@ -103,7 +102,8 @@ def test_check_notes_two_leaders_and_keeps_its_verdict(
 def test_down_all_continues_after_a_failure(clusters: dict[str, Recording]) -> None:
     result = bench("down", "--all")
     *errors, summary = result.output.splitlines()
-    assert (result.exit_code, summary) == (2, f"bench: still running: {LONG_NAME}, doomed")
+    assert result.exit_code == 2
+    assert summary == f"bench: still running: {LONG_NAME}, doomed"
     assert [line.partition(" (")[0] for line in errors] == [f"bench: the bench of {name}" for name in clusters]
 
 

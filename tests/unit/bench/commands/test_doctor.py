@@ -34,7 +34,8 @@ def test_doctor_checks_the_named_system(tmp_path: Path, description: str, status
     command = f"doctor --system {tmp_path}/mydb.toml --no-start"
     result = CliRunner().invoke(cli, command, env={"BENCH_RUNS": str(tmp_path)})
     about_the_system = " ".join(result.output.partition("\nsystem ")[2].partition("\ntoxiproxy")[0].split())
-    assert (result.exit_code, row in about_the_system) == (status, True), result.output
+    assert result.exit_code == status, result.output
+    assert row in about_the_system
 
 
 def test_a_missing_prometheus_is_marked_as_optional(tmp_path: Path) -> None:

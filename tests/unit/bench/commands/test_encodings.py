@@ -70,4 +70,6 @@ def test_path_that_is_not_utf8_is_refused_in_one_line(
     monkeypatch.chdir(tmp_path / folder.format(name))
     result = CliRunner().invoke(cli, command.format(name), env={"BENCH_RUNS": "runs"})
     (line,) = result.stderr.splitlines()
-    assert (result.exit_code, "pr\\xfcfung" in line, "is not UTF-8; rename" in line) == (2, True, True)
+    assert result.exit_code == 2
+    assert "pr\\xfcfung" in line
+    assert "is not UTF-8; rename" in line

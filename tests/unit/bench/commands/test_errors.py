@@ -28,7 +28,9 @@ def test_bench_refuses_to_run_without_assertions(option: str) -> None:
     result = subprocess.run(
         [sys.executable, option, "-m", "bench", "list"], cwd=ROOT, capture_output=True, text=True, check=False
     )
-    assert (result.returncode, result.stdout, len(result.stderr.splitlines())) == (2, "", 1), result.stderr
+    assert result.returncode == 2, result.stderr
+    assert result.stdout == ""
+    assert len(result.stderr.splitlines()) == 1
     assert "without assertions; unset PYTHONOPTIMIZE" in result.stderr
 
 
@@ -66,13 +68,15 @@ def test_unusable_temp_folder_suggests_tmpdir(monkeypatch: pytest.MonkeyPatch) -
 def test_a_bug_in_the_bench_keeps_its_traceback_and_does_not_exit_as_invalid(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("bench.runs.store.runs_in", None)
     result = CliRunner().invoke(cli, ["runs"])
-    assert (result.exit_code, "Traceback" in result.stderr) == (2, True)
+    assert result.exit_code == 2
+    assert "Traceback" in result.stderr
 
 
 @pytest.mark.parametrize("command", ["explore --nodes nan", "check x --for nan", "runs --prune 1 --json"])
 def test_meaningless_options_are_refused(command: str) -> None:
     result = CliRunner().invoke(cli, command.split())
-    assert (result.exit_code, command.split()[-1] in result.stderr) == (2, True)
+    assert result.exit_code == 2
+    assert command.split()[-1] in result.stderr
 
 
 @pytest.mark.parametrize(
@@ -92,4 +96,5 @@ def test_meaningless_options_are_refused(command: str) -> None:
 )
 def test_an_option_that_would_have_no_effect_is_refused(command: str) -> None:
     result = CliRunner().invoke(cli, command.split())
-    assert (result.exit_code, command.split()[-1].partition("=")[0] in result.stderr) == (2, True)
+    assert result.exit_code == 2
+    assert command.split()[-1].partition("=")[0] in result.stderr

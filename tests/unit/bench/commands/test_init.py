@@ -45,7 +45,8 @@ def test_the_files_name_each_other_and_the_next_command_is_printed() -> None:
 def test_nothing_is_written_if_one_file_exists(existing: str) -> None:
     Path(existing).write_text("mine")
     result = bench("init --client")
-    assert (result.exit_code, files()) == (2, {existing: "mine"})
+    assert result.exit_code == 2
+    assert files() == {existing: "mine"}
     assert existing in result.output
 
 
@@ -57,7 +58,8 @@ def test_a_second_description_keeps_the_schema_of_the_first() -> None:
 
 @pytest.mark.parametrize("name", ["'my db'", "my.db", "db@1", "''", "."])
 def test_a_name_that_would_break_the_files_is_refused(name: str) -> None:
-    assert (bench(f"init {name}").exit_code, files()) == (2, {})
+    assert bench(f"init {name}").exit_code == 2
+    assert files() == {}
 
 
 def test_each_todo_is_reported_with_its_line_until_all_are_replaced() -> None:

@@ -44,7 +44,9 @@ def test_status_fits_80_columns_untruncated(nodes: int, width: int, terminal: bo
 def test_partition_is_shown_below_nodes() -> None:
     cuts = {"n1->n2": ["cut"], "n2->n1": ["cut"], "client->n1": ["refuse"]}
     *_, partition, heading, row = render(2, cuts)
-    assert (partition, heading, row) == ("partition: {n1} | {n2}", "from/to  n1", "client   refuse")
+    assert partition == "partition: {n1} | {n2}"
+    assert heading == "from/to  n1"
+    assert row == "client   refuse"
 
 
 def test_disk_fault_is_shown_below_nodes() -> None:

@@ -49,7 +49,8 @@ def write_case(case: Case, folder: Path) -> Path:
 def test_a_failure_is_explained_and_recurs_with_the_same_digest(tmp_path: Path, runs: Path) -> None:
     for source in (write_case(CASE, tmp_path), "last"):
         result = bench("replay", source)
-        assert (result.exit_code, "events before the violation" in result.output) == (1, True)
+        assert result.exit_code == 1
+        assert "events before the violation" in result.output
     first, second = store.runs_in(runs).runs
     assert first.manifest.digest == second.manifest.digest
     assert f"digest: {first.manifest.digest}" in result.output
@@ -65,7 +66,8 @@ def test_replay_keeps_the_original_visibility(tmp_path: Path, runs: Path) -> Non
 
 def test_repeat_plays_the_schedule_again(tmp_path: Path) -> None:
     result = bench("replay", write_case(CORRECT, tmp_path), "--repeat", "2")
-    assert (result.exit_code, "4 faults in 8 s" in result.output) == (0, True)
+    assert result.exit_code == 0
+    assert "4 faults in 8 s" in result.output
 
 
 @pytest.mark.parametrize(
@@ -80,4 +82,6 @@ def test_repeat_plays_the_schedule_again(tmp_path: Path) -> None:
 )
 def test_bad_input_is_refused_in_one_line(arguments: str, message: str, tmp_path: Path) -> None:
     result = bench(*arguments.replace("CASE", str(write_case(CORRECT, tmp_path))).split())
-    assert (result.exit_code, len(result.output.splitlines()), message in result.output) == (2, 1, True)
+    assert result.exit_code == 2
+    assert len(result.output.splitlines()) == 1
+    assert message in result.output

@@ -93,7 +93,8 @@ def test_runs_of_an_older_format_are_refused_in_one_line_and_hide_no_others(runs
         (folder / "manifest.json").write_text('{"format": 4}')
     listed = bench("runs")
     shown = bench("show", old[0].name)
-    assert (listed.exit_code, shown.exit_code) == (0, 2)
+    assert listed.exit_code == 0
+    assert shown.exit_code == 2
     assert good.name in listed.stdout
     assert "not listed (and 1 more)" in listed.stderr
     for result in (listed, shown):
@@ -147,14 +148,16 @@ def test_show_names_the_line_of_an_unknown_fault(runs: Path) -> None:
         line = '{"event": "FaultBegan", "at_s": 1, "number": 0, "fault": {"fault": "Flood"}, "targets": []}\n'
         (recording.folder / "timeline.jsonl").write_text(line)
     result = bench("show", "last")
-    assert (result.exit_code, "timeline.jsonl: line 1: Invalid value 'Flood'" in result.output) == (2, True)
+    assert result.exit_code == 2
+    assert "timeline.jsonl: line 1: Invalid value 'Flood'" in result.output
 
 
 @pytest.mark.parametrize("command", ["show", "check"])
 @pytest.mark.parametrize("name", ["nobody", "", "last", "../..", "x" * 5000])
 def test_missing_run_is_a_one_line_error(command: str, name: str, runs: Path) -> None:
     result = bench(command, name)
-    assert (result.exit_code, len(result.output.splitlines())) == (2, 1)
+    assert result.exit_code == 2
+    assert len(result.output.splitlines()) == 1
     assert result.output.startswith("bench: ")
 
 
@@ -216,7 +219,8 @@ def test_check_uses_partial_evidence_of_aborted_run(runs: Path) -> None:
     with start_up_run(runs):
         pass
     result = bench("check", "last")
-    assert (result.exit_code, "ERROR   outcome: the run did not end" in result.output) == (2, True)
+    assert result.exit_code == 2
+    assert "ERROR   outcome: the run did not end" in result.output
     assert "UNKNOWN traces_follow_raft: " in result.output
 
 
@@ -282,7 +286,8 @@ def write_file(tmp_path: Path, text: str, name: str = "history.edn") -> Path:
 
 def test_history_file_is_checked_against_model(tmp_path: Path) -> None:
     right = bench("check", write_file(tmp_path, WRITTEN + OK % ("get", '"a"')))
-    assert (right.exit_code, right.output) == (0, "VALID 2 calls have a legal order\n")
+    assert right.exit_code == 0
+    assert right.output == "VALID 2 calls have a legal order\n"
     wrong = bench("check", write_file(tmp_path, WRITTEN + OK % ("get", '"b"')), "--model", "register")
     assert wrong.exit_code == 1
     assert "INVALID get of k by client 0, completed at 3.0000, cannot be linearized" in wrong.output
@@ -325,24 +330,28 @@ def test_model_that_exits_gives_an_error(tmp_path: Path) -> None:
     for error in ("SystemExit(0)", "BaseException(0)"):
         file = write_file(tmp_path, MODEL.format(then=f"raise {error}"), "mine.py")
         result = bench("check", history, "--model", f"{file}::register")
-        assert (result.exit_code, result.output.startswith("ERROR the model mine failed")) == (2, True)
+        assert result.exit_code == 2
+        assert result.output.startswith("ERROR the model mine failed")
 
 
 def test_history_jsonl_can_be_checked_alone(runs: Path) -> None:
     file = stored_run(runs, test_basics.test_kill_leader) / "history.jsonl"
     result = bench("check", file, "--model", "kv")
-    assert (result.exit_code, result.output.startswith("VALID ")) == (0, True)
+    assert result.exit_code == 0
+    assert result.output.startswith("VALID ")
     lines = file.read_text().splitlines(keepends=True)
     file.write_text("".join([*lines[:1], *lines[2:1:-1], *lines]))
     result = bench("check", file)
-    assert (result.exit_code, len(result.output.splitlines())) == (2, 1)
+    assert result.exit_code == 2
+    assert len(result.output.splitlines()) == 1
     assert result.output.startswith(f"bench: {file}: line ")
 
 
 def test_exported_history_can_be_checked(runs: Path, tmp_path: Path) -> None:
     folder = stored_run(runs)
     written = bench("check", folder, "--to", "jepsen")
-    assert (written.exit_code, written.output.count(":type :invoke") > 0) == (0, True)
+    assert written.exit_code == 0
+    assert written.output.count(":type :invoke") > 0
     assert bench("check", write_file(tmp_path, written.output)).output.startswith("VALID")
     assert "is for a file with a history" in bench("check", folder, "--model", "kv").output
 
@@ -355,4 +364,5 @@ def test_a_history_file_needs_a_successful_read(outcome: str, verdict: Verdict, 
     file = tmp_path / "history.edn"
     file.write_text("".join(f"{{:process 0, :type :{kind}, :f :{function}, :value 1}}\n" for kind, function in events))
     result = bench("check", file, "--model", "register")
-    assert (result.exit_code, "no read succeeded" in result.output) == (verdict.exit_status, outcome != "ok")
+    assert result.exit_code == verdict.exit_status
+    assert ("no read succeeded" in result.output) == (outcome != "ok")

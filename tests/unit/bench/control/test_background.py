@@ -34,7 +34,8 @@ def test_workload_runs_at_its_rate_until_stopped(
     load.start("keys", 2, 10.0)
     cluster.backend.pass_time(cluster.now_s + 5)
     state = load.state()
-    assert (state["workload"], state["clients"]) == ("keys", 2)
+    assert state["workload"] == "keys"
+    assert state["clients"] == 2
     assert 0 < state["acknowledged_per_s"] <= 40
     load.stop()
     cluster.backend.pass_time(cluster.now_s + 5)

@@ -77,7 +77,8 @@ def client(handlers: Handlers) -> FlaskClient:
 
 def test_command_with_the_token_is_executed(client: FlaskClient, handlers: Handlers) -> None:
     response = client.post("/kill", json={"node": "n1"}, headers=TOKEN)
-    assert (response.status_code, response.get_json()) == (200, {"node": "n1"})
+    assert response.status_code == 200
+    assert response.get_json() == {"node": "n1"}
     assert handlers == [NodeArguments("n1")]
 
 
@@ -87,7 +88,8 @@ def test_request_without_the_token_gets_only_401(
     client: FlaskClient, handlers: Handlers, method: str, path: str, headers: dict[str, str]
 ) -> None:
     response = client.open(path, method=method, json={"node": "n1"}, headers=headers)
-    assert (response.status_code, response.get_json()) == (401, {"error": "the token is wrong"})
+    assert response.status_code == 401
+    assert response.get_json() == {"error": "the token is wrong"}
     assert handlers == []
 
 

@@ -48,4 +48,5 @@ def test_partial_line_is_reported_once_complete(log: Path) -> None:
 def test_long_log_yields_only_its_tail(log: Path) -> None:
     add(log, LEADER_LINE * (TAIL_BYTES // len(LEADER_LINE)) + LEADER_LINE.replace("term 2", "term 3"))
     events = EventFeed(log, Timeline(lambda: 0.0)).after(0)
-    assert (len(events), events[-1].message) == (MAX_EVENTS, "Leader in term 3")
+    assert len(events) == MAX_EVENTS
+    assert events[-1].message == "Leader in term 3"

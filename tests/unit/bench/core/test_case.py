@@ -195,7 +195,8 @@ def test_spare_nodes_are_not_members() -> None:
     cluster_plan = plan(3, spare=2, seed=4, profile="tight")
     assert cluster_plan.nodes == ("n1", "n2", "n3", "n4", "n5")
     assert cluster_plan.members == ("n1", "n2", "n3")
-    assert (cluster_plan.seed, cluster_plan.settings.node.election_timeout_s) == (4, 0.1)
+    assert cluster_plan.seed == 4
+    assert cluster_plan.settings.node.election_timeout_s == 0.1
 
 
 def test_a_deadline_for_outages_that_leaves_no_time_for_an_election_is_refused() -> None:

@@ -79,7 +79,8 @@ def test_operation_in_flight_has_unknown_outcome() -> None:
     history.completed(second, Response(Outcome.OK, modify_index=3), 2.0)
     for ops in (tuple(history), parse_history(map(encode, events))):
         assert [operation.client for operation in ops] == [1, 0]
-        assert (ops[-1].response, ops[-1].completed_s) == (NO_RESPONSE, math.inf)
+        assert ops[-1].response == NO_RESPONSE
+        assert ops[-1].completed_s == math.inf
     history.completed(first, Response(Outcome.UNKNOWN, "ReadTimeout"), 9.0)
     assert tuple(history)[-1].reason == "ReadTimeout"
 
@@ -90,7 +91,9 @@ def test_retry_in_flight_does_not_change_acknowledged_write() -> None:
     history.completed(history.invoked(0, "n1", write, 1.0), Response(Outcome.OK, modify_index=3), 2.0)
     history.invoked(0, "n2", write, 3.0)
     (operation,) = history
-    assert (operation.outcome, operation.completed_s, len(operation.tries)) == (Outcome.OK, 2.0, 2)
+    assert operation.outcome == Outcome.OK
+    assert operation.completed_s == 2.0
+    assert len(operation.tries) == 2
 
 
 def test_unpaired_events_are_rejected() -> None:

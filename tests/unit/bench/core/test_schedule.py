@@ -133,4 +133,5 @@ def test_long_schedule_has_long_inbound_cut_of_leader(seed: int) -> None:
 def test_repeated_schedule_runs_rounds_in_sequence() -> None:
     once = Schedule(nodes=("n1",), members=("n1",), length_s=2.0, faults=(Crash(at_s=0.5, for_s=1.0, node="n1"),))
     twice = once.repeated(2)
-    assert (twice.length_s, [fault.at_s for fault in twice.faults]) == (4.0, [0.5, 2.5])
+    assert twice.length_s == 4.0
+    assert [fault.at_s for fault in twice.faults] == [0.5, 2.5]

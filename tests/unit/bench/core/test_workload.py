@@ -102,8 +102,11 @@ def merged_write(*responses: Response, request: Request = SECOND_WRITE) -> Opera
 
 def test_attempts_of_a_write_merge_into_one_operation() -> None:
     write = merged_write(LOST, REFUSED, DONE)
-    assert (write.outcome, write.modify_index, write.node) == (Outcome.OK, 7, "n3")
-    assert (write.invoked_s, write.completed_s) == (2.0, 7.0)
+    assert write.outcome == Outcome.OK
+    assert write.modify_index == 7
+    assert write.node == "n3"
+    assert write.invoked_s == 2.0
+    assert write.completed_s == 7.0
     assert write.tries == (Try("n1", 2.0), Try("n2", 4.0), Try("n3", 6.0))
 
 
@@ -124,7 +127,9 @@ def test_attempt_in_flight_leaves_write_unknown() -> None:
     history.completed(history.invoked(1, "n1", SECOND_WRITE, 1.0), REFUSED, 2.0)
     history.invoked(1, "n2", SECOND_WRITE, 3.0)
     (write,) = history
-    assert (write.outcome, write.invoked_s, write.completed_s) == (Outcome.UNKNOWN, 1.0, math.inf)
+    assert write.outcome == Outcome.UNKNOWN
+    assert write.invoked_s == 1.0
+    assert write.completed_s == math.inf
 
 
 @pytest.mark.parametrize("other", [{"client_id": "you"}, {"sequence": 3}, {"key": "l"}])
@@ -185,7 +190,8 @@ def test_unserved_client_retries_on_next_node() -> None:
         client.on_response(completed(client.next_request, response))
     write = Put("a", "v", client_id="me", sequence=1)
     assert attempts == [("n1", write), ("n2", write), ("n3", write)]
-    assert (client.node, client.acknowledged) == ("n3", 1)
+    assert client.node == "n3"
+    assert client.acknowledged == 1
 
 
 def test_until_done_stops_after_success() -> None:

@@ -89,7 +89,8 @@ def test_only_datagrams_from_another_node_bypass_a_link(udp_ports: list[str], ad
         tracker = Bypasses([Route(Link("ada", "bo"), Address("127.0.0.1", 1), address, "serf")], udp_ports)
         assert tracker.scan(pids, {"bo": {Endpoint("UDP", *address)}}) == []
         (bypass,) = tracker.scan(pids, {"ada": {Endpoint("UDP", *address)}})
-    assert (advice in bypass.detail, set(tracker.links)) == (True, {Link("ada", "bo")})
+    assert advice in bypass.detail
+    assert set(tracker.links) == {Link("ada", "bo")}
 
 
 def test_a_datagram_to_the_relay_of_another_link_is_a_bypass() -> None:

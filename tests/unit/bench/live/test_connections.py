@@ -159,7 +159,8 @@ def test_client_skips_a_role_that_no_node_has() -> None:
     workers = nodes.workers(reads("x"), among=("leader", "b"))
     workers.start(at_once=True)
     workers.join(20)
-    assert (nodes.missed, nodes.requests) == (1, [(0, "b", Get("x"))])
+    assert nodes.missed == 1
+    assert nodes.requests == [(0, "b", Get("x"))]
 
 
 def test_stopped_client_finishes_its_request_and_sends_no_more() -> None:

@@ -21,4 +21,5 @@ def test_a_cut_explanation_keeps_the_cited_operation_and_counts_what_it_leaves_o
 
 def test_a_whole_explanation_has_every_event_but_not_the_headline() -> None:
     text = "\n".join(events(EXPLANATION))
-    assert (text.count("was paused"), "lost x" in text) == (len(FAULTS), False)
+    assert text.count("was paused") == len(FAULTS)
+    assert "lost x" not in text

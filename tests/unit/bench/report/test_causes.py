@@ -85,8 +85,10 @@ def test_commits_list_new_entries_and_step_down_has_old_term() -> None:
     commits = traced(2.0, "commit", commit_index=3), traced(3.0, "commit", commit_index=5)
     over = traced(4.0, "role", role="Follower", term=3)
     _, first, second, ceased = of_traces({"n1": (led(1.0), *commits, over)})
-    assert (list(first.entries), list(second.entries)) == ([1, 2, 3], [4, 5])
-    assert (ceased.text, ceased.terms) == ("became Follower in term 3", (2,))
+    assert list(first.entries) == [1, 2, 3]
+    assert list(second.entries) == [4, 5]
+    assert ceased.text == "became Follower in term 3"
+    assert ceased.terms == (2,)
 
 
 def test_only_relevant_terms_are_shown() -> None:
@@ -165,14 +167,16 @@ def test_first_differing_digest_locates_divergence() -> None:
         return [traced(float(index), "applied", index=index, digest=digest) for index, digest in enumerate(digests, 1)]
 
     (divergence,) = of_states({"n1": applied("a", "b", "c"), "n2": applied("a", "x", "y"), "n3": applied("a")})
-    assert (str(divergence), divergence.entries) == ("n2 had applied a different log up to entry 2 than n1", (2,))
+    assert str(divergence) == "n2 had applied a different log up to entry 2 than n1"
+    assert divergence.entries == (2,)
     assert list(of_states({"n1": applied("a", "b"), "n2": applied("a")})) == []
 
 
 def test_divergence_is_found_without_traces() -> None:
     digests = [StateDigest(1.0, node, 7, digest) for node, digest in zip(NODES, "aab", strict=True)]
     (divergence,) = of_states({}, digests)
-    assert (divergence.who, divergence.text) == (("n3",), "had applied a different log up to entry 7 than n1 and n2")
+    assert divergence.who == ("n3",)
+    assert divergence.text == "had applied a different log up to entry 7 than n1 and n2"
 
 
 def test_divergence_is_attributed_to_the_later_node() -> None:

@@ -93,7 +93,8 @@ def test_killed_leader_is_down_until_restart() -> None:
 def test_instant_restart_is_marked() -> None:
     result = chart(Killed(3.0, "n1"), Started(3.0, "n1"), n1=(*LED, record(3.0, "start", term=2)))
     (mark,) = lanes(result, Group.NODES)["n1"].marks
-    assert (mark.at_s, mark.kind) == (3.0, "start")
+    assert mark.at_s == 3.0
+    assert mark.kind == "start"
 
 
 def test_untraced_node_uses_status_responses() -> None:
@@ -204,7 +205,8 @@ def test_aggregated_operations_are_counted() -> None:
     violation = Finding("state_machine_safety", Verdict.INVALID, "they do not", 0.0)
     result = chart(history=(*quiet,), findings=(violation,))
     (summed,) = [span for span in lanes(result, Group.CLIENTS)["client 0"].spans if "many" in span.kind]
-    assert (summed.kind, summed.text) == ("unknown many", f"{MAX_OPERATIONS} operations: 1500 unknown (timeout)")
+    assert summed.kind == "unknown many"
+    assert summed.text == f"{MAX_OPERATIONS} operations: 1500 unknown (timeout)"
 
 
 def test_later_client_reuses_a_free_row() -> None:
@@ -284,7 +286,8 @@ def test_label_that_does_not_fit_is_hidden() -> None:
         label.text: label.get("display")
         for label in ET.fromstring(drawn(Chart(to_s=10, lanes=(lane,)))).iter(f"{SVG}text")
     }
-    assert (labels["wide"], labels["narrow"]) == (None, "none")
+    assert labels["wide"] is None
+    assert labels["narrow"] == "none"
 
 
 def test_an_upgrade_is_marked_on_its_node() -> None:

@@ -51,13 +51,15 @@ def test_a_new_outage_is_reported_before_its_round_has_ended_and_gets_all_remedi
 ) -> None:
     run, search = play_stuck()
     assert [event.finding or event.activity for event in search.events[:3]] == ["longer_log", NAME, "longer_log"]
-    assert (str(run.decisive.situation), outcomes(run)) == (NAME, [StallOutcome.RESTART_DID_NOT_HELP])
+    assert str(run.decisive.situation) == NAME
+    assert outcomes(run) == [StallOutcome.RESTART_DID_NOT_HELP]
     assert search.plays()["longer_log"] == (1, 0.0), "the wait for the outage is not the round's time"
 
 
 def test_a_known_outage_gets_no_remedies(play_stuck: Callable[..., tuple[Run, SearchContext]]) -> None:
     run, search = play_stuck(found=frozenset({NAME}))
-    assert (run.verdict, outcomes(run)) == (Verdict.OUTAGE, [StallOutcome.GAVE_UP_WITHOUT_RESTART])
+    assert run.verdict == Verdict.OUTAGE
+    assert outcomes(run) == [StallOutcome.GAVE_UP_WITHOUT_RESTART]
     assert not any(event.finding for event in search.events)
 
 
@@ -65,7 +67,8 @@ def test_an_outage_that_is_set_aside_ends_its_case_at_once(
     play_stuck: Callable[..., tuple[Run, SearchContext]],
 ) -> None:
     run, _ = play_stuck(set_aside=(NAME,))
-    assert (str(run.decisive.situation), len(run.coverage.rounds)) == (NAME, 1)
+    assert str(run.decisive.situation) == NAME
+    assert len(run.coverage.rounds) == 1
     assert not list(run.stored.evidence().records(EndingBegan))
 
 
@@ -81,7 +84,8 @@ def test_a_panic_is_reported_during_a_long_wait_only_if_its_process_has_ended(pr
 def test_a_crash_that_is_set_aside_ends_the_wait_of_its_round(tmp_path: Path) -> None:
     run = play(SearchContext(as_listed, set_aside=(CRASH,)), tmp_path, "panic[ends]", "harmless")
     (ended,) = run.coverage.rounds
-    assert (run.verdict, ended.missed) == (Verdict.CRASH, "gave up a wait, because the run was already CRASH")
+    assert run.verdict == Verdict.CRASH
+    assert ended.missed == "gave up a wait, because the run was already CRASH"
 
 
 def test_a_wait_goes_on_while_another_violation_is_undecided(tmp_path: Path) -> None:
@@ -94,7 +98,9 @@ def test_an_invalid_is_reported_before_the_ending_of_its_case(tmp_path: Path) ->
     case = case_of(FAILING, flaw="ack_on_append")
     run = run_case(case, runs=tmp_path, world="simulated", visibility=Visibility.BLACK_BOX, search=search)
     proof, ending = search.events[-2:]
-    assert (run.verdict, proof.verdict, ending.activity) == (Verdict.INVALID, Verdict.INVALID, "the ending")
+    assert run.verdict == Verdict.INVALID
+    assert proof.verdict == Verdict.INVALID
+    assert ending.activity == "the ending"
     assert proof.finding
 
 

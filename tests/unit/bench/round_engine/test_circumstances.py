@@ -39,7 +39,8 @@ def test_the_correct_node_passes(pair: str, tmp_path: Path) -> None:
     assert not run.verdict.is_violation, explain(run.stored)
     assert [ended.round.pair for ended in run.coverage.rounds] == [pair]
     if pair in SAMPLE:  # This round needs every node in turn.
-        assert (run.verdict, len(run.coverage.reached)) == (Verdict.VALID, 1)
+        assert run.verdict == Verdict.VALID
+        assert len(run.coverage.reached) == 1
 
 
 @pytest.mark.parametrize(("nodes", "stays_away"), [(3, False), (5, True)])
@@ -50,7 +51,8 @@ def test_a_node_stays_away_only_while_the_others_have_a_majority(nodes: int, sta
     writes = [op for op in evidence.history if op.ok and cut.since_s < op.invoked_s < op.completed_s < pause.until_s]
     assert isinstance(pause.fault, Pause)
     assert (pause.until_s - cut.since_s < COMPACTING.node.heartbeat_timeout_s) != stays_away  # In virtual time.
-    assert (bool(writes), len(run.coverage.reached)) == (stays_away, 1)
+    assert bool(writes) == stays_away
+    assert len(run.coverage.reached) == 1
 
 
 @pytest.mark.parametrize("pair", ["idle + after_restart", "idle + then_restart"])

@@ -198,7 +198,8 @@ def test_the_ending_reads_unknown_writes_too_and_again_after_a_restart_of_all_no
 @pytest.mark.parametrize("before", [(), ("contention",)])
 def test_a_case_in_which_no_round_with_a_fault_reaches_its_state_is_unknown(before: tuple[str], tmp_path: Path) -> None:
     run = play(case_of(*before, "hopeless"), tmp_path)
-    assert (run.verdict, "no round reached its state" in run.decisive.reason) == (Verdict.UNKNOWN, True)
+    assert run.verdict == Verdict.UNKNOWN
+    assert "no round reached its state" in run.decisive.reason
 
 
 def test_a_round_reaches_its_state_only_if_that_is_observed_and_its_own_fault_hits(tmp_path: Path) -> None:
@@ -228,7 +229,8 @@ def test_the_same_case_gives_the_same_run(tmp_path: Path) -> None:
 
 def test_the_first_violation_ends_the_repetitions(tmp_path: Path) -> None:
     run = play(case_of("harmless", FAILING, flaw="ack_on_append").repeated(20), tmp_path)
-    assert (run.verdict, [it.round.name for it in run.coverage.rounds]) == (Verdict.INVALID, ["harmless", FAILING])
+    assert run.verdict == Verdict.INVALID
+    assert [it.round.name for it in run.coverage.rounds] == ["harmless", FAILING]
 
 
 @pytest.mark.parametrize("later", [(), ("harmless",)])
@@ -299,4 +301,5 @@ def test_in_a_sharded_system_a_writer_gives_up_a_key_that_its_node_refuses() -> 
 
 def test_a_round_is_played_without_a_fault_that_it_needs_if_that_is_left_out(tmp_path: Path) -> None:
     run = play(case_of("harmless").with_body(left_out=("pause",)), tmp_path)
-    assert ("pause" in run.coverage.played, [ended.missed for ended in run.coverage.rounds]) == (False, [""])
+    assert "pause" not in run.coverage.played
+    assert [ended.missed for ended in run.coverage.rounds] == [""]

@@ -35,7 +35,8 @@ def test_the_summary_has_a_row_for_each_chosen_round_and_names_the_others(tmp_pa
     )
     summary = json.loads(result.stdout)["summary"]
     rows = {row["round"]: (row["reached"] > 0, row["sources"]) for row in summary["rounds"]}
-    assert (result.exit_code, rows) == (0, {"harmless": (True, "mydb#1"), "hopeless": (False, "")}), result.output
+    assert result.exit_code == 0, result.output
+    assert rows == {"harmless": (True, "mydb#1"), "hopeless": (False, "")}
     assert [row["fault"] for row in summary["faults"]] == ["pause"]
     gaps = {name: why for names, why in summary["not_tested"].items() for name in names.split(", ")}
     assert gaps["longer_log"] == gaps["crash"] == "left out by --faults"
@@ -61,7 +62,8 @@ def test_a_round_of_your_own_plays_plainly_first_and_then_in_new_circumstances(t
     (file,) = tmp_path.rglob("case.json")
     first, *later = (planned.circumstance for planned in rounds_of(case_file.read(file)).rounds)
     tried = set(later) - {""}
-    assert (result.exit_code, first) == (0, ""), result.output
+    assert result.exit_code == 0, result.output
+    assert first == ""
     assert len(tried) > len(later) / 3
     assert tried.isdisjoint({"after_calm", "after_restart", "then_restart"})
     assert f"{len(tried)} of {len(tried)} pairs with a circumstance" in result.stderr
@@ -71,11 +73,13 @@ def test_a_resumed_search_keeps_its_verdict_only_while_its_rounds_are_the_same(t
     command = f"{EXPLORE} --seeds 1 --resume --rounds rounds.py,harmless --for 1ms"
     assert bench(tmp_path, command).exit_code == 0
     repeated = bench(tmp_path, command)
-    assert (repeated.exit_code, "VALID   no case ran now" in repeated.stderr) == (0, True)
+    assert repeated.exit_code == 0
+    assert "VALID   no case ran now" in repeated.stderr
     with (tmp_path / "rounds.py").open("a") as rounds:
         rounds.write("# changed")
     changed = json.loads(bench(tmp_path, command).stdout)
-    assert (changed["cases"], changed["done_earlier"]) == (1, 0)
+    assert changed["cases"] == 1
+    assert changed["done_earlier"] == 0
 
 
 def test_a_round_is_credited_once_it_has_failed_alone(tmp_path: Path) -> None:
@@ -109,7 +113,8 @@ def test_a_finding_is_shrunk_to_one_round_that_fails_again(tmp_path: Path, monke
     )
     result = bench(tmp_path, "shrink long.json --black-box --rounds rounds.py")
     (smallest,) = map(case_file.read, tmp_path.rglob("smallest.json"))
-    assert ([turn.name for turn in rounds_of(smallest).rounds], rounds_of(smallest).repeat) == ([FAILING], 1)
+    assert [turn.name for turn in rounds_of(smallest).rounds] == [FAILING]
+    assert rounds_of(smallest).repeat == 1
     *_, command = re.findall("bench (replay .*)", result.output)
     assert "--rounds rounds.py" in command
     assert bench(tmp_path, command).exit_code == 1
@@ -131,7 +136,8 @@ def test_a_finding_that_is_set_aside_is_counted_and_the_search_goes_on(tmp_path:
     result = bench(tmp_path, f"{command} --set-aside {shlex.quote(name)}")
     search = json.loads(result.stdout)["search"]
     assert name not in [violation["name"] for violation in search["violations"]]
-    assert (first["done"], search["done"]) == ([[0, 0]], [[0, 1]])
+    assert first["done"] == [[0, 0]]
+    assert search["done"] == [[0, 1]]
     assert search["set_aside"][name] > 0
     assert re.search(rf"set aside, in \d cases?: {re.escape(name)}", result.stderr)
 
@@ -147,8 +153,10 @@ def test_a_resumed_search_keeps_what_its_earlier_cases_have_reached(tmp_path: Pa
     command = f"{EXPLORE} --seeds 2 --rounds rounds.py,once"
     bench(tmp_path, f"{command} --for 1ms")
     resumed, finished = (json.loads(bench(tmp_path, f"{command} --resume").stdout) for _ in range(2))
-    assert (resumed["done_earlier"], resumed["summary"]["cases"]) == (1, {"VALID": 1})
-    assert (finished["done_earlier"], finished["summary"]["cases"]) == (2, {})
+    assert resumed["done_earlier"] == 1
+    assert resumed["summary"]["cases"] == {"VALID": 1}
+    assert finished["done_earlier"] == 2
+    assert finished["summary"]["cases"] == {}
     assert finished["summary"]["verdict"] == "VALID"
     assert "once" not in ", ".join(finished["summary"]["not_tested"]).split(", ")
 
@@ -157,7 +165,9 @@ def test_the_summary_of_a_resumed_search_has_its_earlier_violations(tmp_path: Pa
     command = f"{EXPLORE} --seeds 4 --flaw ack_on_append --rounds {FAILING}"
     first, second = (bench(tmp_path, f"{command} --resume") for _ in range(2))
     (found,), (kept,) = (json.loads(result.stdout)["summary"]["violations"] for result in (first, second))
-    assert (second.exit_code, kept["name"], kept["report"]) == (1, found["name"], "")
+    assert second.exit_code == 1
+    assert kept["name"] == found["name"]
+    assert kept["report"] == ""
     (replay,) = re.findall("bench (replay .*)", second.stderr)
     assert bench(tmp_path, replay).exit_code == 1
 
@@ -175,7 +185,8 @@ def test_the_summary_of_a_resumed_search_has_its_earlier_violations(tmp_path: Pa
 )
 def test_a_mistake_in_the_options_is_named(options: str, words: str, tmp_path: Path) -> None:
     result = bench(tmp_path, f"{EXPLORE} {options}")
-    assert (result.exit_code, words in result.output) == (2, True), result.output
+    assert result.exit_code == 2, result.output
+    assert words in result.output
 
 
 def test_a_known_bug_takes_the_options_of_a_case(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -189,4 +200,5 @@ def test_shrink_takes_the_options_of_explore(tmp_path: Path) -> None:
     (tmp_path / "found.json").write_bytes(case_of(FAILING, flaw="ack_on_append").to_json())
     bench(tmp_path, "shrink found.json --for 0s --patience 2 --disk posix")
     (smallest,) = map(case_file.read, tmp_path.rglob("smallest.json"))
-    assert (smallest.settings.patience, smallest.settings.disk) == (2, "posix")
+    assert smallest.settings.patience == 2
+    assert smallest.settings.disk == "posix"

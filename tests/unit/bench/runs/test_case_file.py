@@ -39,7 +39,8 @@ def test_replayed_case_is_stored_unchanged(tmp_path: Path, runs: Path) -> None:
     file.write_bytes(CASE.to_json())
     assert replay(file).exit_code == 0
     (run,) = store.runs_in(runs).runs
-    assert (run.case(), run.manifest.name) == (CASE, "mine")
+    assert run.case() == CASE
+    assert run.manifest.name == "mine"
 
 
 @pytest.mark.parametrize(
@@ -63,10 +64,8 @@ def test_invalid_case_is_refused_with_file_and_location(
     assert was in content
     file.write_bytes(content.replace(was, becomes))
     result = replay(file)
-    assert (result.exit_code, result.output.startswith(f"bench: {file}: "), len(result.output.splitlines())) == (
-        2,
-        True,
-        1,
-    )
+    assert result.exit_code == 2
+    assert result.output.startswith(f"bench: {file}: ")
+    assert len(result.output.splitlines()) == 1
     assert message in result.output
     assert not runs.exists()

@@ -114,10 +114,8 @@ def test_no_error_in_any_phase_leaves_a_run_valid(phase: str, tmp_path: Path, mo
 def test_a_run_whose_ending_was_left_out_is_an_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Ending, "is_done", lambda _: True)
     result = run(lambda cluster: cluster.wait_for_leader(), tmp_path)
-    assert (result.verdict, result.decisive.reason) == (
-        Verdict.ERROR,
-        "the ending did not finish; please report this bug",
-    )
+    assert result.verdict == Verdict.ERROR
+    assert result.decisive.reason == "the ending did not finish; please report this bug"
     assert recheck(result.stored).agrees
 
 

@@ -63,7 +63,9 @@ def test_it_is_gone_only_after_enough_tries_that_reached_its_state(
     runs: list[Run], answer: Answer, tries: int, status: int
 ) -> None:
     recurrence = replayed(runs)
-    assert (recurrence.answer, len(recurrence.runs), recurrence.exit_status) == (answer, tries, status)
+    assert recurrence.answer == answer
+    assert len(recurrence.runs) == tries
+    assert recurrence.exit_status == status
 
 
 def test_the_next_bug_is_reported_apart() -> None:
@@ -78,7 +80,8 @@ def test_the_next_bug_is_reported_apart() -> None:
 
 def test_a_violation_that_is_set_aside_is_counted_but_does_not_change_the_status() -> None:
     recurrence = replayed([run(STUCK_EARLIER)] * 9, KEPT_LOSS, "no writes after cut")
-    assert (recurrence.exit_status, recurrence.lines()[-1]) == (0, "set aside, in 2 of 2 tries: no writes after cut")
+    assert recurrence.exit_status == 0
+    assert recurrence.lines()[-1] == "set aside, in 2 of 2 tries: no writes after cut"
 
 
 def test_a_similar_violation_that_is_set_aside_is_another_one() -> None:
@@ -112,7 +115,9 @@ def test_a_case_keeps_its_rate_and_only_the_repetitions_that_it_needs() -> None:
     measured = with_rate(case, [run(STUCK, passes=3), run(replace(STUCK, at_s=1.5), passes=3), run(passes=6)])
     stored = Case.from_json(measured.to_json())
     assert stored.violation is not None
-    assert (stored.body, stored.violation.shown, stored.violation.tries) == (case.body.repeated(2), 2, 3)
+    assert stored.body == case.body.repeated(2)
+    assert stored.violation.shown == 2
+    assert stored.violation.tries == 3
 
 
 @pytest.mark.parametrize(("times", "needed"), [(1, None), (9, 2)])

@@ -65,7 +65,8 @@ def run(test: Callable[[Cluster], None], runs: Path, **options: Any) -> Run:
 def test_recheck_agrees_with_the_run(tmp_path: Path) -> None:
     result = run_round("full_disk[leader]", tmp_path, world="simulated")
     rechecked = recheck(store.read(result.folder))
-    assert (rechecked.verdict, rechecked.agrees) == (result.verdict, True)
+    assert rechecked.verdict == result.verdict
+    assert rechecked.agrees
     assert result.verdict in (Verdict.VALID, Verdict.SKIPPED)
 
 
@@ -80,12 +81,15 @@ def test_seed_determines_the_run(tmp_path: Path) -> None:
 def test_manifest_records_parameters(tmp_path: Path) -> None:
     result = run_test(test_basics.test_three_nodes, tmp_path, world="simulated", nodes=5, profile="default", seed=9)
     manifest = store.read(result.folder).manifest
-    assert (manifest.name, manifest.world) == ("three_nodes", "simulated")
-    assert (manifest.profile, manifest.plan) == ("default", plan(5, profile="default", seed=9))
+    assert manifest.name == "three_nodes"
+    assert manifest.world == "simulated"
+    assert manifest.profile == "default"
+    assert manifest.plan == plan(5, profile="default", seed=9)
     assert manifest.checks == tuple(
         check.__name__ for check in checking.checks_of_run((), Visibility.TRACES, WORKLOADS["keys"])
     )
-    assert (manifest.verdict, manifest.digest) == (result.verdict, result.digest)
+    assert manifest.verdict == result.verdict
+    assert manifest.digest == result.digest
 
 
 # Cases
@@ -95,7 +99,8 @@ def test_explored_case_replays_identically(tmp_path: Path) -> None:
     results = (simulate(case_of(seed, 3, "vote_twice")) for seed in range(50))
     explored = next(tried for tried in results if tried.violation)
     result = record(explored.case, tmp_path)
-    assert (result.verdict, result.digest) == (explored.finding.verdict, explored.digest)
+    assert result.verdict == explored.finding.verdict
+    assert result.digest == explored.digest
     findings = [(item.check, item.verdict, item.reason, item.at_s) for item in result.findings]
     assert (
         explored.finding.check,
@@ -104,7 +109,8 @@ def test_explored_case_replays_identically(tmp_path: Path) -> None:
         explored.finding.at_s,
     ) in findings
     stored = store.read(result.folder)
-    assert (stored.case(), recheck(stored).agrees) == (explored.case, True)
+    assert stored.case() == explored.case
+    assert recheck(stored).agrees
 
 
 def test_case_needs_one_fault_that_affects_traffic(tmp_path: Path) -> None:
@@ -155,7 +161,8 @@ def test_case_with_unsupported_workload_is_skipped(
     monkeypatch.setitem(NOT_SIMULATED, "set_all", "it writes one key")
     monkeypatch.setitem(NOT_SIMULATED, "deduplication", "it writes once")
     result = run_case(variant, runs=tmp_path, world="simulated")
-    assert (result.verdict, [finding.check for finding in result.findings]) == (Verdict.SKIPPED, skipped)
+    assert result.verdict == Verdict.SKIPPED
+    assert [finding.check for finding in result.findings] == skipped
 
 
 def test_omitted_faults_are_listed_and_a_case_without_any_is_unknown(
@@ -164,7 +171,8 @@ def test_omitted_faults_are_listed_and_a_case_without_any_is_unknown(
     monkeypatch.setitem(NOT_SIMULATED, "message_faults", "no message_faults here")
     result = run_case(NOISY, runs=tmp_path, world="simulated")
     (left_out,) = [finding for finding in result.findings if finding.rule == LEFT_OUT]
-    assert (result.verdict, "every fault was left out" in result.decisive.reason) == (Verdict.UNKNOWN, True)
+    assert result.verdict == Verdict.UNKNOWN
+    assert "every fault was left out" in result.decisive.reason
     assert left_out.reason == "no message_faults here"
     assert left_out.details == ("left out: at 1 s all links are noisy (50% lost, 0% duplicated, 0% reordered) for 1 s",)
     stored = store.read(result.folder)
@@ -190,7 +198,8 @@ def test_full_bench_disk_aborts_without_verdict(tmp_path: Path, monkeypatch: pyt
     with pytest.raises(OSError, match="no space left for a history"):
         run_case(case(), runs=tmp_path, world="simulated")
     (stored,) = store.runs_in(tmp_path).runs
-    assert (stored.state, stored.manifest.verdict) == (RunState.ABORTED, None)
+    assert stored.state == RunState.ABORTED
+    assert stored.manifest.verdict is None
 
 
 def test_a_flaw_is_never_left_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -237,10 +246,13 @@ def test_failed_scenario_is_stored_and_checked(
     play: Callable[[Cluster], None], verdict: Verdict, check: str, tmp_path: Path
 ) -> None:
     result = run(play, tmp_path, limit_s=0.2 if play is endless else 60.0)
-    assert (result.verdict, result.findings[0].check, result.findings[0].verdict) == (verdict, check, verdict)
+    assert result.verdict == verdict
+    assert result.findings[0].check == check
+    assert result.findings[0].verdict == verdict
     assert {finding.check for finding in result.findings} > {"one_leader_at_a_time", "faults_hit"}
     stored = store.read(result.folder)
-    assert (stored.state, recheck(stored).agrees) == (RunState.ENDED, True)
+    assert stored.state == RunState.ENDED
+    assert recheck(stored).agrees
     assert set(stored.evidence().traces) == set(THREE)
 
 
@@ -280,7 +292,8 @@ def test_the_retries_of_an_operators_request_count_as_one_fault(tmp_path: Path) 
         ]
 
     coverage = run(play, tmp_path).coverage
-    assert (coverage.played["leave"], coverage.hit["leave"]) == (1, 1)
+    assert coverage.played["leave"] == 1
+    assert coverage.hit["leave"] == 1
 
 
 def test_operations_after_the_run_are_not_recorded(tmp_path: Path) -> None:
@@ -294,7 +307,8 @@ def test_operations_after_the_run_are_not_recorded(tmp_path: Path) -> None:
     with pytest.raises(RunOverError):
         leaked[0].client("n1").put("late", "v")
     stored = store.read(result.folder)
-    assert (result.verdict, recheck(stored).agrees) == (Verdict.VALID, True)
+    assert result.verdict == Verdict.VALID
+    assert recheck(stored).agrees
     assert "late" not in [getattr(item.request, "key", "") for item in stored.evidence().history]
 
 
@@ -305,7 +319,8 @@ def test_interrupted_run_is_stored_as_an_error(tmp_path: Path) -> None:
     findings = stored.findings()
     assert findings is not None
     assert findings.online == (Finding("outcome", Verdict.ERROR, "interrupted"),)
-    assert (stored.manifest.verdict, recheck(stored).agrees) == (Verdict.ERROR, True)
+    assert stored.manifest.verdict == Verdict.ERROR
+    assert recheck(stored).agrees
 
 
 def test_on_failure_sees_a_running_cluster(tmp_path: Path) -> None:
@@ -354,10 +369,8 @@ class HangsOnStart(SimulatedBackend):
 def test_bench_bug_is_an_error_with_traceback(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Nemesis, "play", None)
     result = run_case(case(), runs=tmp_path, world="simulated")
-    assert (result.verdict, result.findings[0].reason) == (
-        Verdict.ERROR,
-        "TypeError: 'NoneType' object is not callable",
-    )
+    assert result.verdict == Verdict.ERROR
+    assert result.findings[0].reason == "TypeError: 'NoneType' object is not callable"
     assert any("runner.py" in line for line in result.findings[0].details)
 
 
@@ -427,7 +440,9 @@ def hangs(_: Evidence) -> Finding:
 def test_broken_check_is_an_error(check: Check, message: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(checking, "LIMIT_S", 0.2)
     (finding,) = checking.run_check(check, Evidence((), {}, ()))
-    assert (finding.check, finding.verdict, message in finding.reason) == (check.__name__, Verdict.ERROR, True)
+    assert finding.check == check.__name__
+    assert finding.verdict == Verdict.ERROR
+    assert message in finding.reason
 
 
 def test_user_check_does_not_shadow_builtin() -> None:

@@ -53,10 +53,11 @@ def test_a_run_stores_only_the_node_settings_that_its_system_follows(tmp_path: P
 def test_requirements_give_the_cluster_plan() -> None:
     required = Requirements(name="test", nodes=3, spare=1, settings=Settings(node=NodeSettings(trailing_logs=1)))
     plan = spec_of(required, RunKind.TEST, profile="tight", seed=7).manifest.plan
-    assert (plan.nodes, plan.members, plan.seed) == (("n1", "n2", "n3", "n4"), ("n1", "n2", "n3"), 7)
-    assert (plan.settings.node.trailing_logs, plan.settings.node.heartbeat_timeout_s) == (1, 0.1), (
-        "timings are the profile's"
-    )
+    assert plan.nodes == ("n1", "n2", "n3", "n4")
+    assert plan.members == ("n1", "n2", "n3")
+    assert plan.seed == 7
+    assert plan.settings.node.trailing_logs == 1, "timings are the profile's"
+    assert plan.settings.node.heartbeat_timeout_s == 0.1
     assert len(spec_of(required, RunKind.TEST, nodes=5).manifest.plan.members) == 5
 
 

@@ -78,16 +78,20 @@ def test_recording_round_trips(tmp_path: Path) -> None:
     run = store.read(finished_run(tmp_path))
     evidence = run.evidence()
     read, write = sorted(evidence.history, key=lambda operation: operation.completed_s, reverse=True)
-    assert (write.request, write.response, write.completed_s) == (
-        Put("k", "v"),
-        Response(Outcome.OK, modify_index=3),
-        1.25,
-    )
-    assert (read.request, read.outcome, read.completed_s) == (Get("k"), Outcome.UNKNOWN, math.inf)
+    assert write.request == Put("k", "v")
+    assert write.response == Response(Outcome.OK, modify_index=3)
+    assert write.completed_s == 1.25
+    assert read.request == Get("k")
+    assert read.outcome == Outcome.UNKNOWN
+    assert read.completed_s == math.inf
     assert evidence.timeline == (Killed(1.0, "n2"), Started(1.5, "n2"))
     assert evidence.traces == {"n1": (START, LED)}
-    assert (run.findings(), run.case(), run.manifest.plan) == (FINDINGS, CASE, CASE.plan)
-    assert (run.manifest.verdict, run.manifest.digest, run.state) == (Verdict.INVALID, "00ff", RunState.ENDED)
+    assert run.findings() == FINDINGS
+    assert run.case() == CASE
+    assert run.manifest.plan == CASE.plan
+    assert run.manifest.verdict == Verdict.INVALID
+    assert run.manifest.digest == "00ff"
+    assert run.state == RunState.ENDED
     assert [*run.log_lines()][-2:] == ["second", "third"]
 
 
@@ -109,7 +113,8 @@ def test_events_after_stop_recording_are_excluded(tmp_path: Path) -> None:
                 stream.write(more)
         recording.finish(FINDINGS)
     run = store.read(recording.folder)
-    assert (run.evidence(), [*run.log_lines()][-2:]) == (before, ["second", "third"])
+    assert run.evidence() == before
+    assert [*run.log_lines()][-2:] == ["second", "third"]
     assert (recording.folder / "kept.log").read_text() == "fourth\n"
 
 
@@ -231,7 +236,8 @@ def killed_bench(runs: Path) -> tuple[StoredRun, StoredRun]:
 def test_killed_bench_loses_at_most_one_line(tmp_path: Path) -> None:
     _, run = killed_bench(tmp_path)
     assert run.state is RunState.ABORTED
-    assert (run.findings(), run.manifest.verdict) == (None, None)
+    assert run.findings() is None
+    assert run.manifest.verdict is None
     evidence = run.evidence()
     assert [operation.request for operation in evidence.history] == [
         Put(str(count), "v" * 100) for count in range(len(evidence.history))
@@ -305,7 +311,8 @@ def test_any_name_is_stored_two_levels_deep(name: str, tmp_path: Path) -> None:
     with new(runs, name) as recording:
         assert recording.folder.resolve().parent.parent == runs
     (run,) = store.runs_in(runs).runs
-    assert (run.folder, run.manifest.name) == (recording.folder, name)
+    assert run.folder == recording.folder
+    assert run.manifest.name == name
     assert list(tmp_path.iterdir()) == [runs]
 
 

@@ -53,7 +53,8 @@ def test_unsupported_scenario_is_skipped_with_a_reason(tmp_path: Path) -> None:
         raise AssertionError("it was played")
 
     finished = run_test(play, tmp_path, needs=["prometheus"], world="simulated")
-    assert (finished.verdict, finished.verdict.exit_status) == (Verdict.SKIPPED, 0)
+    assert finished.verdict == Verdict.SKIPPED
+    assert finished.verdict.exit_status == 0
     assert NOT_SIMULATED["prometheus"] in explain(finished.stored)
 
 

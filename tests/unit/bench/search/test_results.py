@@ -55,7 +55,9 @@ def test_a_search_stops_only_at_invalid_and_counts_unknown_seeds(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path, results: str, verdict: str, done: int, unknown: int
 ) -> None:
     result = search_with(monkeypatch, tmp_path, results)
-    assert (result.verdict.value, count(result.done), count(result.unknown)) == (verdict, done, unknown)
+    assert result.verdict.value == verdict
+    assert count(result.done) == done
+    assert count(result.unknown) == unknown
 
 
 def test_a_search_has_one_entry_for_each_kind(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:

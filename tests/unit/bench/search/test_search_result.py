@@ -71,12 +71,15 @@ def test_interrupted_search_resumes(tmp_path: Path, options: str) -> None:
     with pytest.MonkeyPatch.context() as patch:
         simulate_clusters(patch, interrupt_at_second_seed)
         interrupted = bench(tmp_path, command)
-    assert (interrupted.exit_code, "the same command with --resume" in interrupted.stderr) == (130, True)
+    assert interrupted.exit_code == 130
+    assert "the same command with --resume" in interrupted.stderr
     assert "1 passed" in interrupted.stderr
     resumed = bench(tmp_path, f"{command} --resume")
     assert "with 1 of 3 seeds done earlier: 2 to run" in resumed.stderr
     document = json.loads(resumed.stdout)
-    assert (resumed.exit_code, document["cases"], document["search"]["done"]) == (0, 2, [[0, 2]])
+    assert resumed.exit_code == 0
+    assert document["cases"] == 2
+    assert document["search"]["done"] == [[0, 2]]
 
 
 @pytest.mark.parametrize("number", [signal.SIGTERM, signal.SIGKILL])
@@ -93,7 +96,8 @@ def test_killed_search_resumes(tmp_path: Path, number: int) -> None:
             process.send_signal(number)
     stored_seeds = done()
     resumed = output(tmp_path, f"{command} --resume --for 1ms")
-    assert (resumed["done_earlier"], resumed["cases"]) == (stored_seeds, 1)
+    assert resumed["done_earlier"] == stored_seeds
+    assert resumed["cases"] == 1
 
 
 @pytest.mark.parametrize("options", ["", "--keep-going"])
@@ -106,14 +110,17 @@ def test_repeated_command_starts_anew(tmp_path: Path, options: str) -> None:
         simulate_clusters(patch, fail)
         assert bench(tmp_path, command).exit_code == 1
     repeated = output(tmp_path, command)
-    assert (repeated["cases"], repeated["done_earlier"], repeated["search"]["verdict"]) == (2, 0, "VALID")
+    assert repeated["cases"] == 2
+    assert repeated["done_earlier"] == 0
+    assert repeated["search"]["verdict"] == "VALID"
 
 
 def test_resumed_search_continues_past_its_invalid_only_with_keep_going(tmp_path: Path) -> None:
     command = f"{FAILING_SEARCH} --seeds 3 --json --no-shrink --resume"
     assert "nothing to resume" in bench(tmp_path, command).stderr
     stopped = bench(tmp_path, command)
-    assert (stopped.exit_code, json.loads(stopped.stdout)["cases"]) == (1, 0)
+    assert stopped.exit_code == 1
+    assert json.loads(stopped.stdout)["cases"] == 0
     assert "it ended at an INVALID" in stopped.stderr
     assert "no case ran now" in stopped.stderr
     assert output(tmp_path, f"{command} --keep-going")["cases"] == 2
@@ -144,7 +151,8 @@ def test_search_that_ran_nothing_does_not_pass_on_other_seeds(tmp_path: Path, mo
     monkeypatch.setattr(CaseRunner, "workers", lambda _: nullcontext(WorkerPool(Executor(), lambda _: 0)))
     monkeypatch.setattr("bench.search.explore.POLL_S", 0)
     result = bench(tmp_path, f"{EXPLORE} --seeds 1-1 --resume --for 1ms")
-    assert (result.exit_code, "none of the seeds was run" in result.output) == (2, True)
+    assert result.exit_code == 2
+    assert "none of the seeds was run" in result.output
 
 
 def test_seed_without_a_verdict_is_not_done_and_runs_again(tmp_path: Path) -> None:
@@ -156,9 +164,13 @@ def test_seed_without_a_verdict_is_not_done_and_runs_again(tmp_path: Path) -> No
         simulate_clusters(patch, starve_odd_seeds)
         first = output(tmp_path, command)["search"]
         assert bench(tmp_path, f"{EXPLORE} --seeds 1-1 --keep-going").exit_code == 2
-    assert (first["done"], first["unknown"], first["not_run"]) == ([[0, 0], [2, 2]], [[1, 1]], [])
+    assert first["done"] == [[0, 0], [2, 2]]
+    assert first["unknown"] == [[1, 1]]
+    assert first["not_run"] == []
     second = output(tmp_path, f"{command} --resume")
-    assert (second["cases"], second["search"]["done"], second["search"]["unknown"]) == (1, [[0, 2]], [])
+    assert second["cases"] == 1
+    assert second["search"]["done"] == [[0, 2]]
+    assert second["search"]["unknown"] == []
 
 
 def test_an_error_still_counts_after_its_seed_has_passed(tmp_path: Path) -> None:

@@ -69,7 +69,8 @@ def test_the_seed_decides_the_rounds_and_their_order() -> None:
 def test_only_the_smallest_clusters_have_a_disk_that_can_fill_up() -> None:
     bodies = [rounds_of(space_of().case_of(seed)) for seed in range(28)]
     can_fill = [body for body in bodies if any("full_disk" in ROUNDS[planned.name].needs for planned in body.rounds)]
-    assert ({body.nodes for body in can_fill}, {body.nodes for body in bodies}) == ({3}, {3, 4, 5})
+    assert {body.nodes for body in can_fill} == {3}
+    assert {body.nodes for body in bodies} == {3, 4, 5}
 
 
 def searched(space: SearchSpace, first_seed: int, cases: int = 7) -> list[list[str]]:
@@ -284,7 +285,8 @@ def test_a_search_returns_to_one_cluster_for_each_core_as_soon_as_an_overload_is
     for measured in [2.0] * 20 + [0.5] * 2:
         now_s, share = now_s + WINDOW_S, measured
         counts.append(capacity(counts[-1]))
-    assert (counts[20], counts[-1]) == (1, 2)
+    assert counts[20] == 1
+    assert counts[-1] == 2
 
 
 def test_files_are_damaged_only_if_the_system_promises_to_notice() -> None:

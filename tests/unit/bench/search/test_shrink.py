@@ -68,7 +68,8 @@ def test_an_intermittent_failure_keeps_the_round_it_needs(shrink: Shrink) -> Non
         Case(body=Rounds(rounds=PLANNED)),
         lambda case: (rounds_of(case).rounds * rounds_of(case).repeat).count(PLANNED[1]) > 2,
     )
-    assert (smallest.case.body.entries, smallest.minimal) == ((PLANNED[1],), True)
+    assert smallest.case.body.entries == (PLANNED[1],)
+    assert smallest.minimal
 
 
 @pytest.mark.parametrize("needed", ["", "then_restart"])
@@ -89,7 +90,8 @@ def test_a_failure_that_needs_two_rounds_keeps_both(shrink: Shrink) -> None:
 def test_a_round_loses_the_faults_and_the_load_that_it_does_not_need(shrink: Shrink) -> None:
     found = Case(body=Rounds(rounds=PLANNED[:1], load=LoadSize(32, 5000)))
     smallest = shrink(found, lambda case: case.body.entries == PLANNED[:1] and "cut" not in rounds_of(case).left_out)
-    assert (rounds_of(smallest.case).left_out, rounds_of(smallest.case).load) == (("full_disk",), LoadSize(3, 0))
+    assert rounds_of(smallest.case).left_out == ("full_disk",)
+    assert rounds_of(smallest.case).load == LoadSize(3, 0)
 
 
 def test_a_failure_that_needs_no_fault_keeps_only_the_load(shrink: Shrink) -> None:
@@ -106,7 +108,8 @@ def test_the_round_with_its_faults_stands_by_in_case_the_load_alone_has_failed_b
 def test_many_steps_lose_their_later_part_at_once(shrink: Shrink) -> None:
     found = tuple(steps.Inject(Pause(f"n{number % 3 + 1}", for_s=number)) for number in range(32))
     smallest = shrink(Case(body=Steps(steps=found)), lambda case: found[0] in case.body.entries)
-    assert (smallest.case.body.entries, smallest.tries < len(found)) == (found[:1], True)
+    assert smallest.case.body.entries == found[:1]
+    assert smallest.tries < len(found)
 
 
 def test_the_waits_around_a_removed_fault_become_one(shrink: Shrink) -> None:

@@ -166,7 +166,8 @@ def test_a_search_that_is_interrupted_after_a_violation_says_so_and_is_not_valid
     with closing(search.run(workers)) as batches:
         next(batches)
     assert list(search.activities.describe()) == ["the ending after OUTAGE"]
-    assert (search.result.verdict, search.result.violated) == (Verdict.ERROR, ((0, 0),))
+    assert search.result.verdict == Verdict.ERROR
+    assert search.result.violated == ((0, 0),)
     assert "seed 0" in search.result.reason
 
 
@@ -267,7 +268,8 @@ def test_caveats_stay_on_the_screen_and_only_verbose_lists_rounds_and_gaps(searc
     for caveat in ("40% of 20 writes verified", "n3 is stuck"):
         assert caveat in summary
     for detail in (ROUND, "pause: n1 was down"):
-        assert (detail in summary, detail in whole) == (False, True)
+        assert detail not in summary
+        assert detail in whole
 
 
 def test_a_search_without_real_partitions_says_so_on_the_screen(search: Search) -> None:

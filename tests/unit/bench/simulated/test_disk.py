@@ -60,7 +60,8 @@ def test_transaction_rolls_back_a_torn_write() -> None:
         disk = SimulatedDisk(random.Random(seed))
         disk.begin(Save(HardState(2, "b"), entries(1, 9)))
         assert disk.crash(torn=True) is None
-        assert (disk.load().hard_state, disk.load().entries) == (HardState(), [])
+        assert disk.load().hard_state == HardState()
+        assert disk.load().entries == []
 
 
 def test_torn_write_without_a_transaction_leaves_a_prefix() -> None:
@@ -93,7 +94,8 @@ def test_full_disk_rejects_writes_and_keeps_its_content() -> None:
         disk.begin(Save(HardState(2, "b"), ()))
     with pytest.raises(DiskError):
         disk.store_snapshot(snapshot(2))
-    assert (disk.load().hard_state, disk.load().snapshot) == (HardState(1, "a"), None)
+    assert disk.load().hard_state == HardState(1, "a")
+    assert disk.load().snapshot is None
 
 
 def test_slow_disk_adds_its_latency() -> None:
@@ -108,11 +110,9 @@ def test_compaction_keeps_trailing_entries() -> None:
     assert disk.store_snapshot(snapshot(7)) == 7
     disk.compact(5)
     content = disk.load()
-    assert (content.base_index, content.base_term, [entry.index for entry in content.entries]) == (
-        4,
-        1,
-        [5, 6, 7, 8, 9],
-    )
+    assert content.base_index == 4
+    assert content.base_term == 1
+    assert [entry.index for entry in content.entries] == [5, 6, 7, 8, 9]
     persist(disk, Save(None, entries(9, 10, term=2)))
     assert [entry.index for entry in disk.load().entries] == [5, 6, 7, 8, 9, 10]
 
@@ -121,5 +121,6 @@ def test_a_snapshot_from_the_leader_replaces_everything() -> None:
     disk = SimulatedDisk(random.Random(1))
     persist(disk, Save(HardState(1, "a"), entries(1, 3)), Save(None, entries(8, 9), snapshot(7)))
     content = disk.load()
-    assert (content.base_index, [entry.index for entry in content.entries]) == (7, [8, 9])
+    assert content.base_index == 7
+    assert [entry.index for entry in content.entries] == [8, 9]
     assert content.snapshot == snapshot(7)

@@ -26,7 +26,8 @@ def test_follower_redirects_to_the_leader() -> None:
     world = start_cluster()
     for request in (Put("x", "1"), Get("x", Freshness.LEASE), Transfer()):
         response = call(world, followers_of(world)[0], request).response
-        assert (response.reason, response.redirect_to) == ("not leader", leader_of(world))
+        assert response.reason == "not leader"
+        assert response.redirect_to == leader_of(world)
         assert response.message
 
 
@@ -103,7 +104,8 @@ def test_pause_beyond_the_timeout_gives_an_unknown_outcome() -> None:
 def test_batch_with_partial_cas_indexes_is_rejected() -> None:
     world = start_cluster()
     response = call(world, leader_of(world), SetAll((Item("a", "1"), Item("b", "2", 0)))).response
-    assert (response.outcome, response.reason) == (Outcome.FAILED, "bad request")
+    assert response.outcome == Outcome.FAILED
+    assert response.reason == "bad request"
 
 
 def test_requests_are_parsed_by_the_real_endpoints() -> None:

@@ -38,7 +38,8 @@ def events(world: VirtualWorld, name: str, kind: type[T]) -> list[tuple[float, T
 def test_acknowledged_write_reaches_every_disk() -> None:
     world = start_cluster()
     written = put(world, leader_of(world))
-    assert (written.outcome, written.modify_index) == (Outcome.OK, 3)
+    assert written.outcome == Outcome.OK
+    assert written.modify_index == 3
     assert [last_synced(world, name) for name in world.nodes] == [3, 3, 3]
 
 
@@ -62,7 +63,9 @@ def test_failed_cas_returns_the_current_index() -> None:
     world = start_cluster()
     index = put(world, leader_of(world)).modify_index
     cas = call(world, leader_of(world), Cas("x", "2", 1))
-    assert (cas.outcome, cas.reason, cas.modify_index) == (Outcome.FAILED, "cas mismatch", index)
+    assert cas.outcome == Outcome.FAILED
+    assert cas.reason == "cas mismatch"
+    assert cas.modify_index == index
 
 
 def test_retry_returns_the_first_result_until_superseded() -> None:
@@ -70,8 +73,10 @@ def test_retry_returns_the_first_result_until_superseded() -> None:
     first = Cas("x", "1", 0, client_id="me", sequence=1)
     second = Put("x", "2", client_id="me", sequence=2)
     done, again, _, late = [call(world, leader_of(world), write) for write in (first, first, second, first)]
-    assert (again.outcome, again.modify_index) == (Outcome.OK, done.modify_index)
-    assert (late.outcome, late.reason) == (Outcome.UNKNOWN, "superseded")
+    assert again.outcome == Outcome.OK
+    assert again.modify_index == done.modify_index
+    assert late.outcome == Outcome.UNKNOWN
+    assert late.reason == "superseded"
 
 
 class CrashAfterSaving(Observer):
@@ -93,7 +98,8 @@ def test_leader_crash_after_fsync_keeps_the_unacknowledged_entry() -> None:
     observer.world, observer.victim = world, leader_of(world)
     others = followers_of(world)
     written = put(world, observer.victim, seconds=0.1)
-    assert (written.outcome, written.reason) == (Outcome.UNKNOWN, "ConnectionError")
+    assert written.outcome == Outcome.UNKNOWN
+    assert written.reason == "ConnectionError"
     assert last_synced(world, observer.victim) == 3
     assert [last_synced(world, name) for name in others] == [3, 3], "they were sent the entry while it was saved"
 
@@ -175,7 +181,8 @@ def test_request_to_a_paused_node_times_out() -> None:
     leader = leader_of(world)
     world.nodes[leader].pause()
     written = put(world, leader)
-    assert (written.outcome, written.reason) == (Outcome.UNKNOWN, "ReadTimeout")
+    assert written.outcome == Outcome.UNKNOWN
+    assert written.reason == "ReadTimeout"
     assert written.completed_s - written.invoked_s == pytest.approx(8.0)
 
 
@@ -184,7 +191,8 @@ def test_request_to_a_crashed_node_gets_an_immediate_connection_error() -> None:
     follower = followers_of(world)[0]
     world.nodes[follower].crash()
     written = put(world, follower)
-    assert (written.outcome, written.reason) == (Outcome.UNKNOWN, "ConnectionError")
+    assert written.outcome == Outcome.UNKNOWN
+    assert written.reason == "ConnectionError"
     assert written.completed_s - written.invoked_s < 0.1
 
 
@@ -193,7 +201,8 @@ def test_a_node_whose_disk_is_full_stops_and_acknowledges_nothing() -> None:
     leader = leader_of(world)
     world.nodes[leader].disk.full = True
     written = put(world, leader)
-    assert (written.outcome, written.reason) == (Outcome.UNKNOWN, "ConnectionError")
+    assert written.outcome == Outcome.UNKNOWN
+    assert written.reason == "ConnectionError"
     assert world.nodes[leader].process is None
     assert leader_of(world) != leader, "the others go on"
 
@@ -320,9 +329,11 @@ def test_moved_node_is_unreachable_until_it_rejoins() -> None:
     leader, follower = leader_of(world), followers_of(world)[0]
     move(world, follower, "elsewhere:1")
     assert put(world, leader).outcome is Outcome.OK
-    assert (last_synced(world, leader), last_synced(world, follower)) == (3, 2)
+    assert last_synced(world, leader) == 3
+    assert last_synced(world, follower) == 2
     assert call(world, leader, Join(follower, "elsewhere:1")).outcome is Outcome.OK
-    assert (last_synced(world, leader), last_synced(world, follower)) == (4, 4)
+    assert last_synced(world, leader) == 4
+    assert last_synced(world, follower) == 4
 
 
 def test_member_with_a_wrong_address_is_unreachable_until_it_is_routed() -> None:
@@ -330,7 +341,8 @@ def test_member_with_a_wrong_address_is_unreachable_until_it_is_routed() -> None
     leader, follower = leader_of(world), followers_of(world)[0]
     assert call(world, leader, Join(follower, "nowhere:1")).outcome is Outcome.OK
     put(world, leader)
-    assert (last_synced(world, leader), last_synced(world, follower)) == (4, 2)
+    assert last_synced(world, leader) == 4
+    assert last_synced(world, follower) == 2
     world.addresses[follower] |= {"nowhere:1"}
     pass_time(world, 1.0)
     assert last_synced(world, follower) == 4
@@ -379,14 +391,16 @@ def test_later_join_with_another_address_wins() -> None:
 def test_follower_redirects_a_write_to_the_leader() -> None:
     world = start_cluster()
     refused = put(world, followers_of(world)[0])
-    assert (refused.reason, refused.response.redirect_to) == ("not leader", leader_of(world))
+    assert refused.reason == "not leader"
+    assert refused.response.redirect_to == leader_of(world)
 
 
 def test_leave_and_transfer_reject_an_unknown_node() -> None:
     world = start_cluster()
     for request in (Leave("n9"), Transfer("n9")):
         refused = call(world, leader_of(world), request)
-        assert (refused.outcome, refused.reason) == (Outcome.FAILED, "bad request")
+        assert refused.outcome == Outcome.FAILED
+        assert refused.reason == "bad request"
 
 
 def test_cut_client_link_drops_the_response_to_a_committed_write() -> None:
@@ -398,7 +412,8 @@ def test_cut_client_link_drops_the_response_to_a_committed_write() -> None:
     with cutting(world.network, [Link(leader, CLIENT)]):
         pass_time(world, 10.0)
     (written,) = world.history
-    assert (written.outcome, written.reason) == (Outcome.UNKNOWN, "ReadTimeout")
+    assert written.outcome == Outcome.UNKNOWN
+    assert written.reason == "ReadTimeout"
     assert [last_synced(world, name) for name in world.nodes] == [3, 3, 3]
 
 

@@ -118,7 +118,8 @@ def test_writes_during_an_fsync_are_batched(leader: Harness) -> None:
         leader.process.deliver(IncomingRequest(PUT, number))
     leader.run(1.0)
     saved = [len(entries) for kind, entries in leader.host.calls if kind == "durable"]
-    assert (saved, leader.host.responses()) == ([1, 3], [0, 1, 2, 3])
+    assert saved == [1, 3]
+    assert leader.host.responses() == [0, 1, 2, 3]
 
 
 def test_process_killed_during_fsync_does_nothing_more(leader: Harness) -> None:

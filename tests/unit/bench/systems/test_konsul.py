@@ -148,9 +148,11 @@ def test_addresses_and_paths_follow_plan(tmp_path: Path) -> None:
     node = node_plan(tmp_path)
     config = read_config(environment(node, plan(1), ()))
     assert config.raft is not None
-    assert (f"{config.host}:{config.http_port}", str(config.http_advertise)) == (str(node.listen), str(node.external))
+    assert f"{config.host}:{config.http_port}" == str(node.listen)
+    assert str(config.http_advertise) == str(node.external)
     assert {str(config.raft.bind), str(config.raft.advertise)} == {str(node.peer)}
-    assert (config.raft.data_dir, config.raft.trace_file) == (node.data, node.trace)
+    assert config.raft.data_dir == node.data
+    assert config.raft.trace_file == node.trace
     assert config.raft.trace_zero_s == node.zero_s
     assert {peer: str(listener) for peer, listener in config.raft.dial.items()} == {"127.0.0.1:7999": "127.0.0.1:17999"}
 
@@ -159,7 +161,8 @@ def test_only_founder_bootstraps_with_initial_members(tmp_path: Path) -> None:
     founder, other = node_plan(tmp_path), node_plan(tmp_path, "n2", 7002)
     config = read_config(environment(founder, plan(2), (founder, other))).raft
     assert config is not None
-    assert (config.bootstrap, config.peers) == (True, (("n1", "127.0.0.1:7001"), ("n2", "127.0.0.1:7002")))
+    assert config.bootstrap
+    assert config.peers == (("n1", "127.0.0.1:7001"), ("n2", "127.0.0.1:7002"))
     assert not config_of(plan(2), tmp_path).bootstrap
 
 
@@ -291,7 +294,8 @@ def test_unparsable_response_is_unknown(body: bytes) -> None:
     for request in Put("k", "v"), Get("k"), GetAll(("k",)), Transfer(), Join("n2"):
         for status in 200, 307, 404, 503:
             response = parse_response(request, status, body)
-            assert (response.outcome, "malformed body" in response.reason) == (Outcome.UNKNOWN, True), (request, status)
+            assert response.outcome == Outcome.UNKNOWN, (request, status)
+            assert "malformed body" in response.reason
 
 
 @pytest.fixture

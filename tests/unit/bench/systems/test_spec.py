@@ -43,7 +43,9 @@ def describe(folder: Path, command: str = "mydb") -> SystemSpec:
 )
 def test_a_name_is_written_as_it_was_typed(text: str, source: str, versions: int) -> None:
     system = SystemSpec.parse(text)
-    assert (str(system), system.source, len(system.versions)) == (text, source, versions)
+    assert str(system) == text
+    assert system.source == source
+    assert len(system.versions) == versions
 
 
 def test_the_client_file_runs_once_and_only_for_its_functions(tmp_path: Path) -> None:

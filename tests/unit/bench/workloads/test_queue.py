@@ -62,7 +62,8 @@ DRAINED = (got(10, None), got(30, None))
 )
 def test_an_acknowledged_message_must_be_dequeued(history: list[Operation], verdict: str, text: str) -> None:
     finding = no_message_is_lost(replace(as_evidence(history), guarantees={"delivery": "at-most-once"}))
-    assert (finding.verdict, text in finding.reason) == (verdict, True), finding.reason
+    assert finding.verdict == verdict, finding.reason
+    assert text in finding.reason
 
 
 @pytest.mark.parametrize(
@@ -77,7 +78,8 @@ def test_an_acknowledged_message_must_be_dequeued(history: list[Operation], verd
 )
 def test_a_dequeued_message_must_have_been_enqueued(enqueue: Operation, verdict: str, text: str) -> None:
     finding = no_message_is_unexpected(as_evidence([enqueue, got(2, "a")]))
-    assert (finding.verdict, text in finding.reason) == (verdict, True), finding.reason
+    assert finding.verdict == verdict, finding.reason
+    assert text in finding.reason
 
 
 @pytest.mark.parametrize(
@@ -95,7 +97,8 @@ def test_only_at_least_once_allows_duplicates(
 ) -> None:
     evidence = replace(as_evidence([sent(1, "a"), between, got(4, "a")]), guarantees=guarantees)
     finding = no_message_is_duplicated(evidence)
-    assert (finding.verdict, text in finding.reason) == (verdict, True), finding.reason
+    assert finding.verdict == verdict, finding.reason
+    assert text in finding.reason
 
 
 def test_a_message_that_was_enqueued_again_may_be_delivered_again() -> None:
@@ -162,7 +165,8 @@ def confirmed(at_s: float, value: str, response: Response = OK) -> Operation:
 def test_an_unconfirmed_message_must_come_again(steps: list[Operation], verdict: str, text: str) -> None:
     redelivery = [sent(4, "b"), taken(5, "b"), taken(6, "b"), confirmed(7, "b")]
     finding = no_message_is_lost(as_evidence([sent(1, "a"), *steps, *redelivery, taken(10, None), taken(30, None)]))
-    assert (finding.verdict, text in finding.reason) == (verdict, True), finding.reason
+    assert finding.verdict == verdict, finding.reason
+    assert text in finding.reason
 
 
 @pytest.mark.parametrize(

@@ -38,7 +38,8 @@ def test_zero_clears_one_block(tmp_path: Path) -> None:
 
 def test_truncation_ends_inside_the_data(tmp_path: Path) -> None:
     content, (_, offset, length) = damage_log(tmp_path, Damage.TRUNCATE, 0)
-    assert (content, length) == (LOG[:offset], len(LOG) - offset)
+    assert content == LOG[:offset]
+    assert length == len(LOG) - offset
 
 
 def test_seed_determines_the_damage(tmp_path: Path) -> None:

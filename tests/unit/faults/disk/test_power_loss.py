@@ -210,7 +210,9 @@ def test_a_file_that_is_too_large_is_named_and_left_alone(tracker: SyncTracker, 
     tracker.record_sync(log)
     write(log, unsynced)
     loss = cut_power(tracker)
-    assert (loss.too_large, loss.lost_bytes, bool(loss.skipped)) == (["log"], {}, bool(unsynced))
+    assert loss.too_large == ["log"]
+    assert loss.lost_bytes == {}
+    assert bool(loss.skipped) == bool(unsynced)
 
 
 def test_removed_files_free_their_memory_and_descriptors(tracker: SyncTracker, log: Path) -> None:

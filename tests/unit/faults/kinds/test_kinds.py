@@ -98,10 +98,8 @@ def test_fault_begins_and_ends_in_the_simulator_or_is_refused(fault: AnyFault) -
             (period.fault, period.target, period.since_s, period.until_s) for period in fault_periods(cluster.timeline)
         ]
         assert periods == [(fault, target, began_s, ended_s) for target in targets]
-        assert (set(backend.processes.faults.states.values()), set(cluster.network.state().values())) == (
-            {HEALTHY},
-            {UP},
-        )
+        assert set(backend.processes.faults.states.values()) == {HEALTHY}
+        assert set(cluster.network.state().values()) == {UP}
         cluster.play_ending()
         assert_recovered(cluster)
 

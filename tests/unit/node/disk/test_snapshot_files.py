@@ -74,8 +74,11 @@ def test_snapshot_and_log_round_trip(tmp_path: Path) -> None:
     fill(tmp_path, 40, 60)
     stored = load(tmp_path)
     assert stored.snapshot is not None
-    assert (stored.snapshot.meta, bytes(stored.snapshot.data)) == (snapshot(60).meta, DATA)
-    assert (stored.log.first_index, stored.log.last_index, stored.log.base_term) == (41, 100, 1)
+    assert stored.snapshot.meta == snapshot(60).meta
+    assert bytes(stored.snapshot.data) == DATA
+    assert stored.log.first_index == 41
+    assert stored.log.last_index == 100
+    assert stored.log.base_term == 1
 
 
 def test_snapshot_is_streamed_to_disk(tmp_path: Path) -> None:
@@ -161,7 +164,9 @@ def test_each_round_of_compaction_is_bounded(tmp_path: Path) -> None:
         take(storage, snapshot(60))
     assert more == [True, False, False]
     log = load(tmp_path).log
-    assert (log.base_index, log.first_index, log.last_index) == (50, 51, 100)
+    assert log.base_index == 50
+    assert log.first_index == 51
+    assert log.last_index == 100
 
 
 def emptied(path: Path) -> None:
@@ -211,7 +216,8 @@ def test_damaged_only_snapshot_falls_back_to_log(tmp_path: Path) -> None:
     emptied(file_of(tmp_path, 60))
     stored = load(tmp_path)
     assert stored.snapshot is None
-    assert (stored.log.first_index, stored.log.last_index) == (1, 100)
+    assert stored.log.first_index == 1
+    assert stored.log.last_index == 100
 
 
 def test_compacted_log_without_intact_snapshot_is_rejected(tmp_path: Path) -> None:
@@ -277,7 +283,8 @@ def test_installed_snapshot_is_memory_mapped(tmp_path: Path) -> None:
     with opened(tmp_path) as storage:
         stored = storage.install(HardState(3), snapshot(150, term=3), ())
     assert isinstance(stored.data, memoryview)
-    assert (stored.meta, bytes(stored.data)) == (snapshot(150, term=3).meta, DATA)
+    assert stored.meta == snapshot(150, term=3).meta
+    assert bytes(stored.data) == DATA
 
 
 def test_install_keeps_only_given_entries(tmp_path: Path) -> None:
@@ -328,7 +335,9 @@ def test_an_installed_snapshot_replaces_the_log(tmp_path: Path, suffix: tuple[En
     assert stored.hard_state == HardState(3)
     assert stored.snapshot is not None
     assert stored.snapshot.meta.index == 150
-    assert (stored.log.base_index, stored.log.base_term, stored.log.last_index) == (150, 3, 151)
+    assert stored.log.base_index == 150
+    assert stored.log.base_term == 3
+    assert stored.log.last_index == 151
 
 
 @pytest.mark.parametrize("term_in_log", [1, 2])
@@ -340,7 +349,9 @@ def test_load_completes_interrupted_install(tmp_path: Path, term_in_log: int) ->
     write(tmp_path, snapshot(index, term=3))
     with opened(tmp_path) as storage:
         stored = storage.load()
-        assert (stored.log.base_index, stored.log.base_term, stored.log.last_index) == (index, 3, index)
+        assert stored.log.base_index == index
+        assert stored.log.base_term == 3
+        assert stored.log.last_index == index
         storage.save(None, [entry(index + 1, 3)])
     assert load(tmp_path).log.last_index == index + 1
 
@@ -350,7 +361,8 @@ def test_interrupted_install_keeps_matching_log(tmp_path: Path) -> None:
     write(tmp_path, snapshot(80))
     stored = load(tmp_path)
     assert stored.snapshot is not None
-    assert (stored.log.first_index, stored.log.last_index) == (1, 100)
+    assert stored.log.first_index == 1
+    assert stored.log.last_index == 100
 
 
 def test_leftover_draft_is_deleted(tmp_path: Path) -> None:

@@ -24,7 +24,10 @@ def test_put_tracks_create_and_modify_index() -> None:
     store.apply(5, Command(SetKey("k", "b", flags=7)))
     value = store.get("k")
     assert value is not None
-    assert (value.value, value.flags, value.create_index, value.modify_index) == ("b", 7, 3, 5)
+    assert value.value == "b"
+    assert value.flags == 7
+    assert value.create_index == 3
+    assert value.modify_index == 5
 
 
 def test_cas_requires_matching_index() -> None:

@@ -86,7 +86,8 @@ def candidate(*terms: int) -> Raft:
     node.campaign(NOW)
     node.take_effects()
     node.receive(PreVoteResponse(sender="n2", recipient="n1", term=1, next_term=2, granted=True), NOW)
-    assert (node.role, node.current_term) == (Role.CANDIDATE, 2)
+    assert node.role == Role.CANDIDATE
+    assert node.current_term == 2
     return node
 
 

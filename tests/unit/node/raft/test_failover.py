@@ -87,7 +87,8 @@ def test_false_suspicion_changes_neither_term_nor_leader() -> None:
     term = leader.current_term
     network.nodes["n2"].report_unreachable("n1", network.now)
     network.settle()
-    assert (network.leader(), leader.current_term) == (leader, term)
+    assert network.leader() == leader
+    assert leader.current_term == term
     assert network.nodes["n2"].leader == "n1"
 
 
@@ -102,7 +103,8 @@ def test_rejected_pre_vote_is_reconsidered_when_the_leader_is_lost() -> None:
     (consent,) = node.take_effects().messages
     assert isinstance(refusal, PreVoteResponse)
     assert isinstance(consent, PreVoteResponse)
-    assert (refusal.granted, consent.granted) == (False, True)
+    assert not refusal.granted
+    assert consent.granted
 
 
 def test_last_message_over_a_lost_connection_delays_the_election_only_briefly() -> None:
@@ -149,7 +151,9 @@ def test_rejected_vote_is_granted_when_the_leader_is_lost() -> None:
     node.report_unreachable("n2", NOW + 0.005)
     (vote,) = node.take_effects().messages
     assert isinstance(vote, RequestVoteResponse)
-    assert (vote.recipient, vote.term, vote.granted) == ("n3", 2, True)
+    assert vote.recipient == "n3"
+    assert vote.term == 2
+    assert vote.granted
 
 
 def test_only_one_reconsidered_vote_is_granted_and_no_later_term_adopted() -> None:
@@ -189,7 +193,8 @@ def test_node_with_a_newer_log_campaigns_despite_granting_a_pre_vote() -> None:
     assert now < NOW + 0.05
     consent = PreVoteResponse(sender="n3", recipient="n1", term=2, next_term=3, granted=True)
     node.receive(consent, now)
-    assert (node.role, node.current_term) == (Role.CANDIDATE, 3)
+    assert node.role == Role.CANDIDATE
+    assert node.current_term == 3
 
 
 def test_only_the_best_ranked_waiting_pre_vote_is_granted() -> None:
@@ -217,7 +222,8 @@ def test_vote_reports_leases_granted_to_others() -> None:
     (vote,) = node.take_effects().messages
     assert isinstance(vote, RequestVoteResponse)
     (promise,) = vote.promises
-    assert (promise.leader, promise.term) == ("n2", 1)
+    assert promise.leader == "n2"
+    assert promise.term == 1
     assert abs(promise.for_s - (CLOCK_RATIO * LEASE_S - 0.1)) < 1e-9
 
 
@@ -291,7 +297,8 @@ def test_stepping_down_releases_the_lease() -> None:
             sender="n2", recipient="n1", term=2, granted=True, promises=(promise,), sent_at_s=NOW
         )
         node.receive(vote, NOW)
-        assert (node.role, node.lease_until_s) == (Role.LEADER, float("-inf"))
+        assert node.role == Role.LEADER
+        assert node.lease_until_s == float("-inf")
         node.receive(message, NOW)
         assert node.lease_until_s == NOW + LEASE_S
 

@@ -27,7 +27,9 @@ def test_follower_rejects_stale_term() -> None:
     """Step 1."""
     node = follower(term=5)
     refusal = append(node, term=4, prev=(1, 1), terms=[4])
-    assert (refusal.success, refusal.term, node.log.last_index) == (False, 5, 1)
+    assert not refusal.success
+    assert refusal.term == 5
+    assert node.log.last_index == 1
 
 
 def test_missing_entries_are_appended() -> None:
@@ -53,7 +55,8 @@ def test_entry_is_durable_before_it_is_acknowledged() -> None:
     )
     node.receive(request, NOW)
     effects = node.take_effects()
-    assert (effects.entries, effects.must_save) == ((entry,), True)
+    assert effects.entries == (entry,)
+    assert effects.must_save
 
 
 # All servers
@@ -114,7 +117,8 @@ def test_candidate_increments_term_and_requests_votes() -> None:
     node = candidate()
     effects = node.take_effects()
     assert effects.hard_state is not None
-    assert (effects.hard_state.current_term, effects.hard_state.voted_for) == (2, "n1")
+    assert effects.hard_state.current_term == 2
+    assert effects.hard_state.voted_for == "n1"
     requests = [message for message in effects.messages if isinstance(message, RequestVote)]
     assert [(message.recipient, message.term) for message in requests] == [("n2", 2), ("n3", 2)]
     assert all((message.last_log_index, message.last_log_term) == (1, 1) for message in requests)
@@ -135,7 +139,8 @@ def test_candidate_follows_a_leader_of_its_term() -> None:
     node = candidate()
     node.take_effects()
     assert append(node, term=2, prev=(1, 1), terms=[2]).success
-    assert (node.role, node.leader) == (Role.FOLLOWER, "n2")
+    assert node.role == Role.FOLLOWER
+    assert node.leader == "n2"
 
 
 def test_failed_election_is_retried() -> None:
@@ -146,7 +151,8 @@ def test_failed_election_is_retried() -> None:
     later = NOW + 2 * TIMING.election_timeout_s
     node.tick(later)
     node.receive(PreVoteResponse(sender="n3", recipient="n1", term=2, next_term=3, granted=True), later)
-    assert (node.role, node.current_term) == (Role.CANDIDATE, 3)
+    assert node.role == Role.CANDIDATE
+    assert node.current_term == 3
 
 
 # Leaders
@@ -164,7 +170,8 @@ def test_new_leader_probes_from_the_end_of_its_log() -> None:
     """Volatile state on leaders: nextIndex is initialized to leader last log index + 1, matchIndex to 0."""
     node = elected(1, 1)
     first = appends(node)["n2"]
-    assert (first.prev_log_index, first.prev_log_term) == (3, 1)
+    assert first.prev_log_index == 3
+    assert first.prev_log_term == 1
     assert node.match_indexes == {"n2": 0, "n3": 0}
 
 
@@ -191,7 +198,8 @@ def test_leader_sends_missing_entries() -> None:
     assert node.match_indexes["n2"] == probe.last_index
     node.propose(b"c", NOW)
     message = appends(node)["n2"]
-    assert (message.prev_log_index, [entry.data for entry in message.entries]) == (probe.last_index, [b"c"])
+    assert message.prev_log_index == probe.last_index
+    assert [entry.data for entry in message.entries] == [b"c"]
     answer(node, message)
     assert node.match_indexes["n2"] == node.log.last_index
 

@@ -21,7 +21,8 @@ def test_reordered_rejection_is_not_mistaken_for_a_wiped_disk() -> None:
         network.deliver(message)
     network.collect(["n2"])
     refused, accepted = (m for m in network.in_flight if isinstance(m, AppendEntriesResponse) and m.sender == "n2")
-    assert (refused.success, accepted.success) == (False, True)
+    assert not refused.success
+    assert accepted.success
     network.deliver(accepted)
     network.deliver(refused)
     assert leader.match_indexes["n2"] == accepted.match_index
@@ -68,6 +69,7 @@ def test_term_adopted_from_a_response_does_not_bypass_leader_contact() -> None:
     )
     voter.receive(late, network.now)
     voter.receive(request, network.now)
-    assert (voter.current_term, voter.voted_for) == (9, None)
+    assert voter.current_term == 9
+    assert voter.voted_for is None
     voter.receive(request, network.now + TIMING.heartbeat_timeout_s)
     assert voter.voted_for == "n3", "but later it does: the leader's lease is over"

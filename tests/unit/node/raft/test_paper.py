@@ -90,7 +90,8 @@ def test_a_higher_term_makes_any_server_a_follower() -> None:
         ),
         network.now,
     )
-    assert (leader.role, leader.current_term) == (Role.FOLLOWER, 9)
+    assert leader.role == Role.FOLLOWER
+    assert leader.current_term == 9
 
 
 def test_entries_without_a_matching_predecessor_are_rejected() -> None:
@@ -138,7 +139,8 @@ def test_a_new_leader_appends_a_no_op() -> None:
     """§8."""
     leader = Network(3).bootstrap()
     last = leader.log[leader.log.last_index]
-    assert (last.kind, last.term) == (EntryKind.NOOP, leader.current_term)
+    assert last.kind == EntryKind.NOOP
+    assert last.term == leader.current_term
 
 
 def test_a_leader_commits_an_older_entry_only_through_one_of_its_own() -> None:
@@ -170,7 +172,8 @@ def test_a_pre_vote_of_a_higher_term_deposes_nobody() -> None:
     leader = network.bootstrap()
     request = PreVote(sender="n3", recipient="n1", term=9, next_term=10, last_log_index=2, last_log_term=2)
     leader.receive(request, network.now)
-    assert (leader.role, leader.current_term) == (Role.LEADER, 2)
+    assert leader.role == Role.LEADER
+    assert leader.current_term == 2
 
 
 def test_response_echoes_the_send_time() -> None:
@@ -349,7 +352,8 @@ def test_a_read_waits_for_an_entry_of_the_leaders_own_term() -> None:
     ticket = node.read(NOW + 1e-3)
     answer(node, appends(node)["n2"])
     (ready,) = node.take_effects().reads
-    assert (ready.ticket, ready.index) == (ticket, node.log.last_index)
+    assert ready.ticket == ticket
+    assert ready.index == node.log.last_index
 
 
 def test_many_reads_share_one_round_of_heartbeats() -> None:
@@ -371,7 +375,8 @@ def test_server_returning_from_a_partition_does_not_disrupt() -> None:
     network.advance(10)
     network.heal()
     network.advance(3)
-    assert (network.leader(), leader.current_term) == (leader, 2)
+    assert network.leader() == leader
+    assert leader.current_term == 2
 
 
 def test_read_index_does_not_depend_on_the_lease() -> None:
@@ -443,7 +448,8 @@ def test_invalid_message_changes_nothing() -> None:
     append(node, term=2, prev=(2, 1), terms=[2], commit=3)
     with pytest.raises(ProtocolViolationError):
         append(node, term=3, prev=(2, 1), terms=[3])
-    assert (node.current_term, node.log.term_at(3)) == (2, 2)
+    assert node.current_term == 2
+    assert node.log.term_at(3) == 2
     assert node.take_effects().messages == ()
 
 
@@ -456,7 +462,8 @@ def test_snapshot_replaces_the_log_up_to_its_index() -> None:
     leader = network.bootstrap()
     propose(network, 5)
     snapshot = network.compact("n1")
-    assert (snapshot.meta.index, snapshot.meta.term) == (leader.last_applied, 1 + 1)
+    assert snapshot.meta.index == leader.last_applied
+    assert snapshot.meta.term == 1 + 1
     assert snapshot.meta.configuration.voters == ("n1", "n2", "n3")
     assert leader.log.first_index == snapshot.meta.index + 1
     assert leader.log.term_at(snapshot.meta.index) == snapshot.meta.term
@@ -510,7 +517,9 @@ def test_a_snapshot_replaces_a_log_that_does_not_hold_its_last_entry() -> None:
     effects = node.take_effects()
     assert effects.snapshot is not None
     assert effects.entries == ()
-    assert (node.log.first_index, node.log.last_index, node.commit_index) == (3, 2, 2)
+    assert node.log.first_index == 3
+    assert node.log.last_index == 2
+    assert node.commit_index == 2
 
 
 def test_matching_snapshot_keeps_later_entries() -> None:
@@ -599,7 +608,8 @@ def test_a_server_that_left_cannot_disrupt() -> None:
     network.advance(5)
     network.heal()
     network.advance(5)
-    assert (network.leader().id, leader.current_term) == ("n1", term)
+    assert network.leader().id == "n1"
+    assert leader.current_term == term
 
 
 def test_removed_server_stops_campaigning() -> None:

@@ -128,7 +128,8 @@ def test_lease_read_fails_if_lease_expires_during_read(driver: Driver, monkeypat
     assert client.get("/kv/a?consistency=leader").get_json()["value"] == "1"
     monkeypatch.setattr("node.web.client_api.time", SimpleNamespace(monotonic=lambda: math.inf))
     response = client.get("/kv/a?consistency=leader")
-    assert (response.status_code, response.get_json().get("error")) == (503, "leadership lost")
+    assert response.status_code == 503
+    assert response.get_json().get("error") == "leadership lost"
 
 
 def test_leader_endpoints_match_konsul(driver: Driver) -> None:
@@ -139,7 +140,9 @@ def test_leader_endpoints_match_konsul(driver: Driver) -> None:
         "is_self": True,
     }
     status = client.get("/cluster/status").get_json()
-    assert (status["node_id"], status["state"], status["leader_id"]) == ("n1", "Leader", "n1")
+    assert status["node_id"] == "n1"
+    assert status["state"] == "Leader"
+    assert status["leader_id"] == "n1"
     assert client.get("/cluster/peers").get_json() == {
         "peers": [{"id": "n1", "address": "127.0.0.1:1", "state": "Voter"}],
         "count": 1,
@@ -150,9 +153,12 @@ def test_stopped_node_reports_shutdown(driver: Driver) -> None:
     client = client_of(driver)
     driver.stop()
     status = client.get("/cluster/status").get_json()
-    assert (status["state"], status["leader_id"], status["leader_addr"]) == ("Shutdown", None, None)
+    assert status["state"] == "Shutdown"
+    assert status["leader_id"] is None
+    assert status["leader_addr"] is None
     ready = client.get("/health/ready")
-    assert (ready.status_code, ready.get_json()["cluster"]["state"]) == (503, "Shutdown")
+    assert ready.status_code == 503
+    assert ready.get_json()["cluster"]["state"] == "Shutdown"
     text = client.get("/metrics").get_data(as_text=True)
     assert '\nkonsul_raft_state{node_id="n1"} 3.0\n' in text
     assert '\nkonsul_raft_is_leader{node_id="n1"} 0.0\n' in text
@@ -213,7 +219,8 @@ def test_follower_redirects_write_to_leader(leaderless: Driver) -> None:
     deliver_heartbeat(leaderless)
     client = client_of(leaderless)
     response = client.put("/kv/a%20b?x=1", data='{"value": "1"}')
-    assert (response.status_code, response.get_json()["error"]) == (307, "not leader")
+    assert response.status_code == 307
+    assert response.get_json()["error"] == "not leader"
     assert response.headers["Location"] == "http://127.0.0.1:8501/kv/a%20b?x=1"
 
 
@@ -250,7 +257,8 @@ def test_invalid_boolean_flag_is_rejected(driver: Driver) -> None:
 
 def test_oversized_body_gets_json_error(driver: Driver) -> None:
     response = client_of(driver).put("/kv/a", data=b'{"value": "' + b"x" * 1024 * 1024 + b'"}')
-    assert (response.status_code, set(response.get_json())) == (413, {"error", "message"})
+    assert response.status_code == 413
+    assert set(response.get_json()) == {"error", "message"}
 
 
 @pytest.mark.parametrize("body", ["{}", '{"node_id": "n2"}', '{"node_id": "", "address": "h:1"}'])
@@ -335,7 +343,8 @@ def test_standalone_serves_keys_but_not_cluster_endpoints() -> None:
     assert client.put("/kv/a", data='{"value": "1"}').status_code == 200
     assert client.get("/kv/a?consistent=true").get_json()["value"] == "1"
     response = client.get("/cluster/leader")
-    assert (response.status_code, response.get_json()["error"]) == (503, "clustering not enabled")
+    assert response.status_code == 503
+    assert response.get_json()["error"] == "clustering not enabled"
 
 
 def all_apis(driver: Driver) -> dict[str, FlaskClient]:

@@ -42,22 +42,27 @@ def test_update_keeps_create_index(client: FlaskClient) -> None:
     for _ in range(2):
         post(client, "set", {"items": {"a": "1"}})
     described = client.get("/kv/a?metadata=true").get_json()
-    assert (described["create_index"], described["modify_index"]) == (1, 2)
+    assert described["create_index"] == 1
+    assert described["modify_index"] == 2
 
 
 def test_standalone_is_ready_without_leader(client: FlaskClient) -> None:
     for path in ("/health", "/health/live", "/health/ready"):
         response = client.get(path)
-        assert (response.status_code, response.get_json()) == (200, {"status": "ok", "cluster": {"enabled": False}})
+        assert response.status_code == 200
+        assert response.get_json() == {"status": "ok", "cluster": {"enabled": False}}
 
 
 def test_batch_cas_conflict_changes_nothing_and_names_key(client: FlaskClient) -> None:
     post(client, "set", {"items": {"a": "1"}})
     post(client, "set", {"items": {"b": "1"}})
     status, response = post(client, "set-cas", {"items": {"a": "2", "b": "2"}, "expected_indices": {"a": 1, "b": 1}})
-    assert (status, response["error"], response["conflicts"]) == (409, "cas mismatch", {"b": 2})
+    assert status == 409
+    assert response["error"] == "cas mismatch"
+    assert response["conflicts"] == {"b": 2}
     status, response = post(client, "delete-cas", {"keys": ["a", "b"], "expected_indices": {"a": 9, "b": 2}})
-    assert (status, response["conflicts"]) == (409, {"a": 1})
+    assert status == 409
+    assert response["conflicts"] == {"a": 1}
     assert post(client, "get", {"keys": ["a", "b"]})[1]["found"] == {"a": "1", "b": "1"}
     assert post(client, "set-cas", {"items": {"a": "2", "c": "2"}, "expected_indices": {"a": 1, "c": 0}})[0] == 200
     assert post(client, "delete-cas", {"keys": ["b"], "expected_indices": {"b": 2}})[0] == 200
@@ -82,7 +87,8 @@ def test_retried_delete_applies_once(client: FlaskClient) -> None:
 def test_late_retry_is_superseded(client: FlaskClient) -> None:
     client.put("/kv/a", json={"value": "2", "client_id": "c", "sequence": 2})
     response = client.put("/kv/a", json={"value": "1", "client_id": "c", "sequence": 1})
-    assert (response.status_code, response.get_json()["error"]) == (409, "superseded")
+    assert response.status_code == 409
+    assert response.get_json()["error"] == "superseded"
     assert client.get("/kv/a").get_json()["value"] == "2"
 
 
@@ -116,7 +122,8 @@ def test_invalid_query_number_is_rejected(client: FlaskClient, query: str) -> No
 )
 def test_invalid_batch_is_rejected(client: FlaskClient, path: str, body: dict[str, Any]) -> None:
     status, response = post(client, path, body)
-    assert (status, set(response)) == (400, {"error", "message"})
+    assert status == 400
+    assert set(response) == {"error", "message"}
     assert client.get("/kv/a").status_code == 404
     assert client.post(f"/batch/kv/{path}", data=b'{"items": ').status_code == 400
     assert client.post(f"/batch/kv/{path}", data=b" " * (1024 * 1024 + 1)).status_code == 413

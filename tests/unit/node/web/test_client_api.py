@@ -160,7 +160,8 @@ def test_write_is_encoded_as_command(
     """cas=0 is a real condition: the key must not exist."""
     driver = StubDriver()
     response = client_of(driver).open(f"/kv/{path}", method=method, json=body)
-    assert (response.status_code, response.get_json()["modify_index"]) == (200, 17)
+    assert response.status_code == 200
+    assert response.get_json()["modify_index"] == 17
     assert driver.requests == [Write(Command(operation).encode())]
 
 
@@ -186,7 +187,9 @@ def test_batch_is_encoded_as_one_command(
 ) -> None:
     driver = StubDriver()
     response = client_of(driver).post(f"/batch/kv/{path}", json=body)
-    assert (response.status_code, response.get_json()["count"], response.get_json()["keys"]) == (200, 2, ["a", "b"])
+    assert response.status_code == 200
+    assert response.get_json()["count"] == 2
+    assert response.get_json()["keys"] == ["a", "b"]
     session = {"client_id": "c", "sequence": 4}
     client_of(driver).post(f"/batch/kv/{path}", json=body | session)
     assert driver.requests == [
@@ -258,7 +261,8 @@ class TestAdminEndpoints:
     ) -> None:
         driver = StubDriver(value=value)
         response = self.ask(driver, method, path, body)
-        assert (response.status_code, response.get_json()) == (200, {"status": "ok", **expected})
+        assert response.status_code == 200
+        assert response.get_json() == {"status": "ok", **expected}
         assert driver.requests == [operation]
         assert driver.response.timeout_s == REQUEST_TIMEOUTS_S[type(operation)]
 
@@ -272,7 +276,8 @@ class TestAdminEndpoints:
         expected: dict[str, Any],
     ) -> None:
         response = self.ask(StubDriver(value=MembershipChangeError("why")), method, path, body)
-        assert (response.status_code, response.get_json()) == (400, {"error": "bad request", "message": "why"})
+        assert response.status_code == 400
+        assert response.get_json() == {"error": "bad request", "message": "why"}
 
     def test_non_leader_accepts_only_snapshot_requests(
         self,
@@ -303,7 +308,8 @@ def test_reads_and_writes_have_timeouts(operation: str) -> None:
 def test_error_maps_to_status_and_name(kind: type[Exception], text: str) -> None:
     meaning = ERROR_CODES[kind]
     response = client_of(StubDriver(value=kind(text))).put("/kv/k", json={"value": "v"})
-    assert (response.status_code, response.get_json()["error"]) == (meaning.status, meaning.name)
+    assert response.status_code == meaning.status
+    assert response.get_json()["error"] == meaning.name
     assert text in response.get_json()["message"]
     assert meaning.certain or text or response.get_json()["message"] == TIMEOUT_MESSAGE
 
@@ -311,14 +317,16 @@ def test_error_maps_to_status_and_name(kind: type[Exception], text: str) -> None
 def test_timeout_reports_unknown_outcome() -> None:
     assert TIMEOUT_MESSAGE == "not decided in time; it may or may not take effect"
     response = client_of(StubDriver(value=TimeoutError())).put("/kv/k", json={"value": "v"})
-    assert (response.status_code, response.get_json()) == (504, {"error": "timeout", "message": TIMEOUT_MESSAGE})
+    assert response.status_code == 504
+    assert response.get_json() == {"error": "timeout", "message": TIMEOUT_MESSAGE}
 
 
 @pytest.mark.parametrize("path", ["/kv/a%20b%2Fc", "/kv/a%2F..%2Fb", "/kv/%2F%2F", "/kv/%C3%A9", "/kv/100%25%3F%23"])
 @pytest.mark.parametrize("query", ["", "?cas=5&client_id=c%26d&sequence=1"])
 def test_redirect_preserves_path_and_query(path: str, query: str) -> None:
     response = client_of(StubDriver(FOLLOWER, NotLeaderError("n2"))).delete(f"{path}{query}")
-    assert (response.status_code, response.get_json()["error"]) == (307, "not leader")
+    assert response.status_code == 307
+    assert response.get_json()["error"] == "not leader"
     assert response.get_json()["leader_addr"] == "127.0.0.1:2"
     assert response.headers["Location"] == f"http://127.0.0.1:8501{path}{query}"
 
@@ -330,7 +338,8 @@ def test_redirect_preserves_path_and_query(path: str, query: str) -> None:
 def test_no_redirect_without_another_known_leader(status: Status) -> None:
     """A redirect to the node itself would loop."""
     response = client_of(StubDriver(status, NotLeaderError(None))).put("/kv/k", json={"value": "v"})
-    assert (response.status_code, response.get_json()["error"]) == (503, "no leader")
+    assert response.status_code == 503
+    assert response.get_json()["error"] == "no leader"
     assert "Location" not in response.headers
 
 
@@ -338,7 +347,8 @@ def test_no_redirect_without_another_known_leader(status: Status) -> None:
 def test_expired_lease_read_fails(status: Status) -> None:
     """The lease expires after the driver has responded."""
     response = client_of(StubDriver(status, DRIVER_VALUES, until_s=-math.inf)).get("/kv/k?consistency=leader")
-    assert (response.status_code, response.get_json()["error"]) == (503, "leadership lost")
+    assert response.status_code == 503
+    assert response.get_json()["error"] == "leadership lost"
 
 
 def unreachable(address: str) -> Identity:
@@ -370,7 +380,8 @@ def test_join_verifies_identity(body: dict[str, str], identify: Identify, status
     """An existing voter at its known address is not checked, since it may be down."""
     driver = StubDriver(value=None)
     response = client_of(driver, identify).post("/cluster/join", json=body)
-    assert (response.status_code, response.get_json().get("error")) == (status, error)
+    assert response.status_code == status
+    assert response.get_json().get("error") == error
     assert driver.requests == ([AddServer(server_id=body["node_id"], address=body["address"])] if not error else [])
 
 
@@ -409,12 +420,15 @@ def test_node_is_always_live_and_ready_only_with_leader(
     cluster = {"enabled": True, "state": state, "leader": leader}
     for path in ("/health", "/health/live"):
         response = client.get(path)
-        assert (response.status_code, response.get_json()) == (200, {"status": "ok", "cluster": cluster})
+        assert response.status_code == 200
+        assert response.get_json() == {"status": "ok", "cluster": cluster}
     response = client.get("/health/ready")
-    assert (response.status_code, response.get_json()["cluster"]) == (ready, cluster)
+    assert response.status_code == ready
+    assert response.get_json()["cluster"] == cluster
     assert client.get("/cluster/leader").status_code == ready
     described = client.get("/cluster/status").get_json()
-    assert (described["state"], described["leader_id"]) == (state, leader)
+    assert described["state"] == state
+    assert described["leader_id"] == leader
     assert f'konsul_raft_is_leader{{node_id="n1"}} {float(state == "Leader")}\n' in metrics(client)
 
 
@@ -487,7 +501,8 @@ def test_metrics_reflect_status_at_scrape_time() -> None:
 
 def test_internal_error_is_json() -> None:
     response = client_of(StubDriver(value=ZeroDivisionError())).put("/kv/k", json={"value": "v"})
-    assert (response.status_code, response.get_json()["error"]) == (500, "internal error")
+    assert response.status_code == 500
+    assert response.get_json()["error"] == "internal error"
 
 
 # Peer API
@@ -521,13 +536,15 @@ FROM_ITSELF = changed(sender="n1", messages=(msgspec.structs.replace(MESSAGE, se
 def test_envelope_is_delivered_or_rejected_whole(envelope: wire.Envelope, status: int) -> None:
     driver = StubDriver()
     response = peer_of(driver).post(wire.PATH, data=wire.encode(envelope))
-    assert (response.status_code, driver.delivered) == (status, [envelope] if status == 202 else [])
+    assert response.status_code == status
+    assert driver.delivered == ([envelope] if status == 202 else [])
 
 
 def test_cross_site_request_cannot_send_messages() -> None:
     driver = StubDriver()
     response = peer_of(driver).post(wire.PATH, data=wire.encode(changed()), headers={"Origin": "http://evil.example"})
-    assert (response.status_code, driver.delivered) == (403, [])
+    assert response.status_code == 403
+    assert driver.delivered == []
 
 
 def test_invalid_peer_request_gets_json_error() -> None:
@@ -535,7 +552,8 @@ def test_invalid_peer_request_gets_json_error() -> None:
     peer = peer_of(StubDriver())
     nested = peer.post(wire.PATH, data=b'{"x":' + b"[" * 200_000 + b"]" * 200_000 + b"}")
     for response, status in ((nested, 400), (peer.get(wire.PATH), 405)):
-        assert (response.status_code, set(response.get_json())) == (status, {"error", "message"})
+        assert response.status_code == status
+        assert set(response.get_json()) == {"error", "message"}
 
 
 def test_peer_api_has_larger_body_limit() -> None:

@@ -62,7 +62,8 @@ def test_unknown_or_malformed_host_is_rejected(host: str, status: int) -> None:
 def test_foreign_origin_is_rejected(origin: str) -> None:
     refusal = check_headers("localhost:8500", origin, ALLOWED)
     assert refusal is not None
-    assert (refusal.status, refusal.error) == (403, "foreign origin")
+    assert refusal.status == 403
+    assert refusal.error == "foreign origin"
     assert "KONSUL_HTTP_ALLOWED_HOSTS" in refusal.message
 
 

@@ -111,7 +111,8 @@ def test_admin_requests_need_valid_lease(operation: ClientRequest) -> None:
     assert early_reply(request, operation, LEADER, LEASE_S) == NO_LEADER
     redirect = early_reply(request, operation, FOLLOWER, 0.0)
     assert redirect is not None
-    assert (redirect.status, redirect.location) == (NOT_LEADER.status, "http://127.0.0.1:8501/cluster/join")
+    assert redirect.status == NOT_LEADER.status
+    assert redirect.location == "http://127.0.0.1:8501/cluster/join"
 
 
 @pytest.mark.parametrize("operation", [Write(b""), Read(("k",)), MakeSnapshot()])
@@ -154,7 +155,8 @@ def test_redirect_preserves_path_and_query(path: str, query_string: str, locatio
 def test_no_redirect_without_another_known_leader(status: Status, now: float) -> None:
     """A node that has just become leader must not redirect to itself."""
     assert refused(status, key_request(), now) == NO_LEADER
-    assert (NO_LEADER.status, NO_LEADER.location) == (503, None)
+    assert NO_LEADER.status == 503
+    assert NO_LEADER.location is None
 
 
 def test_value_expires_with_lease() -> None:
@@ -169,7 +171,9 @@ def test_value_expires_with_lease() -> None:
 def test_error_maps_to_its_meaning(kind: type[Exception]) -> None:
     reply = reply_to(PUT, key_request(), ClientResponse(None, error=kind("why")), FOLLOWER, 0.0)
     meaning = ERROR_CODES[kind]
-    assert (reply.status, reply.body["error"], reply.location) == (meaning.status, meaning.name, None)
+    assert reply.status == meaning.status
+    assert reply.body["error"] == meaning.name
+    assert reply.location is None
     assert reply.status >= 400
 
 
@@ -192,7 +196,8 @@ def test_write_reply_reflects_decision(result: Result, status: int, body: dict[s
 
 def test_a_missing_key_is_not_found() -> None:
     reply = reply_to(GET, key_request(), ClientResponse(None, {"k": None}), LEADER, 0.0)
-    assert (reply.status, reply.body["error"]) == (404, "key not found")
+    assert reply.status == 404
+    assert reply.body["error"] == "key not found"
 
 
 @pytest.mark.parametrize(

@@ -153,7 +153,8 @@ def test_crash_finding_includes_exception_message(
     violation = first_failure(range(1))
     died = f"{type(error).__name__} in die, line {die.__code__.co_firstlineno + 1}{suffix}"
     node, _, message = violation.finding.reason.partition(" crashed: ")
-    assert (violation.finding.check, message) == ("no_node_crashes", died)
+    assert violation.finding.check == "no_node_crashes"
+    assert message == died
     assert node in violation.case.schedule.nodes
 
 
@@ -216,7 +217,8 @@ def test_seeds_option_takes_count_or_ranges(
 
     monkeypatch.setattr("tools.fuzz_node.simulation.simulate", visit)
     result = fuzz(arguments)
-    assert (result.exit_code, visited) == (0, seeds), result.output
+    assert result.exit_code == 0, result.output
+    assert visited == seeds
 
 
 def test_cluster_log_is_readable_and_in_time_order(tmp_path: Path) -> None:

@@ -68,13 +68,17 @@ def test_irrelevant_parts_are_removed() -> None:
     shrunk = smallest(lambda case: {"Cut", "Pause"} <= set(kinds(case)) and len(case.schedule.nodes) > 2)
     assert kinds(shrunk) == ["Cut", "Pause"]
     assert len(shrunk.schedule.nodes) == 3
-    assert (shrunk.settings, shrunk.workload) == (Settings(), "keys")
-    assert (shrunk.schedule.rate_per_s, shrunk.schedule.retries) == (None, True)
+    assert shrunk.settings == Settings()
+    assert shrunk.workload == "keys"
+    assert shrunk.schedule.rate_per_s is None
+    assert shrunk.schedule.retries
 
 
 def test_case_that_always_fails_shrinks_to_nothing() -> None:
     shrunk = smallest(lambda _: True)
-    assert (shrunk.schedule.faults, len(shrunk.schedule.nodes), shrunk.schedule.length_s) == ((), 1, 0)
+    assert shrunk.schedule.faults == ()
+    assert len(shrunk.schedule.nodes) == 1
+    assert shrunk.schedule.length_s == 0
 
 
 def test_result_has_no_removable_fault_node_or_client() -> None:
@@ -100,7 +104,9 @@ def test_one_bug_never_turns_into_another(other: dict[str, Any]) -> None:
 def test_times_become_shorter_and_round() -> None:
     shrunk = smallest(lambda case: any(isinstance(fault, Cut) and fault.for_s > 0.9 for fault in case.schedule.faults))
     (cut,) = shrunk.schedule.faults
-    assert (cut.at_s, cut.for_s, shrunk.schedule.length_s) == (0, 1, 1)
+    assert cut.at_s == 0
+    assert cut.for_s == 1
+    assert shrunk.schedule.length_s == 1
 
 
 def test_case_is_first_truncated_at_the_violation() -> None:
@@ -121,7 +127,8 @@ def test_removals_are_tried_with_other_seeds() -> None:
     shrunk = smallest(
         lambda case: len(case.schedule.faults) == 7 or (len(case.schedule.faults) == 6 and case.seed == 2)
     )
-    assert (len(shrunk.schedule.faults), shrunk.seed) == (6, 2)
+    assert len(shrunk.schedule.faults) == 6
+    assert shrunk.seed == 2
 
 
 def test_removed_node_is_dropped_from_all_faults() -> None:

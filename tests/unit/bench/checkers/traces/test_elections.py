@@ -89,7 +89,8 @@ def test_finding_reports_the_length_of_the_overlap(
     first: list[TraceRecord], second: list[TraceRecord], lasted: str
 ) -> None:
     finding = one_leader_at_a_time(evidence(n1=first, n2=second))
-    assert (finding.verdict, finding.at_s) == (Verdict.INVALID, 3)
+    assert finding.verdict == Verdict.INVALID
+    assert finding.at_s == 3
     assert finding.reason.startswith(f"two leaders at once {lasted}")
     assert finding.notes[0].startswith("any overlap matters")
 
@@ -216,7 +217,8 @@ def test_empty_evidence_is_unknown(check: Any) -> None:
 
 def test_cut_that_dropped_messages_is_valid() -> None:
     finding = faults_hit(evidence(*cut(1, 3, 7, "n1->n2", "n2->n1")))
-    assert (finding.verdict, finding.reason) == (Verdict.VALID, "1 fault affected 7 messages")
+    assert finding.verdict == Verdict.VALID
+    assert finding.reason == "1 fault affected 7 messages"
 
 
 IDLE = links("n2->n3", "n3->n2")
@@ -264,7 +266,8 @@ def test_unhealed_fault_is_unknown() -> None:
 
 def test_run_without_link_faults_is_valid() -> None:
     finding = faults_hit(evidence(*active(Crash("n1"), 1, 2), Killed(1, "n1")))
-    assert (finding.verdict, finding.reason) == (Verdict.VALID, "1 fault")
+    assert finding.verdict == Verdict.VALID
+    assert finding.reason == "1 fault"
 
 
 def test_the_worst_finding_decides() -> None:
@@ -332,7 +335,5 @@ def test_drift_bound_matches_the_node() -> None:
 )
 def test_random_schedule_tolerates_only_a_miss_by_chance(missed: list[Record], in_random_schedule: Verdict) -> None:
     with_a_kill = evidence(*active(Crash("n1"), 1, 2), *missed)
-    assert (faults_hit(with_a_kill).verdict, some_fault_hit(with_a_kill).verdict) == (
-        Verdict.UNKNOWN,
-        in_random_schedule,
-    )
+    assert faults_hit(with_a_kill).verdict == Verdict.UNKNOWN
+    assert some_fault_hit(with_a_kill).verdict == in_random_schedule

@@ -184,7 +184,8 @@ ALLOWED: dict[str, list[Line]] = {
 @pytest.mark.parametrize("lines", ALLOWED.values(), ids=ALLOWED)
 def test_legal_trace_is_valid(lines: list[Line]) -> None:
     finding = check(lines)
-    assert (finding.verdict, finding.details) == (Verdict.VALID, ()), finding.reason
+    assert finding.verdict == Verdict.VALID, finding.reason
+    assert finding.details == ()
 
 
 # Illegal traces
@@ -262,7 +263,8 @@ THEN: dict[str, list[Line]] = {
 @pytest.mark.parametrize(("rule", "lines"), NOT_ALLOWED)
 def test_illegal_trace_violates_the_expected_rule(rule: str, lines: list[Line]) -> None:
     finding = check([*lines, *THEN.get(rule, ())])
-    assert (finding.verdict, f"({rule}: " in finding.reason) == (Verdict.INVALID, True), finding.reason
+    assert finding.verdict == Verdict.INVALID, finding.reason
+    assert f"({rule}: " in finding.reason
 
 
 def test_every_rule_has_an_illegal_trace() -> None:
@@ -369,7 +371,8 @@ def simulate(seed: int, flaw: str | None = None) -> Evidence:
 @pytest.mark.parametrize("seed", range(3))
 def test_correct_nodes_follow_raft(seed: int) -> None:
     finding = traces_follow_raft(simulate(seed))
-    assert (finding.verdict, finding.details) == (Verdict.VALID, ()), finding.reason
+    assert finding.verdict == Verdict.VALID, finding.reason
+    assert finding.details == ()
 
 
 @pytest.mark.parametrize("scenario", [test_basics.test_kill_leader, test_extended.test_older_disk])

@@ -53,7 +53,9 @@ def test_value_invalidated_during_computation_is_recomputed() -> None:
         return len(seen)
 
     cached = shared(compute, DAY_S, lambda: min(1, len(seen)))
-    assert (cached(), cached(), cached()) == (1, 2, 2)
+    assert cached() == 1
+    assert cached() == 2
+    assert cached() == 2
 
 
 def test_expensive_value_is_cached_beyond_its_ttl() -> None:
@@ -90,7 +92,8 @@ def client(calls: Calls) -> FlaskClient:
 
 def test_page_is_public_but_cluster_data_needs_the_token(client: FlaskClient, calls: Calls) -> None:
     page = client.get("/")
-    assert (page.status_code, b"dashboard.js" in page.data) == (200, True)
+    assert page.status_code == 200
+    assert b"dashboard.js" in page.data
     for script in ("/static/dashboard.js", "/static/dashboard.css", "/report/chart.js", "/report/chart.css"):
         assert client.get(script).status_code == 200
     for path in ("/poll", "/picture", "/static", "/report/../pages.py"):

@@ -257,7 +257,8 @@ def test_response_is_parsed_as_described(
 
 def test_unparsable_response_is_unknown(tmp_path: Path) -> None:
     response = parse_response(load_description(tmp_path), Put("k", "v"), 200, b"<html>")
-    assert (response.outcome, response.is_client_error) == (Outcome.UNKNOWN, True)
+    assert response.outcome == Outcome.UNKNOWN
+    assert response.is_client_error
 
 
 @pytest.mark.parametrize(

@@ -46,7 +46,8 @@ def test_a_description_extends_a_shipped_one(tmp_path: Path) -> None:
     description = described(tmp_path, text).description
 
     _, script, *_, last = shlex.split(description.commands[0])
-    assert (Path(script).is_absolute(), last) == (True, "more={mine}")
+    assert Path(script).is_absolute()
+    assert last == "more={mine}"
     assert description.options.keys() == {"compact", "mine"}
     assert description.leader is not None
     assert not description.leader.path

@@ -59,7 +59,8 @@ def test_the_outcome_of_a_write(tmp_path: Path, source: str, expected: Response)
 )
 def test_an_error_in_handling_data_is_not_a_refusal(tmp_path: Path, body: str, is_client_error: bool) -> None:
     response = connect(tmp_path, f"def get(db, *_): {body}").call(Get("k"))
-    assert (response.outcome, response.is_client_error) == (Outcome.UNKNOWN, is_client_error)
+    assert response.outcome == Outcome.UNKNOWN
+    assert response.is_client_error == is_client_error
     assert response.reason.startswith("client.py:6: ")
 
 

@@ -191,7 +191,8 @@ def test_only_the_whole_template_of_an_action_is_that_action(request_: bytes, ef
 
     (write,) = Tap(request_, api=HttpApi(leave=leave, stop=HttpTemplate("POST", "/quit"))).writes
 
-    assert (write.effect, write.member) == (effect, member)
+    assert write.effect == effect
+    assert write.member == member
 
 
 @pytest.mark.parametrize(

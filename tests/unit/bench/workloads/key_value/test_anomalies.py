@@ -202,7 +202,8 @@ def test_the_longest_outage_can_be_that_of_the_ending() -> None:
     history = (OLD, *(at(at_s, Put("k", "x"), NOT_KNOWN) for at_s in range(10, 30)), NEW)
     timeline = Started(0, "n1"), RoundEnded(5, 0, PlannedRound("first")), ScenarioEnded(40)
     seconds, where = coverage_of(Evidence(history, {}, timeline)).longest_outage
-    assert (round(seconds), where) == (20, "the ending")
+    assert round(seconds) == 20
+    assert where == "the ending"
 
 
 def test_an_outage_names_the_fault_whose_end_has_ended_it() -> None:

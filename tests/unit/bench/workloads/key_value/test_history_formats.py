@@ -210,7 +210,8 @@ def test_equality_follows_clojure() -> None:
             assert (verdict is Verdict.VALID) == (written == response), (written, response)
     for pair in SAME:
         ((_, first), (_, other)) = parse_edn([(1, pair)])
-        assert (first == other, hash(first) == hash(other)) == (True, True), pair
+        assert first == other, pair
+        assert hash(first) == hash(other)
 
 
 def test_keys_of_different_kinds_are_different_keys() -> None:

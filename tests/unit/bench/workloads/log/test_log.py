@@ -153,13 +153,15 @@ def test_explanation_has_the_entry_its_acknowledgement_and_each_reader() -> None
 )
 def test_log_that_was_not_read_to_its_end_is_unknown(steps: list[Step], reason: str) -> None:
     finding = acknowledged_entries_survive(Evidence(tuple(history_of(steps)), {}, ()))
-    assert (finding.verdict, reason in finding.reason) == (Verdict.UNKNOWN, True)
+    assert finding.verdict == Verdict.UNKNOWN
+    assert reason in finding.reason
 
 
 def test_the_entry_of_the_ending_is_checked_if_only_an_application_has_appended_others() -> None:
     history = history_of([append("end-1"), read(0, A, END)])
     finding = acknowledged_entries_survive(Evidence(tuple(history), {}, ()))
-    assert (finding.verdict, finding.reason) == (Verdict.VALID, "1 acknowledged entry, each read back from n2")
+    assert finding.verdict == Verdict.VALID
+    assert finding.reason == "1 acknowledged entry, each read back from n2"
 
 
 def test_a_node_that_stays_behind_must_be_read_again() -> None:
@@ -239,4 +241,5 @@ def test_correct_log_is_valid_and_read_on_every_node_that_serves(has_positions: 
 def test_log_that_loses_its_tail_is_invalid(has_positions: bool) -> None:
     for seed in range(20):
         found = Replicas(seed, has_positions=has_positions).play(lost=10)
-        assert (found[0].verdict, found[0].rule) == (Verdict.INVALID, "lost")
+        assert found[0].verdict == Verdict.INVALID
+        assert found[0].rule == "lost"

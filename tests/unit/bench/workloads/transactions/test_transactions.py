@@ -242,7 +242,8 @@ def check_file(file: Path, text: str, *options: str) -> tuple[int, str]:
 def test_check_reads_edn_and_json(tmp_path: Path, text: str) -> None:
     assert check_file(tmp_path / "history", text, "--isolation", SNAPSHOT)[0] == 0
     status, output = check_file(tmp_path / "history", text, "--isolation", SERIALIZABLE)
-    assert (status, "G2-item: T1 read x = [] and missed T2's append of 1" in output) == (1, True), output
+    assert status == 1, output
+    assert "G2-item: T1 read x = [] and missed T2's append of 1" in output
 
 
 @pytest.mark.parametrize(
@@ -261,13 +262,17 @@ def test_check_reads_edn_and_json(tmp_path: Path, text: str) -> None:
 )
 def test_a_malformed_history_is_one_line_with_its_place(tmp_path: Path, text: str, error: str) -> None:
     status, output = check_file(tmp_path / "history", text, "--isolation", SERIALIZABLE)
-    assert (status, output.count("\n"), f"history: {error}" in output) == (2, 1, True), output
+    assert status == 2, output
+    assert output.count("\n") == 1
+    assert f"history: {error}" in output
 
 
 @pytest.mark.parametrize("options", [[], ["--isolation", "serialisable"]])
 def test_a_missing_or_unknown_level_gets_a_suggestion(tmp_path: Path, options: list[str]) -> None:
     status, output = check_file(tmp_path / "history", EDN, *options)
-    assert (status, output.count("\n"), "serializable" in output) == (2, 1, True), output
+    assert status == 2, output
+    assert output.count("\n") == 1
+    assert "serializable" in output
 
 
 def run_of(*calls: tuple[Transact, Any], **guarantees: str) -> Evidence:
@@ -289,7 +294,8 @@ def test_a_run_is_checked_at_its_declared_level() -> None:
     assert transactions_are_isolated(run_of(*stale[:2], isolation=SERIALIZABLE)).verdict is Verdict.UNKNOWN
     assert "add isolation = " in transactions_are_isolated(run_of(*stale)).reason
     finding = transactions_are_isolated(run_of(*stale, isolation=STRICT))
-    assert (finding.rule, [edge.kind for edge in finding.cycle]) == ("G-single-realtime", ["realtime", "rw"])
+    assert finding.rule == "G-single-realtime"
+    assert [edge.kind for edge in finding.cycle] == ["realtime", "rw"]
 
 
 def test_a_recorded_transaction_and_a_final_read_keep_their_classes_in_a_stored_history() -> None:

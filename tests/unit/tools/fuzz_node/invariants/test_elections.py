@@ -90,7 +90,8 @@ def test_vote_after_contact_in_one_step_is_the_last_contact() -> None:
     both = step(before=voter, term=2, now_s=5.0, inbox=[append_entries("b", 1)], messages=[ACCEPTED, granted("c", 2)])
     ledger.note_votes(both)
     ledger.note_contact(both)
-    assert (voter.contact, voter.contact_s) == ("c", 5.0)
+    assert voter.contact == "c"
+    assert voter.contact_s == 5.0
 
 
 def test_vote_exactly_at_the_timeout_is_allowed() -> None:
