@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 
 from tests.live.clusters import run_pytest
-from tests.live.systems.test_databases import require
+from tests.live.databases import require
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor", "packet_drops")
 

@@ -19,7 +19,7 @@ from tests.docs import PAGES, outline
 from tests.live.clusters import run_pytest
 from tests.live.commands.live_page import Page
 from tests.live.commands.test_commands import Terminal, terminal_in
-from tests.live.systems.test_databases import require
+from tests.live.databases import require
 
 if TYPE_CHECKING:
     from selenium.webdriver import Chrome

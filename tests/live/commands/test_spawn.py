@@ -19,7 +19,7 @@ from tests.live.clusters import run_pytest
 from tests.live.commands.live_page import Page
 from tests.live.commands.test_by_hand import bench, leader_of_majority, run_generated_test
 from tests.live.commands.test_commands import Terminal, terminal_in, with_cluster
-from tests.live.systems.test_databases import require
+from tests.live.databases import require
 
 if TYPE_CHECKING:
     from selenium.webdriver import Chrome

@@ -17,8 +17,8 @@ from bench.live.backend import LiveCluster
 from bench.live.waiting import wait_until
 from bench.report.terminal import explain
 from bench.runs.runner import Run
+from tests.live.databases import require
 from tests.live.disks.test_controls import run_store, write
-from tests.live.systems.test_databases import require
 from tests.runs import run_test
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")

@@ -18,15 +18,12 @@ from bench.runs.recurrence import REPRODUCTION_TRIES
 from bench.scenarios import test_basics
 from bench.scenarios.known_bugs import THIRD_PARTY_BUGS
 from bench.systems.spec import SHIPPED, SystemSpec
-from faults.errors import UserError
-from tests.marks import long_except, skip_unless_ci_installs_it
+from tests.live.databases import IN_CI, RELEASES, require
+from tests.marks import long_except
 from tests.runs import run_round, run_test
 
 pytestmark = pytest.mark.usefixtures("toxiproxy")
 
-IN_CI = ["dqlite", "etcd", "pysyncobj", "redis", "zookeeper"]
-"""The systems that .ci/run installs. .ci/databases installs the others."""
-RELEASES = {"kafka": "kafka@4.4.0", "nats": "nats@2.15.3"}
 NO_PROOFS = {
     **dict.fromkeys(("consul_old_snapshot", "etcd_22340", "nomad_snapshot_folder", "zookeeper_2332"), "CRASH"),
     **dict.fromkeys(("dqlite_213", "hashicorp_612", "valkey_clock", "valkey_nodes_conf"), "OUTAGE"),
@@ -34,15 +31,6 @@ NO_PROOFS = {
 """The third-party bugs whose result is not INVALID."""
 OTHER_FORMS = {"zookeeper_autopurge": "CRASH"}
 """The bugs that have a second symptom, which their page describes."""
-
-
-def require(system: str) -> None:
-    try:
-        SystemSpec.parse(system).definition.installation(print)
-    except UserError as error:
-        if system in IN_CI:
-            skip_unless_ci_installs_it(str(error))
-        pytest.skip(str(error))
 
 
 def leader_or_first(cluster: Cluster) -> str:

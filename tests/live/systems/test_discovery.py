@@ -15,7 +15,7 @@ import requests
 from bench.api import CLIENT, Cluster, Verdict
 from bench.report.terminal import explain
 from bench.systems.spec import SystemSpec
-from tests.live.systems.test_databases import RELEASES, require
+from tests.live.databases import RELEASES, require
 from tests.marks import long_except
 from tests.runs import run_test
 
