@@ -19,8 +19,8 @@ from bench.runs.manifest import ROOT, RunKind
 from bench.runs.runner import Run, run_case
 from bench.scenarios.known_bugs import BUGS
 from tests.live.results.test_results import DIGESTS, describe
+from tests.round_cases import FAILING, case_of, write_rounds
 from tests.unit.bench.cases import rounds_of
-from tests.unit.bench.round_engine.test_runner import FAILING, case_of, write_rounds
 
 
 @pytest.fixture

@@ -39,8 +39,8 @@ from faults.kinds import DamagedFile, FullDisk
 from faults.phrases import times
 from tests.docs import ROOT
 from tests.live.clusters import TOYS
+from tests.round_cases import write_rounds
 from tests.runs import run_test
-from tests.unit.bench.round_engine.test_runner import write_rounds
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
 

@@ -32,8 +32,8 @@ from faults.processes.proc import DEAD
 from tests.live.clusters import TOYS, find_by_env
 from tests.live.shell import BASE
 from tests.marks import require_tool
+from tests.round_cases import write_rounds
 from tests.unit.bench.cases import rounds_of
-from tests.unit.bench.round_engine.test_runner import write_rounds
 from tests.unit.bench.searches import FAILING_SEARCH
 
 require_tool("distributed")

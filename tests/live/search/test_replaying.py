@@ -23,8 +23,8 @@ from bench.runs import case_file, store
 from tests.docs import ROOT
 from tests.live.clusters import TOYS, run_pytest
 from tests.live.results.test_results import DIGESTS, describe
+from tests.round_cases import write_rounds
 from tests.unit.bench.cases import rounds_of
-from tests.unit.bench.round_engine.test_runner import write_rounds
 
 RELIABLE_CASE = ROOT / "bench" / "scenarios" / "known_bugs" / "cases" / "forget_vote.json"
 """A single node that loses its vote when it is killed."""

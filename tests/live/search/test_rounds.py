@@ -19,7 +19,7 @@ from tests.live.systems import test_views as views
 from tests.live.toys.raft import BUGS
 from tests.marks import long_except
 from tests.round_orders import as_listed, planned_round
-from tests.unit.bench.rounds import test_controls as simulated
+from tests.unit.bench.rounds import controls as simulated
 
 TOY = TOYS / "raft.toml"
 SETTINGS = Settings(

@@ -18,7 +18,7 @@ from bench.workloads.log import LOG_WORKLOAD
 from bench.workloads.log.requests import Append, Read
 from tests.plans import plan
 from tests.unit.bench.operations import as_evidence
-from tests.unit.bench.workloads.key_value.test_durability import MISMATCH, at, done, fresh_read, stale_read
+from tests.unit.bench.workloads.key_value.histories import MISMATCH, at, done, fresh_read, stale_read
 
 OLD = done(10, Put("k", "old"), 4)
 NEW = done(20, Put("k", "new"), 6)

@@ -16,7 +16,7 @@ from bench.runs.runner import run_case
 from bench.scenarios.known_bugs import BUGS
 from bench.search import search_result
 from tests.docs import PAGES, differences, write_files
-from tests.unit.bench.round_engine.test_runner import FAILING, case_of, write_rounds
+from tests.round_cases import FAILING, case_of, write_rounds
 
 PLUGIN = ("-p", "bench.pytest_plugin")
 PREAMBLE = """

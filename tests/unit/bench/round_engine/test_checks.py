@@ -14,8 +14,8 @@ from bench.round_engine.search_context import CaseEvent, SearchContext
 from bench.runs.runner import Run, run_case
 from node.raft import Raft
 from node.raft.errors import TransferError
+from tests.round_cases import FAILING, case_of, write_rounds
 from tests.round_orders import as_listed
-from tests.unit.bench.round_engine.test_runner import FAILING, case_of, write_rounds
 
 NAME = "no leader after cut"
 CRASH = "crash (panic: no log)"

@@ -15,9 +15,9 @@ from bench.runs.runner import Run
 from faults.errors import UserError
 from faults.kinds import Pause
 from tests.marks import long_except
+from tests.round_cases import case_of, simulate
 from tests.round_orders import planned_round
-from tests.unit.bench.round_engine import test_runner
-from tests.unit.bench.rounds.test_controls import COMPACTING, SIMULATED, Control, play
+from tests.unit.bench.rounds.controls import COMPACTING, SIMULATED, Control, play
 
 NAMES = [name for name, declared in CIRCUMSTANCES.items() if NOT_SIMULATED.keys().isdisjoint(declared.needs)]
 PAIRS = [
@@ -66,13 +66,13 @@ def test_a_circumstance_shows_a_bug_that_its_round_alone_misses(pair: str, tmp_p
 
 
 def test_a_case_keeps_its_circumstance_and_replays_it(tmp_path: Path) -> None:
-    case = test_runner.case_of("harmless").with_body(rounds=(planned_round("harmless + then_lead"),))
-    first, second = (test_runner.play(Case.from_json(case.to_json()), tmp_path) for _ in range(2))
+    case = case_of("harmless").with_body(rounds=(planned_round("harmless + then_lead"),))
+    first, second = (simulate(Case.from_json(case.to_json()), tmp_path) for _ in range(2))
     assert first.digest == second.digest
     assert first.coverage.hit["cut"] > 0
 
 
 def test_an_unknown_circumstance_is_named(tmp_path: Path) -> None:
-    case = test_runner.case_of("harmless").with_body(rounds=(planned_round("harmless + then_leads"),))
+    case = case_of("harmless").with_body(rounds=(planned_round("harmless + then_leads"),))
     with pytest.raises(UserError, match=r"then_leads.*then_lead"):
-        test_runner.play(case, tmp_path)
+        simulate(case, tmp_path)

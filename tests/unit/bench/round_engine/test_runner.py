@@ -10,10 +10,10 @@ from pathlib import Path
 
 import pytest
 
-from bench.core.case import Case, LoadSize, PlannedRound, Rounds
+from bench.core.case import Case, LoadSize
 from bench.core.operations import Outcome
 from bench.core.timeline import EndingFinished, Killed
-from bench.core.verdict import Verdict, Visibility
+from bench.core.verdict import Verdict
 from bench.core.workload import Workload
 from bench.report.terminal import explain
 from bench.round_engine.runner import RoundRunner
@@ -28,104 +28,8 @@ from bench.workloads.key_value.requests import Cas, Delete, Get, GetAll, Put
 from faults.errors import UserError
 from faults.links import peer_links
 from tests.marks import long_except
+from tests.round_cases import FAILING, case_of, simulate, write_rounds
 from tests.round_orders import as_listed
-from tests.runs import ROUND_SETTINGS
-
-OWN_ROUNDS = '''
-from bench.api import Leave, Pause, fault_round
-from bench.core.timeline import Logged
-
-@fault_round(needs=["pause"], sources="mydb#1")
-def harmless(cluster, context):
-    """Pause a follower."""
-    cluster.begin(Pause(context.divide().followers[0]))
-    cluster.wait_for_writes()
-    context.observe("the others serve")
-
-@fault_round(needs=["pause"], sources="mydb#2")
-def unseen(cluster, context):
-    """Look for a state that is not there."""
-    harmless(cluster, context)
-    context.observe("all nodes lead", all(map(cluster.leads, cluster.nodes)))
-
-@fault_round(needs=["pause"])
-def blind(cluster, context):
-    """Observe nothing."""
-    cluster.begin(Pause(context.divide().followers[0]))
-    cluster.wait_for_writes()
-
-@fault_round(needs=["crash", "pause"])
-def too_late(cluster, context):
-    """Pause a node that is down."""
-    node = context.divide().followers[0]
-    cluster.kill(node)
-    cluster.begin(Pause(node))
-    cluster.wait_for_writes()
-    context.observe("the others serve")
-
-@fault_round(needs=["pause"])
-def hopeless(cluster, context):
-    """Wait for a state that never comes."""
-    harmless(cluster, context)
-    cluster.wait_until(bool, "two nodes lead", 0.1)
-
-@fault_round(needs=["leave", "leader"])
-def refused(cluster, context):
-    """Ask a follower again and again for what only the leader does."""
-    asked, leaving = context.divide().followers[:2]
-    with context.load.paused():
-        for _ in range(4):
-            assert not cluster.client(asked).call(Leave(leaving)).ok
-            cluster.wait(cluster.default_timeout_s)
-    context.observe("the follower refuses")
-
-@fault_round(needs=["crash"], each={"process": ["ends", "runs_on"]})
-def panic(cluster, context, process):
-    """Let a follower log a panic, and then wait for long."""
-    node = context.divide().followers[0]
-    cluster.timeline.record(Logged(cluster.now_s, node, "panic: no log", panic="panic: no log"))
-    if process == "ends":
-        cluster.kill(node)
-    with context.load.paused():
-        until_s = cluster.now_s + 4
-        cluster.wait_until(lambda: cluster.now_s > until_s, "the time has passed", 10)
-
-@fault_round(needs=["crash"])
-def two_panics(cluster, context):
-    """Let the leader run on after another panic."""
-    cluster.timeline.record(Logged(cluster.now_s, context.choose_leader(), "panic: full", panic="panic: full"))
-    panic(cluster, context, "ends")
-
-@fault_round(needs=["pause"], place="last")
-def once(cluster, context):
-    """Make the shortest case that a search can have."""
-    harmless(cluster, context)
-
-@fault_round(needs=["pause"])
-def busy(cluster, context):
-    """Write enough for the rarer requests."""
-    harmless(cluster, context)
-    cluster.wait_for_writes(200)
-'''
-FAILING = "longer_log"
-"""A round that is INVALID with the flaw `ack_on_append`."""
-
-
-def write_rounds(folder: Path) -> Path:
-    (file := folder / "rounds.py").write_text(OWN_ROUNDS)
-    return file
-
-
-def case_of(*names: str, flaw: str | None = None) -> Case:
-    rounds = tuple(PlannedRound(name, seed) for seed, name in enumerate(names))
-    return Case(
-        flaw=flaw, workload="plain", settings=ROUND_SETTINGS.with_profile("low-latency"), body=Rounds(rounds=rounds)
-    )
-
-
-def play(case: Case, folder: Path) -> Run:
-    own = write_rounds(folder)
-    return run_case(case, runs=folder / "runs", world="simulated", visibility=Visibility.BLACK_BOX, round_file=own)
 
 
 @pytest.mark.parametrize(
@@ -141,13 +45,13 @@ def play(case: Case, folder: Path) -> Run:
 def test_a_mistake_in_a_case_is_named(fields: dict[str, object], words: str, tmp_path: Path) -> None:
     body = {"kind": "rounds", "rounds": [{"name": "two_votes"}], **fields}
     with pytest.raises(UserError, match=words):
-        play(Case.from_json(json.dumps({"version": 2, "body": body}).encode()), tmp_path)
+        simulate(Case.from_json(json.dumps({"version": 2, "body": body}).encode()), tmp_path)
 
 
 @pytest.fixture(scope="module")
 def played(tmp_path_factory: pytest.TempPathFactory) -> Run:
     """A run whose rounds kill no node, and whose workload only reads and writes."""
-    return play(case_of("longer_log", "hopeless").repeated(2), tmp_path_factory.mktemp("played"))
+    return simulate(case_of("longer_log", "hopeless").repeated(2), tmp_path_factory.mktemp("played"))
 
 
 def test_a_passing_case_plays_every_repetition_even_after_a_missed_state(played: Run) -> None:
@@ -158,7 +62,7 @@ def test_a_passing_case_plays_every_repetition_even_after_a_missed_state(played:
 
 
 def test_the_load_reaches_every_node_and_also_deletes_and_compares(tmp_path: Path) -> None:
-    played = play(case_of("busy"), tmp_path)
+    played = simulate(case_of("busy"), tmp_path)
     load = [op for op in played.stored.evidence().history if op.invoked_s < played.coverage.rounds[-1].at_s]
     assert {type(op.request) for op in load if op.ok} == {Put, Get, Delete, Cas, GetAll}
     for kind in Put, Get:
@@ -197,13 +101,13 @@ def test_the_ending_reads_unknown_writes_too_and_again_after_a_restart_of_all_no
 
 @pytest.mark.parametrize("before", [(), ("contention",)])
 def test_a_case_in_which_no_round_with_a_fault_reaches_its_state_is_unknown(before: tuple[str], tmp_path: Path) -> None:
-    run = play(case_of(*before, "hopeless"), tmp_path)
+    run = simulate(case_of(*before, "hopeless"), tmp_path)
     assert run.verdict == Verdict.UNKNOWN
     assert "no round reached its state" in run.decisive.reason
 
 
 def test_a_round_reaches_its_state_only_if_that_is_observed_and_its_own_fault_hits(tmp_path: Path) -> None:
-    run = play(case_of("harmless", "unseen", "blind", "too_late"), tmp_path)
+    run = simulate(case_of("harmless", "unseen", "blind", "too_late"), tmp_path)
     assert run.verdict is Verdict.VALID
     assert [turn.name for turn in run.coverage.reached] == ["harmless"]
     not_tested = explain(run.stored).partition("not tested")[2]
@@ -216,7 +120,7 @@ def test_a_round_reaches_its_state_only_if_that_is_observed_and_its_own_fault_hi
 def test_a_case_needs_a_hit_of_a_rounds_own_fault_but_no_observation(
     name: str, verdict: Verdict, tmp_path: Path
 ) -> None:
-    assert play(case_of(name), tmp_path).verdict is verdict
+    assert simulate(case_of(name), tmp_path).verdict is verdict
 
 
 def test_each_round_has_its_own_gap_in_writes(played: Run) -> None:
@@ -224,18 +128,18 @@ def test_each_round_has_its_own_gap_in_writes(played: Run) -> None:
 
 
 def test_the_same_case_gives_the_same_run(tmp_path: Path) -> None:
-    assert play(case_of("harmless"), tmp_path).digest == play(case_of("harmless"), tmp_path).digest
+    assert simulate(case_of("harmless"), tmp_path).digest == simulate(case_of("harmless"), tmp_path).digest
 
 
 def test_the_first_violation_ends_the_repetitions(tmp_path: Path) -> None:
-    run = play(case_of("harmless", FAILING, flaw="ack_on_append").repeated(20), tmp_path)
+    run = simulate(case_of("harmless", FAILING, flaw="ack_on_append").repeated(20), tmp_path)
     assert run.verdict == Verdict.INVALID
     assert [it.round.name for it in run.coverage.rounds] == ["harmless", FAILING]
 
 
 @pytest.mark.parametrize("later", [(), ("harmless",)])
 def test_what_is_skipped_after_a_proof_is_not_tested(later: tuple[str, ...], tmp_path: Path) -> None:
-    run = play(case_of(FAILING, *later, flaw="ack_on_append"), tmp_path)
+    run = simulate(case_of(FAILING, *later, flaw="ack_on_append"), tmp_path)
 
     assert run.verdict is Verdict.INVALID
     assert any("an INVALID has ended the run before that restart" in it.reason for it in run.findings)
@@ -246,7 +150,7 @@ def test_what_is_skipped_after_a_proof_is_not_tested(later: tuple[str, ...], tmp
 def test_a_round_injects_no_fault_that_is_left_out(name: str, tmp_path: Path) -> None:
     left_out = {*FAULT_NAMES} - {"cut", *ROUNDS[name].needs}
     case = case_of(*[name] * (4 if ROUNDS[name].place == "any" else 1))
-    run = play(case.with_body(left_out=tuple(sorted(left_out))), tmp_path)
+    run = simulate(case.with_body(left_out=tuple(sorted(left_out))), tmp_path)
     if run.verdict is Verdict.SKIPPED:
         pytest.skip(run.decisive.reason)
     assert run.coverage.rounds, explain(run.stored)
@@ -277,7 +181,7 @@ def test_a_cluster_that_never_serves_says_why_and_gets_no_ending(
         return RoundRunner(cluster, workload, size)
 
     monkeypatch.setattr("bench.runs.specs.RoundRunner", cut_all_links)
-    run = play(case_of("harmless"), tmp_path)
+    run = simulate(case_of("harmless"), tmp_path)
     assert run.verdict is Verdict.ERROR
     assert re.match("the cluster never started: .*most common error: .*n1: .*led by nobody", run.decisive.reason)
     assert not list(run.stored.evidence().records(EndingFinished))
@@ -300,6 +204,6 @@ def test_in_a_sharded_system_a_writer_gives_up_a_key_that_its_node_refuses() -> 
 
 
 def test_a_round_is_played_without_a_fault_that_it_needs_if_that_is_left_out(tmp_path: Path) -> None:
-    run = play(case_of("harmless").with_body(left_out=("pause",)), tmp_path)
+    run = simulate(case_of("harmless").with_body(left_out=("pause",)), tmp_path)
     assert "pause" not in run.coverage.played
     assert [ended.missed for ended in run.coverage.rounds] == [""]

@@ -3,96 +3,23 @@
 The other rounds have their controls in tests/live/search/test_rounds.py.
 """
 
-import dataclasses
 from collections.abc import Iterable
 from pathlib import Path
-from typing import NamedTuple
 
 import pytest
-from msgspec.structs import replace
 
-from bench.core.capabilities import NOT_SIMULATED
-from bench.core.case import Case, NodeSettings, PlannedRound, Rounds, Settings
+from bench.core.case import Case, PlannedRound, Rounds
 from bench.core.verdict import Verdict, Visibility
 from bench.rounds import ROUNDS
-from bench.runs.runner import Run, open_run, run_case
-from bench.runs.specs import prepare_case
+from bench.runs.runner import run_case
 from node.rounds import Delivery, RoundOutput
 from node.server import Server
 from tests.marks import long_except
-from tests.round_orders import planned_round
-from tools.fuzz_node.invariants import Invariants
+from tests.unit.bench.rounds.controls import COMPACTING, CONTROLS, SETTINGS, SIMULATED, Control, play
 
-SETTINGS = Settings(
-    client_timeout_s=2,
-    outage_after_s=5,
-    node=NodeSettings(
-        heartbeat_timeout_s=0.3,
-        election_timeout_s=0.3,
-        entries_per_message=3,
-        start_s=0.05,
-    ),
-)
-COMPACTING = replace(
-    SETTINGS, node=replace(SETTINGS.node, snapshot_threshold=50, trailing_logs=20, snapshot_interval_s=0.3)
-)
-SIZES, SEEDS = (3, 4, 5), range(10)
-SIMULATED = [name for name, it in ROUNDS.items() if {*NOT_SIMULATED, "perform"}.isdisjoint(it.needs)]
-IDLE = Path(__file__).with_name("idle.py")
-
-
-class Control(NamedTuple):
-    flaw: str | None
-    nodes: int = 3
-    settings: Settings = SETTINGS
-    """By default without snapshots, which repair a diverged node before a client can notice it."""
-    visibility: Visibility = Visibility.BLACK_BOX
-    """By default that of a third-party system."""
-    needs_invariants: bool = False
-    """Whether the fuzzer's invariants run too. They detect many bugs without any fault."""
-
-
-CONTROLS = {
-    "weakest_majority[cut]": Control("ack_on_append"),
-    "weakest_majority[slow_disk]": Control("ack_before_fsync"),
-    "weakest_majority[failed_fsync]": Control("ack_before_fsync"),
-    "power_loss": Control("ack_before_fsync"),
-    "empty_voter": Control(None),  # Raft itself does not survive this round.
-    "lagging_follower[bandwidth]": Control("erase_on_stale_append"),
-    "leaders_take_turns": Control("stamp_new_term"),
-    "conflicting_tails": Control("wal_resurrect", needs_invariants=True),
-    "longer_log": Control("vote_by_length"),
-    "figure_8": Control("commit_old_term"),
-    "late_append": Control("match_not_reset", nodes=5),
-    "term_changes_during_sync": Control("stamp_new_term", settings=COMPACTING),
-    "half_dead[deaf]": Control("deaf_leader"),
-    "leader_without_majority": Control("deaf_leader", nodes=5),
-    "interrupted_handover": Control("transfer_without_catchup", needs_invariants=True),
-    "leadership_transfer[healthy] + many_writes": Control("transfer_without_catchup", needs_invariants=True),
-    "flapping_network": Control("ack_on_append"),
-    "uncommitted_change": Control("two_changes_at_once"),
-    "rolling_restart[crash]": Control("applied_index_split", settings=COMPACTING),
-    "kill_loop": Control("applied_index_split", settings=COMPACTING),
-    "random_schedule": Control("ack_on_append"),
-}
+SIZES = (3, 4, 5)
+SEEDS = range(10)
 SAMPLE = {"weakest_majority[cut]", "power_loss", "conflicting_tails", "late_append"}
-
-
-def play(name: str, control: Control, seed: int, runs: Path) -> Run:
-    planned = planned_round(name, seed)
-    case = Case(
-        seed=seed,
-        flaw=control.flaw,
-        settings=control.settings,
-        body=Rounds(nodes=control.nodes, left_out=("full_restart",) if control.flaw else (), rounds=(planned,)),
-    )
-    file = None if planned.name in ROUNDS else IDLE
-    spec, test = prepare_case(case, world="simulated", visibility=control.visibility, round_file=file)
-    if control.needs_invariants:
-        spec = dataclasses.replace(spec, observer=Invariants())
-    with open_run(spec, runs) as session:
-        session.play(test)
-    return session.run
 
 
 @pytest.mark.parametrize("nodes", long_except({3}, SIZES))

@@ -16,8 +16,8 @@ from bench.report.brief import height
 from bench.runs import case_file
 from bench.scenarios.known_bugs import THIRD_PARTY_BUGS
 from tests.docs import PROGRESS
+from tests.round_cases import FAILING, case_of, write_rounds
 from tests.unit.bench.cases import rounds_of
-from tests.unit.bench.round_engine.test_runner import FAILING, case_of, write_rounds
 from tests.unit.bench.searches import FAILING_SEARCH, bench, simulate_clusters
 
 EXPLORE = "explore --black-box --nodes 3 --no-shrink --json"

@@ -8,7 +8,7 @@ from hypothesis.stateful import RuleBasedStateMachine, initialize, invariant, pr
 
 from node.raft import FlowLimits, NotLeaderError, TransferError, TransferInProgressError
 from tests.unit.node.raft.harness import Network
-from tests.unit.node.raft.test_schedules import TINY, check
+from tests.unit.node.raft.safety import TINY, check
 
 PLACES = st.integers(min_value=0, max_value=10_000)
 """An index, taken modulo the number of choices."""

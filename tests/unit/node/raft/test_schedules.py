@@ -7,12 +7,11 @@ from collections.abc import Callable
 
 import pytest
 
-from node.raft import Entry, FlowLimits, MembershipChangeError, Raft, Role, TransferError, TransferInProgressError
+from node.raft import FlowLimits, MembershipChangeError, Role, TransferError, TransferInProgressError
 from tests.unit.node.raft.harness import Network
+from tests.unit.node.raft.safety import TINY, check, leaders
 
 STEPS = 150
-TINY = FlowLimits(entries_per_message=3, entries_in_flight=8, snapshot_chunk_bytes=1, snapshot_bytes_in_flight=2)
-"""Small enough that every limit is reached."""
 
 
 @pytest.mark.parametrize("seed", range(6))
@@ -34,10 +33,6 @@ def test_random_schedules_preserve_safety(seed: int) -> None:
         network.advance(dice.uniform(0, 0.6))
         check(network)
     heal_and_converge(network)
-
-
-def leaders(network: Network) -> list[Raft]:
-    return [node for node in network.nodes.values() if network.now < node.lease_until_s]
 
 
 def idle(network: Network, dice: random.Random) -> None:
@@ -96,17 +91,6 @@ def transfer(network: Network, dice: random.Random) -> None:
 
 ACTS: list[Callable[[Network, random.Random], None]] = [crash, restart, cut, heal, compact, join, leave, transfer]
 ACTS += [idle] * len(ACTS)
-
-
-def check(network: Network) -> None:
-    assert all(len(names) == 1 for names in network.leaders_of_term.values())
-    assert len(leaders(network)) <= 1
-    seen: dict[tuple[int, int], Entry] = {}
-    for node in network.nodes.values():
-        for entry in node.log.between(node.log.first_index, node.log.last_index):
-            assert seen.setdefault((entry.index, entry.term), entry) == entry
-    for entries in network.applied.values():
-        assert entries == network.applied_anywhere[: len(entries)]
 
 
 def heal_and_converge(network: Network) -> None:

@@ -31,7 +31,7 @@ from faults.disk.data_loss import DataLoss
 from faults.kinds import Cut, Pause, SlowDisk
 from faults.links import Link
 from tests.unit.bench.records import active
-from tests.unit.bench.workloads.key_value.test_durability import NOT_KNOWN, at, done, fresh_read
+from tests.unit.bench.workloads.key_value.histories import NOT_KNOWN, at, done, fresh_read
 
 OLD, NEW = done(1, Put("k", "old"), None), done(30, Put("k", "new"), None)
 STALE = [OLD, NEW, fresh_read(30.12, "old"), fresh_read(31, "new")]

@@ -9,7 +9,7 @@ from functools import partial
 import pytest
 
 from bench.core.evidence import Evidence
-from bench.core.operations import NO_RESPONSE, Operation, Outcome, Request, Response, Try
+from bench.core.operations import NO_RESPONSE, Operation, Outcome, Response, Try
 from bench.core.timeline import (
     Converged,
     Exited,
@@ -26,28 +26,7 @@ from faults.kinds import (
     MessageFaults,
 )
 from tests.unit.bench.records import active
-
-NOT_KNOWN = Response(Outcome.UNKNOWN, "ReadTimeout")
-MISMATCH = Response(Outcome.FAILED, "cas mismatch")
-
-
-def at(at_s: float, request: Request, response: Response, *, node: str = "n1", lasts_s: float = 0.1) -> Operation:
-    return Operation(0, node, request, response, at_s, at_s + lasts_s)
-
-
-def done(at_s: float, request: Request, index: int | None, *, node: str = "n1", lasts_s: float = 0.1) -> Operation:
-    """Return a write that was acknowledged at this log index."""
-    return at(at_s, request, Response(Outcome.OK, modify_index=index), node=node, lasts_s=lasts_s)
-
-
-def fresh_read(
-    at_s: float, value: str | None, *, node: str = "n2", by: Freshness = Freshness.LINEARIZABLE
-) -> Operation:
-    return at(at_s, Get("k", by), Response(Outcome.OK, result=value), node=node)
-
-
-def stale_read(at_s: float, value: str | None, node: str = "n2") -> Operation:
-    return fresh_read(at_s, value, node=node, by=Freshness.STALE)
+from tests.unit.bench.workloads.key_value.histories import MISMATCH, NOT_KNOWN, at, done, fresh_read, stale_read
 
 
 def converged(at_s: float, *nodes: str) -> Record:
