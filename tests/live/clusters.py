@@ -5,9 +5,6 @@ from __future__ import annotations
 import gc
 import itertools
 import multiprocessing
-import os
-import subprocess
-import sys
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -24,7 +21,6 @@ from bench.live.backend import LiveCluster
 from bench.live.waiting import wait_until
 from bench.runs import store
 from bench.runs.manifest import Manifest, RunKind
-from tests.docs import ROOT
 
 TOYS = Path(__file__).with_name("toys")
 MAX_LEADERS = 4
@@ -90,17 +86,3 @@ def count_resources() -> tuple[int, int, int]:
     gc.collect()
     me = psutil.Process()
     return me.num_fds(), threading.active_count(), len(me.children(recursive=True))
-
-
-def run_pytest(folder: Path, *arguments: str) -> str:
-    """Run pytest in a user's folder, with the checkout in place of an installed bench, and return its output."""
-    environment = os.environ | {
-        "PYTHONPATH": str(ROOT),
-        "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1",
-        "BENCH_RUNS": str(folder / "runs"),
-        "GITHUB_STEP_SUMMARY": "",
-    }
-    plugins = ["-p", "bench.pytest_plugin", "-p", "no:unraisableexception"]  # That one collects all garbage five times.
-    command = [sys.executable, "-m", "pytest", "-q", *plugins, *arguments]
-    done = subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True)
-    return done.stderr + done.stdout

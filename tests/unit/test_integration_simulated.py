@@ -13,9 +13,9 @@ from bench.core.operations import Request, Response
 from bench.simulated.backend import SimulatedBackend, SimulatedCluster
 from node import flaws
 from tests.docs import ROOT
+from tests.forked import run_pytest
 from tests.integration import test_elections, test_membership
 from tests.integration.node_checks import no_disruptive_elections
-from tests.live.clusters import run_pytest
 from tests.plans import plan
 
 WITHOUT_HTTP = ["test_elections.py", "test_membership.py", "test_requests.py", "test_snapshots.py"]
@@ -26,7 +26,7 @@ def test_the_tests_that_need_no_http_pass_and_are_valid(tmp_path: Path) -> None:
     (tmp_path / "pytest.ini").write_text("[pytest]\nfilterwarnings = error:UNKNOWN\nusefixtures = invariants\n")
     options = ["-c", "pytest.ini", "--noconftest", "-p", "tests.unit.conftest"]
 
-    output = run_pytest(tmp_path, *options, "--cluster-world=simulated", *files)
+    output = run_pytest(tmp_path, *options, "--cluster-world=simulated", *files).stdout
 
     summary = output.splitlines()[-1]
     assert " passed, 1 skipped in " in summary, output  # A simulated disk has no file to damage.

@@ -9,7 +9,7 @@ import pytest
 from bench.systems.spec import SystemSpec
 from faults.errors import UserError
 from tests.docs import ROOT, write_files
-from tests.live.clusters import run_pytest
+from tests.forked import run_pytest
 from tests.marks import long_except
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor", "packet_drops")
@@ -53,7 +53,7 @@ def require_example(example: str, variant: str) -> None:
 
 def results_of(folder: Path, *arguments: str) -> tuple[dict[str, tuple[str, str]], str]:
     """Run pytest. Return the verdict and the failure of each test by its name, and the output."""
-    output = run_pytest(folder, "--junitxml=results.xml", *arguments)
+    output = run_pytest(folder, "--junitxml=results.xml", *arguments).stdout
     results = {}
     for test in ElementTree.parse(folder / "results.xml").iter("testcase"):
         verdict = test.find("properties/property[@name='cluster_verdict']")

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.live.clusters import run_pytest
+from tests.forked import run_pytest
 from tests.live.databases import require
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor", "packet_drops")
@@ -72,7 +72,7 @@ def test_a_write_survives_a_failover(cluster):
 def run(tests: str, folder: Path) -> str:
     require("redis")
     (folder / "test_it.py").write_text(PREAMBLE + tests)
-    return run_pytest(folder)
+    return run_pytest(folder).stdout
 
 
 def test_correct_tests_pass_without_a_warning(tmp_path: Path) -> None:

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from tests.conftest import FIRST_FILES
-from tests.live.clusters import run_pytest
+from tests.forked import run_pytest
 
 FAILURES = {
     "test_three_nodes.py": ("single_leader", "election_requires_majority"),
@@ -25,7 +25,7 @@ def test_the_file_fails_for_a_seeded_bug_or_a_wrong_setting(file: Path, tmp_path
     test, failure = FAILURES[file.name]
     shutil.copy(file, tmp_path)
 
-    output = run_pytest(tmp_path, "-k", test, "--cluster-patience=0.5", *option.split())
+    output = run_pytest(tmp_path, "-k", test, "--cluster-patience=0.5", *option.split()).stdout
 
     assert output.splitlines()[-1].startswith("1 failed"), output
     assert failure in output

@@ -16,7 +16,7 @@ import pytest
 from bench.control.client import find
 from bench.live.waiting import wait_until
 from tests.docs import PAGES, outline
-from tests.live.clusters import run_pytest
+from tests.forked import run_pytest
 from tests.live.commands.live_page import Page
 from tests.live.commands.test_commands import Terminal, terminal_in
 from tests.live.databases import require
@@ -57,7 +57,7 @@ def wait_for_price(terminal: Terminal, node: str) -> None:
 def run_generated_test(terminal: Terminal, *options: str) -> str:
     source = terminal.run("show", str(min(terminal.folder.glob("runs/up-default/*"))), "--as-test").stdout
     (terminal.folder / "test_by_hand.py").write_text(source)
-    return run_pytest(terminal.folder, "test_by_hand.py", *options)
+    return run_pytest(terminal.folder, "test_by_hand.py", *options).stdout
 
 
 @needs("etcd")

@@ -14,7 +14,8 @@ import pytest
 
 from bench.live.waiting import wait_until
 from tests.docs import PAGES, ROOT, commands, missing_lines, outline, pages_with, write_files
-from tests.live.clusters import TOYS, run_pytest
+from tests.forked import run_pytest
+from tests.live.clusters import TOYS
 from tests.live.commands.test_commands import terminal_in, with_cluster
 
 
@@ -50,7 +51,7 @@ def test_the_documented_tests_pass_on_the_readmes_database_and_none_is_skipped(p
     (tmp_path / "mydb").write_text(f"#!{sys.executable}\n{(TOYS / 'mydb.py').read_text()}")
     (tmp_path / "mydb").chmod(0o755)
 
-    output = run_pytest(tmp_path, "--cluster-system", "mydb.toml")
+    output = run_pytest(tmp_path, "--cluster-system", "mydb.toml").stdout
 
     assert re.match(r"\d+ passed in ", output.splitlines()[-1]), output
 

@@ -14,8 +14,8 @@ import pytest
 from bench.control.client import find
 from bench.live.waiting import wait_until
 from faults.processes.managed import is_alive
+from tests.forked import run_pytest
 from tests.live.browser import errors
-from tests.live.clusters import run_pytest
 from tests.live.commands.live_page import Page
 from tests.live.commands.test_by_hand import bench, leader_of_majority, run_generated_test
 from tests.live.commands.test_commands import Terminal, terminal_in, with_cluster
@@ -191,7 +191,7 @@ def test_a_failure_quotes_an_application_but_its_export_does_not(
 ) -> None:
     monkeypatch.setenv("WORD", "hunter2")
     Path("own_application.py").write_text(SCENARIO)
-    output = run_pytest(terminal.folder, "own_application.py")
+    output = run_pytest(terminal.folder, "own_application.py").stdout
     assert "hunter2" in output.partition("the last lines of alice")[2]
     bench(terminal, "show last --export bug")
     exported = [file.read_text() for file in Path("bug").rglob("*") if file.is_file()]

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.live.clusters import run_pytest
+from tests.forked import run_pytest
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
 
@@ -33,5 +33,5 @@ def test_stalled(cluster):
 @pytest.mark.long
 def test_a_stall_is_recorded_and_fails_nothing(tmp_path: Path) -> None:
     (tmp_path / "test_stalled.py").write_text(STALLING_TEST)
-    output = run_pytest(tmp_path, "--cluster-patience", "0.5")
+    output = run_pytest(tmp_path, "--cluster-patience", "0.5").stdout
     assert "1 passed in" in output, output

@@ -21,7 +21,8 @@ from bench.core.timeline import EndingFinished, StallOutcome
 from bench.live.waiting import wait_until
 from bench.runs import case_file, store
 from tests.docs import ROOT
-from tests.live.clusters import TOYS, run_pytest
+from tests.forked import run_pytest
+from tests.live.clusters import TOYS
 from tests.live.results.test_results import DIGESTS, describe
 from tests.round_cases import write_rounds
 from tests.unit.bench.cases import rounds_of
@@ -169,7 +170,7 @@ def test_lost_writes_in_toy_database_are_found_shrunk_replayed_and_kept_as_a_tes
     (command,) = re.findall("as a test: python -m bench (.*) >", found)
     source, _ = bench(*command.split()).communicate(timeout=60)
     (tmp_path / "test_finding.py").write_text(source)
-    assert "1 failed" in run_pytest(tmp_path, "-x", "test_finding.py"), source
+    assert "1 failed" in run_pytest(tmp_path, "-x", "test_finding.py").stdout, source
 
 
 WEDGE = """

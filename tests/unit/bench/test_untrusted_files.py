@@ -26,7 +26,7 @@ from bench.simulated.backend import SimulatedCluster
 from bench.systems.spec import SystemSpec
 from faults.errors import UserError
 from tests.docs import ROOT
-from tests.live.clusters import run_pytest
+from tests.forked import run_pytest
 from tests.unit.bench.searches import FAILING_SEARCH, SHORT_SEARCH, simulate_clusters
 
 CASE = Case.from_json(BUGS["startup_read"].case_file.read_bytes())
@@ -119,7 +119,7 @@ def test_a_case_or_a_run_cannot_start_an_application(command: str, options: list
 
 def test_pytest_starts_no_application_of_a_case() -> None:
     Path("sent.case.json").write_bytes(WITH_COMMAND.to_json())
-    assert "--as-test" in run_pytest(Path.cwd(), "sent.case.json")
+    assert "--as-test" in run_pytest(Path.cwd(), "sent.case.json").stdout
     assert not Path("executed").exists()
 
 
