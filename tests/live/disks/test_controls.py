@@ -34,17 +34,9 @@ from faults.kinds import (
     SlowDisk,
 )
 from faults.processes import wall_clock
-from tests.live.clusters import TOYS
-from tests.runs import run_test
+from tests.live.disks.store import graceful_stop, run_store, write
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
-
-STORE = TOYS / "store.py"
-
-
-def write(cluster: Cluster, *keys: str) -> None:
-    for key in keys:
-        cluster.client("n1").put(key, "value")
 
 
 def power_loss(cluster: Cluster) -> None:
@@ -66,11 +58,6 @@ def kill_during_fsync(cluster: Cluster) -> None:
     write(cluster, "a")
     with cluster.inject(Crash("n1", during_fsync=True)):
         write(cluster, "b")
-
-
-def graceful_stop(cluster: Cluster) -> None:
-    write(cluster, "a")
-    cluster.shut_down("n1")
 
 
 def failed_fsync_then_power_loss(cluster: Cluster) -> None:
@@ -174,47 +161,34 @@ CONTROLS = {
 }
 
 
-def run_store(
-    folder: Path,
-    play: Callable[[Cluster], None],
-    arguments: str,
-    keys: str = "",
-    nodes: int = 1,
-    disk: DiskModel = "ext4",
-) -> Run:
-    (system := folder / "store.toml").write_text(f"""
-        command = "{{python}} -S '{STORE}' {{client.port}} {arguments} --peers {{peers...}}"
-        ports = {{ client = "clients and peers" }}
-        put = {{ path = "/{{key}}", body = "{{value}}" }}
-        get = {{ path = "/{{key}}" }}
-        {keys}""")
-    if play is clock_jump and (reason := wall_clock.why_unavailable()):
+def run_control(control: Control, folder: Path, *, has_bug: bool) -> Run:
+    if control.play is clock_jump and (reason := wall_clock.why_unavailable()):
         pytest.skip(reason)
-    return run_test(play, folder / "runs", system=str(system), nodes=nodes, disk=disk)
+    arguments = f"{{data}} --layout {control.layout}"
+    if has_bug:
+        arguments += f" --bug {control.bug}"
+    return run_store(folder, control.play, arguments, control.keys, control.nodes, control.disk)
 
 
 @pytest.mark.parametrize("name", CONTROLS)
 def test_the_fault_finds_its_bug(name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    play, bug, symptom, layout, keys, nodes, verdict, disk = CONTROLS[name]
-    if bug == "stop_hangs":
+    control = CONTROLS[name]
+    if control.bug == "stop_hangs":
         monkeypatch.setattr("bench.live.node.STOP_DEADLINE_S", 0.1)
-    run = run_store(tmp_path, play, f"{{data}} --layout {layout} --bug {bug}", keys, nodes, disk)
-    assert run.verdict is verdict, explain(run.stored)
-    assert symptom in "\n".join((run.decisive.reason, *run.decisive.notes))
+    run = run_control(control, tmp_path, has_bug=True)
+    assert run.verdict is control.verdict, explain(run.stored)
+    assert control.symptom in "\n".join((run.decisive.reason, *run.decisive.notes))
     if name == "torn write":
         assert "had a torn write: " in explain(run.stored)
         assert list(run.folder.glob("nodes/n1/power-loss-*/log"))
-    if bug == "stop_hangs":
+    if control.bug == "stop_hangs":
         assert list(run.folder.glob("nodes/n1/stacks-*-stop.txt"))
         assert "that a healthy node does not have" in explain(run.stored)
 
 
 @pytest.mark.parametrize("name", CONTROLS)
 def test_the_corrected_store_passes(name: str, tmp_path: Path) -> None:
-    control = CONTROLS[name]
-    run = run_store(
-        tmp_path, control.play, f"{{data}} --layout {control.layout}", control.keys, control.nodes, control.disk
-    )
+    run = run_control(CONTROLS[name], tmp_path, has_bug=False)
     assert run.verdict is Verdict.VALID, explain(run.stored)
 
 

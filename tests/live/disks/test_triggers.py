@@ -13,7 +13,7 @@ from bench.core.verdict import Verdict
 from bench.report.terminal import explain
 from bench.runs.runner import Run, run_case
 from faults.kinds import Crash, Pause, Trigger
-from tests.live.disks.test_controls import STORE, run_store, write
+from tests.live.disks.store import describe_store, run_store, write
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
 
@@ -68,15 +68,10 @@ def test_a_trigger_that_never_fires_is_unknown_and_lists_the_calls(tmp_path: Pat
 
 
 def search(folder: Path, arguments: str, *points: str) -> Run:
-    (system := folder / "store.toml").write_text(f"""
-        command = "{{python}} -S '{STORE}' {{client.port}} {{data}} {arguments}"
-        ports = {{ client = "clients and peers" }}
-        compacts_after = 4
-        put = {{ path = "/{{key}}", body = "{{value}}" }}
-        get = {{ path = "/{{key}}" }}""")
+    system = describe_store(folder, f"{{data}} {arguments}", "compacts_after = 4")
     turns = tuple(PlannedRound("all_crash_while_compacting", point=point) for point in points)
     settings = Settings().with_profile("low-latency")
-    case = Case(settings=settings, workload="keys", system=str(system), body=Rounds(nodes=1, rounds=turns))
+    case = Case(settings=settings, workload="keys", system=system, body=Rounds(nodes=1, rounds=turns))
     return run_case(case, runs=folder / "runs", world="live")
 
 

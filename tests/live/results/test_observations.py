@@ -18,7 +18,7 @@ from bench.live.backend import LiveCluster
 from bench.live.waiting import wait_until
 from bench.report.terminal import explain
 from bench.workloads import WORKLOADS
-from tests.live.disks.test_controls import graceful_stop, run_store, write
+from tests.live.disks.store import graceful_stop, run_store, write
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
 

@@ -18,7 +18,7 @@ from bench.live.waiting import wait_until
 from bench.report.terminal import explain
 from bench.runs.runner import Run
 from tests.live.databases import require
-from tests.live.disks.test_controls import run_store, write
+from tests.live.disks.store import run_store, write
 from tests.runs import run_test
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")

@@ -1,0 +1,43 @@
+"""Runs of `toys/store.py`."""
+
+from collections.abc import Callable
+from pathlib import Path
+
+from bench.cluster import Cluster
+from bench.runs.runner import Run
+from faults.disk.data_loss import DiskModel
+from tests.live.clusters import TOYS
+from tests.runs import run_test
+
+
+def describe_store(folder: Path, arguments: str = "{data}", keys: str = "") -> str:
+    """Write the store's description with these further `keys`, and return its path."""
+    system = folder / "store.toml"
+    system.write_text(f"""
+        command = "{{python}} -S '{TOYS / "store.py"}' {{client.port}} {arguments} --peers {{peers...}}"
+        ports = {{ client = "clients and peers" }}
+        put = {{ path = "/{{key}}", body = "{{value}}" }}
+        get = {{ path = "/{{key}}" }}
+        {keys}""")
+    return str(system)
+
+
+def run_store(
+    folder: Path,
+    play: Callable[[Cluster], None],
+    arguments: str,
+    keys: str = "",
+    nodes: int = 1,
+    disk: DiskModel = "ext4",
+) -> Run:
+    return run_test(play, folder / "runs", system=describe_store(folder, arguments, keys), nodes=nodes, disk=disk)
+
+
+def write(cluster: Cluster, *keys: str) -> None:
+    for key in keys:
+        cluster.client("n1").put(key, "value")
+
+
+def graceful_stop(cluster: Cluster) -> None:
+    write(cluster, "a")
+    cluster.shut_down("n1")
