@@ -7,8 +7,6 @@ import shlex
 import shutil
 import signal
 import subprocess
-from collections.abc import Iterator
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 import pytest
@@ -16,10 +14,9 @@ import pytest
 from bench.control.client import find
 from bench.live.waiting import wait_until
 from tests.docs import PAGES, outline
-from tests.forked import run_pytest
 from tests.live.commands.live_page import Page
-from tests.live.commands.test_commands import Terminal, terminal_in
 from tests.live.databases import require
+from tests.live.terminal import Terminal, bench, leader_of_majority, run_generated_test
 
 if TYPE_CHECKING:
     from selenium.webdriver import Chrome
@@ -29,35 +26,8 @@ def needs(program: str) -> pytest.MarkDecorator:
     return pytest.mark.skipif(shutil.which(program) is None, reason=f"there is no {program} on PATH")
 
 
-@pytest.fixture
-def terminal(tmp_path: Path, toxiproxy: Path) -> Iterator[Terminal]:
-    with terminal_in(tmp_path, toxiproxy) as terminal:
-        yield terminal
-
-
-def bench(terminal: Terminal, command: str, status: int = 0) -> str:
-    done = terminal.run(*shlex.split(command))
-    assert done.returncode == status, done.stdout + done.stderr
-    return (done.stdout + done.stderr).strip()
-
-
-def leader_of_majority(terminal: Terminal, other_than: str = "") -> str:
-    def find_leader() -> str | None:
-        status = terminal.status()
-        followers = [row for row in status["nodes"] if row["leader"] == status["leader"] != other_than]
-        return status["leader"] if len(followers) > 1 else None
-
-    return wait_until(find_leader, "a leader that a majority follows", 60)
-
-
 def wait_for_price(terminal: Terminal, node: str) -> None:
     wait_until(lambda: terminal.run("get", "price", "--node", node).stdout, f"{node} has the price")
-
-
-def run_generated_test(terminal: Terminal, *options: str) -> str:
-    source = terminal.run("show", str(min(terminal.folder.glob("runs/up-default/*"))), "--as-test").stdout
-    (terminal.folder / "test_by_hand.py").write_text(source)
-    return run_pytest(terminal.folder, "test_by_hand.py", *options).stdout
 
 
 @needs("etcd")

@@ -2,8 +2,6 @@
 
 import re
 import socket
-from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 import requests
@@ -14,19 +12,12 @@ from bench.live.waiting import wait_until
 from bench.runs import store
 from faults.links import Address
 from tests.live.clusters import TOYS, has_exited
-from tests.live.commands.test_by_hand import bench, run_generated_test
-from tests.live.commands.test_commands import Terminal, terminal_in
 from tests.live.network.messenger import MESSENGER, SILENCE_S, Session, call
+from tests.live.terminal import Terminal, bench, run_generated_test
 
 pytestmark = pytest.mark.usefixtures("interceptor", "packet_drops")
 
 QUORUM = str(TOYS / "quorum.toml")
-
-
-@pytest.fixture
-def terminal(tmp_path: Path, toxiproxy: Path) -> Iterator[Terminal]:
-    with terminal_in(tmp_path, toxiproxy) as terminal:
-        yield terminal
 
 
 def start_messengers(terminal: Terminal) -> Address:

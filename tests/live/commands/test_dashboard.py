@@ -19,7 +19,7 @@ from bench.control.client import find, send_command
 from bench.live.waiting import wait_until
 from tests.live.browser import errors
 from tests.live.commands.live_page import Page, link
-from tests.live.commands.test_commands import Terminal, terminal_in, with_cluster
+from tests.live.terminal import Terminal, terminal_in, with_cluster
 
 pytestmark = pytest.mark.long
 

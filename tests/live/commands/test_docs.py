@@ -16,7 +16,7 @@ from bench.live.waiting import wait_until
 from tests.docs import PAGES, ROOT, commands, missing_lines, outline, pages_with, write_files
 from tests.forked import run_pytest
 from tests.live.clusters import TOYS
-from tests.live.commands.test_commands import terminal_in, with_cluster
+from tests.live.terminal import terminal_in, with_cluster
 
 
 @pytest.mark.parametrize("page", pages_with("live"))

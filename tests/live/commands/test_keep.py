@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from tests.docs import PAGES, ROOT, write_files
-from tests.live.commands.test_commands import Terminal, terminal_in
+from tests.live.terminal import Terminal, terminal_in
 
 pytestmark = pytest.mark.usefixtures("interceptor", "packet_drops")
 

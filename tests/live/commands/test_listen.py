@@ -14,7 +14,7 @@ import requests
 
 from bench.live.ports import Ports
 from tests.docs import ROOT
-from tests.live.commands.test_commands import Terminal, terminal_in
+from tests.live.terminal import Terminal, terminal_in
 
 OUTSIDE = "127.0.0.2"
 """Like a container's own address, this one does not lead to a server on 127.0.0.1."""

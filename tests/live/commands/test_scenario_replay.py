@@ -3,13 +3,11 @@
 import json
 import subprocess
 import sys
-from collections.abc import Iterator
-from pathlib import Path
 
 import pytest
 
 from tests.docs import ROOT
-from tests.live.commands.test_commands import Terminal, terminal_in
+from tests.live.terminal import Terminal
 
 REPLAY = """
 from pathlib import Path
@@ -27,12 +25,6 @@ def test_it(cluster):
     cluster.put("x", "1")
     assert len(list(pathlib.Path("runs").glob("test_it/*"))) > 1
 """
-
-
-@pytest.fixture
-def terminal(tmp_path: Path, toxiproxy: Path) -> Iterator[Terminal]:
-    with terminal_in(tmp_path, toxiproxy) as terminal:
-        yield terminal
 
 
 def replay(terminal: Terminal, scenario: str, *options: str) -> subprocess.CompletedProcess[str]:

@@ -17,9 +17,8 @@ from faults.processes.managed import is_alive
 from tests.forked import run_pytest
 from tests.live.browser import errors
 from tests.live.commands.live_page import Page
-from tests.live.commands.test_by_hand import bench, leader_of_majority, run_generated_test
-from tests.live.commands.test_commands import Terminal, terminal_in, with_cluster
 from tests.live.databases import require
+from tests.live.terminal import Terminal, bench, leader_of_majority, run_generated_test, terminal_in, with_cluster
 
 if TYPE_CHECKING:
     from selenium.webdriver import Chrome

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from tests.docs import ROOT
-from tests.live.commands.test_commands import Terminal, terminal_in
 from tests.live.network import without_pidfd_getfd
+from tests.live.terminal import Terminal, terminal_in
 
 pytestmark = pytest.mark.usefixtures("interceptor")  # It shows that this machine takes seccomp filters.
 
