@@ -18,7 +18,7 @@ from bench.runs import case_file, store
 from bench.runs.manifest import ROOT, RunKind
 from bench.runs.runner import Run, run_case
 from bench.scenarios.known_bugs import BUGS
-from tests.live.results.test_results import DIGESTS, describe
+from tests.register import DIGESTS, describe
 from tests.round_cases import FAILING, case_of, write_rounds
 from tests.unit.bench.cases import rounds_of
 

@@ -9,7 +9,7 @@ import pytest
 from bench.cluster import Cluster
 from bench.core.case import Settings
 from bench.core.verdict import Verdict
-from tests.live.workloads.test_own_workload import describe
+from tests.live.client_only import describe
 from tests.runs import run_test
 
 pytestmark = [pytest.mark.long, pytest.mark.usefixtures("toxiproxy")]

@@ -23,7 +23,7 @@ from bench.runs import case_file, store
 from tests.docs import ROOT
 from tests.forked import run_pytest
 from tests.live.clusters import TOYS
-from tests.live.results.test_results import DIGESTS, describe
+from tests.register import DIGESTS, describe
 from tests.round_cases import write_rounds
 from tests.unit.bench.cases import rounds_of
 

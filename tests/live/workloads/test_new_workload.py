@@ -13,6 +13,7 @@ import pytest
 from bench.core.case import Case, PlannedRound, Rounds
 from bench.runs import store
 from tests.docs import ROOT
+from tests.live.client_only import describe
 
 WORKLOAD = """
 from bench.checkers.calls import as_calls, check_calls
@@ -38,7 +39,6 @@ TALLY = Workload(
     needs=("add", "read"),
 )
 """
-DESCRIPTION = 'command = "{python} -m http.server --bind 127.0.0.1 {client.port}"\nclient = "client.py"'
 CLIENT = """
 import collections
 amounts = collections.defaultdict(list)
@@ -68,12 +68,6 @@ def bench(folder: Path, *arguments: object) -> subprocess.CompletedProcess[str]:
     return subprocess.run(command, cwd=folder, env=environment, capture_output=True, text=True, check=False)
 
 
-def describe(folder: Path, shared_by: str) -> Path:
-    (folder / "system.toml").write_text(DESCRIPTION)
-    (folder / "client.py").write_text(CLIENT % shared_by)
-    return folder
-
-
 @pytest.mark.usefixtures("toxiproxy")
 @pytest.mark.parametrize(
     ("shared_by", "verdict"), [pytest.param("'all nodes'", "VALID", marks=pytest.mark.long), ("port", "INVALID")]
@@ -81,7 +75,8 @@ def describe(folder: Path, shared_by: str) -> Path:
 def test_a_case_is_checked_by_its_workload(copy: Path, tmp_path: Path, shared_by: str, verdict: str) -> None:
     case = Case(workload="tally", body=Rounds(nodes=2, left_out=("delay",), rounds=(PlannedRound("full_restart"),)))
     (tmp_path / "case.json").write_bytes(case.to_json())
-    done = bench(copy, "replay", tmp_path / "case.json", "--world", "live", "--system", describe(tmp_path, shared_by))
+    system = describe(tmp_path, CLIENT % shared_by)
+    done = bench(copy, "replay", tmp_path / "case.json", "--world", "live", "--system", system)
     run = store.find(copy / "runs", "last")
     findings = run.findings()
     assert findings is not None, done.stderr
@@ -94,7 +89,7 @@ def test_a_case_is_checked_by_its_workload(copy: Path, tmp_path: Path, shared_by
 @pytest.mark.long
 @pytest.mark.usefixtures("toxiproxy")
 def test_explore_chooses_the_workload_that_the_client_serves(copy: Path, tmp_path: Path) -> None:
-    system = describe(tmp_path, "port")
+    system = describe(tmp_path, CLIENT % "port")
     done = bench(copy, "explore", "--system", system, "--seeds", 1, "--no-shrink", "--json")
     assert done.returncode == 1, done.stdout + done.stderr
     assert "tally_is_linearizable" in done.stdout

@@ -16,10 +16,10 @@ from bench.runs.runner import Run
 from bench.search.cases import SearchSpace
 from bench.systems.spec import SystemSpec
 from faults.errors import UserError
+from tests.live.client_only import describe
 from tests.runs import run_test
 from tests.unit.bench.cases import rounds_of
 
-DESCRIPTION = 'command = "{python} -S -m http.server --bind 127.0.0.1 {client.port}"\nclient = "client.py"'
 TICKETS = """
 import collections, itertools
 from bench.api import ILLEGAL
@@ -41,12 +41,6 @@ def check(history):
     return None if len(set(tickets)) == len(tickets) else "a ticket was sold twice"
 """
 RAISES = "class Model:\n    def init(self): return 0\n    def step(self, state, call): return 1 / state\n"
-
-
-def describe(folder: Path, client: str) -> str:
-    (folder / "system.toml").write_text(DESCRIPTION)
-    (folder / "client.py").write_text(client)
-    return str(folder)
 
 
 def play(folder: Path, client: str) -> Run:

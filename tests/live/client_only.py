@@ -1,0 +1,11 @@
+"""A system whose nodes only listen, and whose client file keeps all the data."""
+
+from pathlib import Path
+
+DESCRIPTION = 'command = "{python} -S -m http.server --bind 127.0.0.1 {client.port}"\nclient = "client.py"'
+
+
+def describe(folder: Path, client: str) -> str:
+    (folder / "system.toml").write_text(DESCRIPTION)
+    (folder / "client.py").write_text(client)
+    return str(folder)
