@@ -36,6 +36,13 @@ def write_files(page: str, folder: Path) -> None:
         (folder / name).write_text(content)
 
 
+def apply_diff(diff: str, program: Path) -> None:
+    before = re.sub(r"(?m)^(\+.*\n|.)", "", diff)
+    after = re.sub(r"(?m)^(-.*\n|.)", "", diff)
+    assert before in program.read_text()
+    program.write_text(program.read_text().replace(before, after))
+
+
 def commands(page: str, marker: str) -> Iterator[tuple[list[str], list[str]]]:
     """Yield the arguments and the shown output of each command. Those of pytest begin with "pytest"."""
     for block in re.findall(rf"(?s)<!-- {marker} -->\n```console\n(.*?)```", PAGES[page]):

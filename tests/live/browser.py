@@ -1,7 +1,7 @@
 """A headless Chromium or Chrome, driven by Selenium.
 
 Tests that use the `browser` fixture are skipped if none is installed. Each worker starts one browser, and each test
-gets its own tab.
+or module gets its own tab.
 """
 
 from __future__ import annotations

@@ -6,9 +6,8 @@ import json
 import os
 import shlex
 import subprocess
-import sys
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import Any
 
@@ -18,8 +17,8 @@ from click.testing import CliRunner
 from bench.commands.main import cli
 from bench.live.waiting import wait_until
 from bench.runs.store import StoredRun, read
+from tests import forked
 from tests.docs import ROOT
-from tests.forked import run_pytest
 
 
 class Terminal:
@@ -33,35 +32,26 @@ class Terminal:
             "BENCH_RUNS": str(folder / "runs"),
             "TOXIPROXY_SERVER": str(toxiproxy),
         }
+        self.exits = ExitStack()
 
     def run(self, *arguments: str) -> subprocess.CompletedProcess[str]:
-        """Run a command to completion, in this process unless it detaches."""
-        if "--detach" not in arguments:
-            done = CliRunner().invoke(cli, arguments, env=self.environment, catch_exceptions=False)
-            return subprocess.CompletedProcess(arguments, done.exit_code, done.stdout, done.stderr)
-        return subprocess.run(
-            [sys.executable, "-m", "bench", *arguments],
-            cwd=ROOT,
-            env=self.environment,
-            capture_output=True,
-            text=True,
-            timeout=60,
-            check=False,
-        )
+        """Run a command to completion, in this process unless it detaches. Detaching starts a new interpreter."""
+        if "--detach" in arguments:
+            return forked.run_bench(*arguments, cwd=ROOT, env=self.environment)
+        done = CliRunner().invoke(cli, arguments, env=self.environment, catch_exceptions=False)
+        return subprocess.CompletedProcess(arguments, done.exit_code, done.stdout, done.stderr)
 
-    def start(self, *arguments: str, after: Path | None = None) -> subprocess.Popen[str]:
-        """Start a command in the background, once the file `after` exists."""
-        if after is not None:
-            wait_until(after.exists, f"{after} is there")
-        return subprocess.Popen(
-            [sys.executable, "-m", "bench", *arguments],
-            cwd=ROOT,
-            env=self.environment,
-            stdout=subprocess.PIPE,
-            stderr=subprocess.STDOUT,
-            text=True,
-            process_group=0,
-        )
+    def start(self, module: str, *arguments: str, cwd: Path | None = None, input: str = "") -> forked.Process:
+        """Start ``python -m MODULE`` in the background, by default in the terminal's folder."""
+        environment = self.environment | {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "GITHUB_STEP_SUMMARY": ""}
+        starting = forked.started("-m", module, *arguments, cwd=cwd or self.folder, env=environment, input=input)
+        return self.exits.enter_context(starting)
+
+    def up(self, arguments: str = "3 --profile low-latency") -> forked.Process:
+        """Start `up` as in another terminal and folder, and wait until its cluster takes commands."""
+        process = self.start("bench", "up", *shlex.split(arguments), cwd=ROOT)
+        wait_for_output(process, "logs and data: ")
+        return process
 
     def status(self) -> dict[str, Any]:
         result = self.run("status", "--json")
@@ -95,16 +85,34 @@ class Terminal:
 @contextmanager
 def terminal_in(folder: Path, toxiproxy: Path) -> Iterator[Terminal]:
     terminal = Terminal(folder, toxiproxy)
-    try:
-        yield terminal
-    finally:
-        terminal.run("down", "--all")
+    with terminal.exits:
+        try:
+            yield terminal
+        finally:
+            terminal.run("down", "--all")
 
 
-def with_cluster(terminal: Terminal) -> Terminal:
-    started = terminal.run("up", "3", "--detach", "--profile", "low-latency")
-    assert started.returncode == 0, started.stderr
-    return terminal
+def wait_for_output(process: forked.Process, text: str) -> str:
+    """Wait until the process has printed this text, and return its output so far."""
+    wait_until(lambda: process.poll(0.05) is not None or text in process.stdout(), f"it prints {text!r}", 100)
+    assert text in process.stdout(), process.stdout() + process.stderr()
+    return process.stdout()
+
+
+def final_output(process: forked.Process) -> str:
+    """Wait until the process has exited, and return all that it printed."""
+    process.wait()
+    return process.stdout() + process.stderr()
+
+
+def wait_until_unused(folder: Path) -> None:
+    """Wait until no process works in this folder or below it."""
+
+    def users() -> list[psutil.Process]:
+        processes = psutil.process_iter(["cwd"])
+        return [process for process in processes if Path(process.info["cwd"] or "/").is_relative_to(folder)]
+
+    wait_until(lambda: not users(), "every process has exited", seen=lambda: str(users()))
 
 
 def bench(terminal: Terminal, command: str, status: int = 0) -> str:
@@ -125,4 +133,4 @@ def leader_of_majority(terminal: Terminal, other_than: str = "") -> str:
 def run_generated_test(terminal: Terminal, *options: str) -> str:
     source = terminal.run("show", str(min(terminal.folder.glob("runs/up-default/*"))), "--as-test").stdout
     (terminal.folder / "test_by_hand.py").write_text(source)
-    return run_pytest(terminal.folder, "test_by_hand.py", *options).stdout
+    return forked.run_pytest(terminal.folder, "test_by_hand.py", *options).stdout

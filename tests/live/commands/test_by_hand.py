@@ -16,10 +16,13 @@ from bench.live.waiting import wait_until
 from tests.docs import PAGES, outline
 from tests.live.commands.live_page import Page
 from tests.live.databases import require
-from tests.live.terminal import Terminal, bench, leader_of_majority, run_generated_test
+from tests.live.terminal import Terminal, bench, final_output, leader_of_majority, run_generated_test, wait_for_output
 
 if TYPE_CHECKING:
     from selenium.webdriver import Chrome
+
+SIMULATED = "--cluster-world=simulated"
+"""For the generated tests of the bundled node. Those of etcd and Redis run on real processes."""
 
 
 def needs(program: str) -> pytest.MarkDecorator:
@@ -33,7 +36,7 @@ def wait_for_price(terminal: Terminal, node: str) -> None:
 @needs("etcd")
 @pytest.mark.usefixtures("interceptor")
 def test_a_stale_read_is_checked_stored_exported_replayed_and_kept(terminal: Terminal) -> None:
-    bench(terminal, "up 3 --system etcd@reads=serializable --detach")
+    terminal.up("3 --system etcd@reads=serializable")
     old = leader_of_majority(terminal)
     bench(terminal, "put price 10")
     bench(terminal, f"isolate {old}")
@@ -59,7 +62,7 @@ def test_a_stale_read_is_checked_stored_exported_replayed_and_kept(terminal: Ter
 
 @pytest.mark.usefixtures("interceptor")
 def test_a_split_brain_of_the_bundled_node_is_seen_and_kept(terminal: Terminal) -> None:
-    bench(terminal, "up 3 --flaw endless_lease --detach")
+    terminal.up("3 --flaw endless_lease")
     old = leader_of_majority(terminal)
     bench(terminal, "put price 10")
     bench(terminal, f"isolate {old}")
@@ -68,14 +71,14 @@ def test_a_split_brain_of_the_bundled_node_is_seen_and_kept(terminal: Terminal) 
     assert bench(terminal, f"get price --node {old} --consistency leader") == "10"
 
     assert "two leaders at once" in bench(terminal, "down")
-    assert "assert '10' == '12'" in run_generated_test(terminal)
-    assert "1 passed" in run_generated_test(terminal, "--cluster-flaw=none")
+    assert "assert '10' == '12'" in run_generated_test(terminal, SIMULATED)
+    assert "1 passed" in run_generated_test(terminal, SIMULATED, "--cluster-flaw=none")
 
 
 @needs("etcd")
 @pytest.mark.usefixtures("interceptor")
 def test_a_stale_read_that_needs_latency_is_kept(terminal: Terminal) -> None:
-    bench(terminal, "up 3 --system etcd@reads=serializable --detach")
+    terminal.up("3 --system etcd@reads=serializable")
     follower = min({"n1", "n2"} - {leader_of_majority(terminal)})
     bench(terminal, "put price 10")
     wait_for_price(terminal, follower)
@@ -89,10 +92,9 @@ def test_a_stale_read_that_needs_latency_is_kept(terminal: Terminal) -> None:
 
 
 @pytest.mark.usefixtures("interceptor")
-@pytest.mark.timeout(240)  # Sentinel takes up to 20 s to demote an old master, and does so twice.
 def test_a_lost_write_on_redis_is_kept(terminal: Terminal) -> None:
     require("redis")
-    bench(terminal, "up 3 --system redis --detach")
+    terminal.up("3 --system redis@timers=short")
     old = leader_of_majority(terminal)
     bench(terminal, "put price 10")
     for node in ("n1", "n2", "n3"):
@@ -112,7 +114,7 @@ def test_a_lost_write_on_redis_is_kept(terminal: Terminal) -> None:
 @pytest.mark.usefixtures("interceptor")
 def test_an_isolated_redis_master_with_min_replicas_still_leads_but_refuses_writes(terminal: Terminal) -> None:
     require("redis")
-    bench(terminal, "up 3 --system redis@min_replicas=1 --detach")
+    terminal.up("3 --system redis@min_replicas=1")
     old = leader_of_majority(terminal)
     bench(terminal, f"isolate {old}")
     wait_until(lambda: "both report that they lead" in bench(terminal, "status"), "two nodes lead", 60)
@@ -121,12 +123,11 @@ def test_an_isolated_redis_master_with_min_replicas_still_leads_but_refuses_writ
     assert "NOREPLICAS" in refusal
 
 
-@pytest.mark.timeout(300)  # Both replays repeat each pause of a slow browser.
 def test_a_seeded_bug_shows_on_the_live_page_and_its_clicks_are_kept(
     terminal: Terminal, browser: Chrome, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("BENCH_STATE_DIR", terminal.environment["BENCH_STATE_DIR"])
-    bench(terminal, "up 3 --flaw endless_lease --detach")  # Unlike a lost write, two leaders need no lucky request.
+    terminal.up("3 --flaw endless_lease")  # Unlike a lost write, two leaders need no lucky request.
     page = Page(browser, find("default").page())
     old = leader_of_majority(terminal)
     page.find("#request [value=put]").click()
@@ -141,29 +142,25 @@ def test_a_seeded_bug_shows_on_the_live_page_and_its_clicks_are_kept(
 
     browser.get("about:blank")
     assert "INVALID" in bench(terminal, "down")
-    assert "1 failed" in run_generated_test(terminal)
-    assert "1 passed" in run_generated_test(terminal, "--cluster-flaw=none")
+    assert "1 failed" in run_generated_test(terminal, SIMULATED)
+    assert "1 passed" in run_generated_test(terminal, SIMULATED, "--cluster-flaw=none")
 
 
 @needs("curl")
 def test_the_curl_that_up_prints_is_not_held_against_the_node_at_ctrl_c(terminal: Terminal) -> None:
-    with terminal.start("up", "1") as up:
-        assert up.stdout is not None
-        try:
-            curl = next(line for line in up.stdout if "curl" in line)
-            bench(terminal, "put greeting hi")
-            subprocess.run([*shlex.split(curl), "--noproxy", "*"], check=True, capture_output=True)
-            assert bench(terminal, "get greeting") == "hello"
-        finally:
-            up.send_signal(signal.SIGINT)
-        output = up.stdout.read()
-    assert "VALID" in output
+    up = terminal.up("1")
+    curl = next(line for line in up.stdout().splitlines() if "curl" in line)
+    bench(terminal, "put greeting hi")
+    subprocess.run([*shlex.split(curl), "--noproxy", "*"], check=True, capture_output=True)
+    assert bench(terminal, "get greeting") == "hello"
+    up.send_signal(signal.SIGINT)
+    assert "\nVALID" in final_output(up)
     assert "the reads of 'greeting' after a write of" in bench(terminal, "check last")
     assert "such as curl, also sent requests" in bench(terminal, "show last --as-test")
 
 
 def test_commands_take_one_node_groups_and_all(terminal: Terminal) -> None:
-    bench(terminal, "up 3 --detach")
+    terminal.up("3")
     assert bench(terminal, "delay leader 2ms").count("->") == 4
     assert bench(terminal, "delay n1,n2 n3 8ms") == "delayed by 8 ms: n1->n3, n2->n3, n3->n1, n3->n2"
     assert bench(terminal, "delay all 10ms").count("->") == 6
@@ -177,25 +174,24 @@ def test_commands_take_one_node_groups_and_all(terminal: Terminal) -> None:
     assert bench(terminal, "restart n1,n2") == "n1 is restarted\nn2 is restarted"
 
     bench(terminal, "down")
-    assert "1 passed" in run_generated_test(terminal)
+    assert "1 passed" in run_generated_test(terminal, SIMULATED)
 
 
 @pytest.mark.usefixtures("interceptor")
 def test_signals_from_outside_are_kept_and_a_test_that_cannot_fail_says_so(terminal: Terminal) -> None:
-    def send(node: str, number: int, state: str) -> None:
+    def send(node: str, number: int) -> None:
         os.kill(pids[node], number)
-        wait_until(lambda: f"{node} got {signal.Signals(number).name}" in output.read_text(), f"{node} is {state}")
+        wait_for_output(up, f"{node} got {signal.Signals(number).name}")
 
-    bench(terminal, "up 3 --detach")
-    (output,) = terminal.folder.glob("runs/up-default/*/up.log")
+    up = terminal.up()
     pids = {row["node"]: row["pid"] for row in terminal.status()["nodes"]}
     bench(terminal, "put price 10")
     old = leader_of_majority(terminal)
-    send(old, signal.SIGKILL, "killed")
+    send(old, signal.SIGKILL)
     new = leader_of_majority(terminal, other_than=old)
     (follower,) = pids.keys() - {old, new}
     bench(terminal, "put price 12")
-    send(follower, signal.SIGTERM, "shut down")
+    send(follower, signal.SIGTERM)
     assert terminal.run("put", "price", "14", "--node", new).returncode
 
     down = bench(terminal, "down")

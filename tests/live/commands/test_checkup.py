@@ -5,17 +5,16 @@ from __future__ import annotations
 import os
 import re
 import shutil
-import subprocess
-import sys
 from collections.abc import Mapping
 from pathlib import Path
 
 import pytest
 
-from bench.live.waiting import wait_until
 from bench.systems.spec import SHIPPED
 from tests.docs import PAGES, ROOT, commands, missing_lines
-from tests.live.clusters import TOYS, find_by_env
+from tests.forked import run_python
+from tests.live.clusters import TOYS
+from tests.live.terminal import wait_until_unused
 
 pytestmark = pytest.mark.usefixtures("interceptor")
 needs_etcd = pytest.mark.skipif(shutil.which("etcd") is None, reason="there is no etcd on PATH")
@@ -49,7 +48,6 @@ class Project:
     def __init__(self, folder: Path, toxiproxy: Path) -> None:
         self.folder = folder
         self._environment = os.environ | {
-            "PYTHONPATH": str(ROOT),
             "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1",
             "BENCH_STATE_DIR": str(folder / "state"),
             "BENCH_RUNS": str(folder / "runs"),
@@ -61,11 +59,10 @@ class Project:
 
     def run(self, command: str, status: int = 0) -> str:
         """Run ``python -m COMMAND``, check its exit status and that it leaves no process, and return its output."""
-        arguments = [sys.executable, "-m", *command.split()]
-        done = subprocess.run(arguments, cwd=self.folder, env=self._environment, capture_output=True, text=True)
+        done = run_python("-m", *command.split(), cwd=self.folder, env=self._environment)
         output = done.stdout + done.stderr
         assert done.returncode == status, output
-        wait_until(lambda: not find_by_env("BENCH_RUNS", str(self.folder / "runs")), "every process has exited")
+        wait_until_unused(self.folder)
         return output
 
     def edit(self, name: str, edits: Mapping[str, str]) -> None:
@@ -186,7 +183,6 @@ def test_a_wrong_description_fails_at_its_step(
     assert [text for text in shown if text not in output] == [], output
 
 
-@pytest.mark.long
 @pytest.mark.long
 def test_a_store_that_acknowledges_early_is_not_taken_for_a_wrong_description(project: Project) -> None:
     project.run("bench init")

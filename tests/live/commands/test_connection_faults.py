@@ -22,7 +22,7 @@ QUORUM = str(TOYS / "quorum.toml")
 
 def start_messengers(terminal: Terminal) -> Address:
     """Start two nodes, and return the client address of n1."""
-    bench(terminal, f"up 2 --system '{MESSENGER}' --detach")
+    terminal.up(f"2 --system '{MESSENGER}'")
     return Address.parse(terminal.status()["nodes"][0]["address"])
 
 
@@ -77,7 +77,7 @@ def test_cuts_of_ports_add_up_and_spare_the_other_ports(terminal: Terminal) -> N
 def test_the_faults_are_shown_reported_replayed_and_kept(terminal: Terminal, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(terminal.folder)
     monkeypatch.setenv("BENCH_STATE_DIR", terminal.environment["BENCH_STATE_DIR"])
-    bench(terminal, f"up 3 --system '{QUORUM}' --detach")
+    terminal.up(f"3 --system '{QUORUM}'")
     terminal.succeed("put", "price", "10")
     bench(terminal, "cut n1 n3 --port heartbeat")
     bench(terminal, "strand n1 n2 --forever")

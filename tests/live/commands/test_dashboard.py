@@ -19,7 +19,7 @@ from bench.control.client import find, send_command
 from bench.live.waiting import wait_until
 from tests.live.browser import errors
 from tests.live.commands.live_page import Page, link
-from tests.live.terminal import Terminal, terminal_in, with_cluster
+from tests.live.terminal import Terminal, terminal_in
 
 pytestmark = pytest.mark.long
 
@@ -35,7 +35,8 @@ def up(chrome: Chrome, tmp_path_factory: pytest.TempPathFactory, toxiproxy: Path
         pytest.MonkeyPatch.context() as patch,
     ):
         patch.setenv("BENCH_STATE_DIR", terminal.environment["BENCH_STATE_DIR"])
-        yield with_cluster(terminal)
+        terminal.up()
+        yield terminal
 
 
 def status() -> dict[str, Any]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 import re
 import shlex
 import shutil
@@ -13,10 +14,16 @@ from pathlib import Path
 import pytest
 
 from bench.live.waiting import wait_until
-from tests.docs import PAGES, ROOT, commands, missing_lines, outline, pages_with, write_files
+from tests.docs import PAGES, ROOT, apply_diff, commands, missing_lines, outline, pages_with, write_files
 from tests.forked import run_pytest
 from tests.live.clusters import TOYS
-from tests.live.terminal import terminal_in, with_cluster
+from tests.live.terminal import Terminal, terminal_in
+
+LIGHT_LOAD = """
+from bench.round_engine import load
+load.WRITES_PER_S = load.READS_PER_S = 6
+"""
+"""A conftest.py for the tutorial's replays. The full load, which its search keeps, saturates two cores."""
 
 
 @pytest.mark.parametrize("page", pages_with("live"))
@@ -30,7 +37,7 @@ def test_examples_print_what_is_shown(
         return not missing_lines(shown, terminal.run(*arguments).stdout)
 
     with terminal_in(tmp_path, toxiproxy) as terminal:
-        with_cluster(terminal)
+        terminal.up()
         for arguments, shown in commands(page, "live"):
             if arguments[0] in ("status", "get"):  # The example shows the state after an election.
                 wait_until(partial(prints, arguments, shown), f"{arguments} prints {shown}")
@@ -39,13 +46,14 @@ def test_examples_print_what_is_shown(
 
 
 @pytest.mark.usefixtures("toxiproxy", "interceptor")
-@pytest.mark.parametrize(
-    "page", [page for page, text in PAGES.items() if re.search("<!-- file: test_(?!outage)", text)]
-)
-def test_the_documented_tests_pass_on_the_readmes_database_and_none_is_skipped(page: str, tmp_path: Path) -> None:
-    write_files("README.md", tmp_path)
-    (tmp_path / "test_partition.py").unlink()  # The other pages need only the README's description.
-    write_files(page, tmp_path)
+def test_the_documented_tests_pass_on_the_readmes_database_and_none_is_skipped(tmp_path: Path) -> None:
+    programs: dict[str, str] = {}
+    for page, text in PAGES.items():
+        if re.search("<!-- file: test_(?!outage)", text):
+            write_files(page, tmp_path)
+            for file in tmp_path.glob("test_*.py"):
+                program = ast.dump(ast.parse(file.read_text()))
+                assert programs.setdefault(file.name, program) == program, f"{page} has another {file.name}; rename it"
     store = (ROOT / "docs/tutorials/quorumdb/quorumdb.py").read_text()
     (tmp_path / "quorumdb.py").write_text(store.replace("log.flush()", "log.flush(); os.fsync(self.log.fileno())"))
     (tmp_path / "mydb").write_text(f"#!{sys.executable}\n{(TOYS / 'mydb.py').read_text()}")
@@ -56,23 +64,29 @@ def test_the_documented_tests_pass_on_the_readmes_database_and_none_is_skipped(p
     assert re.match(r"\d+ passed in ", output.splitlines()[-1]), output
 
 
+def run_shell_command(terminal: Terminal, command: str) -> str:
+    match shlex.split(command):
+        case ["python", "-m", *arguments]:
+            process = terminal.start(*arguments)
+        case ["pytest", *arguments]:
+            process = terminal.start("pytest", "-p", "bench.pytest_plugin", *arguments)
+        case _:
+            return subprocess.check_output(["sh", "-c", command], cwd=terminal.folder, text=True)
+    process.wait()
+    print(process.stderr())
+    return process.stdout()
+
+
 @pytest.mark.timeout(300)
-def test_the_tutorial_finds_keeps_and_fixes_its_bug(tmp_path: Path, toxiproxy: Path) -> None:
-    page, folder = PAGES["docs/tutorials/first-bug.md"], tmp_path / "quorumdb"
-    shutil.copytree(ROOT / "docs/tutorials/quorumdb", folder)
-    assert (folder / "quorumdb.toml").read_text() in page
-    python, program = shlex.quote(sys.executable), folder / "quorumdb.py"
-    with terminal_in(folder, toxiproxy) as terminal:
-        # The checkout stands in for an installed bench.
-        environment = terminal.environment | {"PYTHONPATH": str(ROOT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
-        aliases = f'alias python="{python}" pytest="{python} -m pytest -p bench.pytest_plugin.plugin"\n'
-        for kind, block in re.findall(r"(?s)(<!-- tutorial -->\n```console|```diff)\n(.*?)```", page):
-            if kind == "```diff":
-                before, after = re.sub(r"(?m)^(\+.*\n|.)", "", block), re.sub(r"(?m)^(-.*\n|.)", "", block)
-                program.write_text(program.read_text().replace(before, after))
-            for command, *shown in map(str.splitlines, block.split("$ ")[1:]):
-                done = subprocess.run(
-                    ["sh", "-c", aliases + command], cwd=folder, env=environment, capture_output=True, text=True
-                )
-                assert outline(done.stdout.splitlines()) == outline(shown), done.stdout + done.stderr
-                assert ("unsynced bytes of log" in done.stdout) == ("unsynced bytes of log" in "".join(shown))
+def test_the_tutorial_finds_keeps_and_fixes_its_bug(terminal: Terminal) -> None:
+    page = PAGES["docs/tutorials/first-bug.md"]
+    shutil.copytree(ROOT / "docs/tutorials/quorumdb", terminal.folder, dirs_exist_ok=True)
+    assert (terminal.folder / "quorumdb.toml").read_text() in page
+    (terminal.folder / "conftest.py").write_text(LIGHT_LOAD)
+    for kind, block in re.findall(r"(?s)(<!-- tutorial -->\n```console|```diff)\n(.*?)```", page):
+        if kind == "```diff":
+            apply_diff(block, terminal.folder / "quorumdb.py")
+        for command, *shown in map(str.splitlines, block.split("$ ")[1:]):
+            output = run_shell_command(terminal, command)
+            assert outline(output.splitlines()) == outline(shown), output
+            assert ("unsynced bytes of log" in output) == ("unsynced bytes of log" in "".join(shown))

@@ -3,16 +3,13 @@
 import json
 import re
 import shutil
-import subprocess
-import sys
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
-from tests.docs import PAGES, ROOT, write_files
-from tests.live.terminal import Terminal, terminal_in
+from tests.docs import PAGES, ROOT, apply_diff, write_files
+from tests.live.terminal import Terminal, final_output, terminal_in, wait_for_output
 
 pytestmark = pytest.mark.usefixtures("interceptor", "packet_drops")
 
@@ -25,14 +22,6 @@ CASE = {
     "workload": "plain",
     "body": {"kind": "rounds", "rounds": [{"name": "long_cut", "seed": 1}]},
 }
-Start = Callable[..., subprocess.Popen[str]]
-
-
-def apply(diff: str, program: Path) -> None:
-    before = re.sub(r"(?m)^(\+.*\n|.)", "", diff)
-    after = re.sub(r"(?m)^(-.*\n|.)", "", diff)
-    assert before in program.read_text()
-    program.write_text(program.read_text().replace(before, after))
 
 
 def diffs() -> list[str]:
@@ -44,37 +33,10 @@ def terminal(tmp_path: Path, toxiproxy: Path) -> Iterator[Terminal]:
     """A terminal in the tutorial's folder, whose store has the bug."""
     shutil.copytree(ROOT / "docs/tutorials/quorumdb", tmp_path, dirs_exist_ok=True)
     write_files(TUTORIAL, tmp_path)
-    apply(diffs()[0], tmp_path / "quorumdb.py")
+    apply_diff(diffs()[0], tmp_path / "quorumdb.py")
     (tmp_path / "stuck.case.json").write_text(json.dumps(CASE))
     with terminal_in(tmp_path, toxiproxy) as opened:
-        opened.environment |= {"PYTHONPATH": str(ROOT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
         yield opened
-
-
-@pytest.fixture
-def start(terminal: Terminal) -> Iterator[Start]:
-    """A function that starts a module of Python in that folder."""
-
-    def start_module(*arguments: str) -> subprocess.Popen[str]:
-        pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE, "stderr": subprocess.STDOUT}
-        argv = [sys.executable, "-m", *arguments]
-        process = subprocess.Popen(argv, cwd=terminal.folder, env=terminal.environment, text=True, **pipes)  # type: ignore[call-overload]
-        exits.enter_context(process)
-        exits.callback(process.kill)
-        return process  # type: ignore[no-any-return]
-
-    with ExitStack() as exits:
-        yield start_module
-
-
-def read_until(process: subprocess.Popen[str], text: str) -> str:
-    assert process.stdout is not None
-    output = ""
-    while text not in output:
-        line = process.stdout.readline()
-        assert line, output
-        output += line
-    return output
 
 
 def assert_is_stuck(output: str, terminal: Terminal) -> None:
@@ -84,15 +46,15 @@ def assert_is_stuck(output: str, terminal: Terminal) -> None:
     assert "merge_on_peer" in terminal.run("stacks").stdout
 
 
-def test_the_tutorial_keeps_its_outage_and_shows_the_stuck_line(terminal: Terminal, start: Start) -> None:
-    test = start(*PYTEST, "--cluster-keep", "test_outage.py")
-    output = read_until(test, IS_KEPT)
+def test_the_tutorial_keeps_its_outage_and_shows_the_stuck_line(terminal: Terminal) -> None:
+    test = terminal.start(*PYTEST, "--cluster-keep", "test_outage.py")
+    output = wait_for_output(test, IS_KEPT)
     assert_is_stuck(output, terminal)
     for row in terminal.status()["nodes"]:
         assert re.search(rf"attach: .* {row['pid']}\n", output)
     assert terminal.run("heal").stdout.startswith("healed: ")
     assert terminal.run("logs", "n1").returncode == terminal.run("down").returncode == 0
-    rest, _ = test.communicate()
+    rest = final_output(test).partition(IS_KEPT)[2]
     assert "1 failed" in rest
     assert "that a healthy node does not have" in rest
     logs = terminal.run("logs", "--run", "last", "--calls", "n1").stdout
@@ -100,9 +62,9 @@ def test_the_tutorial_keeps_its_outage_and_shows_the_stuck_line(terminal: Termin
 
 
 @pytest.mark.long
-def test_the_tutorials_fix_passes_and_keeps_nothing(terminal: Terminal, start: Start) -> None:
-    apply(diffs()[1], terminal.folder / "quorumdb.py")
-    output, _ = start(*PYTEST, "--cluster-keep", "test_outage.py").communicate()
+def test_the_tutorials_fix_passes_and_keeps_nothing(terminal: Terminal) -> None:
+    apply_diff(diffs()[1], terminal.folder / "quorumdb.py")
+    output = final_output(terminal.start(*PYTEST, "--cluster-keep", "test_outage.py"))
     assert "1 passed in" in output, output
 
 
@@ -114,31 +76,30 @@ def test_the_tutorials_fix_passes_and_keeps_nothing(terminal: Terminal, start: S
         (*PYTEST, "--cluster-system=quorumdb.toml", "--cluster-keep", "stuck.case.json"),
     ],
 )
-def test_a_case_is_kept_while_its_nodes_are_stuck(command: tuple[str, ...], terminal: Terminal, start: Start) -> None:
-    replay = start(*command)
-    assert_is_stuck(read_until(replay, IS_KEPT), terminal)
+def test_a_case_is_kept_while_its_nodes_are_stuck(command: tuple[str, ...], terminal: Terminal) -> None:
+    replay = terminal.start(*command)
+    assert_is_stuck(wait_for_output(replay, IS_KEPT), terminal)
     terminal.run("down")
-    rest, _ = replay.communicate()
-    assert replay.returncode in (1, 3), rest
+    assert replay.wait() in (1, 3), final_output(replay)
 
 
 def test_a_description_can_name_its_own_way_to_get_stacks(terminal: Terminal) -> None:
     (terminal.folder / "dump.txt").write_text("thread 1\n  wait_for_peer (peer.c:7)\n")
     description = terminal.folder / "quorumdb.toml"
     description.write_text(f'stacks = {{ command = "cat {terminal.folder}/dump.txt" }}\n{description.read_text()}')
-    assert terminal.run("up", "3", "--system", str(description), "--detach").returncode == 0
+    terminal.up(f"2 --system {description}")
     (file,) = re.findall("all threads: (.*)", terminal.run("stacks", "n1").stdout)
     assert "wait_for_peer (peer.c:7)" in Path(file).read_text()
 
 
 @pytest.mark.long
-def test_without_keep_the_report_has_the_stacks_too(terminal: Terminal, start: Start) -> None:
-    output, _ = start(*PYTEST, "test_outage.py").communicate()
+def test_without_keep_the_report_has_the_stacks_too(terminal: Terminal) -> None:
+    output = final_output(terminal.start(*PYTEST, "test_outage.py"))
     assert ": merge_on_peer (quorumdb.py:" in output, output
     assert len(list(terminal.folder.glob("runs/*/*/nodes/n1/stacks-*-outage.txt"))) == 1
 
 
-def test_at_the_prompt_of_pdb_the_nodes_run_and_the_faults_are_active(terminal: Terminal, start: Start) -> None:
+def test_at_the_prompt_of_pdb_the_nodes_run_and_the_faults_are_active(terminal: Terminal) -> None:
     (terminal.folder / "test_prompt.py").write_text(
         "def test_it(cluster):\n"
         "    cluster.put('x', '1')\n"
@@ -146,7 +107,7 @@ def test_at_the_prompt_of_pdb_the_nodes_run_and_the_faults_are_active(terminal: 
         "        assert cluster.read_newest('x') == '2'\n"
     )
     commands = "p cluster.read_newest('x'), len(cluster.injector.active())\ncontinue\n"
-    output, _ = start(*PYTEST, "--pdb", "test_prompt.py").communicate(commands)
+    output = final_output(terminal.start(*PYTEST, "--pdb", "test_prompt.py", input=commands))
     assert "(Pdb) ('1', 1)" in output, output
     assert re.search(r"= 1 failed in ", output), output
     assert list(terminal.folder.glob("runs/*/*/report.html"))

@@ -27,19 +27,10 @@ curl --fail --silent --noproxy '*' --header 'Host: localhost:8400' http://{OUTSI
 """
 
 
-def test_by_default_only_loopback_reaches_the_page(tmp_path: Path, toxiproxy: Path) -> None:
-    with terminal_in(tmp_path, toxiproxy) as terminal:
-        terminal.run("up", "1", "--detach").check_returncode()
-        url = json.loads(terminal.control_file().read_text())["url"]
-        assert requests.get(url, timeout=30).ok
-        with pytest.raises(requests.ConnectionError):
-            requests.get(url.replace("127.0.0.1", OUTSIDE), timeout=30)
-
-
 def test_a_chosen_port_keeps_the_token_and_the_host_check(tmp_path: Path, toxiproxy: Path, ports: Ports) -> None:
     port = ports.first_free(20000).port
     with terminal_in(tmp_path, toxiproxy) as terminal:
-        terminal.run("up", "1", "--detach", "--listen", f"127.0.0.1:{port}").check_returncode()
+        terminal.up(f"1 --listen 127.0.0.1:{port}")
         token = json.loads(terminal.control_file().read_text())["token"]
 
         def poll(host: str, token: str) -> int:

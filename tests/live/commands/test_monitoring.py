@@ -33,8 +33,8 @@ CASES = ROOT / "tests/unit/testdata/konsul-alerts.test.yml"
 FASTER = 20
 
 
-def run_promtool(promtool: str, *arguments: str, stdin: bytes = b"") -> subprocess.CompletedProcess[bytes]:
-    return subprocess.run([promtool, *arguments], input=stdin, capture_output=True, timeout=60, check=False)
+def run_promtool(promtool: str, *arguments: str) -> subprocess.CompletedProcess[bytes]:
+    return subprocess.run([promtool, *arguments], capture_output=True, timeout=60, check=False)
 
 
 # The files
@@ -61,9 +61,11 @@ def test_promtool_accepts_the_configuration(promtool: str, tmp_path: Path) -> No
 
 
 @pytest.fixture
-def cluster(tmp_path_factory: pytest.TempPathFactory, toxiproxy: Path, prometheus: Path) -> Iterator[LiveCluster]:
-    """Start three members and one spare node."""
-    planned = plan(3, spare=1, profile="low-latency")
+def cluster(
+    request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory, toxiproxy: Path, prometheus: Path
+) -> Iterator[LiveCluster]:
+    """Start three members and one spare node, or the plan that the test gives as a parameter."""
+    planned = getattr(request, "param", plan(3, spare=1, profile="low-latency"))
     with unopened(planned, tmp_path_factory.mktemp("watched"), toxiproxy) as live, live:
         live.monitor(FASTER)
         yield live
@@ -82,13 +84,6 @@ def run_query(cluster: LiveCluster, query: str) -> dict[str, float]:
         next((series["metric"][label] for label in labels if label in series["metric"]), ""): float(series["value"][1])
         for series in response.json()["data"]["result"]
     }
-
-
-def test_metrics_pass_promtool_except_for_one_konsul_name(promtool: str, cluster: LiveCluster) -> None:
-    stdin = requests.get(f"http://{cluster.backend.processes['n1'].plan.listen}/metrics", timeout=10).content
-    result = run_promtool(promtool, "check", "metrics", stdin=stdin)
-    warnings = (result.stdout + result.stderr).decode().splitlines()
-    assert warnings == ['konsul_raft_peers_total non-counter metrics should not have "_total" suffix']
 
 
 def panels() -> dict[str, list[str]]:
@@ -207,6 +202,7 @@ def test_the_no_leader_alert_fires_while_a_majority_is_down(cluster: LiveCluster
     cluster.wait_until(lambda: not fires(), "the alert is resolved", timeout_s=60)
 
 
+@pytest.mark.parametrize("cluster", [plan(1)], indirect=True, ids=["one node"])
 def test_prometheus_exit_is_reported_and_the_cluster_keeps_running(cluster: LiveCluster) -> None:
     (process,) = (
         child for child in psutil.Process().children(recursive=True) if child.name() == find_prometheus().name

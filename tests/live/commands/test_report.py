@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
@@ -24,7 +24,7 @@ from bench.runs.runner import run_case
 from bench.scenarios.known_bugs import BUGS
 from bench.workloads.key_value.requests import Put
 from faults.kinds import ClockJump
-from tests.live.browser import errors
+from tests.live.browser import SIZE, errors, tab_of
 from tests.runs import run_test
 
 DEADLINE_S = 20
@@ -37,13 +37,32 @@ return words.filter((word) => beyond(word.getBoundingClientRect())).map((word) =
 """A script that returns the clipped labels."""
 
 
+@pytest.fixture(scope="module")
+def tab(chrome: Chrome) -> Iterator[Chrome]:
+    """One tab for all tests, because each new one starts a process."""
+    with tab_of(chrome) as opened:
+        yield opened
+
+
 @pytest.fixture
-def report(browser: Chrome, tmp_path: Path) -> Chrome:
-    """Open the report of a stale read."""
+def browser(tab: Chrome) -> Chrome:
+    errors(tab)  # Those of earlier tests.
+    return tab
+
+
+@pytest.fixture(scope="module")
+def stale_read(chrome: Chrome, tmp_path_factory: pytest.TempPathFactory) -> str:
+    """The address of the report of a stale read."""
     case = case_file.load(BUGS["local_read"].case_file)
-    run = run_case(case, runs=tmp_path, world="simulated", name="local_read", visibility=Visibility.BLACK_BOX)
+    runs = tmp_path_factory.mktemp("runs")
+    run = run_case(case, runs=runs, world="simulated", name="local_read", visibility=Visibility.BLACK_BOX)
     write(run.stored)
-    browser.get(run.stored.report.as_uri())
+    return run.stored.report.as_uri()
+
+
+@pytest.fixture
+def report(browser: Chrome, stale_read: str) -> Chrome:
+    browser.get(stale_read)
     return browser
 
 
@@ -176,6 +195,7 @@ def test_labels_are_not_clipped_at_any_width(report: Chrome) -> None:
         report.set_window_size(width, 900)
         eventually(report, lambda: width_of(report, "svg.chart") < report.execute_script("return innerWidth"))
         assert report.execute_script(CLIPPED_LABELS) == []
+    report.set_window_size(*SIZE)
 
 
 def test_client_values_are_never_executed(browser: Chrome, tmp_path: Path) -> None:

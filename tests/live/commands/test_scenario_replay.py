@@ -2,11 +2,10 @@
 
 import json
 import subprocess
-import sys
 
 import pytest
 
-from tests.docs import ROOT
+from tests.forked import run_python
 from tests.live.terminal import Terminal
 
 REPLAY = """
@@ -30,9 +29,7 @@ def test_it(cluster):
 def replay(terminal: Terminal, scenario: str, *options: str) -> subprocess.CompletedProcess[str]:
     (terminal.folder / "mine").mkdir()
     (terminal.folder / "mine/scenario.py").write_text(scenario)
-    command = [sys.executable, "-c", REPLAY, "replay", "mine", *options]
-    environment = terminal.environment | {"PYTHONPATH": str(ROOT)}
-    return subprocess.run(command, cwd=terminal.folder, env=environment, capture_output=True, text=True)
+    return run_python("-c", REPLAY, "replay", "mine", *options, cwd=terminal.folder, env=terminal.environment)
 
 
 def test_each_try_counts_whatever_the_configuration_of_pytest(terminal: Terminal) -> None:

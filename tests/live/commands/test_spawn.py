@@ -18,7 +18,7 @@ from tests.forked import run_pytest
 from tests.live.browser import errors
 from tests.live.commands.live_page import Page
 from tests.live.databases import require
-from tests.live.terminal import Terminal, bench, leader_of_majority, run_generated_test, terminal_in, with_cluster
+from tests.live.terminal import Terminal, bench, leader_of_majority, run_generated_test, terminal_in, wait_for_output
 
 if TYPE_CHECKING:
     from selenium.webdriver import Chrome
@@ -64,7 +64,7 @@ def alice(terminal: Terminal) -> dict[str, Any]:
 
 
 def test_an_operators_command_is_awaited_and_becomes_a_step(terminal: Terminal) -> None:
-    with_cluster(terminal)
+    terminal.up()
     leader = leader_of_majority(terminal)
     address = next(row["http"] for row in terminal.status()["nodes"] if row["node"] == leader).removeprefix("http://")
     for word in ("first", "second"):
@@ -79,7 +79,7 @@ def test_an_operators_command_is_awaited_and_becomes_a_step(terminal: Terminal) 
 @pytest.mark.usefixtures("clock_jumps")
 def test_commands_take_an_application_and_become_a_test(terminal: Terminal) -> None:
     terminal.environment["OF_UP"] = "1"
-    with_cluster(terminal)
+    terminal.up()
     del terminal.environment["OF_UP"]
     terminal.environment["OF_SPAWN"] = "hunter2"
     leader = leader_of_majority(terminal)
@@ -119,7 +119,8 @@ def test_commands_take_an_application_and_become_a_test(terminal: Terminal) -> N
 
 
 def test_impossible_commands_are_refused_and_a_killed_bench_leaves_no_application(terminal: Terminal) -> None:
-    spawn_poller(with_cluster(terminal))
+    terminal.up("1")
+    spawn_poller(terminal)
     for command, reason in {
         "spawn alice -- true": "it is running",
         "spawn n1 -- true": "has a meaning already",
@@ -147,7 +148,7 @@ def test_impossible_commands_are_refused_and_a_killed_bench_leaves_no_applicatio
 
 def test_further_client_ports_have_addresses_and_cuts(terminal: Terminal) -> None:
     require("redis")
-    printed = bench(terminal, "up 3 --system redis --detach")
+    printed = wait_for_output(terminal.up("3 --system redis@timers=short"), "port sentinel: ")
     address = terminal.status()["nodes"][0]["other_addresses"]["sentinel"]
     assert f"port sentinel: n1 {address}, n2 " in printed
     host, port = address.split(":")
@@ -161,7 +162,7 @@ def test_further_client_ports_have_addresses_and_cuts(terminal: Terminal) -> Non
 
 @pytest.mark.long
 def test_the_live_page_shows_and_controls_an_application(terminal: Terminal, browser: Chrome) -> None:
-    with_cluster(terminal)
+    terminal.up()
     page = Page(browser, find("default").page())
     assert not page.find("#applications").is_displayed()
     spawn_poller(terminal)
@@ -177,8 +178,9 @@ def test_the_live_page_shows_and_controls_an_application(terminal: Terminal, bro
 
 
 SCENARIO = """
-import os
+import os, pytest
 
+@pytest.mark.cluster(nodes=1)
 def test_private(cluster):
     cluster.spawn("alice", ["echo", os.environ["WORD"]]).wait_for_line()
     assert False

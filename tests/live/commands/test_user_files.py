@@ -2,14 +2,7 @@
 
 from __future__ import annotations
 
-import json
-import os
 import signal
-import subprocess
-import sys
-from collections.abc import Iterator
-from pathlib import Path
-from typing import Any
 
 import psutil
 import pytest
@@ -20,9 +13,11 @@ from bench.live.waiting import wait_until
 from bench.runs import store
 from bench.runs.checking import recheck
 from bench.runs.store import RunState, StoredRun
-from tests.docs import ROOT
+from tests.forked import Process
+from tests.live.terminal import Terminal, bench, final_output, wait_for_output, wait_until_unused
 
 PYTEST = ("pytest", "-p", "bench.pytest_plugin")
+IS_KEPT = "records nothing from here on\n"
 CONTENT = """
 import time
 
@@ -60,83 +55,48 @@ def test_comes_right(cluster: Cluster) -> None:
 """The first scenario fails and keeps its cluster. The second shows that pytest continues."""
 
 
-class Kept:
-    """A `pytest --cluster-keep` process, and commands for its cluster."""
-
-    def __init__(self, folder: Path, toxiproxy: Path) -> None:
-        (folder / "mine.py").write_text(KEPT)
-        variables = {"BENCH_STATE_DIR": str(folder / "state"), "BENCH_RUNS": str(folder / "runs")}
-        self.folder = folder
-        self.environment = {**os.environ, "PYTHONPATH": str(ROOT), "TOXIPROXY_SERVER": str(toxiproxy), **variables}
-        self.program = self.start(*PYTEST, "mine.py", "--cluster-keep")
-
-    def start(self, *arguments: str) -> subprocess.Popen[str]:
-        argv = [sys.executable, "-m", *arguments]
-        pipe = subprocess.PIPE
-        return subprocess.Popen(
-            argv, cwd=self.folder, env=self.environment, stdin=pipe, stdout=pipe, stderr=subprocess.STDOUT, text=True
-        )
-
-    def output(self, *arguments: str) -> str:
-        result = self.start("bench", *arguments)
-        output, _ = result.communicate(timeout=60)
-        assert result.returncode == 0, output
-        return output
-
-    def status(self) -> dict[str, Any]:
-        return dict(json.loads(self.output("status", "--json")))
-
-    def read_until(self, text: str) -> str:
-        assert self.program.stdout is not None
-        lines = iter(self.program.stdout.readline, "")
-        read = []
-        for line in lines:
-            read.append(line)
-            if text in line:
-                break
-        return "".join(read)
-
-    def run(self) -> StoredRun:
-        (folder,) = self.folder.glob("runs/test_goes_wrong/*")
-        return store.read(folder)
-
-
 @pytest.fixture
-def kept(tmp_path: Path, toxiproxy: Path) -> Iterator[Kept]:
-    session = Kept(tmp_path, toxiproxy)
-    yield session
-    session.program.kill()
-    session.program.communicate()
+def kept(terminal: Terminal) -> Process:
+    """A pytest that has stopped at the failure."""
+    (terminal.folder / "mine.py").write_text(KEPT)
+    process = terminal.start(*PYTEST, "mine.py", "--cluster-keep")
+    wait_for_output(process, IS_KEPT)
+    return process
+
+
+def kept_run(terminal: Terminal) -> StoredRun:
+    (folder,) = terminal.folder.glob("runs/test_goes_wrong/*")
+    return store.read(folder)
 
 
 @pytest.mark.long
-def test_keep_leaves_failed_cluster_running_until_down(kept: Kept) -> None:
-    output = kept.read_until("records nothing from here on")
+def test_keep_leaves_failed_cluster_running_until_down(terminal: Terminal, kept: Process) -> None:
+    output = kept.stdout()
     assert "mine.py:13 cut off is n" in output
     assert "python -m bench status\n" in output
     old, second = output.partition("cut off is ")[2].partition("\n")[0].split(", and paused ")
-    status = kept.status()
+    status = terminal.status()
     assert {row["node"]: row["state"] for row in status["nodes"]}[second] == "paused"
     assert {link for link, state in status["links"].items() if state == "cut (blackhole)"} == {
         link for link in status["links"] if old in link.split("->")
     }
-    assert kept.output("heal").startswith("healed: ")
-    kept.output("kill", old)
-    kept.output("restart", old, "--wipe")
-    assert kept.output("down").startswith("default is down; ended: n1, n2, n3, Toxiproxy\n")
-    assert kept.run().state is RunState.ENDED, "down returns when the run is stored"
-    rest, _ = kept.program.communicate(timeout=60)
+    assert bench(terminal, "heal").startswith("healed: ")
+    bench(terminal, f"kill {old}")
+    bench(terminal, f"restart {old} --wipe")
+    assert bench(terminal, "down").startswith("default is down; ended: n1, n2, n3, Toxiproxy\n")
+    assert kept_run(terminal).state is RunState.ENDED, "down returns when the run is stored"
+    rest = final_output(kept).partition(IS_KEPT)[2]
     assert rest.startswith("taken down by: python -m bench down (pid ")
     assert "1 failed, 1 passed" in rest
-    assert kept.program.returncode == 1
-    timeline = kept.run().evidence().timeline
+    assert kept.returncode == 1
+    timeline = kept_run(terminal).evidence().timeline
     assert not any(ended.targets for ended in select(timeline, FaultEnded)), "the heal is not recorded"
     assert not list(select(timeline, Killed))
     observations = Status | ViewsPolled | LinksUsed | Overloaded
     events = [record for record in timeline if not isinstance(record, observations)]
     assert isinstance(events[-1], ScenarioEnded)
-    assert recheck(kept.run()).agrees
-    assert not list((kept.folder / "state" / "clusters").glob("*.json"))
+    assert recheck(kept_run(terminal)).agrees
+    assert not list((terminal.folder / "state" / "clusters").glob("*.json"))
 
 
 @pytest.mark.parametrize(
@@ -146,14 +106,15 @@ def test_keep_leaves_failed_cluster_running_until_down(kept: Kept) -> None:
         pytest.param("TERM", 2, "terminated; evidence in", marks=pytest.mark.long),
     ],
 )
-def test_signal_stops_kept_cluster_and_stores_run(kept: Kept, number: str, status: int, text: str) -> None:
-    kept.read_until("records nothing from here on")
-    processes = psutil.Process(kept.program.pid).children(recursive=True)
-    kept.program.send_signal(signal.Signals[f"SIG{number}"])
-    rest, _ = kept.program.communicate(timeout=60)
-    assert kept.program.returncode == status, rest
+def test_signal_stops_kept_cluster_and_stores_run(
+    terminal: Terminal, kept: Process, number: str, status: int, text: str
+) -> None:
+    processes = psutil.Process(kept.pid).children(recursive=True)
+    kept.send_signal(signal.Signals[f"SIG{number}"])
+    rest = final_output(kept).partition(IS_KEPT)[2]
+    assert kept.returncode == status, rest
     assert text in rest
-    assert kept.run().manifest.verdict is Verdict.FAILED
+    assert kept_run(terminal).manifest.verdict is Verdict.FAILED
     wait_until(lambda: not any(process.is_running() for process in processes), "all of it has ended")
 
 
@@ -164,20 +125,10 @@ def test_signal_stops_kept_cluster_and_stores_run(kept: Kept, number: str, statu
         ("leaves_clients", 0, "1 passed"),
     ],
 )
-def test_user_file_runs_and_leaves_no_processes(
-    name: str, status: int, text: str, tmp_path: Path, toxiproxy: Path
-) -> None:
-    (tmp_path / "my_scenarios.py").write_text(CONTENT)
-    result = subprocess.run(
-        [sys.executable, "-m", *PYTEST, f"my_scenarios.py::test_{name}"],
-        cwd=tmp_path,
-        env={**os.environ, "PYTHONPATH": str(ROOT), "TOXIPROXY_SERVER": str(toxiproxy)},
-        capture_output=True,
-        text=True,
-        timeout=60,
-        check=False,
-    )
-    assert result.returncode == status, result.stdout + result.stderr
-    assert text in result.stdout
-    assert result.stderr == ""
-    assert not [process for process in psutil.process_iter(["cwd"]) if process.info["cwd"] == str(tmp_path)]
+def test_user_file_runs_and_leaves_no_processes(name: str, status: int, text: str, terminal: Terminal) -> None:
+    (terminal.folder / "my_scenarios.py").write_text(CONTENT)
+    process = terminal.start(*PYTEST, f"my_scenarios.py::test_{name}")
+    assert process.wait() == status, final_output(process)
+    wait_until_unused(terminal.folder)
+    assert text in process.stdout()
+    assert process.stderr() == ""
