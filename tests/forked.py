@@ -77,7 +77,7 @@ def started(
         ours, theirs = Pipe()
         exits.enter_context(ours)
         with theirs:
-            socket.send_fds(_warm_interpreter(), [b"."], [theirs.fileno()])
+            socket.send_fds(_warm_interpreter(_site_folder(environment)), [b"."], [theirs.fileno()])
         ours.send((words, Path(cwd or ".").absolute(), environment, streams))
         process = Process(words, ours, streams)
         exits.callback(process.kill)
@@ -122,13 +122,20 @@ class Process:
         self.wait()
 
 
+def _site_folder(environment: Mapping[str, str]) -> str | None:
+    """Return the folder on PYTHONPATH with a sitecustomize.py. That must run before the server's imports."""
+    folders = environment["PYTHONPATH"].split(os.pathsep)
+    return next((folder for folder in folders if Path(folder, "sitecustomize.py").exists()), None)
+
+
 @cache
-def _warm_interpreter() -> socket.socket:
+def _warm_interpreter(site_folder: str | None) -> socket.socket:
     """Start the interpreter that forks. This process cannot fork safely, because it has threads and patches."""
+    environment = _ORIGINAL_ENVIRONMENT | ({"PYTHONPATH": site_folder} if site_folder else {})
     ours, theirs = socket.socketpair()
     with theirs:
         argv = [sys.executable, "-m", "tests.warm_interpreter"]
-        server = subprocess.Popen(argv, stdin=theirs.fileno(), cwd=ROOT, env=_ORIGINAL_ENVIRONMENT, process_group=0)
+        server = subprocess.Popen(argv, stdin=theirs.fileno(), cwd=ROOT, env=environment, process_group=0)
     atexit.register(server.wait)
     atexit.register(ours.close)
     return ours

@@ -11,19 +11,27 @@ from pathlib import Path
 
 import pytest
 
-from tests.conftest import FIRST_FILES
 from tests.docs import ROOT
+from tests.forked import run_python
+from tests.live.terminal import Terminal
 from tests.unit.bench.searches import SHORT_SEARCH
 
 ADVICE = "needs Linux; use the container"
 PYTEST = ("-m", "pytest", "-p", "bench.pytest_plugin")
 IMPORT_ALL_COMMANDS = "from bench.commands.main import *; [cli.get_command(None, name) for name in COMMANDS]"
-CHANGES_FILES = "test_snapshots.py::test_a_node_whose_latest_snapshot_is_damaged_restarts_from_the_previous_one"
-"""The bench's own work on files needs more of the host than the four main files do."""
+INTEGRATION_TESTS = (
+    "test_three_nodes.py::test_the_bootstrap_node_leads_and_two_nodes_join_it",
+    "test_kill_leader.py::test_a_follower_takes_over_and_the_old_leader_returns_as_a_follower",
+    "test_split_brain.py::test_an_isolated_leader_steps_down_and_the_majority_carries_on",
+    "test_latency.py::test_a_profile_keeps_a_stable_leader_on_the_network_that_it_is_for[low-latency]",
+    "test_snapshots.py::test_a_node_whose_latest_snapshot_is_damaged_restarts_from_the_previous_one",
+)
+"""One test of each main file, and one in which the bench changes a node's files."""
 TEST = "def test_put(cluster):\n    cluster.put('price', '12')\n"
 OWN_SIGNALS_TEST = """
-import subprocess
+import pytest, subprocess
 
+@pytest.mark.cluster(nodes=1)
 def test_signals(cluster):
     def send(name):
         subprocess.run(["sh", "-c", f"kill -{name} {cluster.process('n1').pid}"], check=True)
@@ -37,10 +45,11 @@ def test_signals(cluster):
     cluster.wait_until(cluster.injector.active, "the kill is a fault")
 """
 LINK_TESTS = """
-import psutil
+import psutil, pytest
 from bench.api import Link, Mode
 from faults.host import host
 
+@pytest.mark.cluster(nodes=1)
 def test_orphaned_proxy(cluster):
     proxy = next(child for child in psutil.Process().children(recursive=True) if "toxiproxy" in child.name())
     proxy.parent().kill()
@@ -91,13 +100,13 @@ def python(tmp_path_factory: pytest.TempPathFactory, toxiproxy: Path) -> Python:
         "BENCH_RUNS": str(folder / "runs"),
         "BENCH_STATE_DIR": str(folder / "state"),
         "TOXIPROXY_SERVER": str(toxiproxy),
+        "HAS_MAC_LIMITS": "1",  # The warm interpreter has set them.
         "COLUMNS": "200",
-        "PYTEST_ADDOPTS": "-p no:hypothesispytest",  # It imports trio, which chooses epoll by `sys.platform`.
+        "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1",
     }
 
     def run(*arguments: str) -> subprocess.CompletedProcess[str]:
-        argv = [sys.executable, *arguments]
-        return subprocess.run(argv, cwd=folder, env=environment, capture_output=True, text=True, check=False)
+        return run_python(*arguments, cwd=folder, env=environment)
 
     return run
 
@@ -169,15 +178,9 @@ def test_a_node_dies_with_its_keeper(python: Python) -> None:
 
 @pytest.mark.parametrize("workers", ["-n0", "-n1"])
 def test_a_run_whose_tests_all_need_linux_is_no_success(workers: str, python: Python) -> None:
-    done = python(*PYTEST, workers, "test_put.py", "--cluster-system", "etcd")
+    done = python(*PYTEST, "-p", "xdist.plugin", workers, "test_put.py", "--cluster-system", "etcd")
     assert done.returncode == pytest.ExitCode.NO_TESTS_COLLECTED, done.stdout
     assert ADVICE in done.stdout
-
-
-def test_a_round_that_needs_linux_is_no_success(python: Python) -> None:
-    done = bench(python, "explore --rounds power_loss")
-    assert done.returncode == 2
-    assert ADVICE in done.stderr
 
 
 def test_a_toxiproxy_without_its_keeper_is_replaced_and_the_run_is_an_error(python: Python) -> None:
@@ -200,16 +203,18 @@ def test_init_warns_before_the_description_is_filled_in(python: Python) -> None:
     assert ADVICE in bench(python, "init described/mydb").stderr
 
 
-@pytest.mark.timeout(600)
-@pytest.mark.parametrize("imitates", [True, False])
-def test_the_four_main_files_pass_on_the_portable_host(
-    imitates: bool, python: Python, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    arguments = ("-m", "pytest", "-n0", "-p", "no:cacheprovider", *map(str, FIRST_FILES))
-    if imitates:
-        done = python(*arguments, f"{ROOT}/tests/integration/{CHANGES_FILES}")
-    else:
-        monkeypatch.setenv("BENCH_HOST", "portable")
-        done = subprocess.run([sys.executable, *arguments], cwd=ROOT, capture_output=True, text=True, check=False)
+@pytest.mark.timeout(300)
+def test_one_integration_test_of_each_kind_passes(python: Python) -> None:
+    tests = [f"{ROOT}/tests/integration/{test}" for test in INTEGRATION_TESTS]
+    done = python("-m", "pytest", "-p", "xdist.plugin", "-p", "pytest_timeout", "-n0", "-p", "no:cacheprovider", *tests)
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert f"{len(tests)} passed" in done.stdout
+
+
+def test_a_variable_selects_the_portable_host_on_linux(terminal: Terminal) -> None:
+    argv = [sys.executable, *PYTEST, "--disable-plugin-autoload", "test_links.py::test_refusal"]
+    environment = terminal.environment | {"BENCH_HOST": "portable", "PYTHONPATH": str(ROOT)}
+    (terminal.folder / "test_links.py").write_text(LINK_TESTS)
+    done = subprocess.run(argv, cwd=terminal.folder, env=environment, capture_output=True, text=True)
     assert done.returncode == 0, done.stdout
-    assert " skipped" not in done.stdout
+    assert "only Linux counts refused connections" in done.stdout
