@@ -57,12 +57,17 @@ class Roster(dict[str, Standing]):
         """The newest status of a leader. Its members settle each request of unknown outcome."""
         self.listed = {*self.leader.voters, *self.leader.learners} if self.leader else set()
         self.damaged = _damaged(timeline)
-        last_starts = {record.node: record for record in timeline if isinstance(record, Started | HeldBack)}
+        last_starts = {record.node: record for record in timeline if isinstance(record, (Started, HeldBack))}
         for node, start in sorted(last_starts.items()):
             self[node] = self._standing(node, is_held_back=isinstance(start, HeldBack))
 
     @classmethod
     def of(cls, evidence: Evidence) -> "Roster":
+        """Return the roster at the end of the evidence. All callers share it, so do not change it."""
+        return evidence.derive(cls._from_evidence)
+
+    @classmethod
+    def _from_evidence(cls, evidence: Evidence) -> "Roster":
         return cls(evidence.timeline, evidence.history, evidence.spares)
 
     @property

@@ -41,7 +41,7 @@ def followers_serve(refused: Operation, evidence: Evidence, healed_s: float) -> 
 
 def _quiet_intervals(evidence: Evidence, healed_s: float) -> Iterator[tuple[float, float]]:
     """Yield the time before the first fault, each earlier ending that did not stall, and the last ending."""
-    yield 0.0, min(_first_disturbance_s(evidence), healed_s)
+    yield 0.0, min(evidence.derive(_first_disturbance_s), healed_s)
     for ended in evidence.records(EndingFinished):
         if not ended.stall:
             yield ended.since_s, ended.at_s
@@ -65,13 +65,13 @@ def leaders_between(evidence: Evidence, since_s: float, until_s: float) -> set[s
     for record in evidence.timeline:
         if isinstance(record, Status) and record.role == "Leader" and record.since_s <= until_s:
             leaders.add(record.node)
-        elif isinstance(record, Status | Stopped) and record.at_s < since_s:
+        elif isinstance(record, (Status, Stopped)) and record.at_s < since_s:
             leaders.discard(record.node)
     return leaders
 
 
 def _first_disturbance_s(evidence: Evidence) -> float:
-    faults_s = (record.at_s for record in evidence.timeline if isinstance(record, FaultBegan | Stopped))
+    faults_s = (record.at_s for record in evidence.timeline if isinstance(record, (FaultBegan, Stopped)))
     requests_s = (op.invoked_s for op in evidence.history if op.request.access is Access.ADMIN)
     return min([*faults_s, *requests_s], default=math.inf)
 

@@ -64,6 +64,11 @@ class HealthChange(NamedTuple):
 
 def majorities(evidence: Evidence) -> Iterator[Majority]:
     """Yield the healthy majorities in time order, up to the end of the scenario."""
+    return iter(evidence.derive(_all_majorities))
+
+
+def _all_majorities(evidence: Evidence) -> list[Majority]:
+    found = []
     cluster = _ClusterState(evidence)
     current: Majority | None = None
     events = sorted(_events(evidence), key=lambda event: event.at_s)
@@ -81,11 +86,12 @@ def majorities(evidence: Evidence) -> Iterator[Majority]:
             if remaining:
                 current = current._replace(nodes=remaining)
                 continue
-            yield current._replace(until_s=at_s)
+            found.append(current._replace(until_s=at_s))
         nodes = cluster.majority_of(cluster.names)
         current = Majority(cluster.settled_s(nodes, at_s), evidence.end_s, nodes) if nodes else None
     if current is not None:
-        yield current
+        found.append(current)
+    return found
 
 
 def small_latencies(evidence: Evidence) -> dict[Period, float]:

@@ -58,7 +58,9 @@ class Evidence:
 
     def records(self, kind: type[R]) -> Iterator[R]:
         """Yield the timeline's records that are instances of `kind`, a class of `bench.core.timeline`, in order."""
-        return select(self.timeline, kind)
+        if kind not in self._derived:
+            self._derived[kind] = list(select(self.timeline, kind))
+        return iter(self._derived[kind])
 
     def derive(self, function: Callable[[Self], T]) -> T:
         """Return `function` of this evidence, which is computed only once."""
@@ -67,7 +69,7 @@ class Evidence:
         return cast(T, self._derived[function])
 
     @cached_property
-    def _derived(self) -> dict[object, object]:
+    def _derived(self) -> dict[object, Any]:
         return {}
 
     def until(self, at_s: float) -> Self:

@@ -101,7 +101,7 @@ def unread_keys(evidence: Evidence, nodes: Collection[str], since_s: float) -> S
     read_s: dict[str, float] = {}
     replicas = evidence.derive(Replicas)
     for op in evidence.history:
-        if op.invoked_s >= since_s and op.ok and op.node in nodes and isinstance(op.request, Get | GetAll):
+        if op.invoked_s >= since_s and op.ok and op.node in nodes and isinstance(op.request, (Get, GetAll)):
             fresh_s = op.invoked_s if op.request.access is Access.FRESH_READ else replicas.converged_since(op)
             for key in op.request.objects:
                 read_s[key] = max(read_s.get(key, -math.inf), fresh_s)
