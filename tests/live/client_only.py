@@ -5,7 +5,7 @@ from pathlib import Path
 DESCRIPTION = 'command = "{python} -S -m http.server --bind 127.0.0.1 {client.port}"\nclient = "client.py"'
 
 
-def describe(folder: Path, client: str) -> str:
-    (folder / "system.toml").write_text(DESCRIPTION)
+def describe(folder: Path, client: str, keys: str = "") -> str:
+    (folder / "system.toml").write_text(f"{DESCRIPTION}\n{keys}")
     (folder / "client.py").write_text(client)
     return str(folder)

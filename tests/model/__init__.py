@@ -6,5 +6,5 @@ The model records what its bug has really done, so the bench's verdicts can be t
 * `backend`: the `Backend` around them.
 * `experiment`: a test of the model as data, and the function that runs it.
 * `strategies`: random experiments for Hypothesis.
-* `test_properties`, `test_examples`: the tests.
+* `toy`, `lists`: a variant with all workloads, whose nodes a test breaks by hand. It stands in for the live toys.
 """

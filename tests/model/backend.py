@@ -6,12 +6,15 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager, contextmanager
 from typing import Any, TypeVar
 
+import pytest
 from msgspec.structs import replace
 
 from bench.analysis.backoff import backoff_end_s
+from bench.backend.injector import Injector, OnError
 from bench.backend.protocol import Backend, ClientGroup, Recorder, new_history_and_timeline
 from bench.backend.shards import find_shards
 from bench.checkers.liveness import liveness_deadline_s
+from bench.cluster import Cluster
 from bench.core.capabilities import NOT_LIVE
 from bench.core.case import Plan
 from bench.core.errors import WaitTimeoutError
@@ -23,6 +26,7 @@ from bench.live.external_clients import ExternalClients
 from bench.live.log import ErrorScanner
 from bench.live.membership import Membership
 from bench.live.statuses import MAX_PAUSE_S, StatusLog
+from bench.runs import runner
 from bench.simulated.clients import SimulatedClientGroup
 from bench.simulated.engine import Engine
 from bench.systems.spec import SystemSpec
@@ -30,7 +34,7 @@ from bench.systems.wire.connection import DecodedConnection
 from bench.workloads.key_value.requests import Put
 from faults.active import ActiveFaults
 from faults.kinds.mechanisms import Disks, Hits, Links, Mechanisms, Processes
-from faults.links import CLIENT, UP, Address, Link, LinkState, peer_links
+from faults.links import CLIENT, UP, Address, Link, LinkState, Mode, peer_links
 from faults.nodes import NodeState
 from tests.model.system import ELECTION_S, TICK_S, Design, NotLeaderError, System, UnavailableError, Version
 
@@ -43,6 +47,22 @@ TEST_PREFIX = "test-"
 MAX_WAITS = 100
 """The limit on a run, in deadlines and client timeouts. The time limits of the bench count real seconds."""
 TIMED_OUT = Response(Outcome.UNKNOWN, "timeout")
+UNSUPPORTED = NOT_LIVE | {"file_calls": "the model has no files"}
+
+
+@contextmanager
+def in_place_of_processes(new_backend: Callable[..., Backend]) -> Iterator[None]:
+    """Give each live run of the block a backend from this function, which gets the plan, recorder and options."""
+
+    class ModelCluster(Cluster):
+        def __init__(self, plan: Plan, recorder: Recorder, *, server: None, on_error: OnError, **options: Any) -> None:
+            backend = new_backend(plan, recorder, **options)
+            super().__init__(backend, Injector(backend, on_error))
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(runner, "LiveCluster", ModelCluster)
+        patch.setattr(runner, "find_server", lambda _: None)
+        yield
 
 
 class ModelBackend(Backend):
@@ -63,12 +83,12 @@ class ModelBackend(Backend):
         mechanisms = Mechanisms(_Processes(plan, self), _Disks(), self._links)
         super().__init__(plan, history, timeline, mechanisms, **options)
         self._errors = ErrorScanner(definition.log_patterns, self.expected, timeline)
-        self._statuses = StatusLog(self, lambda node, index: None)
+        self._statuses = StatusLog(self, self._digest)
         self._membership = Membership(plan, self, joins_before_start=False)
         self._external = ExternalClients(history, timeline, definition.http_api)
 
     def why_unsupported(self, need: str) -> str | None:
-        return NOT_LIVE.get(need) or self._why_unsupported(need)
+        return UNSUPPORTED.get(need) or self._why_unsupported(need)
 
     @contextmanager
     def opened(self) -> Iterator[None]:
@@ -88,6 +108,9 @@ class ModelBackend(Backend):
         if self.engine.now > MAX_WAITS * (liveness_deadline_s(settings) + settings.client_timeout_s):
             raise TimeoutError("the run does not end")
         self.system.tick(self.engine.now, self._links.reachable)
+
+    def on_start(self, node: str) -> None:
+        """React to the start of a node."""
 
     def _on_exit(self, node: str, status: int, line: str) -> None:
         self.system.nodes[node].is_up = False
@@ -158,6 +181,9 @@ class ModelBackend(Backend):
             inferred=("learners",) if "members" in fields else ("learners", "addresses"),
         )
 
+    def _digest(self, node: str, index: int) -> str | None:
+        return None
+
     def poll_statuses(self, *, at_once: bool = False) -> None:
         if at_once:
             self._statuses.poll(self.nodes, at_once=True)
@@ -200,11 +226,12 @@ class ModelBackend(Backend):
 
     def _serve(self, node: str, request: Request, invoked_s: float) -> Response | None:
         """Return the node's response, or None if the request has to wait."""
-        system = self.system
-        if not system.nodes[node].is_up:
+        if not self.processes.exists(node):
             return Response(Outcome.FAILED, "connection refused")
-        if system.nodes[node].is_paused:
-            return None
+        return self._respond(node, request, invoked_s) if self.processes.is_running(node) else None
+
+    def _respond(self, node: str, request: Request, invoked_s: float) -> Response | None:
+        system = self.system
         (key,) = request.objects
         try:
             if isinstance(request, Put):
@@ -247,6 +274,7 @@ class _Processes(Processes):
             self._nodes[node].is_up = True
             self.starts[node] += 1
             self._backend.timeline.record(Started(self._backend.now_s, node))
+            self._backend.on_start(node)
 
     def stop_gracefully(self, nodes: Sequence[str]) -> None:
         for node in nodes:
@@ -276,7 +304,7 @@ class _Processes(Processes):
 
 
 class _Links(Links):
-    """Links that fail if they are cut or very slow. Like TCP, a link stays silent for a while after a long cut."""
+    """Links that fail if they are cut or very slow. Like TCP, a link stays silent for a while after a blackhole."""
 
     def __init__(self, nodes: Sequence[str], engine: Engine) -> None:
         self._engine = engine
@@ -292,7 +320,7 @@ class _Links(Links):
     def _enforce(self, previous: Mapping[Link, LinkState]) -> None:
         now_s = self._engine.now
         for link in previous:
-            if self._faults.states[link].cut:
+            if self._faults.states[link].cut is Mode.BLACKHOLE:
                 self._cut_s.setdefault(link, now_s)
             elif link in self._cut_s:
                 self._silent_until_s[link] = now_s + (now_s - self._cut_s.pop(link))
@@ -334,4 +362,4 @@ class _Disks(Disks):
         raise NotImplementedError
 
     def wipe(self, node: str) -> None:
-        raise NotImplementedError
+        """Do nothing, because a node gets the current data when it returns."""

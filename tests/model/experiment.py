@@ -6,33 +6,34 @@ import warnings
 from collections.abc import Callable, Iterator
 from dataclasses import replace
 from enum import StrEnum, auto
+from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
 import pytest
 
 from bench.api import Cluster, Finding, Rate, Settings, Verdict, WaitTimeoutError
-from bench.backend.injector import Injector, OnError
-from bench.backend.protocol import Recorder
 from bench.checkers.liveness import liveness_deadline_s
-from bench.core.case import Plan
 from bench.core.timeline import Signalled
 from bench.core.verdict import combined
 from bench.core.workload import OpGenerator
 from bench.ending.ending import EndingMode
 from bench.pytest_plugin import reporting, runs
 from bench.pytest_plugin.options import OPTIONS, read
-from bench.runs import runner, store
+from bench.runs import checking, runner, store
 from bench.runs.checking import CRASHED
 from bench.runs.outcomes import TIME_LIMIT
 from bench.runs.specs import RunSpec
+from bench.user_code.timeouts import time_limit
 from bench.workloads.key_value.requests import Freshness, Get, Put
 from faults.kinds import Crash, Cut, Delay, FailedFsync, Pause, Shutdown, SlowDisk
-from tests.model.backend import TEST_PREFIX, ModelBackend
+from tests.model.backend import TEST_PREFIX, ModelBackend, in_place_of_processes
 from tests.model.system import Design, Shape, UnavailableError, Version
 
 KEY = "price"
 STALL_S = 30.0
+LIMIT_S = 120.0
+"""The limit on one experiment, in real seconds."""
 OTHER_FIELDS = {
     "members": 'members = { path = "/members" }',
     "forgets_after": "forgets_after = 0.3",
@@ -157,24 +158,21 @@ def run_experiment(experiment: Experiment, item: pytest.Item, folder: Path) -> R
 def _model_in_plugin(experiment: Experiment, config: pytest.Config, folder: Path) -> Iterator[list[runner.Run]]:
     """Make the plugin start the model in place of processes, and yield its runs in place of their reports."""
 
-    class ModelCluster(Cluster):
-        def __init__(self, plan: Plan, recorder: Recorder, *, server: None, on_error: OnError, **options: Any) -> None:
-            backend = ModelBackend(experiment.design, plan, recorder, **options)
-            super().__init__(backend, Injector(backend, on_error))
-
     def open_run(spec: RunSpec, *arguments: Any) -> contextlib.AbstractContextManager[runner.Session]:
         return runner.open_run(replace(spec, ending=experiment.noise.ending), *arguments)
 
     finished: list[runner.Run] = []
-    with pytest.MonkeyPatch.context() as patch, warnings.catch_warnings(action="ignore"):
+    model = in_place_of_processes(partial(ModelBackend, experiment.design))
+    with model, pytest.MonkeyPatch.context() as patch, warnings.catch_warnings(action="ignore"):
         patch.setitem(config.stash, OPTIONS, read(config)._replace(runs=folder))  # type: ignore[arg-type]
-        patch.setattr(runner, "LiveCluster", ModelCluster)
-        patch.setattr(runner, "find_server", lambda _: None)
         patch.setattr(runs, "open_run", open_run)
         patch.setattr(runs, "fetch", lambda *_: None)
         patch.setattr(runs, "report_or_discard", lambda _, run: finished.append(run))
         patch.setattr(reporting, "attach", lambda *_, **__: None)
-        yield finished
+        for module in checking, runner:  # A thread for the limit of each check and phase took a tenth of the time.
+            patch.setattr(module, "time_limit", contextlib.nullcontext)
+        with time_limit(LIMIT_S):
+            yield finished
 
 
 def _write_description(design: Design, folder: Path) -> Path:

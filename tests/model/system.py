@@ -264,6 +264,11 @@ class System:
                 for name in itertools.islice(running, 1):
                     self._crash(name)
 
+    def cure(self, name: str) -> None:
+        """Switch the bug off if this node is its victim."""
+        if name == self._victim:
+            self._bug = None
+
     def _crash(self, name: str) -> None:
         self._misbehave(f"{name} crashed")
         if self._bug is Bug.ABORTS:

@@ -1,8 +1,7 @@
-"""Failed stops, crashes and members that refuse to serve all reach the verdict."""
+"""The failed stops and the crashes of real processes reach the verdict."""
 
 from __future__ import annotations
 
-import itertools
 import math
 import os
 import signal
@@ -12,13 +11,10 @@ from pathlib import Path
 import pytest
 
 from bench.cluster import Cluster
-from bench.core.verdict import Verdict
-from bench.ending.attempt import Attempt, StallError, new_ending
 from bench.live.backend import LiveCluster
 from bench.live.waiting import wait_until
 from bench.report.terminal import explain
-from bench.workloads import WORKLOADS
-from tests.live.disks.store import graceful_stop, run_store, write
+from tests.live.disks.store import graceful_stop, run_store
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
 
@@ -68,48 +64,3 @@ def test_an_exit_is_announced_once_and_a_kill_is_not(tmp_path: Path) -> None:
     seen: list[str] = []
     run_store(tmp_path, play, "{data}", nodes=2)
     assert seen == [f"n1 exited with status -{signal.SIGUSR1}; last output: loaded 0 keys"]
-
-
-@pytest.mark.parametrize(
-    ("statuses", "earlier_reads", "stall"),
-    [
-        pytest.param({"n3": 503}, 1, "^n3 did not serve[^;]*$", id="one member is stuck"),
-        pytest.param({"n2": 503, "n3": 503}, 3, "^n2 and n3 did not serve", id="both followers are stuck"),
-        pytest.param({"n2": 307, "n3": 503}, 0, "^n3 did not serve.*learners", id="it may be a witness"),
-        pytest.param({"n2": 503, "n3": 503}, 0, "", id="followers refuse by design"),
-    ],
-)
-def test_every_member_must_serve_or_redirect(
-    statuses: dict[str, int], earlier_reads: int, stall: str, tmp_path: Path
-) -> None:
-    """test_results.py follows such a stall through the whole recovery."""
-
-    def play(cluster: Cluster) -> None:
-        assert isinstance(cluster, LiveCluster)
-        write(cluster, "a")
-        for node in cluster.nodes * earlier_reads:
-            cluster.client(node).get("a", consistent=True)
-        for node, status in statuses.items():
-            (cluster.backend.processes[node].plan.folder / "refuse").write_text(str(status))
-        if stall:
-            keys = WORKLOADS["keys"]
-            with pytest.raises(StallError, match=stall):
-                Attempt(cluster.backend, keys, new_ending(cluster.backend, keys), timeout_s=1).run()
-            for node in statuses:
-                (cluster.backend.processes[node].plan.folder / "refuse").unlink()
-
-    run = run_store(tmp_path, play, "{data}", nodes=3)
-    assert run.verdict is Verdict.VALID, explain(run.stored)
-
-
-def test_a_change_of_the_leader_does_not_show_that_followers_serve(tmp_path: Path) -> None:
-    def play(cluster: Cluster) -> None:
-        assert isinstance(cluster, LiveCluster)
-        write(cluster, *"abcdefgh")
-        for node, key in itertools.product(("n2", "n1"), "abcdefgh"):
-            cluster.client(node).get(key, consistent=True)
-        for node in ("n2", "n3"):
-            (cluster.backend.processes[node].plan.folder / "refuse").write_text("503")
-
-    run = run_store(tmp_path, play, "{data}", nodes=3)
-    assert run.verdict is Verdict.VALID, explain(run.stored)

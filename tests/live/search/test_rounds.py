@@ -13,9 +13,9 @@ from bench.round_engine.search_context import SearchContext
 from bench.rounds import ROUNDS
 from bench.runs.runner import Run, run_case
 from faults.processes import wall_clock
+from tests import members
 from tests.live.clusters import TOYS
 from tests.live.search import test_connection_rounds as connections
-from tests.live.systems import test_views as views
 from tests.live.toys.raft import BUGS
 from tests.marks import long_except
 from tests.round_orders import as_listed, planned_round
@@ -132,7 +132,7 @@ def test_a_search_ends_a_case_at_the_outage_that_makes_a_round_time_out(tmp_path
 
 
 def test_every_family_of_rounds_has_a_control() -> None:
-    controlled = (*CONTROLS, *connections.CONTROLS, *simulated.CONTROLS, *views.CONTROLS)
+    controlled = (*CONTROLS, *connections.CONTROLS, *simulated.CONTROLS, *members.CONTROLS)
     assert {ROUNDS[planned_round(name).name].family for name in controlled} == {ROUNDS[name].family for name in ROUNDS}
 
 

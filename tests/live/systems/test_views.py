@@ -1,6 +1,5 @@
-"""A cluster without data: views that stay split are an OUTAGE, and views that converge are VALID."""
+"""A cluster without data on real processes. tests/model/test_views.py has its verdicts and rounds in virtual time."""
 
-from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -15,28 +14,13 @@ from bench.ending.ending import EndingMode
 from bench.live.backend import LiveCluster
 from bench.report.terminal import explain
 from bench.rounds import ROUNDS
-from bench.runs.runner import Run, run_case
-from tests.live.clusters import TOYS
-from tests.marks import long_except
-from tests.runs import run_round, run_test
+from bench.runs.runner import run_case
+from tests.members import CONTROLS, SYSTEM, run_members
+from tests.runs import run_round
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
 
-SYSTEM = TOYS / "members.toml"
 WITHOUT_WRITES = [name for name, known in ROUNDS.items() if "workload" not in known.needs]
-SENTENCES = {"no_rejoin": "not list n3", "sticky_leader": "n1 and n2 name n1 as the leader, but n3 names n3"}
-CONTROLS = {
-    **{f"dropped_node[{fault}]": "no_rejoin" for fault in ("cut", "pause", "crash")},
-    "long_partition": "no_rejoin",
-    "restart_in_partition": "no_rejoin",
-    "start_in_partition": "joins_once",
-}
-"""The flaw of the toy that each round finds."""
-
-
-def run(folder: Path, play: Callable[[Cluster], None], flaw: str = "none", patience: float = 1) -> Run:
-    settings = Settings(patience=patience)
-    return run_test(play, folder, system=f"{SYSTEM}@flaw={flaw}", settings=settings)
 
 
 def test_views_that_converge_are_valid_and_the_status_shows_them_meanwhile(tmp_path: Path) -> None:
@@ -51,7 +35,7 @@ def test_views_that_converge_are_valid_and_the_status_shows_them_meanwhile(tmp_p
         cluster.wait_until_listed("n3")
         cluster.wait_until_converged()
 
-    done = run(tmp_path, play)
+    done = run_members(tmp_path, play)
 
     assert done.verdict is Verdict.VALID, explain(done.stored)
     reasons = {finding.check: (finding.verdict, finding.reason) for finding in done.findings}
@@ -60,21 +44,8 @@ def test_views_that_converge_are_valid_and_the_status_shows_them_meanwhile(tmp_p
     assert "served" not in reasons["service_recovers"][1]
 
 
-@pytest.mark.parametrize("flaw", SENTENCES)
-def test_views_that_stay_split_are_an_outage(flaw: str, tmp_path: Path) -> None:
-    def play(cluster: Cluster) -> None:
-        with cluster.network.isolated("n3"):
-            cluster.wait_until_dropped("n3")
-            cluster.wait_until(lambda: cluster.leads("n3"), "n3 leads its side")
-
-    done = run(tmp_path, play, flaw, patience=0.05)
-
-    assert done.verdict is Verdict.OUTAGE, explain(done.stored)
-    assert SENTENCES[flaw] in done.decisive.reason
-    assert str(done.decisive.situation) == "split views after cut"
-
-
-@pytest.mark.parametrize("name", long_except(["dropped_node[cut]"], WITHOUT_WRITES))
+@pytest.mark.long
+@pytest.mark.parametrize("name", WITHOUT_WRITES)
 @pytest.mark.timeout(300)
 def test_a_round_without_writes_reaches_its_state(name: str, tmp_path: Path) -> None:
     done = run_round(name, tmp_path, system=str(SYSTEM))

@@ -4,7 +4,6 @@ Usage: members.py FLAW NAME PORT NAME=ADDRESS...
 
 * no_rejoin: a node never contacts a peer again once it has dropped it.
 * joins_once: a node gives up a peer that it cannot reach when it starts.
-* sticky_leader: a node that has led a part of the cluster never steps down.
 """
 
 import contextlib
@@ -20,11 +19,9 @@ DROP_AFTER_S = 1.5
 INTERVAL_S = 0.1
 STARTED_S = time.monotonic()
 members = {NAME}
-has_led_a_part = False
 
 
 def watch(peer: str, address: str) -> None:
-    global has_led_a_part
     failures = 0
     heard_s = 0.0
     connection = HTTPConnection(address, timeout=DROP_AFTER_S / 3)
@@ -41,7 +38,6 @@ def watch(peer: str, address: str) -> None:
             members.add(peer)
         if peer in members and failures >= 3 and time.monotonic() > heard_s + DROP_AFTER_S:
             members.discard(peer)
-            has_led_a_part |= min(members) == NAME
             if FLAW == "no_rejoin":
                 return
         if FLAW == "joins_once" and not heard_s and time.monotonic() > STARTED_S + 3 * DROP_AFTER_S:
@@ -54,8 +50,7 @@ class Handler(BaseHTTPRequestHandler):
     disable_nagle_algorithm = True
 
     def do_GET(self) -> None:
-        leader = NAME if FLAW == "sticky_leader" and has_led_a_part else min(members)
-        body = json.dumps({"members": sorted(members), "leader": leader}).encode()
+        body = json.dumps({"members": sorted(members), "leader": min(members)}).encode()
         with contextlib.suppress(OSError):
             self.send_response_only(200)
             self.send_header("Content-Length", str(len(body)))

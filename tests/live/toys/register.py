@@ -20,6 +20,7 @@ import time
 from pathlib import Path
 
 MODES = {
+    "dead": "exits at every start",
     "segfaults": "prints a sanitizer's report and dies of SIGSEGV at a client's write, until its next start",
     "panics": "logs a panic at each write of a client, and keeps running",
     "segfaults_if_full": "dies of SIGSEGV if it cannot save",
@@ -28,9 +29,6 @@ MODES = {
     "diverges": "reports a digest of its own",
     "usurps": "reports that it leads term 1",
     "refuses": "refuses its clients",
-    "wedged": "refuses its clients until its next start",
-    "deaf": "refuses its peers until its next start",
-    "patchy": "refuses to read the keys k1 to k8, and has lost k9",
     "needs_all": "serves only if all nodes respond",
 }
 client, peer, others, data, enough = sys.argv[1:]
@@ -86,18 +84,16 @@ def get(key: str, _: str) -> tuple[int, str]:
     if key == "status":
         leader, digest = os.environ["NODE"] if has("usurps") else "n1", peer if has("diverges") else "same"
         return 200, json.dumps({"leader": leader, "term": 1, "applied": 1, "digest": digest})
-    if has("refuses") or has("wedged"):
+    if has("refuses"):
         return 503, ""
     if not key:  # The bench probes the root during a slow start.
         return 404, ""
-    if has("patchy") and key.startswith("k"):
-        return 404 if key == "k9" else 503, ""
     count, _, value = share(key, share(key, (0, "", "")))
     return 200 if count else 404, value
 
 
 def put(key: str, value: str) -> tuple[int, str]:
-    if has("refuses") or has("wedged"):
+    if has("refuses"):
         return 503, ""
     if has("panics"):
         print("panic: index out of range", flush=True)
@@ -111,8 +107,6 @@ def put(key: str, value: str) -> tuple[int, str]:
 
 def post(key: str, version: str) -> tuple[int, str]:
     """Handle a peer's request."""
-    if has("deaf"):
-        return 503, ""
     try:
         return 200, json.dumps(keep(key, tuple(json.loads(version))))
     except OSError as error:
@@ -142,8 +136,9 @@ class Server(socketserver.ThreadingTCPServer):
         print(sys.exception(), flush=True)
 
 
-for temporary in ("segfaults", "wedged", "deaf"):
-    Path(data).with_name(temporary).unlink(missing_ok=True)
+if has("dead"):
+    sys.exit("cannot replay the log")
+Path(data).with_name("segfaults").unlink(missing_ok=True)
 for stored in Path(data).iterdir() if has("forgets") else ():
     stored.unlink()
 servers = [Server((host, int(port)), Request) for host, port in (peer.split(":"), client.split(":"))]

@@ -200,10 +200,6 @@ class Handler(BaseHTTPRequestHandler):
     server: Store
 
     def do_GET(self) -> None:
-        """Serve a key, unless the file `refuse` next to the data folder has an HTTP status to respond with."""
-        if (refuse := self.server.log.data.with_name("refuse")).exists():
-            self.respond(int(refuse.read_text()), "")
-            return
         value = json.dumps(self.server.values) if self.path == "/" else self.server.values.get(self.path)
         self.respond(404 if value is None else 200, value or "")
 

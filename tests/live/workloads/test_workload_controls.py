@@ -14,8 +14,10 @@ from bench.report.terminal import explain
 from bench.runs.runner import Run
 from bench.workloads.log.requests import Append
 from bench.workloads.queue import Enqueue, Take
+from tests.live.client_only import describe
 from tests.live.clusters import TOYS
 from tests.marks import long_except
+from tests.model import lists
 from tests.runs import run_test
 
 pytestmark = pytest.mark.usefixtures("toxiproxy")
@@ -74,3 +76,16 @@ def test_an_own_scenario_on_the_correct_toy_is_valid(workload: str, tmp_path: Pa
     run = play(workload, "none", tmp_path)
     assert run.verdict is Verdict.VALID, explain(run.stored)
     assert "linearizable" not in run.stored.manifest.checks
+
+
+@pytest.mark.parametrize(
+    ("workload", "keys"), [("transactions", 'isolation = "serializable"'), ("eventual", 'consistency = "eventual"')]
+)
+def test_the_client_file_of_the_model_is_valid_on_a_live_cluster(workload: str, keys: str, tmp_path: Path) -> None:
+    def write(cluster: Cluster) -> None:
+        with cluster.run_clients(clients=1):
+            cluster.wait_for_writes(5)
+
+    system = describe(tmp_path, Path(lists.__file__).read_text(), keys)
+    run = run_test(write, tmp_path / "runs", system=f"{system}@workload={workload}", nodes=1)
+    assert run.verdict is Verdict.VALID, explain(run.stored)

@@ -11,13 +11,12 @@ from bench.ending.ending import EndingMode
 from bench.ending.obligations import State, obligations
 from bench.report.terminal import explain
 from bench.runs.runner import Run, run_case
-from tests.live.clusters import TOYS
-from tests.live.toys.lists import BUGS
+from tests.model import lists
+from tests.model.toy import modelled
 
-pytestmark = pytest.mark.usefixtures("toxiproxy")
-
+MODES = ("dead", "evicted", "read_only", "partly_unreadable", "empty", "forgets")
 VERDICTS = {
-    # In the order of BUGS: dead, evicted, read-only, partly unreadable, empty, forgetful.
+    # In the order of MODES.
     "keys": ("CRASH", "OUTAGE", "OUTAGE", "OUTAGE", "INVALID", "INVALID"),
     "eventual": ("CRASH", "OUTAGE", "OUTAGE", "OUTAGE", "OUTAGE", "INVALID"),
     "log": ("CRASH", "OUTAGE", "OUTAGE", "OUTAGE", "OUTAGE", "INVALID"),
@@ -43,37 +42,40 @@ def light_load(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("bench.round_engine.runner.LAST_COMPARISON", 1)
 
 
-def play(workload: str, bug: str, folder: Path) -> Run:
-    shutil.copy(TOYS / "lists.py", folder)
+def play(workload: str, mode: str, folder: Path) -> Run:
+    shutil.copy(lists.__file__, folder)
     (folder / "rounds.py").write_text(ROUND)
     (folder / "system.toml").write_text(f"""
-        command = "{{python}} -S lists.py {{node}} {{client}} {{shared}} {bug}"
+        command = "model {{client}} {{peer}}"
         client = "lists.py"
         consistency = "{"eventual" if workload == "eventual" else "linearizable"}"
         isolation = "serializable"
-        status = {{ leader = "leader", members = "members" }}
+        status = {{ path = "/", leader = "leader", members = "members" }}
     """)
-    settings = Settings(outage_after_s=5, patience=1 if bug == "none" else 0.3)
+    settings = Settings(outage_after_s=5, patience=0.3)
     case = Case(
         system=str(folder), workload=workload, settings=settings, body=Rounds(rounds=(PlannedRound("harmless"),))
     )
-    return run_case(case, runs=folder / "runs", world="live", round_file=folder / "rounds.py", ending=EndingMode.QUICK)
+    with modelled(n3_restarts_as=mode):
+        return run_case(
+            case, runs=folder / "runs", world="live", round_file=folder / "rounds.py", ending=EndingMode.QUICK
+        )
 
 
 @pytest.mark.parametrize(
-    ("workload", "bug", "verdict"),
-    [(workload, *cell) for workload, row in VERDICTS.items() for cell in zip(BUGS, row, strict=True)],
+    ("workload", "mode", "verdict"),
+    [(workload, *cell) for workload, row in VERDICTS.items() for cell in zip(MODES, row, strict=True)],
 )
-def test_a_broken_node_is_found(workload: str, bug: str, verdict: str, tmp_path: Path) -> None:
-    run = play(workload, bug, tmp_path)
+def test_a_broken_node_is_found(workload: str, mode: str, verdict: str, tmp_path: Path) -> None:
+    run = play(workload, mode, tmp_path)
 
     assert run.verdict == verdict, explain(run.stored)
-    assert bug == "forgetful" or "n3" in run.decisive.reason, explain(run.stored)
+    assert mode == "forgets" or "n3" in run.decisive.reason, explain(run.stored)
 
 
 @pytest.mark.parametrize("workload", VERDICTS)
 def test_the_correct_store_meets_every_obligation(workload: str, tmp_path: Path) -> None:
-    run = play(workload, "none", tmp_path)
+    run = play(workload, "", tmp_path)
 
     assert run.verdict is Verdict.VALID, explain(run.stored)
     assert {row.state for row in obligations(run.stored.evidence())} == {State.MET}, explain(run.stored)

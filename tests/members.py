@@ -1,0 +1,29 @@
+"""Runs of the toy cluster without data, on real processes or on the model."""
+
+from collections.abc import Callable
+from pathlib import Path
+
+from bench.api import Cluster, Settings
+from bench.runs.runner import Run
+from tests.live.clusters import TOYS
+from tests.runs import run_test
+
+SYSTEM = TOYS / "members.toml"
+CONTROLS = {
+    **{f"dropped_node[{fault}]": "no_rejoin" for fault in ("cut", "pause", "crash")},
+    "long_partition": "no_rejoin",
+    "restart_in_partition": "no_rejoin",
+    "start_in_partition": "joins_once",
+}
+"""The flaw of the toy that each round finds."""
+
+
+def run_members(folder: Path, play: Callable[[Cluster], None], flaw: str = "none", patience: float = 1) -> Run:
+    settings = Settings(patience=patience)
+    return run_test(play, folder, system=f"{SYSTEM}@flaw={flaw}", settings=settings)
+
+
+def isolate_n3(cluster: Cluster) -> None:
+    with cluster.network.isolated("n3"):
+        cluster.wait_until_dropped("n3")
+        cluster.wait_until(lambda: (status := cluster.status("n3")) and status.members == ("n3",), "n3 is alone")
