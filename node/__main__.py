@@ -151,9 +151,9 @@ def _run_member(config: Config, raft: RaftConfig, stop_signals: set[signal.Signa
         ),
         on_failure=lambda: os.kill(os.getpid(), signal.SIGTERM),
     )
-    # Requests from peers and for metrics never wait, so one thread is enough for each.
+    # Requests from peers never wait, so they need no worker thread.
     servers = [
-        HttpServer(peer_app(driver, hosts=hosts), listeners[0], threads=1),
+        HttpServer(peer_app(driver, hosts=hosts), listeners[0], threads=0),
         HttpServer(
             client_app(driver, machine.store, partial(fetch_identity, dial=raft.dial), hosts=hosts),
             listeners[1],

@@ -248,8 +248,11 @@ class Storage:
     def _create(self, node_id: str) -> None:
         draft = self.file.with_suffix(f".new-{os.getpid()}")
         connection = sqlite3.connect(draft, isolation_level=None)
+        # The draft is synced once, before it gets its name, so its statements need no journal and no syncs.
         connection.executescript(
             f"""
+            PRAGMA journal_mode = OFF;
+            PRAGMA synchronous = OFF;
             PRAGMA application_id = {APPLICATION_ID};
             PRAGMA user_version = {SCHEMA};
             CREATE TABLE node (id TEXT NOT NULL);

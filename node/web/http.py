@@ -16,7 +16,7 @@ import msgspec
 import psutil
 from flask import Flask, Response, request
 from werkzeug.exceptions import HTTPException
-from werkzeug.routing import BaseConverter
+from werkzeug.routing import BaseConverter, Rule
 
 from node.config import Config, ConfigError, FirstFree
 from node.web.hosts import check_headers, normalize_hosts
@@ -29,7 +29,16 @@ MAX_PORT_ATTEMPTS = 100
 WILDCARDS = {"0.0.0.0", "::"}
 
 
+class _Rule(Rule):
+    def _compile_builder(self, append_unknown: bool = True) -> Callable[..., tuple[str, str]]:
+        """Generate the code behind `url_for` only if it is called. Doing so for all routes delays the node's start."""
+        compile_builder = super()._compile_builder
+        return lambda rule, /, **values: compile_builder(append_unknown)(rule, **values)
+
+
 class _App(Flask):
+    url_rule_class = _Rule
+
     def ensure_sync(self, func: Callable[..., Any]) -> Callable[..., Any]:
         """Skip Flask's coroutine check, which costs 5% of a request. No view is async."""
         return func
