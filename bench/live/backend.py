@@ -73,7 +73,7 @@ from faults import stalls
 from faults.host import host
 from faults.kinds.mechanisms import Launch, Mechanisms
 from faults.links import Address, Link
-from faults.network.toxiproxy import ToxiproxyServer, servers_by_source
+from faults.network.toxiproxy import ToxiproxyServer, servers_by_source, start_servers
 from faults.processes.managed import allow_open_files
 from faults.syscalls.interceptor import SyscallInterceptor
 from faults.unpatched import direct_loopback, time
@@ -196,8 +196,7 @@ class LiveBackend(Backend):
             exits.callback(self.processes.close)
             exits.callback(self.links.proxies.close)
             exits.callback(self._connections.close)
-            for server in servers.values():
-                server.start()
+            start_servers(servers.values())
             self.links.proxies.sync_with_nodes()
             watchdog = Watchdog(lambda: chain(self._maintain(), exited_helpers()), self._on_failure, files.folder)
             exits.callback(watchdog.close)

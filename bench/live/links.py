@@ -45,6 +45,8 @@ ACTIVITY_INTERVAL_S = 0.25
 CALM_ACTIVITY_INTERVAL_S = 1.0
 """The same once no fault has changed for `CALM_AFTER_S`. A cluster of `up` may run all day."""
 CALM_AFTER_S = 60.0
+SUSPENSION_POLL_S = stalls.MIN_STALL_S / 4
+"""The time between two checks for a suspended Toxiproxy, while none is."""
 
 
 class LiveLinks(Links):
@@ -162,9 +164,11 @@ class LiveLinks(Links):
             problem = f"connections {link} kept an old delay or limit, because the receiver of one of them hardly reads"
             yield f"{problem}; change that fault while it reads, or reset the link first"
         servers = self.proxies.servers
-        if not any(server.is_suspended() for server in servers):
-            self._forwarded_s = stalls.awake_s()
-        elif stalls.awake_s() > self._forwarded_s + stalls.MIN_STALL_S:  # After a stall, the bench may continue first.
+        awake_s = stalls.awake_s()
+        is_due = awake_s >= self._forwarded_s + SUSPENSION_POLL_S
+        if is_due and not any(server.is_suspended() for server in servers):
+            self._forwarded_s = awake_s
+        elif awake_s > self._forwarded_s + stalls.MIN_STALL_S:  # After a stall, the bench may continue first.
             yield "links forwarded nothing: a signal suspended Toxiproxy; run this again"
         if next(iter(servers)).ran_out_of_files():  # All servers share one log.
             yield "Toxiproxy ran out of file descriptors, and links are dead; raise the limit with ulimit -n"

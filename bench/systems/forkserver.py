@@ -2,8 +2,14 @@
 
 from faults.processes import managed
 
-PRELOADED = ["bench.systems.module", "node.__main__"]
-"""Given as strings, so that only the forkserver imports them."""
+PRELOADED = [
+    "bench.systems.module",
+    "node.__main__",
+    "encodings.idna",
+    "multiprocessing.queues",
+    "multiprocessing.synchronize",
+]
+"""The modules that each bundled node would otherwise import. Only the forkserver imports them."""
 
 
 def preload(*, node: bool = True) -> None:

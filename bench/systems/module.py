@@ -63,7 +63,9 @@ class NodeProcess:
                 f"log-of-{name}", _NodeLogForwarder(stream, name)
             )
             arguments = (module, dict(env), self._output, node.zero_s, self._handler.queue)
-            self.process: ManagedProcess = launch(run_module, arguments, name=name, interceptor=interceptor)
+            self.process: ManagedProcess = launch(
+                run_module, arguments, name=name, interceptor=interceptor, shares_memory=False
+            )
             close_write_end(self._handler.queue)
 
     def printed(self) -> str:

@@ -31,6 +31,7 @@ state = proc.state
 threads = proc.threads
 is_exiting = proc.is_exiting
 open_sockets = sockets.open_sockets
+listeners = sockets.listeners
 open_connections = sockets.open_connections
 connections = sockets.connections
 

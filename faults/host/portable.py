@@ -109,11 +109,15 @@ def open_sockets(pids: Iterable[int], protocols: Collection[str]) -> Iterator[Op
                     yield OpenSocket(pid, Endpoint("TCP", *tcp.laddr), remote)
 
 
+def listeners(pid: int) -> list[Endpoint]:
+    return [local for _, local, remote in open_sockets([pid], ["TCP"]) if remote is None]
+
+
 def connected_ports(pids: Collection[int]) -> list[int]:
     return [local.port for _, local, remote in open_sockets(pids, ["TCP"]) if remote]
 
 
-def open_connections(_families: Iterable[int] = ()) -> Iterator[ConnectionEnd]:
+def open_connections(_families: Iterable[int] = (), *, local_ports: Collection[int] = ()) -> Iterator[ConnectionEnd]:
     """Yield nothing, because there are no byte counts."""
     return iter(())
 

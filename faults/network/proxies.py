@@ -25,7 +25,7 @@ from faults.network.borrowed import reset_on_exit
 from faults.network.firewall import SETTLE_POLL_S, Firewall, Rules
 from faults.network.sockets import accept_queue
 from faults.network.toxics import REFUSING_STREAMS, Streams, Toxics, adds_cut, duplex_streams, is_held, is_refused
-from faults.network.toxiproxy import ToxiproxyError, ToxiproxyServer
+from faults.network.toxiproxy import ToxiproxyError, ToxiproxyServer, stop_servers
 from faults.network.traffic import ActivityMeter, ByteCounter
 from faults.unpatched import time
 
@@ -109,8 +109,7 @@ class ToxiproxyNetwork:
     def close(self) -> None:
         """Stop the servers for good."""
         with self.faults.lock:
-            for server in self._servers.values():
-                server.stop()
+            stop_servers(self.servers)
             self._firewall.clear()
 
     def state(self) -> Mapping[Link, LinkState]:

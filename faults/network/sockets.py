@@ -31,6 +31,14 @@ HEADER = struct.Struct("=IHHII")
 """A `struct nlmsghdr`: length, type, flags, sequence number and port."""
 WITH_TCP_INFO = 1 << 1
 """Request flag for each connection's `tcp_info`."""
+BYTECODE = 1
+"""The type of attribute INET_DIAG_REQ_BYTECODE."""
+INSTRUCTION = struct.Struct("=BBH")
+"""A `struct inet_diag_bc_op`: its code, and the distances to jump if its condition is true and if it is false."""
+JUMP = 1
+"""INET_DIAG_BC_JMP, whose condition is always false."""
+LOCAL_PORT_EQUALS = 11
+"""INET_DIAG_BC_S_EQ (Linux 4.16 or newer). The next instruction holds the port."""
 
 GET_ROUTE = 26
 """The type of request RTM_GETROUTE."""
@@ -188,9 +196,14 @@ def open_sockets(pids: Iterable[int], protocols: Collection[str]) -> Iterator[Op
         yield from _unix_sockets_in_table(owners)
 
 
-def _open_tcp_sockets(owners: Mapping[str, int]) -> Iterator[OpenSocket]:
+def listeners(pid: int) -> list[Endpoint]:
+    """Return the TCP endpoints at which a process listens, without reading all connections of the machine."""
+    return [local for _, local, remote in _open_tcp_sockets(_open_files([pid]), 1 << LISTEN) if remote is None]
+
+
+def _open_tcp_sockets(owners: Mapping[str, int], states: int = ALL_BUT_TIME_WAIT) -> Iterator[OpenSocket]:
     # /proc/net/tcp is only the fallback. It also lists all closed connections, which takes 0.1 s on a busy machine.
-    messages = list(_tcp_sockets(ALL_BUT_TIME_WAIT))
+    messages = list(_tcp_sockets(states))
     if not messages:
         yield from _ip_sockets_in_table("TCP", owners)
     for message in messages:
@@ -253,9 +266,9 @@ def _open_files(pids: Iterable[int]) -> dict[str, int]:
     owners = {}
     for pid in pids:
         with contextlib.suppress(OSError):  # Processes exit, and files close, meanwhile.
-            for file in Path(f"/proc/{pid}/fd").iterdir():
+            for descriptor in os.listdir(f"/proc/{pid}/fd"):  # noqa: PTH208  pathlib takes three times as long.
                 with contextlib.suppress(OSError):
-                    owners[str(file.readlink())] = pid
+                    owners[os.readlink(f"/proc/{pid}/fd/{descriptor}")] = pid  # noqa: PTH115
     return owners
 
 
@@ -298,9 +311,11 @@ class ConnectionEnd(NamedTuple):
         return _read_counter(self.message, ACKNOWLEDGED)
 
 
-def open_connections(families: Iterable[int] = (socket.AF_INET,)) -> Iterator[ConnectionEnd]:
-    """Yield both ends of all open connections of this machine."""
-    for message in _tcp_sockets(OPEN_STATES, WITH_TCP_INFO, families):
+def open_connections(
+    families: Iterable[int] = (socket.AF_INET,), *, local_ports: Collection[int] = ()
+) -> Iterator[ConnectionEnd]:
+    """Yield both ends of all open connections of this machine, or only the ends at `local_ports` if it has any."""
+    for message in _tcp_sockets(OPEN_STATES, WITH_TCP_INFO, families, local_ports):
         local_port = int.from_bytes(message[4:6])
         yield ConnectionEnd(_inode(message), local_port, message)
 
@@ -316,7 +331,7 @@ class AcceptQueue(NamedTuple):
 def accept_queue(address: Address) -> AcceptQueue | None:
     """Return the queue of the listener at this address, or None if there is none."""
     queues = []
-    for message in _tcp_sockets(1 << LISTEN, local_port=address.port):
+    for message in _tcp_sockets(1 << LISTEN, local_ports=[address.port]):
         local, _ = _ends(message)
         if local.port == address.port and local.host in ("", address.host):
             waiting, backlog = QUEUES.unpack_from(message)
@@ -340,14 +355,30 @@ def keepalives_due_s() -> dict[tuple[int, int], float]:
 
 
 def _tcp_sockets(
-    states: int, extensions: int = 0, families: Iterable[int] = tuple(HOST_SLICE), local_port: int = 0
+    states: int, extensions: int = 0, families: Iterable[int] = tuple(HOST_SLICE), local_ports: Collection[int] = ()
 ) -> Iterator[bytes]:
     """Yield the kernel's message about each TCP socket in one of these states, or nothing if it lacks sock_diag."""
     with contextlib.suppress(OSError), socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, SOCK_DIAG) as kernel:
         for family in families:
-            request = struct.pack("=BBBxI2s46x", family, socket.IPPROTO_TCP, extensions, states, local_port.to_bytes(2))
+            request = struct.pack("=BBBxI48x", family, socket.IPPROTO_TCP, extensions, states)
+            if local_ports:
+                request += _port_filter(local_ports)
             kernel.send(HEADER.pack(HEADER.size + len(request), BY_FAMILY, DUMP, 0, 0) + request)
             yield from _messages(kernel)
+
+
+def _port_filter(ports: Collection[int]) -> bytes:
+    """Return the attribute that restricts a request to these local ports.
+
+    It holds a program, which accepts a socket by jumping exactly to its end, and rejects it by jumping further.
+    """
+    step = INSTRUCTION.size
+    program = INSTRUCTION.pack(JUMP, step, 2 * step)
+    for port in ports:  # The program is built from its end.
+        compare = INSTRUCTION.pack(LOCAL_PORT_EQUALS, 2 * step, 3 * step) + INSTRUCTION.pack(0, 0, port)
+        accept = INSTRUCTION.pack(JUMP, step, step + len(program))
+        program = compare + accept + program
+    return ATTRIBUTE_HEADER.pack(ATTRIBUTE_HEADER.size + len(program), BYTECODE) + program
 
 
 def _messages(kernel: socket.socket) -> Iterator[bytes]:

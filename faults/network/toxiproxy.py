@@ -35,8 +35,11 @@ START_DEADLINE_S = 15.0
 START_POLL_S = 0.002
 ORPHAN_EXIT_S = 2.0
 """The wait for a killed server that has no keeper. If it still has its port then, the next start fails."""
-ENVIRONMENT = {"LOG_LEVEL": "warn", "GODEBUG": "multipathtcp=0"}
-"""Go's listeners use Multipath TCP by default, whose sockets cannot be made deaf."""
+ENVIRONMENT = {"LOG_LEVEL": "warn", "GODEBUG": "multipathtcp=0", "GOMAXPROCS": "1"}
+"""Go's listeners use Multipath TCP by default, whose sockets cannot be made deaf.
+
+With several processors, Go wakes further threads for each message, which costs more than forwarding it.
+"""
 
 T = TypeVar("T")
 
@@ -89,6 +92,8 @@ class ToxiproxyServer:
 
         The affected proxy never accepts again, although it still shows as enabled.
         """
+        if self.log.stat().st_size == self._log_offset:
+            return False
         with self.log.open("rb") as log:
             log.seek(self._log_offset)
             output = log.read()
@@ -103,8 +108,17 @@ class ToxiproxyServer:
         return self._discard.address
 
     def start(self, *, enabled: bool = True) -> None:
+        self.launch()
+        self.create_proxies(enabled=enabled)
+
+    def launch(self) -> None:
+        """Start the process without waiting for it. `create_proxies` completes the start."""
         argv = [str(self.binary), "-host", self.api.host, "-port", str(self.api.port)]
-        self._process = launch_program(argv, env=ENVIRONMENT, output=self.log, name="toxiproxy")
+        self._process = launch_program(argv, env=ENVIRONMENT, output=self.log, name="toxiproxy", shares_memory=False)
+
+    def create_proxies(self, *, enabled: bool = True) -> None:
+        """Wait until the launched process listens, and create a proxy for each route."""
+        assert self._process is not None
         self._wait_until_listening(self._process)
         with contextlib.suppress(psutil.NoSuchProcess):  # The next request reports that.
             self._program = psutil.Process(self._process.pid)
@@ -113,9 +127,15 @@ class ToxiproxyServer:
         if missing:
             raise ToxiproxyError(f"Toxiproxy did not create {', '.join(sorted(missing))}; see {self.log}")
 
+    def begin_stop(self) -> None:
+        """Kill the process without waiting for it. `stop` completes that."""
+        self.is_stopped = True
+        if self._process is not None:
+            self._process.begin_kill()
+
     def stop(self) -> None:
         """Stop the server permanently. Later healing does not restart it."""
-        self.is_stopped = True
+        self.begin_stop()
         self._kill()
         if self._discard is not None:
             self._discard.close()
@@ -235,8 +255,23 @@ class ToxiproxyServer:
         return lines[-1] if lines else ""
 
     def _listens(self, process: ManagedProcess) -> bool:
-        listeners = (local for _, local, remote in host.open_sockets([process.pid], ["TCP"]) if remote is None)
-        return any(Address(listener.host, listener.port) == self.api for listener in listeners)
+        return any(Address(listener.host, listener.port) == self.api for listener in host.listeners(process.pid))
+
+
+def start_servers(servers: Collection[ToxiproxyServer]) -> None:
+    """Start the servers concurrently. Raises ToxiproxyError, after which the caller must still stop all of them."""
+    for server in servers:
+        server.launch()
+    for server in servers:
+        server.create_proxies()
+
+
+def stop_servers(servers: Collection[ToxiproxyServer]) -> None:
+    """Stop the servers concurrently and permanently."""
+    for server in servers:
+        server.begin_stop()
+    for server in servers:
+        server.stop()
 
 
 def servers_by_source(

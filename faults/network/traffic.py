@@ -83,11 +83,13 @@ class ActivityMeter:
 
     def read(self, routes: Collection[Route]) -> list[Activity]:
         """Return the activity since the last call, for each link that has any."""
+        if not routes:
+            return []
         attempts = Counter(self._attempts.pop() for _ in range(len(self._attempts)))  # Other threads may append.
         links = {route.listen.port: route.link for route in routes}
         readings = {
             (end.local_port, end.remote_port()): _Reading(link, end.bytes_received(), end.bytes_delivered())
-            for end in host.open_connections()
+            for end in host.open_connections(local_ports=links)
             if (link := links.get(end.local_port))
         }
         sent = Counter[Link]()

@@ -52,7 +52,7 @@ def send_signal(pids: Iterable[int], number: signal.Signals) -> None:
             os.kill(pid, number)
 
 
-def fork_program(bench: socket.socket) -> None:
+def fork_program(bench: socket.socket, *, shares_memory: bool) -> None:
     """Make this process a keeper, and return only in its child.
 
     The child has its own process group, and default signal handlers except for the two signals that Python ignores.
@@ -61,7 +61,7 @@ def fork_program(bench: socket.socket) -> None:
     os.setpgid(0, 0)
     signal.pthread_sigmask(signal.SIG_SETMASK, CATCHABLE)
     host.adopt_orphans()
-    memory = SharedMemory()
+    memory = SharedMemory() if shares_memory else None
     program = os.fork()
     if program:
         exit_code = _Keeper(program, bench, memory).run()
@@ -76,7 +76,7 @@ def fork_program(bench: socket.socket) -> None:
 
 
 class _Keeper:
-    def __init__(self, program: int, bench: socket.socket, memory: SharedMemory) -> None:
+    def __init__(self, program: int, bench: socket.socket, memory: SharedMemory | None) -> None:
         self._program = program
         self._bench = bench
         self._memory = memory
@@ -89,14 +89,16 @@ class _Keeper:
         self._send(self._program.to_bytes(PID_BYTES))
         try:
             self._wait()
-            self._memory.claim(_own_descendants, again=True)
+            if self._memory:
+                self._memory.claim(_own_descendants, again=True)
         finally:
             while self._reap():
                 send_signal(_own_descendants(), signal.SIGKILL)
                 ready, _, _ = select.select([self._child_exited], [], [], KILL_POLL_S)
                 if ready:
                     os.read(self._child_exited, select.PIPE_BUF)
-        self._memory.remove()
+        if self._memory:
+            self._memory.remove()
         assert self._exit_code is not None
         return self._exit_code
 
@@ -107,7 +109,7 @@ class _Keeper:
         signal.signal(signal.SIGCHLD, lambda *_: None)
         signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGCHLD})
         is_draining = False
-        pause_s = FIRST_POLL_S
+        pause_s = FIRST_POLL_S if self._memory else MAX_POLL_S
         while self._reap():
             must_end = self._exit_code is not None and not is_draining
             # The bench sends DRAIN before SIGTERM, so the socket is read once more after the program's exit.
@@ -121,7 +123,8 @@ class _Keeper:
                 return
             if child_exited in ready:
                 os.read(child_exited, select.PIPE_BUF)
-            self._memory.claim(_own_descendants)
+            if self._memory:
+                self._memory.claim(_own_descendants)
 
     def _reap(self) -> bool:
         """Reap the children that have exited, and return whether any child remains."""
@@ -130,7 +133,8 @@ class _Keeper:
                 pid, status = os.waitpid(-1, os.WNOHANG)
                 if not pid:
                     return True
-                self._memory.claim_created_by({pid})
+                if self._memory:
+                    self._memory.claim_created_by({pid})
                 if pid == self._program and self._exit_code is None:
                     self._exit_code = os.waitstatus_to_exitcode(status)
                     self._send(EXITED)

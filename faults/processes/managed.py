@@ -10,6 +10,7 @@ exits. `faults.processes.keeper` holds them together.
 from __future__ import annotations
 
 import contextlib
+import gc
 import multiprocessing
 import os
 import resource
@@ -88,18 +89,25 @@ def preload(modules: Sequence[str]) -> None:
 
 @existing_folder()
 def launch(
-    target: Callable[..., None], args: tuple[Any, ...], *, name: str, interceptor: SyscallInterceptor | None = None
+    target: Callable[..., None],
+    args: tuple[Any, ...],
+    *,
+    name: str,
+    interceptor: SyscallInterceptor | None = None,
+    shares_memory: bool = True,
 ) -> ManagedProcess:
     """Run the importable function `target(*args)` in a child that dies with this process.
 
-    A syscall interceptor cannot be shared between children.
+    A syscall interceptor cannot be shared between children. Unless the child `shares_memory`, its keeper does not poll
+    for shared memory to remove.
     """
     intercepting = interceptor.installer() if interceptor else contextlib.nullcontext()
     with SPAWN_LOCK, postponed(), intercepting as installer:
         _start_forkserver()
         ours, theirs = socket.socketpair()
+        arguments = (theirs, shares_memory, installer, target, args)
         with theirs, _without_main_script():
-            process = CONTEXT.Process(target=_run_child, args=(theirs, installer, target, args), name=name, daemon=True)
+            process = CONTEXT.Process(target=_run_child, args=arguments, name=name, daemon=True)
             process.start()
         return ManagedProcess(process, ours, interceptor)
 
@@ -113,10 +121,11 @@ def launch_program(
     name: str,
     interceptor: SyscallInterceptor | None = None,
     folder: Path | None = None,
+    shares_memory: bool = True,
 ) -> ManagedProcess:
     """Run a program in `folder` (default: the current one) and append its output to `output`."""
     arguments = (list(argv), dict(env), folder or Path.cwd(), output)
-    return launch(_execute, arguments, name=name, interceptor=interceptor)
+    return launch(_execute, arguments, name=name, interceptor=interceptor, shares_memory=shares_memory)
 
 
 def run_program(
@@ -284,9 +293,13 @@ class ManagedProcess:
 
     def kill(self) -> None:
         """Send SIGKILL to all processes, wait until they are gone, and close the interceptor."""
+        self.begin_kill()
+        self.join()
+
+    def begin_kill(self) -> None:
+        """Make the keeper send SIGKILL to all processes, without waiting for that."""
         with contextlib.suppress(OSError):  # The socket is closed once the processes are gone.
             self._control.shutdown(socket.SHUT_WR)
-        self.join()
 
     def pause(self) -> None:
         """Send SIGSTOP and wait until no process runs any more of its code. Raises ProcessLookupError."""
@@ -442,11 +455,13 @@ def copy(folder: Path, to: Path, root: Path) -> None:
 
 def _run_child(
     bench: socket.socket,
+    shares_memory: bool,
     installer: Callable[[], None] | None,
     target: Callable[..., None],
     args: tuple[Any, ...],
 ) -> None:
-    keeper.fork_program(bench)
+    gc.freeze()  # A garbage collection would otherwise copy all pages that the child shares with the forkserver.
+    keeper.fork_program(bench, shares_memory=shares_memory)
     if installer is not None:
         installer()
     target(*args)

@@ -71,8 +71,9 @@ class SharedMemory:
         for number, segment in _segments().items():
             if number in self._own_segments and not segment.attachments:
                 ctypes.CDLL(None).shmctl(number, IPC_RMID, None)
-        for inode, path in _files().items():
+        for inode, name in _files().items():
             if inode in self._own_files:
+                path = FOLDER / name
                 # Linux refuses a write lease while another process has the file open or mapped.
                 with contextlib.suppress(BlockingIOError, FileNotFoundError, PermissionError), path.open("rb") as file:
                     fcntl.fcntl(file, fcntl.F_SETLEASE, fcntl.F_WRLCK)
@@ -92,12 +93,12 @@ def _segments() -> dict[int, Segment]:
     return segments
 
 
-def _files() -> dict[int, Path]:
+def _files() -> dict[int, str]:
     """Return the files in /dev/shm by inode. Names would not do: `sem_open` maps its file under a temporary one."""
     if not os.access(FOLDER, os.R_OK):
         return {}
     with os.scandir(FOLDER) as entries:
-        return {entry.inode(): Path(entry) for entry in entries if entry.is_file(follow_symlinks=False)}
+        return {entry.inode(): entry.name for entry in entries if entry.is_file(follow_symlinks=False)}
 
 
 def _in_use_by(pid: int) -> tuple[set[int], set[int]]:
@@ -105,8 +106,10 @@ def _in_use_by(pid: int) -> tuple[set[int], set[int]]:
     segments = set()
     files = set()
     folder = f"{FOLDER.resolve()}/"
-    for line in Path(f"/proc/{pid}/maps").read_bytes().splitlines():
-        _, permissions, _, _, inode, *path = os.fsdecode(line).split(maxsplit=5)
+    for line in os.fsdecode(Path(f"/proc/{pid}/maps").read_bytes()).split("\n"):
+        if folder not in line and "/SYSV" not in line:
+            continue
+        _, permissions, _, _, inode, *path = line.split(maxsplit=5)
         if path and path[0].startswith("/SYSV"):
             segments.add(int(inode))
         elif path and path[0].startswith(folder) and permissions == "rw-s":
