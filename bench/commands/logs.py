@@ -12,8 +12,8 @@ from bench.commands.options import cluster_command, refuse, runs_path
 from bench.control import registry
 from bench.control.client import find, send_command
 from bench.core.evidence import Evidence
+from bench.live.log import parse_line
 from bench.runs import store
-from bench.systems.log_format import parse_line
 from bench.text import phrases
 from bench.text.events import of_faults
 from faults.errors import UserError, printable, require_known

@@ -1,6 +1,5 @@
 """Fetching of the programs that a live cluster needs, with progress on stderr."""
 
-from contextlib import nullcontext
 from pathlib import Path
 
 from rich.markup import escape
@@ -11,7 +10,7 @@ from faults.install.download import find_server
 from faults.install.go_build import InstallStep
 
 
-def fetch_programs(system: SystemSpec, *, spinner: bool = True) -> Path:
+def fetch_programs(system: SystemSpec) -> Path:
     """Fetch the system's program and toxiproxy-server if needed. Return toxiproxy-server's path. Raises UserError."""
     out = console(stderr=True)
 
@@ -20,8 +19,7 @@ def fetch_programs(system: SystemSpec, *, spinner: bool = True) -> Path:
         if not step.is_transient:
             print_lines(out, str(step))
 
-    progress = out.status("looking for toxiproxy-server")
-    with progress if spinner else nullcontext():
+    with out.status("looking for toxiproxy-server") as progress:
         for version in system.versions:
             version.definition.fetch(show)
         return find_server(show)

@@ -1,7 +1,6 @@
 """The `status` command."""
 
 import json
-import webbrowser
 
 import click
 
@@ -28,6 +27,8 @@ def status_command(view: str | None, list_all: bool, name: str) -> None:
     entry = find(name)
     match view:
         case "page":
+            import webbrowser  # Slow to import.
+
             click.echo(entry.page())
             # Other users can read a browser's command line, so it gets a single-use key instead of the token.
             key = send_command(name, "key")["key"]

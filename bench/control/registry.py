@@ -13,7 +13,6 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
-import filelock
 import msgspec
 import platformdirs
 
@@ -47,6 +46,8 @@ def state_folder() -> Path:
 @contextlib.contextmanager
 def reserved(name: str) -> Iterator[None]:
     """Lock the cluster name for the duration of the block. Raises UserError if another process holds it."""
+    import filelock  # Slow to import.
+
     file = _lock_file(name)
     file.parent.mkdir(parents=True, exist_ok=True)
     try:

@@ -1,15 +1,18 @@
 """The merged log of all nodes, with times relative to the start of the run, and the search for errors in it."""
 
 import logging
+import re
 from collections.abc import Iterable
 from pathlib import Path
 
 from bench.checkers.logs import LogPatterns
+from bench.core.evidence import LogLine
 from bench.core.expected import Expected
 from bench.core.timeline import Logged, Timeline
 from bench.systems.log_format import RunFormatter
 from faults.unpatched import time
 
+MERGED_LINE = re.compile(r"(\S+) +(-?\d+\.\d{4}) \w+ +\S+: ?(.*)")
 LAST_LINES = 5
 """The lines of a node's output that an error message quotes."""
 EXIT_LINES = 20
@@ -50,6 +53,12 @@ def merged_log_handler(file: Path, zero_s: float) -> logging.FileHandler:
     stream = logging.FileHandler(file, delay=True)
     stream.setFormatter(RunFormatter(zero_s, prefix="%(node)-4s "))
     return stream
+
+
+def parse_line(text: str) -> LogLine | None:
+    """Parse a line of the merged log. Return None for one that continues an earlier line, as in a traceback."""
+    found = MERGED_LINE.match(text)
+    return LogLine(found[1], float(found[2]), found[3]) if found else None
 
 
 def last_lines(output: str, count: int = LAST_LINES) -> str:

@@ -5,8 +5,8 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from bench.core.timeline import Exit, Stopped, Timeline, select
+from bench.live.log import parse_line
 from bench.live.node import LiveNode
-from bench.systems.log_format import parse_line
 
 
 class NodeOutput:

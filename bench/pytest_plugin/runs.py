@@ -1,17 +1,16 @@
 """The run around a pytest test, and its result as the test's own."""
 
 import contextlib
+import sys
 import warnings
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from pathlib import Path
-from typing import Any, Self
+from typing import TYPE_CHECKING, Any, Self
 
 import pytest
 
 from bench.checkers.fault_coverage import REAL_PARTITIONS
-from bench.commands.keep import Keeper, kept
-from bench.commands.prerequisites import fetch_programs
 from bench.core.capabilities import CAPABILITIES
 from bench.core.case import PROFILES, Settings
 from bench.core.errors import UnsupportedError
@@ -19,7 +18,6 @@ from bench.core.verdict import Check, Finding, Verdict, by_precedence, combined,
 from bench.pytest_plugin import reporting
 from bench.pytest_plugin.options import NO_FLAW, OPTIONS
 from bench.pytest_plugin.time_limits import TIME_LIMITS
-from bench.report.writer import try_write_report
 from bench.runs import store
 from bench.runs.checking import check_last_test
 from bench.runs.manifest import RunKind
@@ -30,9 +28,14 @@ from bench.systems import forkserver
 from bench.systems.described.threads import mute_drivers
 from bench.systems.spec import SystemSpec
 from faults.arguments import convert
-from faults.errors import UserError, require_known
+from faults.errors import UserError, printable, require_known
+from faults.install.download import find_server
+from faults.install.go_build import InstallStep
 from faults.processes.syscall_probe import why_unavailable
 from faults.unpatched import existing_folder
+
+if TYPE_CHECKING:
+    from bench.commands.keep import Keeper
 
 MARKER = "the cluster marker"
 PER_TEST = ("needs", "skip_untested")
@@ -235,7 +238,8 @@ class ClusterRun:
 
     def _keep_for_prompt(self) -> Finding | None:
         """If the run has failed, leave its cluster as it is until the teardown, and return the failure."""
-        from bench.control.serving import StopRequests  # Slow to import.
+        from bench.commands.keep import kept  # Slow to import.
+        from bench.control.serving import StopRequests
 
         self._session.play_ending()
         failure = self._session.failure_so_far()
@@ -254,7 +258,9 @@ class ClusterRun:
         return self._result
 
 
-def keeper_of(config: pytest.Config) -> Keeper:
+def keeper_of(config: pytest.Config) -> "Keeper":
+    from bench.commands.keep import Keeper  # Slow to import.
+
     def pause() -> contextlib.AbstractContextManager[None]:
         config.stash[TIME_LIMITS].cancel()
         return _uncaptured(config)
@@ -262,7 +268,7 @@ def keeper_of(config: pytest.Config) -> Keeper:
     return Keeper(pause)
 
 
-def exit_if_terminated(keeper: Keeper | None, run: Run) -> None:
+def exit_if_terminated(keeper: "Keeper | None", run: Run) -> None:
     if keeper and keeper.exit_signal:
         pytest.exit(f"terminated; evidence in {run.folder}")
 
@@ -307,14 +313,21 @@ def fetch(config: pytest.Config, system: SystemSpec, world: str) -> None:
     if world == "simulated" and system.why_not_simulated:
         raise UnsupportedError(system.why_not_simulated)
     if world == "live":
-        forkserver.preload()
+        forkserver.preload(node=not system.is_third_party)
         if system.is_third_party:
             mute_drivers()
         reason = why_unavailable() if system.needs_interceptor else None
         if reason:
             raise UnsupportedError(f"third-party systems need the syscall interceptor: {reason}")
         with _uncaptured(config):  # A first build takes a minute.
-            fetch_programs(system, spinner=False)
+            for version in system.versions:
+                version.definition.fetch(_print_step)
+            find_server(_print_step)
+
+
+def _print_step(step: InstallStep) -> None:
+    if not step.is_transient:
+        print(printable(str(step)), file=sys.stderr)
 
 
 def report(item: pytest.Item, folder: Path, findings: Sequence[Finding], *, may_fail: bool) -> None:
@@ -340,7 +353,10 @@ def _fail_or_warn(finding: Finding, folder: Path, *, has_report: bool = True) ->
 def report_or_discard(config: pytest.Config, run: Run) -> None:
     if not run.verdict.exit_status and not config.stash[OPTIONS].stores_valid_runs:
         store.remove(run.folder)
-    elif error := try_write_report(run.folder):
+        return
+    from bench.report.writer import try_write_report  # Slow to import.
+
+    if error := try_write_report(run.folder):
         warnings.warn(error, stacklevel=1)
 
 

@@ -37,7 +37,6 @@ from bench.report.stacks import stuck_nodes
 from bench.runs import checking
 from bench.runs.store import RunState
 from bench.scenarios.known_bugs import BUGS
-from bench.simulated.flaws import about
 
 STATIC = Path(__file__).with_name("static")
 VERDICT_SUMMARIES = {
@@ -82,7 +81,7 @@ def page(view: RunView) -> str:
         duties=[duty for duty in Duty if any(row.duty is duty for row in rows)],
         rounds=list(view.evidence.records(RoundEnded)),
         waivers=terminal.waivers(count_waivers(view.findings)),
-        flaw=about(manifest.plan.flaw) if manifest.plan.flaw and manifest.plan.flaw in BUGS else "",
+        flaw=_about(manifest.plan.flaw) if manifest.plan.flaw and manifest.plan.flaw in BUGS else "",
         bug=BUGS.get(manifest.plan.flaw or ""),
         picture=Markup(svg(view.chart)),
         explanation=view.explanation.events if view.explanation is not None else (),
@@ -141,6 +140,12 @@ def describe_check(check: str) -> str:
     docstring = inspect.getdoc(checking.find(check)) or ""
     first_paragraph = docstring.partition("\n\n")[0]
     return " ".join(first_paragraph.split())
+
+
+def _about(flaw: str) -> str:
+    from bench.simulated.flaws import about  # Slow to import.
+
+    return about(flaw)
 
 
 @cache

@@ -4,8 +4,6 @@ import shlex
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
-from rich.filesize import decimal
-
 from bench import FUZZER, PROGRAM
 from bench.analysis.periods import active_faults
 from bench.by_hand.as_test import write_steps
@@ -359,4 +357,6 @@ def _notes_by_hand(run: StoredRun) -> Iterator[str]:
 
 def storage_summary(run: StoredRun) -> str:
     """Return the last line of `up` and `down`."""
+    from rich.filesize import decimal  # The pytest plugin uses this module, and needs no rich.
+
     return f"its run is kept in {run.folder} ({decimal(run.size_bytes)})"

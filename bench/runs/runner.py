@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterable, Iterator
 from contextlib import ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass, field, replace
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from bench.checkers.client_errors import unless_client_error
 from bench.checkers.fault_coverage import coverage_of
@@ -38,7 +38,6 @@ from bench.runs.checking import OUTCOME
 from bench.runs.outcomes import FAILED_WAIT, NEVER_SERVED, TIME_LIMIT, Phase, classify, timeout_fails_test
 from bench.runs.specs import LIMIT_S, RunSpec, Test, prepare_case
 from bench.runs.store import Findings, Recording, StoredRun
-from bench.simulated.backend import SimulatedCluster
 from bench.text import event_listing
 from bench.user_code.timeouts import TimeLimitError, time_limit
 from bench.workloads import default_workload
@@ -46,6 +45,9 @@ from bench.workloads.key_value.durability import acknowledged_writes_survive, co
 from faults.errors import DISK_FULL_ERRNOS, UserError
 from faults.install.download import find_server
 from faults.processes.signals import preserving_interrupt
+
+if TYPE_CHECKING:
+    from bench.simulated.backend import SimulatedCluster
 
 LIMITS_S = {Phase.START: 120.0, Phase.ENDING: LIMIT_S, Phase.STOP: 120.0}
 """The time limit of each phase around the test, at a patience of 1."""
@@ -164,6 +166,7 @@ class Session:
         self._is_ending_due = False
         self._running = ExitStack()
         self._recording = recording
+        self._simulated: SimulatedCluster | None = None
         self._cluster = self._new_cluster()
         self._backend = self._cluster.backend
 
@@ -172,7 +175,10 @@ class Session:
         plan = spec.manifest.plan
         options: dict[str, Any] = {"needs": spec.needs, "left_out": spec.left_out, "on_error": self._keeps_faults_after}
         if spec.manifest.world != "live":
-            return SimulatedCluster(plan, self._recording, observer=spec.observer, **options)
+            from bench.simulated.backend import SimulatedCluster  # Slow to import.
+
+            self._simulated = SimulatedCluster(plan, self._recording, observer=spec.observer, **options)
+            return self._simulated
         assert self._recording is not None
         server = find_server(lambda _: None)
         return LiveCluster(plan, self._recording, server=server, **options)
@@ -186,8 +192,8 @@ class Session:
     @property
     def simulated_cluster(self) -> SimulatedCluster:
         """The cluster of a simulated run, whose world can be inspected at any time."""
-        assert isinstance(self._cluster, SimulatedCluster)
-        return self._cluster
+        assert self._simulated is not None
+        return self._simulated
 
     @contextmanager
     def _phase(self, phase: Phase) -> Iterator[None]:
@@ -351,7 +357,8 @@ class Session:
         if recording is None:
             self.findings = (self._skipped or self._check(self._backend.evidence())).all
             return
-        digest = _collect(self._cluster, recording)
+        recording.end_writes()
+        digest = _collect(self._simulated, recording) if self._simulated else None
         findings = self._skipped or Findings()
         coverage = Coverage()
         if not self._skipped and recording.evidence_bytes <= self._spec.max_checked_bytes:
@@ -391,11 +398,8 @@ def _is_disk_full(error: BaseException) -> bool:
     return isinstance(error, OSError) and error.errno in DISK_FULL_ERRNOS
 
 
-def _collect(cluster: Cluster, recording: Recording) -> str | None:
-    """Complete the evidence on disk, and return the digest of a simulated run. Live nodes write their own files."""
-    recording.end_writes()
-    if not isinstance(cluster, SimulatedCluster):
-        return None
+def _collect(cluster: SimulatedCluster, recording: Recording) -> str:
+    """Store the traces and the log, which live nodes write by themselves. Return the digest of the run."""
     evidence = cluster.backend.evidence()
     for node, trace in evidence.traces.items():
         recording.trace(node, trace)

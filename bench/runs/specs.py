@@ -5,7 +5,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
-from typing import Annotated
+from typing import TYPE_CHECKING, Annotated
 
 import msgspec
 from msgspec import Meta
@@ -31,8 +31,6 @@ from bench.runs import checking
 from bench.runs.check_table import AnyCheck
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.round_files import check_unsupported, known_rounds
-from bench.simulated.backend import why_not_simulated
-from bench.simulated.observer import Observer
 from bench.systems.protocol import SystemDefinition
 from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
 from bench.workloads import check_needs, default_workload, find_workload, needs_of
@@ -40,6 +38,9 @@ from faults.arguments import convert_fields
 from faults.disk.data_loss import DiskModel
 from faults.errors import UserError, require_known
 from faults.kinds import Fault
+
+if TYPE_CHECKING:
+    from bench.simulated.observer import Observer
 
 LIMIT_S = 300.0
 """The time limit of a test at a patience of 1, many times the duration of the longest built-in scenario."""
@@ -102,7 +103,7 @@ class RunSpec:
     """A run with more evidence is stored without a verdict, which the command `check` adds on request."""
     on_slow_start: Callable[[str], None] | None = None
     """Gets each reason why the cluster is not ready yet."""
-    observer: Observer | None = None
+    observer: "Observer | None" = None
     """The observer of a simulated cluster, such as the fuzzer's invariants."""
 
 
@@ -261,6 +262,8 @@ def _without_unmet_needs(case: Case, system: SystemSpec, world: str) -> tuple[Ca
 
     def why_unsupported(need: str) -> str | None:
         if world != "live":
+            from bench.simulated.backend import why_not_simulated  # Slow to import.
+
             return why_not_simulated(need)
         return why_unsupported_here(need, system) or system.definition.why_unsupported(need)
 

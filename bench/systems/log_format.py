@@ -1,18 +1,8 @@
 """The format of the nodes' log lines."""
 
 import logging
-import re
 
-from bench.core.evidence import LogLine
 from faults.unpatched import time
-
-MERGED_LINE = re.compile(r"(\S+) +(-?\d+\.\d{4}) \w+ +\S+: ?(.*)")
-
-
-def parse_line(text: str) -> LogLine | None:
-    """Parse a line of the merged log. Return None for one that continues an earlier line, as in a traceback."""
-    found = MERGED_LINE.match(text)
-    return LogLine(found[1], float(found[2]), found[3]) if found else None
 
 
 class RunFormatter(logging.Formatter):

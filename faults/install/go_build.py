@@ -15,7 +15,6 @@ from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 
-import filelock
 import platformdirs
 
 from faults.errors import UserError
@@ -110,6 +109,8 @@ def _report_progress(progress: ReportStep, method: str, message: str) -> None:
 
 
 def _install_lock(program: str, target: Path, progress: ReportStep) -> contextlib.AbstractContextManager[object]:
+    import filelock  # Slow to import.
+
     name, _, _version = program.partition(" ")
     lock = filelock.FileLock(target.with_name(f"{name}.lock"))
     try:

@@ -67,7 +67,11 @@ def test_every_command_is_listed_in_a_group() -> None:
 
 
 @pytest.mark.parametrize(
-    ("command", "heavy"), [("--help", {"rich", "msgspec"}), ("status --name none", {"node", "flask", "requests"})]
+    ("command", "heavy"),
+    [
+        ("--help", {"rich", "msgspec"}),
+        ("status --name none", {"node", "flask", "requests", "filelock", "bench.cluster"}),
+    ],
 )
 def test_small_commands_import_nothing_heavy(command: str, heavy: set[str]) -> None:
     argv = [sys.executable, "-X", "importtime", "-m", "bench", *command.split()]
