@@ -63,7 +63,8 @@ def test_vote_is_ignored_once_another_leader_is_known() -> None:
     append(node, term=2, prev=(1, 1), terms=[2])
     for voter in ("n2", "n3"):
         vote(node, sender=voter)
-    assert (node.role, node.leader) == (Role.FOLLOWER, "n2")
+    assert node.role == Role.FOLLOWER
+    assert node.leader == "n2"
 
 
 # Log replication (thesis 3.5, §5.3)
@@ -109,10 +110,12 @@ def test_entries_sent_before_fsync_carry_the_old_commit_index() -> None:
         effects = leader.take_effects()
         (sent,) = effects.messages_before_fsync
         assert isinstance(sent, AppendEntries)
-        assert (sent.recipient, sent.entries) == ("n2", effects.entries)
+        assert sent.recipient == "n2"
+        assert sent.entries == effects.entries
         assert sent not in effects.messages_after_fsync
         observed.append(sent.leader_commit)
-    assert (observed, leader.commit_index) == ([0, 2], 2)
+    assert observed == [0, 2]
+    assert leader.commit_index == 2
 
 
 def test_withheld_commit_index_is_sent_within_the_commit_timeout() -> None:
@@ -225,9 +228,12 @@ def test_truncation_restores_the_previous_configuration(agreed: int) -> None:
         NOW,
     )
     node.take_effects()
-    assert (node.configuration, node.configuration_index, node.commit_index) == (configurations[3], 4, 0)
+    assert node.configuration == configurations[3]
+    assert node.configuration_index == 4
+    assert node.commit_index == 0
     assert append(node, term=4, prev=(agreed, node.log.term_at(agreed)), terms=[4]).success
-    assert (node.configuration, node.configuration_index) == (configurations[agreed - 1], agreed)
+    assert node.configuration == configurations[agreed - 1]
+    assert node.configuration_index == agreed
 
 
 # Catching up new servers (thesis 4.2.1)
@@ -302,7 +308,8 @@ def test_a_vote_given_counts_as_contact() -> None:
     node = follower()
     assert ask_vote(node, sender="n2", term=2, last=(1, 1), now=NOW)
     assert not ask_vote(node, sender="n3", term=3, last=(1, 1), now=WITHIN_TIMEOUT)
-    assert (node.current_term, node.voted_for) == (2, "n2")
+    assert node.current_term == 2
+    assert node.voted_for == "n2"
     assert ask_vote(node, sender="n3", term=3, last=(1, 1), now=AFTER_TIMEOUT)
 
 
@@ -310,9 +317,16 @@ def test_leader_with_a_lease_rejects_candidates() -> None:
     node = elected()
     node.take_effects()
     assert not ask_vote(node, sender="n3", term=9, last=(9, 8), now=NOW)
-    assert (node.role, node.current_term) == (Role.LEADER, 2)
+    assert node.role == Role.LEADER
+    assert node.current_term == 2
+
+
+def test_leader_follows_a_candidate_once_its_lease_has_ended() -> None:
+    node = elected()
+    node.take_effects()
     ask_vote(node, sender="n3", term=9, last=(9, 8), now=node.lease_until_s)
-    assert (node.role, node.current_term) == (Role.FOLLOWER, 9), "but it is when that is over"
+    assert node.role == Role.FOLLOWER
+    assert node.current_term == 9
 
 
 # Routing requests to the leader (thesis 6.2)
@@ -344,7 +358,8 @@ def test_new_term_clears_the_known_leader() -> None:
     node = follower()
     append(node, term=1, prev=(1, 1), terms=[])
     node.receive(message_with_term(9), NOW)
-    assert (node.role, redirect_target(node, NOW)) == (Role.FOLLOWER, None)
+    assert node.role == Role.FOLLOWER
+    assert redirect_target(node, NOW) is None
 
 
 def test_a_deposed_leader_does_not_name_itself() -> None:
@@ -444,17 +459,28 @@ def test_pre_candidate_changes_neither_term_nor_vote() -> None:
     node = follower()
     node.campaign(NOW)
     node.receive(granted_pre_vote(sender="n3", term=2, granted=False), NOW)
-    assert (node.role, node.current_term, node.voted_for) == (Role.PRE_CANDIDATE, 1, None)
+    assert node.role == Role.PRE_CANDIDATE
+    assert node.current_term == 1
+    assert node.voted_for is None
     assert node.take_effects().hard_state is None
+
+
+def test_a_majority_of_pre_votes_begins_the_election_despite_a_refusal() -> None:
+    node = follower()
+    node.campaign(NOW)
+    node.receive(granted_pre_vote(sender="n3", term=2, granted=False), NOW)
     node.receive(granted_pre_vote(sender="n2", term=2), NOW)
-    assert (node.role, node.current_term, node.voted_for) == (Role.CANDIDATE, 2, "n1")
+    assert node.role == Role.CANDIDATE
+    assert node.current_term == 2
+    assert node.voted_for == "n1"
 
 
 def test_granting_a_pre_vote_affects_neither_vote_nor_timer() -> None:
     node = follower(1)
     due_s = node.deadline
     assert ask_pre_vote(node, sender="n2", next_term=2, last=(2, 1))
-    assert (node.deadline, node.voted_for) == (due_s, None)
+    assert node.deadline == due_s
+    assert node.voted_for is None
     assert ask_vote(node, sender="n3", term=2, last=(2, 1))
 
 
@@ -521,7 +547,8 @@ def test_a_pre_vote_for_an_earlier_term_does_not_count() -> None:
     node.receive(message_with_term(3), NOW)
     node.campaign(NOW)
     node.receive(granted_pre_vote(term=2), NOW)
-    assert (node.role, node.current_term) == (Role.PRE_CANDIDATE, 3)
+    assert node.role == Role.PRE_CANDIDATE
+    assert node.current_term == 3
 
 
 def test_pre_vote_is_ignored_after_leader_contact() -> None:
@@ -531,7 +558,9 @@ def test_pre_vote_is_ignored_after_leader_contact() -> None:
     append(node, term=1, prev=(1, 1), terms=[])
     for name in ("n2", "n3"):
         node.receive(granted_pre_vote(sender=name, term=2), NOW)
-    assert (node.role, node.current_term, node.leader) == (Role.FOLLOWER, 1, "n2")
+    assert node.role == Role.FOLLOWER
+    assert node.current_term == 1
+    assert node.leader == "n2"
 
 
 def ask_pre_vote(node: Raft, *, sender: str = "n2", next_term: int, last: tuple[int, int], now: float = NOW) -> bool:
