@@ -8,7 +8,7 @@ import operator
 import zlib
 from collections.abc import Callable, Iterable, Iterator
 from enum import StrEnum, auto
-from typing import Any, TypeVar
+from typing import Any, TypeVar, cast
 
 import msgspec
 
@@ -771,4 +771,5 @@ class Timeline(list[Record]):
 
 def select(timeline: Iterable[Record], kind: type[R]) -> Iterator[R]:
     """Yield the records of one class."""
-    return (record for record in timeline if isinstance(record, kind))
+    # With the metaclass of msgspec, `isinstance` looks this method up again for each record, which is slow.
+    return cast("Iterator[R]", filter(kind.__instancecheck__, timeline))

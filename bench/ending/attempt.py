@@ -248,11 +248,12 @@ class Attempt:
 
     def _check_enough_members_run(self) -> None:
         """Raise StallError if too many nodes stay down for a wait to help."""
-        roster = self._backend.roster()
-        if roster.lacks_majority():
-            last = {record.node: record for record in select(self._backend.timeline, HeldBack)}
-            reasons = "; ".join(f"{node} {last[node].phrase}" for node in roster.held_back)
-            raise self._stall(f"too few nodes remain to test the recovery: {reasons}", roster.held_back)
+        last = {record.node: record for record in select(self._backend.timeline, HeldBack)}
+        if last:  # This runs at every poll, and a roster takes several passes over the timeline.
+            roster = self._backend.roster()
+            if roster.lacks_majority():
+                reasons = "; ".join(f"{node} {last[node].phrase}" for node in roster.held_back)
+                raise self._stall(f"too few nodes remain to test the recovery: {reasons}", roster.held_back)
         down = self._down()
         if 2 * len(down) >= len(self._backend.nodes):
             raise self._stall(f"{listed(down)} exited again after a restart", down)
