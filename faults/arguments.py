@@ -83,8 +83,11 @@ def converts_method_arguments(kind: type[T]) -> type[T]:
 def convert_fields(instance: Any) -> None:
     """Convert the fields of a new struct or dataclass, from its `__post_init__`. Raises UserError."""
     kind: type = type(instance)
+    defaults = _field_defaults(kind)
     for name, converter in _field_converters(kind).items():
         value = getattr(instance, name)
+        if value is defaults[name]:  # Most fields of most requests and findings.
+            continue
         converted = _apply(converter, value, name, kind.__name__)
         if converted is value:
             continue
@@ -128,6 +131,12 @@ def _field_converters(kind: Any) -> dict[str, Converter]:
     else:
         names = kind._fields
     return {name: _converter(annotations[name]) for name in names}
+
+
+@cache
+def _field_defaults(kind: Any) -> dict[str, object]:
+    fields = msgspec.structs.fields(kind) if issubclass(kind, msgspec.Struct) else dataclasses.fields(kind)
+    return {field.name: field.default for field in fields}
 
 
 def _converter(annotation: Any) -> Converter:

@@ -252,7 +252,7 @@ def _hits(evidence: Evidence) -> Iterator[tuple[FaultBegan | FaultArmed, Hits | 
     ends: dict[int, list[FaultEnded]] = defaultdict(list)
     for ended in evidence.records(FaultEnded):
         ends[ended.number].append(ended)
-    attempts_s = _attempts_by_link(evidence)
+    attempts_s = evidence.derive(_attempts_by_link)
     for began in evidence.records(FaultBegan):
         own_ends = ends[began.number]
         hits = combined_hits(ended.hits for ended in own_ends)

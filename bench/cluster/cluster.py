@@ -919,6 +919,8 @@ class Cluster:
             for group in self.background_clients:
                 group.acknowledged()
             writes = self.history.writes[first:]
+            if len(writes) < count:
+                return False
             return sum(write.invoked_s >= since_s and write.node in nodes for write in writes) >= count
 
         return is_written

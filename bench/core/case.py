@@ -7,6 +7,7 @@ reproducible to the byte; a live run only as far as the machine allows.
 
 from __future__ import annotations
 
+from functools import cache
 from typing import Annotated, Any, ClassVar, NamedTuple, get_args
 
 import msgspec
@@ -194,9 +195,13 @@ class Settings(msgspec.Struct, omit_defaults=True, frozen=True, kw_only=True, fo
         return msgspec.structs.replace(self, outage_after_s=outage_after_s, node=node)
 
 
+_fields_of = cache(msgspec.structs.fields)  # It evaluates all annotations of the class.
+
+
 def changed_fields(value: msgspec.Struct) -> dict[str, Any]:
     """Return the fields that differ from their defaults. `omit_defaults` alone would keep a float that was parsed."""
-    fields = msgspec.structs.fields(value)
+    kind: type = type(value)
+    fields = _fields_of(kind)
     return {field.name: getattr(value, field.name) for field in fields if getattr(value, field.name) != field.default}
 
 

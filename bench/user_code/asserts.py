@@ -4,9 +4,11 @@ The values cannot be recomputed after the failure, because the cluster's state h
 """
 
 import ast
+from functools import lru_cache
 from types import CodeType
 
 
+@lru_cache(maxsize=16)  # A search loads its file of rounds for each case, and for each part of its summary.
 def compile_with_asserts(source: bytes, path: str) -> CodeType:
     """Compile source with rewritten assertions. Raises SyntaxError, and ValueError for a null byte.
 
