@@ -1,4 +1,4 @@
-"""The tests of tests/integration in virtual time, on the correct node and on nodes with bugs."""
+"""Some tests of tests/integration in virtual time, on the correct node and on nodes with bugs."""
 
 from __future__ import annotations
 
@@ -12,38 +12,28 @@ from bench.api import Cluster, Operation, Outcome, Put, Verdict
 from bench.core.operations import Request, Response
 from bench.simulated.backend import SimulatedBackend, SimulatedCluster
 from node import flaws
-from tests.docs import ROOT
-from tests.forked import run_pytest
 from tests.integration import test_elections, test_membership
 from tests.integration.node_checks import no_disruptive_elections
 from tests.plans import plan
+from tests.runs import run_test
 
-WITHOUT_HTTP = ["test_elections.py", "test_membership.py", "test_requests.py", "test_snapshots.py"]
+REMOVED_NODE = test_membership.test_a_node_that_was_removed_during_a_partition_disrupts_nothing_when_it_returns
+MINORITY = test_elections.test_a_minority_elects_no_leader_and_does_not_disrupt_the_majority
+LONE_LEADER = test_elections.test_a_leader_whose_followers_are_down_steps_down
 
 
-def test_the_tests_that_need_no_http_pass_and_are_valid(tmp_path: Path) -> None:
-    files = [str(ROOT / "tests/integration" / name) for name in WITHOUT_HTTP]
-    (tmp_path / "pytest.ini").write_text("[pytest]\nfilterwarnings = error:UNKNOWN\nusefixtures = invariants\n")
-    options = ["-c", "pytest.ini", "--noconftest", "-p", "tests.unit.conftest"]
-
-    output = run_pytest(tmp_path, *options, "--cluster-world=simulated", *files).stdout
-
-    summary = output.splitlines()[-1]
-    assert " passed, 1 skipped in " in summary, output  # A simulated disk has no file to damage.
-    assert "failed" not in summary, output
+@pytest.mark.parametrize("test", [REMOVED_NODE, MINORITY, LONE_LEADER])
+@pytest.mark.usefixtures("invariants")
+def test_the_correct_node_passes(test: Callable[[Cluster], None], tmp_path: Path) -> None:
+    run = run_test(test, tmp_path, world="simulated")
+    assert run.verdict is Verdict.VALID, run.decisive.reason
 
 
 class Unprotected(flaws.load("no_pre_vote").raft, flaws.load("heed_every_candidate").raft):  # type: ignore[misc]
     """Raft without pre-vote or protection against disruptive candidates."""
 
 
-@pytest.mark.parametrize(
-    ("test", "nodes"),
-    [
-        (test_membership.test_a_node_that_was_removed_during_a_partition_disrupts_nothing_when_it_returns, 4),
-        (test_elections.test_a_minority_elects_no_leader_and_does_not_disrupt_the_majority, 5),
-    ],
-)
+@pytest.mark.parametrize(("test", "nodes"), [(REMOVED_NODE, 4), (MINORITY, 5)])
 def test_a_disruptive_election_is_detected(test: Callable[[Cluster], None], nodes: int) -> None:
     with SimulatedCluster(plan(nodes, seed=1, profile="default"), parts=flaws.Parts(raft=Unprotected)) as cluster:
         with contextlib.suppress(AssertionError):  # One of the tests also fails while it runs.
@@ -65,4 +55,4 @@ class TrustingOldClients(SimulatedBackend):
 def test_a_write_that_a_minority_acknowledges_is_detected() -> None:
     backend = TrustingOldClients(plan(3, seed=1))
     with pytest.raises(AssertionError, match="a minority acknowledged a write"), Cluster(backend) as cluster:
-        test_elections.test_a_leader_whose_followers_are_down_steps_down(cluster)
+        LONE_LEADER(cluster)
