@@ -4,8 +4,6 @@ from __future__ import annotations
 
 import os
 import re
-import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -17,6 +15,7 @@ from bench.core.case import PROFILES
 from bench.systems.spec import SystemSpec
 from bench.workloads import WORKLOADS
 from tests.docs import PAGES, ROOT, commands, differences, pages_with, write_files
+from tests.forked import run_python
 
 ALL_TEXT = "\n".join(text for page, text in PAGES.items() if "CHANGELOG" not in str(page))
 
@@ -67,10 +66,10 @@ def test_links_paths_and_anchors_exist() -> None:
 def output_of(arguments: list[str]) -> str:
     if arguments[0] != "pytest":
         return CliRunner().invoke(cli, arguments, env={"BENCH_RUNS": None}, catch_exceptions=False).output
-    command = [sys.executable, "-m", *arguments, "-p", "bench.pytest_plugin"]
-    return subprocess.check_output(
-        command, env={**os.environ, "PYTHONPATH": str(ROOT), "GITHUB_STEP_SUMMARY": ""}, text=True
-    )
+    environment = {**os.environ, "GITHUB_STEP_SUMMARY": ""}
+    done = run_python("-m", *arguments, "-p", "bench.pytest_plugin", env=environment)
+    assert done.returncode == 0, done.stdout
+    return done.stdout
 
 
 @pytest.mark.parametrize("page", pages_with("run"))

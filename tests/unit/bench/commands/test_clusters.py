@@ -3,8 +3,6 @@
 from __future__ import annotations
 
 import os
-import subprocess
-import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
@@ -14,9 +12,11 @@ from click.testing import CliRunner, Result
 from bench.commands import check
 from bench.commands.main import cli
 from bench.control import registry
+from bench.live.waiting import wait_until
 from bench.runs import store
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.store import Recording
+from tests import forked
 from tests.plans import plan
 
 LONG_NAME = "a" * 32
@@ -108,23 +108,19 @@ def test_down_all_continues_after_a_failure(clusters: dict[str, Recording]) -> N
 
 
 HOLDER = """
-import sys
+import signal, sys
 from bench.control import registry
 with registry.reserved("default"):
     registry.register("default", registry.RegistryEntry("http://127.0.0.1:9", "x", int(sys.argv[1]), "folder"))
     print("registered", flush=True)
-    sys.stdin.read()
+    signal.pause()
 """
 
 
 def test_killed_bench_is_not_listed_when_its_pid_is_reused() -> None:
-    with subprocess.Popen(
-        [sys.executable, "-c", HOLDER, str(os.getpid())], stdin=subprocess.PIPE, stdout=subprocess.PIPE, cwd=ROOT
-    ) as bench:
-        assert bench.stdout is not None
-        bench.stdout.readline()
+    with forked.started("-c", HOLDER, os.getpid()) as bench:
+        wait_until(bench.stdout, "the cluster is registered", 60)
         assert list(registry.running()) == ["default"]
-        bench.kill()
     assert list(registry.running()) == []
     with registry.reserved("default"):
         pass

@@ -3,46 +3,31 @@
 from __future__ import annotations
 
 import math
-import signal
-import subprocess
-import sys
 import threading
 from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
-from bench.core.case import Case
 from bench.core.evidence import TraceRecord
 from bench.core.history import Completed, History, Invoked
 from bench.core.operations import Invoke, Outcome, Response
-from bench.core.schedule import Schedule
 from bench.core.timeline import Killed, Started
 from bench.core.verdict import Finding, Verdict
+from bench.live.waiting import wait_until
 from bench.runs import store
-from bench.runs.manifest import Manifest, RunKind
 from bench.runs.store import Findings, Recording, RunState, StoredRun
 from bench.workloads.key_value.requests import Get, Put
 from faults.errors import UserError
-from faults.kinds import Crash
+from tests import forked
+from tests.unit.bench.runs.recordings import CASE, new
 
-CASE = Case(
-    seed=7,
-    body=Schedule(
-        nodes=("n1", "n2"), members=("n1", "n2"), length_s=2, faults=(Crash(at_s=1.0, for_s=0.5, node="n2"),)
-    ),
-)
 FINDINGS = Findings(
     online=(Finding("outcome", Verdict.VALID, "it was played"),),
     offline=(Finding("state_machine_safety", Verdict.INVALID, "they do not"),),
 )
 START: TraceRecord = {"event": "start", "at_s": 0.5, "term": 0, "node": "n1"}
 LED: TraceRecord = {"event": "role", "at_s": 1.5, "term": 1, "role": "Leader"}
-
-
-def new(runs: Path, name: str = "kill_leader[n1-both_ways]", world: str = "simulated") -> Recording:
-    manifest = Manifest(kind=RunKind.CASE, name=name, world=world, plan=CASE.plan, checks=("state_machine_safety",))
-    return store.Recording(runs, manifest, CASE)
 
 
 def unfinished_run(runs: Path, world: str = "simulated") -> Recording:
@@ -205,10 +190,9 @@ from bench.core.history import History
 from bench.core.operations import Outcome, Response
 from bench.core.timeline import Killed
 from bench.workloads.key_value.requests import Put
-from tests.unit.bench.runs.test_store import new
+from tests.unit.bench.runs.recordings import new
 recording = new(Path(sys.argv[1]))
 history = History(recording.add_to_history)
-print(recording.folder, flush=True)
 for count in range(10**9):
     number = history.invoked(0, "n1", Put(str(count), "v" * 100), count)
     history.completed(number, Response(Outcome.OK), count + 0.5)
@@ -220,17 +204,11 @@ for count in range(10**9):
 
 def killed_bench(runs: Path) -> tuple[StoredRun, StoredRun]:
     """Return a run as read before and after its bench is killed."""
-    argv = [sys.executable, "-c", ENDLESS_WRITER, str(runs)]
-    with subprocess.Popen(argv, stdout=subprocess.PIPE, text=True) as bench:
-        assert bench.stdout is not None
-        folder = Path(bench.stdout.readline().strip())
-        bench.stdout.readline()
-        try:
-            while_it_runs = store.read(folder), store.read(folder).state
-        finally:
-            bench.send_signal(signal.SIGKILL)
-    assert while_it_runs[1] is RunState.RUNNING
-    return while_it_runs[0], store.read(folder)
+    with forked.started("-c", ENDLESS_WRITER, runs) as bench:
+        wait_until(bench.stdout, "the bench has written 100 operations", 60)
+        running = store.find(runs, "last")
+        assert running.state is RunState.RUNNING
+    return running, store.read(running.folder)
 
 
 def test_killed_bench_loses_at_most_one_line(tmp_path: Path) -> None:
@@ -402,7 +380,7 @@ def test_pruning_follows_no_symlinks(tmp_path: Path) -> None:
 def test_short_write_raises_enospc(tmp_path: Path) -> None:
     """A full disk can accept part of a line without an error."""
     program = (
-        "import resource, signal, sys; from pathlib import Path; from tests.unit.bench.runs.test_store import *\n"
+        "import resource, signal, sys; from pathlib import Path; from tests.unit.bench.runs.recordings import new\n"
         "signal.signal(signal.SIGXFSZ, signal.SIG_IGN)\n"
         "recording = new(Path(sys.argv[1]))\n"
         "resource.setrlimit(resource.RLIMIT_FSIZE, (100, 100))\n"
@@ -411,5 +389,5 @@ def test_short_write_raises_enospc(tmp_path: Path) -> None:
         "except OSError as error:\n"
         "    print(error.strerror, Path(error.filename).name)\n"
     )
-    result = subprocess.run([sys.executable, "-c", program, str(tmp_path)], capture_output=True, text=True, check=True)
+    result = forked.run_python("-c", program, tmp_path)
     assert result.stdout.strip() == "No space left on device timeline.jsonl"

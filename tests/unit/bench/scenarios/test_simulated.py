@@ -21,7 +21,7 @@ from bench.simulated.backend import SimulatedCluster
 from faults.kinds import ClockDrift, Cut, MessageFaults
 from node.machine.kv import KeyValueStore, Result
 from node.raft import Entry
-from tests.docs import ROOT
+from tests.forked import run_pytest
 from tests.plans import plan
 from tests.runs import run_round, run_test
 from tools.fuzz_node.invariants import Invariants
@@ -29,14 +29,11 @@ from tools.fuzz_node.invariants import Invariants
 pytestmark = pytest.mark.usefixtures("invariants")
 
 
-def test_the_built_in_scenarios_are_valid_also_when_checked_again(
-    pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    monkeypatch.setenv("PYTHONPATH", str(ROOT))
-    options = ["--cluster-world=simulated", "--cluster-runs=runs"]
-    result = pytester.runpytest_subprocess("-p", "bench.pytest_plugin", "--pyargs", "bench.scenarios", *options)
-    result.assert_outcomes(passed=31, skipped=1)  # A simulated disk cannot lose its log.
-    for run in runs_in(pytester.path / "runs").runs:
+def test_the_built_in_scenarios_are_valid_also_when_checked_again(tmp_path: Path) -> None:
+    done = run_pytest(tmp_path, "--pyargs", "bench.scenarios", "--cluster-world=simulated", "--cluster-runs=runs")
+    assert done.returncode == 0, done.stdout
+    assert "31 passed, 1 skipped" in done.stdout  # A simulated disk cannot lose its log.
+    for run in runs_in(tmp_path / "runs").runs:
         assert run.manifest.verdict in (Verdict.VALID, Verdict.SKIPPED), explain(run)
         assert recheck(run).agrees
 

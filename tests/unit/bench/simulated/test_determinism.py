@@ -26,20 +26,17 @@ def digest(seed: int) -> str:
 
 
 def test_seed_determines_the_digest() -> None:
-    digests = [digest(seed) for seed in (1, 2, 3, 1, 2, 3)]
-    assert digests[:3] == digests[3:]
-    assert len(set(digests)) == 3
+    assert digest(1) == digest(1) != digest(2)
 
 
 def test_digest_is_independent_of_process_and_hash_seed(tmp_path: Path) -> None:
-    command = [sys.executable, "-m", "pytest", "-n0", f"{test_basics.__file__}::test_kill_leader"]
-    command += ["--cluster-world=simulated", "--cluster-seeds=1-1"]
-    for hash_seed in ("0", "4711"):
-        environment = {**os.environ, "PYTHONHASHSEED": hash_seed}
-        runs = f"--cluster-runs={tmp_path / hash_seed}"
-        subprocess.run([*command, runs], cwd=ROOT, env=environment, check=True, capture_output=True)
-    written = [run.manifest.digest for seed in ("0", "4711") for run in runs_in(tmp_path / seed).runs]
-    assert written == [digest(1)] * 2
+    """A fork would keep its hash seed, so this takes a new interpreter."""
+    command = [sys.executable, "-m", "pytest", "-p", "bench.pytest_plugin", "-o", "addopts="]
+    command += [f"{test_basics.__file__}::test_kill_leader", "--cluster-world=simulated", "--cluster-seeds=1-1"]
+    environment = {**os.environ, "PYTHONHASHSEED": "random", "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
+    subprocess.run([*command, f"--cluster-runs={tmp_path}"], cwd=ROOT, env=environment, check=True)
+    (run,) = runs_in(tmp_path).runs
+    assert run.manifest.digest == digest(1)
 
 
 @pytest.mark.long

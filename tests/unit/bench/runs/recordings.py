@@ -1,0 +1,24 @@
+"""An empty recording, for tests and for the processes that they start."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from bench.core.case import Case
+from bench.core.schedule import Schedule
+from bench.runs import store
+from bench.runs.manifest import Manifest, RunKind
+from bench.runs.store import Recording
+from faults.kinds import Crash
+
+CASE = Case(
+    seed=7,
+    body=Schedule(
+        nodes=("n1", "n2"), members=("n1", "n2"), length_s=2, faults=(Crash(at_s=1.0, for_s=0.5, node="n2"),)
+    ),
+)
+
+
+def new(runs: Path, name: str = "kill_leader[n1-both_ways]", world: str = "simulated") -> Recording:
+    manifest = Manifest(kind=RunKind.CASE, name=name, world=world, plan=CASE.plan, checks=("state_machine_safety",))
+    return store.Recording(runs, manifest, CASE)
