@@ -14,6 +14,7 @@ import networkx
 import pytest
 
 from bench.cluster import Cluster
+from tests.unit.sources import statements
 
 ROOT = Path(__file__).parents[2]
 UNIT_TESTS = Path(__file__).parent
@@ -81,7 +82,7 @@ def test_only_the_cluster_has_over_30_public_methods() -> None:
 def test_no_two_classes_have_the_same_name() -> None:
     files_by_name = defaultdict(list)
     for file in (*ROOT.glob("bench/**/*.py"), *ROOT.glob("faults/**/*.py")):
-        for node in ast.walk(ast.parse(file.read_text())):
+        for node in statements(ast.parse(file.read_text())):
             if isinstance(node, ast.ClassDef):
                 files_by_name[node.name].append(str(file.relative_to(ROOT)))
     assert {name: files for name, files in files_by_name.items() if len(files) > 1} == {}

@@ -15,6 +15,7 @@ from click.testing import CliRunner
 
 from bench.commands.main import cli
 from tests.docs import PAGES, ROOT
+from tests.unit.sources import statements
 
 PYPROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
 OWN = ("bench", "faults", "findings", "node", "tests", "tools")
@@ -24,7 +25,7 @@ DISTRIBUTIONS = {"_pytest": "pytest", "nats": "nats-py", "toxiproxy": "toxiproxy
 
 def imported_by(file: Path) -> Iterator[str]:
     """Yield the third-party distributions that the file imports."""
-    for node in ast.walk(ast.parse(file.read_text())):
+    for node in statements(ast.parse(file.read_text())):
         modules = [alias.name for alias in node.names] if isinstance(node, ast.Import) else []
         modules += [node.module] if isinstance(node, ast.ImportFrom) and node.module and not node.level else []
         for name in (module.partition(".")[0] for module in modules):
