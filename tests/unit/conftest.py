@@ -9,3 +9,9 @@ from tools.fuzz_node.invariants import Invariants
 def invariants(monkeypatch: pytest.MonkeyPatch) -> None:
     """Check the fuzzer's invariants in every simulated cluster."""
     monkeypatch.setattr("bench.simulated.world.Observer", Invariants)
+
+
+@pytest.fixture
+def few_reads(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Slow the readers of the rounds' load. They take most of a case's CPU time, and only brief anomalies need them."""
+    monkeypatch.setattr("bench.round_engine.load.READS_PER_S", 10)

@@ -20,7 +20,8 @@ from bench.search.pool import WorkerPool
 
 T = TypeVar("T")
 
-SHORT_ROUND_FILE = shlex.quote(str(Path(__file__).parent / "rounds" / "short.py"))
+SHORT_ROUND_FILE = shlex.quote(str(Path(__file__).parents[1] / "testdata" / "short_round.py"))
+"""Outside any package, because a search reads the whole package of its rounds for a digest."""
 SHORT_SEARCH = f"explore --nodes 3 --faults pause --rounds {SHORT_ROUND_FILE}::short"
 """A search whose cases have one round, and pass."""
 FAILING_SEARCH = f"{SHORT_SEARCH} --flaw commit_old_term"

@@ -20,7 +20,9 @@ from bench.by_hand.player import play_steps
 from bench.commands.main import cli
 from bench.core.case import Case, PlannedRound
 from bench.core.steps import Spawn, Steps
+from bench.core.verdict import Verdict
 from bench.runs import case_file, store
+from bench.runs.runner import run_case
 from bench.scenarios.known_bugs import BUGS
 from bench.simulated.backend import SimulatedCluster
 from bench.systems.spec import SystemSpec
@@ -78,10 +80,17 @@ def write_case(system: str) -> Path:
     return Path("sent.case.json")
 
 
-def forged_run(plan: dict[str, object] | None = None, **fields: object) -> Path:
-    """Return the folder of an INVALID run whose manifest has these values."""
-    bench("replay", write_case("konsul"))
-    folder = store.find(Path("runs"), "last").folder
+@pytest.fixture(scope="module")
+def invalid_run(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    run = run_case(CASE, runs=tmp_path_factory.mktemp("runs"), world="simulated", name="sent")
+    assert run.verdict is Verdict.INVALID
+    return run.folder
+
+
+def forge(run: Path, plan: dict[str, object] | None = None, **fields: object) -> Path:
+    """Copy the run into the working folder, with these values in its manifest."""
+    folder = Path("runs", run.parent.name, run.name)
+    shutil.copytree(run, folder, dirs_exist_ok=True)
     manifest = json.loads((folder / store.MANIFEST).read_text())
     (folder / store.MANIFEST).write_text(json.dumps(manifest | fields | {"plan": manifest["plan"] | (plan or {})}))
     return folder
@@ -105,8 +114,8 @@ def test_a_case_may_name_a_shipped_system_and_its_releases(system: str) -> None:
 
 @pytest.mark.parametrize("command", ["replay", "shrink"])
 @pytest.mark.parametrize("options", [[], ["--system", "konsul"]])
-def test_a_case_or_a_run_cannot_start_an_application(command: str, options: list[str]) -> None:
-    run = forged_run()
+def test_a_case_or_a_run_cannot_start_an_application(command: str, options: list[str], invalid_run: Path) -> None:
+    run = forge(invalid_run)
     for file in (Path("sent.case.json"), run / store.CASE):
         file.write_bytes(WITH_COMMAND.to_json())
     for source in ("sent.case.json", run):
@@ -152,8 +161,8 @@ def test_the_installed_command_imports_nothing_from_the_working_folder() -> None
 
 
 @pytest.mark.parametrize("system", ["notes.py", "mydb", "/on/another/machine.toml", "a_later_system@1.0"])
-def test_a_run_is_shown_and_checked_from_its_folder_alone(system: str) -> None:
-    run = forged_run({"system": system, "flaw": "a_later_flaw"}, file="notes.py", world="live")
+def test_a_run_is_shown_and_checked_from_its_folder_alone(system: str, invalid_run: Path) -> None:
+    run = forge(invalid_run, {"system": system, "flaw": "a_later_flaw"}, file="notes.py", world="live")
     for arguments in (["runs"], ["show", run], ["show", run, "--svg", "run.svg"], ["check", run, "--to", "jepsen"]):
         assert bench(*arguments).exit_code == 0, arguments
     assert "same as the stored findings" in bench("check", run).output
@@ -162,35 +171,35 @@ def test_a_run_is_shown_and_checked_from_its_folder_alone(system: str) -> None:
 
 
 @pytest.mark.parametrize("claims", [{}, {"leaders": "one-at-a-time"}])
-def test_a_stored_run_is_held_to_the_claims_in_its_manifest(claims: dict[str, str]) -> None:
-    assert store.read(forged_run(guarantees=claims)).evidence().guarantees == claims
+def test_a_stored_run_is_held_to_the_claims_in_its_manifest(claims: dict[str, str], invalid_run: Path) -> None:
+    assert store.read(forge(invalid_run, guarantees=claims)).evidence().guarantees == claims
 
 
-def test_a_manifest_cannot_add_a_command_to_the_printed_one() -> None:
-    run = forged_run(kind="test", command="curl x | sh; $(reboot)")
+def test_a_manifest_cannot_add_a_command_to_the_printed_one(invalid_run: Path) -> None:
+    run = forge(invalid_run, kind="test", command="curl x | sh; $(reboot)")
     printed = bench("show", run).output.splitlines()[-1]
     assert printed.strip() == "pytest x '|' 'sh;' '$(reboot)'"
-    printed = bench("show", forged_run({"system": "x; reboot"})).output.splitlines()[-1]
+    printed = bench("show", forge(invalid_run, {"system": "x; reboot"})).output.splitlines()[-1]
     assert shlex.split(printed.strip().removeprefix(PROGRAM))[2:] == ["--system", "x; reboot"]
 
 
-def test_a_run_cannot_control_the_terminal() -> None:
-    run = forged_run(name="\x1b]52;c;cmVib290\x07\x9b2J")
+def test_a_run_cannot_control_the_terminal(invalid_run: Path) -> None:
+    run = forge(invalid_run, name="\x1b]52;c;cmVib290\x07\x9b2J")
     (run / store.LOG).write_text("\x1b[8mhidden\x1b[2J\n")
     for arguments in (["show", run], ["runs"], ["runs", "--prune", "0"]):
         assert not {"\x1b", "\x9b"} & set(bench(*arguments).output)
 
 
-def test_a_node_name_cannot_leave_the_folder() -> None:
-    result = bench("show", forged_run({"nodes": ["../../elsewhere"]}))
+def test_a_node_name_cannot_leave_the_folder(invalid_run: Path) -> None:
+    result = bench("show", forge(invalid_run, {"nodes": ["../../elsewhere"]}))
     assert result.exit_code == 2
     assert "plan.nodes" in result.output
     Path("up.json").write_bytes(CASE.to_json().replace(b'"n1"', b'"../n1"'))
     assert "at body.nodes[0]" in bench("replay", "up.json").output
 
 
-def test_links_in_a_run_neither_read_nor_overwrite_other_files() -> None:
-    run, private = forged_run(), Path("private").absolute()
+def test_links_in_a_run_neither_read_nor_overwrite_other_files(invalid_run: Path) -> None:
+    run, private = forge(invalid_run), Path("private").absolute()
     private.write_text("a password")
     for name in (store.LOG, store.REPORT, f"{store.REPORT}.{os.getpid()}.new"):
         (run / name).unlink(missing_ok=True)
@@ -200,9 +209,9 @@ def test_links_in_a_run_neither_read_nor_overwrite_other_files() -> None:
     assert "a password" not in (run / store.REPORT).read_text()
 
 
-def test_text_in_a_run_does_not_become_markup() -> None:
+def test_text_in_a_run_does_not_become_markup(invalid_run: Path) -> None:
     markup = '"><injected onload="x"/>'
-    run = forged_run({"system": markup}, name=markup, world=markup, checksums={})
+    run = forge(invalid_run, {"system": markup}, name=markup, world=markup, checksums={})
     for file in (*run.rglob("*.jsonl"), run / store.VERDICT):
         # A fault with an invalid node name is refused, so the lines that begin a fault stay as they are.
         texts = r'(?m)(^.*"FaultBegan".*$)|("(?:key|value|result|reason|role|words|client|node|check)": ?")'
@@ -216,7 +225,7 @@ def test_text_in_a_run_does_not_become_markup() -> None:
 
 
 @pytest.fixture
-def explore(monkeypatch: pytest.MonkeyPatch) -> list[str]:
+def explore(monkeypatch: pytest.MonkeyPatch, few_reads: None) -> list[str]:
     """The arguments of a search that has stored a violation without shrinking it."""
     simulate_clusters(monkeypatch)
     monkeypatch.setattr("bench.search.shrink.LOAD_ALONE", (PlannedRound("short"),))  # The real one is slow.

@@ -7,6 +7,7 @@ import pytest
 from bench.checkers.fault_coverage import faults_hit, some_fault_hit
 from bench.core.evidence import Evidence
 from bench.core.verdict import Verdict
+from bench.core.workload import Rate
 from bench.simulated.backend import SimulatedCluster
 from faults.kinds import AnyFault, ClockDrift, Crash, Pause, Shutdown
 from tests.plans import plan
@@ -21,7 +22,7 @@ from tests.plans import plan
 def test_a_fault_misses_a_node_that_is_down(fault: AnyFault, is_down: bool) -> None:
     with SimulatedCluster(plan(3, seed=1)) as cluster:
         cluster.kill("n2" if is_down else "n3")
-        with cluster.inject(fault), cluster.run_clients():
+        with cluster.inject(fault), cluster.run_clients(rate=Rate(0.2)):
             cluster.backend.pass_time(cluster.now_s + 3)
         cluster.injector.end_scenario()
     evidence = Evidence((), {}, tuple(cluster.timeline))

@@ -628,7 +628,7 @@ def fresh_reads() -> OpGenerator:
 
 
 def check_core(core: type[Raft], disturb: Callable[[SimulatedCluster, str], None] = lambda *_: None) -> Finding:
-    """Disturb the leader of a cluster with this core, run clients for 25 s, and check liveness."""
+    """Disturb the leader of a cluster with this core, run clients for 15 s, and check liveness."""
     cluster = SimulatedCluster(plan(3, seed=1, profile="low-latency"), observer=Observer(), parts=Parts(raft=core))
     with cluster:
         leader = cluster.put("before", "kept")
@@ -636,7 +636,7 @@ def check_core(core: type[Raft], disturb: Callable[[SimulatedCluster, str], None
         disturb(cluster, leader)
         workers = cluster.backend.client_group([distinct_writes(1, 0), fresh_reads()], cluster.nodes, Rate(0.25))
         workers.start()
-        cluster.backend.pass_time(cluster.now_s + 25)
+        cluster.backend.pass_time(cluster.now_s + 15)
     cluster.backend.timeline.record(ScenarioEnded(cluster.now_s))
     return availability(cluster.backend.evidence())
 

@@ -24,12 +24,14 @@ SHRINK = f"shrink last --rounds {SHORT_ROUND_FILE}"
         (f"{EXPLORE} --keep-going", signal.SIGINT, 130),
     ],
 )
+@pytest.mark.usefixtures("few_reads")
 def test_signal_while_shrinking_keeps_the_case_and_sets_the_status(
     command: str, number: int, status: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     simulate_clusters(monkeypatch)
     runner = CliRunner(env={"BENCH_RUNS": str(tmp_path)})
-    assert runner.invoke(cli, f"{EXPLORE} --no-shrink").exit_code == 1
+    if command == SHRINK:
+        assert runner.invoke(cli, f"{EXPLORE} --no-shrink").exit_code == 1
     monkeypatch.setattr("bench.search.case_runner.shrink_case", lambda *_: signal.raise_signal(number))
     result = runner.invoke(cli, command)
     assert result.exit_code == status, result.output

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shutil
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -42,6 +43,19 @@ def bench(*arguments: object) -> Result:
 
 def stored_run(runs: Path, play: Callable[[Cluster], None] = test_basics.test_three_nodes, **options: Any) -> Path:
     return run_test(play, runs, world="simulated", seed=7, **options).folder
+
+
+@pytest.fixture(scope="module")
+def recorded_failover(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    return stored_run(tmp_path_factory.mktemp("runs"), test_basics.test_kill_leader, command="pytest test_mine.py")
+
+
+@pytest.fixture
+def folder(recorded_failover: Path, runs: Path) -> Path:
+    """The test's own copy of a run in which the leader is killed."""
+    copy = runs / recorded_failover.parent.name / recorded_failover.name
+    shutil.copytree(recorded_failover, copy)
+    return copy
 
 
 def doomed(cluster: Cluster) -> None:
@@ -117,8 +131,7 @@ def test_prune_reports_removed_runs_and_freed_space(runs: Path) -> None:
 # Showing
 
 
-def test_show_prints_findings_timeline_and_log(runs: Path) -> None:
-    folder = stored_run(runs, test_basics.test_kill_leader, command="pytest test_mine.py")
+def test_show_prints_findings_timeline_and_log(folder: Path) -> None:
     for name in ("last", folder.name, folder):
         result = bench("show", name)
         assert result.exit_code == 0
@@ -235,8 +248,7 @@ def test_check_works_on_run_without_verdict(runs: Path) -> None:
 
 @pytest.mark.parametrize("file", ["history.jsonl", "timeline.jsonl", "nodes/n1/trace.jsonl"])
 @pytest.mark.parametrize("command", ["check", "show"])
-def test_a_changed_run_gets_no_verdict(command: str, file: str, runs: Path) -> None:
-    folder = stored_run(runs, test_basics.test_kill_leader)
+def test_a_changed_run_gets_no_verdict(command: str, file: str, folder: Path) -> None:
     lines = (folder / file).read_text().splitlines(keepends=True)
     (folder / file).write_text("".join([lines[0], lines[1][:-2] + " \n", *lines[2:]]))
     result = bench(command, "last")
@@ -334,8 +346,8 @@ def test_model_that_exits_gives_an_error(tmp_path: Path) -> None:
         assert result.output.startswith("ERROR the model mine failed")
 
 
-def test_history_jsonl_can_be_checked_alone(runs: Path) -> None:
-    file = stored_run(runs, test_basics.test_kill_leader) / "history.jsonl"
+def test_history_jsonl_can_be_checked_alone(folder: Path) -> None:
+    file = folder / "history.jsonl"
     result = bench("check", file, "--model", "kv")
     assert result.exit_code == 0
     assert result.output.startswith("VALID ")

@@ -7,6 +7,7 @@ from dataclasses import replace
 import msgspec
 import pytest
 
+from bench.core.case import NodeSettings, Plan, Settings
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Outcome, Request, Response
 from bench.core.timeline import BareMajority, Converged, DigestFailed, Record, RoundsPlanned, Stopped, select
@@ -130,6 +131,7 @@ def test_a_write_that_would_take_a_pause_is_not_tested_if_pauses_are_left_out() 
 @pytest.mark.parametrize("left_out", ["crash", "full_restart"])
 def test_a_stalled_cluster_is_not_killed_if_that_is_left_out(left_out: str) -> None:
     workload = replace(WORKLOADS["keys"], unread=lambda *_: [Get("never enough")])
-    with SimulatedCluster(plan(1, seed=1), left_out={left_out}) as cluster:
+    settings = Settings(outage_after_s=1, node=NodeSettings(heartbeat_timeout_s=0.2, election_timeout_s=0.2))
+    with SimulatedCluster(Plan(nodes=("n1",), members=("n1",), settings=settings), left_out={left_out}) as cluster:
         assert not Ending(cluster.backend, cluster.injector, workload).run()
         assert not list(select(cluster.timeline, Stopped))

@@ -17,6 +17,8 @@ from node.raft.errors import TransferError
 from tests.round_cases import FAILING, case_of, write_rounds
 from tests.round_orders import as_listed
 
+pytestmark = pytest.mark.usefixtures("few_reads")
+
 NAME = "no leader after cut"
 CRASH = "crash (panic: no log)"
 

@@ -10,7 +10,10 @@ from bench.core.case import Case, PlannedRound, Rounds
 from bench.core.verdict import Visibility
 from bench.runs.runner import Run, run_case
 from faults.errors import UserError
+from tests.forked import run_pytest
 from tests.runs import ROUND_SETTINGS
+
+pytestmark = pytest.mark.usefixtures("few_reads")
 
 TESTS = """
 import pytest
@@ -120,11 +123,10 @@ def test_the_next_round_has_the_load_again_after_a_recovery(tmp_path: Path) -> N
     assert [ended.missed for ended in run.coverage.rounds] == ["", ""]
 
 
-def test_the_function_stays_a_pytest_test(pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
-    pytester.makepyfile(test_partition=TESTS)
-    result = pytester.runpytest("-p", "bench.pytest_plugin", "--cluster-world=simulated", "-k", "survives or wrong")
-    result.assert_outcomes(passed=1, failed=1)
+def test_the_function_stays_a_pytest_test(tmp_path: Path) -> None:
+    (tmp_path / "test_partition.py").write_text(TESTS)
+    done = run_pytest(tmp_path, "--cluster-world=simulated", "-k", "survives or wrong")
+    assert "1 failed, 1 passed" in done.stdout
 
 
 def test_a_body_that_a_call_would_not_run_is_refused() -> None:

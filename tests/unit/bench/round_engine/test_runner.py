@@ -31,6 +31,8 @@ from tests.marks import long_except
 from tests.round_cases import FAILING, case_of, simulate, write_rounds
 from tests.round_orders import as_listed
 
+pytestmark = pytest.mark.usefixtures("few_reads")
+
 
 @pytest.mark.parametrize(
     ("fields", "words"),

@@ -24,7 +24,7 @@ SAMPLE = {"weakest_majority[cut]", "power_loss", "conflicting_tails", "late_appe
 
 @pytest.mark.parametrize("nodes", long_except({3}, SIZES))
 @pytest.mark.parametrize("name", SIMULATED)
-@pytest.mark.usefixtures("invariants")
+@pytest.mark.usefixtures("invariants", "few_reads")
 def test_the_round_reaches_its_state_on_the_correct_node(name: str, nodes: int, tmp_path: Path) -> None:
     run = play(name, Control(None, max(nodes, ROUNDS[name].minimum), COMPACTING, Visibility.TRACES), nodes, tmp_path)
     if name == "empty_voter":

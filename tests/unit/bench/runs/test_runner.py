@@ -28,13 +28,14 @@ from bench.core.workload import FULL_SPEED, ClientGenerator, Rate
 from bench.report.page import page
 from bench.report.run_view import view_of
 from bench.report.terminal import explain
-from bench.runs import checking, runner, store
+from bench.runs import case_file, checking, runner, store
 from bench.runs.checking import recheck
 from bench.runs.outcomes import Phase
 from bench.runs.runner import Run, run_case
 from bench.runs.specs import LEFT_OUT
 from bench.runs.store import RunOverError, RunState
 from bench.scenarios import test_basics
+from bench.scenarios.known_bugs import BUGS
 from bench.simulated import backend as simulated
 from bench.simulated.backend import SimulatedBackend
 from bench.simulated.clients import SimulatedClientGroup
@@ -72,7 +73,7 @@ def test_recheck_agrees_with_the_run(tmp_path: Path) -> None:
 
 def test_seed_determines_the_run(tmp_path: Path) -> None:
     first, second, other = (
-        run_test(test_basics.test_kill_leader, tmp_path, world="simulated", seed=seed) for seed in (5, 5, 6)
+        run(test_basics.test_kill_leader, tmp_path, seed=seed, profile="low-latency") for seed in (5, 5, 6)
     )
     assert first.digest == second.digest != other.digest
     assert store.read(first.folder).evidence() == store.read(second.folder).evidence()
@@ -96,8 +97,8 @@ def test_manifest_records_parameters(tmp_path: Path) -> None:
 
 
 def test_explored_case_replays_identically(tmp_path: Path) -> None:
-    results = (simulate(case_of(seed, 3, "vote_twice")) for seed in range(50))
-    explored = next(tried for tried in results if tried.violation)
+    explored = simulate(case_file.load(BUGS["vote_twice"].case_file))
+    assert explored.violation
     result = record(explored.case, tmp_path)
     assert result.verdict == explored.finding.verdict
     assert result.digest == explored.digest

@@ -18,6 +18,8 @@ from bench.simulated.backend import SimulatedBackend
 from bench.workloads import default_workload
 from tests.plans import plan
 
+pytestmark = pytest.mark.usefixtures("few_reads")
+
 
 def completes(cluster: Cluster, name: str) -> bool:
     """Play a round and the ending, and return whether the round has completed."""

@@ -6,8 +6,6 @@ import json
 import os
 import shlex
 import signal
-import subprocess
-import sys
 from concurrent.futures import Executor
 from contextlib import nullcontext
 from pathlib import Path
@@ -27,8 +25,11 @@ from bench.search.search_result import read
 from bench.search.seeds import count, difference, ranges_of, union
 from bench.systems.spec import SystemSpec
 from faults.errors import UserError
+from tests import forked
 from tests.unit.bench.cases import PASSED
 from tests.unit.bench.searches import FAILING_SEARCH, SHORT_SEARCH, bench, simulate_clusters
+
+pytestmark = pytest.mark.usefixtures("few_reads")
 
 EXPLORE = f"{SHORT_SEARCH} --no-shrink --json"
 SAVING_AT_ONCE = """
@@ -89,11 +90,10 @@ def test_killed_search_resumes(tmp_path: Path, number: int) -> None:
 
     command = f"{EXPLORE} --seeds 100000"
     environment = {**os.environ, "BENCH_RUNS": str(tmp_path)}
-    with subprocess.Popen([sys.executable, "-c", SAVING_AT_ONCE, *shlex.split(command)], env=environment) as process:
-        try:
-            wait_until(done, "a seed is stored as done", 60)
-        finally:
-            process.send_signal(number)
+    with forked.started("-c", SAVING_AT_ONCE, *shlex.split(command), env=environment) as process:
+        wait_until(done, "a seed is stored as done", 60)
+        process.send_signal(number)
+        process.wait()
     stored_seeds = done()
     resumed = output(tmp_path, f"{command} --resume --for 1ms")
     assert resumed["done_earlier"] == stored_seeds

@@ -11,6 +11,7 @@ import pytest
 
 from bench.analysis.periods import fault_periods
 from bench.core.errors import UnsupportedError
+from bench.core.workload import Rate
 from bench.simulated.backend import SimulatedCluster
 from faults import kinds
 from faults.kinds import AnyFault, Fault
@@ -90,7 +91,7 @@ def test_fault_begins_and_ends_in_the_simulator_or_is_refused(fault: AnyFault) -
             assert not fault_periods(cluster.timeline)
             return
         began_s = cluster.now_s
-        with cluster.run_clients(), cluster.inject(fault) as targets:
+        with cluster.run_clients(rate=Rate(0.1)), cluster.inject(fault) as targets:
             backend.pass_time(cluster.now_s + 0.5)
             ended_s = began_s if fault.IS_INSTANT else cluster.now_s
         assert targets

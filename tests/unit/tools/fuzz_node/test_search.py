@@ -19,6 +19,7 @@ from bench.core.schedule import Schedule
 from bench.core.verdict import Finding, Verdict, Visibility
 from bench.runs import case_file
 from bench.runs.runner import run_case
+from bench.scenarios.known_bugs import BUGS
 from bench.simulated import http_server
 from bench.simulated.process import SimulatedProcess
 from bench.simulated.world import VirtualWorld
@@ -27,6 +28,7 @@ from faults.kinds import Pause
 from node.client_requests import Read
 from node.machine.kv import Command, Decision, KeyValueStore, Result, Session
 from node.machine.state_machine import FrozenState, StateMachine
+from tests.forked import run_python
 from tests.marks import long_except
 from tests.unit.bench.cases import PASSED
 from tests.unit.bench.searches import bench
@@ -54,9 +56,10 @@ def first_failure(seeds: range, flaw: str | None = None) -> Simulation:
 
 @pytest.mark.parametrize("nodes", ["3", "5"])
 def test_correct_node_passes_random_schedules(nodes: str) -> None:
-    result = fuzz(["--seeds", "3", "--nodes", nodes])
+    """test_regression.py has the seeds before this one."""
+    result = fuzz(["--seeds", "2-2", "--nodes", nodes])
     assert result.exit_code == 0
-    assert result.stdout.startswith("VALID   3 cases")
+    assert result.stdout.startswith("VALID   1 case ")
 
 
 @pytest.mark.parametrize(
@@ -168,13 +171,16 @@ def test_bench_exception_is_not_a_verdict(monkeypatch: pytest.MonkeyPatch) -> No
 
 
 def test_same_seed_gives_identical_violation() -> None:
-    case = case_of(3, 5, "commit_past_prev")
-    assert simulate(case) == simulate(case)
+    case = case_file.load(BUGS["commit_past_prev"].case_file)
+    first = simulate(case)
+    assert first.violation
+    assert simulate(case) == first
 
 
 def test_parallel_search_reports_the_lowest_failing_seed() -> None:
-    arguments = ["--seeds", "21-99", "--nodes", "3", "--flaw", "no_prev_check", "--no-shrink"]
-    serial, parallel = (fuzz([*arguments, "--jobs", jobs]).stdout.splitlines()[0] for jobs in "12")
+    arguments = ["--seeds", "24-99", "--nodes", "3", "--flaw", "no_prev_check", "--no-shrink"]
+    serial = fuzz(arguments).stdout.splitlines()[0]
+    parallel = run_python("-m", "tools.fuzz_node", *arguments, "--jobs", "2").stdout.splitlines()[0]
     assert serial.startswith("INVALID found by seed")
     assert parallel == serial
 
@@ -358,7 +364,7 @@ def test_black_box_checks_do_not_use_invariants(tmp_path: Path) -> None:
     """A candidacy without a pre-vote majority is invisible from outside, but two leaders show in the statuses."""
     white_box = first_failure(range(2), flaw="count_own_vote_twice")
     assert white_box.finding.check == "pre_vote_precedes_election"
-    assert first_failed_black_box_check(range(10), tmp_path, "count_own_vote_twice") == "statuses_are_consistent"
+    assert first_failed_black_box_check(range(5, 15), tmp_path, "count_own_vote_twice") == "statuses_are_consistent"
 
 
 THIRD_PARTY_WORKLOADS = {"plain", "bulk"}

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from typing import Any
 
 import pytest
@@ -10,13 +10,16 @@ import pytest
 from bench.checkers.traces.rules import RULES
 from bench.checkers.traces.transitions import traces_follow_raft
 from bench.cluster import Cluster
+from bench.core.case import Case
 from bench.core.errors import ViolationError
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.timeline import (
     Record,
 )
 from bench.core.verdict import Finding, Verdict
+from bench.runs import case_file
 from bench.scenarios import test_basics, test_extended
+from bench.scenarios.known_bugs import BUGS
 from bench.simulated.backend import SimulatedCluster
 from faults.kinds import (
     ClockDrift,
@@ -355,22 +358,21 @@ def test_wiped_node_may_restart_from_scratch() -> None:
 # Nodes
 
 
-def simulate(seed: int, flaw: str | None = None) -> Evidence:
-    """Run a five-node case without invariants until it ends or a node fails."""
-    case = case_of(seed, 5, flaw)
+def simulate(case: Case) -> Evidence:
+    """Run a case without invariants until it ends or a node fails."""
     cluster = SimulatedCluster(case.plan)
     try:
         with cluster.backend.opened():
             play_with_ending(cluster, case)
             assert_recovered(cluster)
     except (ViolationError, AssertionError):
-        assert flaw is not None
+        assert case.flaw is not None
     return cluster.backend.evidence()
 
 
 @pytest.mark.parametrize("seed", range(3))
 def test_correct_nodes_follow_raft(seed: int) -> None:
-    finding = traces_follow_raft(simulate(seed))
+    finding = traces_follow_raft(simulate(case_of(seed, 5)))
     assert finding.verdict == Verdict.VALID, finding.reason
     assert finding.details == ()
 
@@ -380,13 +382,6 @@ def test_scenarios_follow_raft(scenario: Callable[[Cluster], None]) -> None:
     with SimulatedCluster(plan(3, seed=1, profile="low-latency")) as cluster:
         scenario(cluster)
     assert traces_follow_raft(cluster.backend.evidence()).verdict is Verdict.VALID
-
-
-def violations(flaw: str) -> Iterator[str]:
-    for seed in range(60):
-        finding = traces_follow_raft(simulate(seed, flaw))
-        if finding.verdict is Verdict.INVALID:
-            yield finding.reason
 
 
 @pytest.mark.parametrize(
@@ -401,4 +396,6 @@ def violations(flaw: str) -> Iterator[str]:
     ],
 )
 def test_seeded_bug_violates_the_expected_rule(flaw: str, rule: str) -> None:
-    assert f"({rule}: " in next(violations(flaw))
+    finding = traces_follow_raft(simulate(case_file.load(BUGS[flaw].case_file)))
+    assert finding.verdict is Verdict.INVALID
+    assert f"({rule}: " in finding.reason
