@@ -5,6 +5,7 @@ from functools import partial
 import pytest
 
 from bench.api import Access, Cluster
+from tests.integration.load import MODERATE
 from tests.integration.node_checks import leadership_transfer_is_prompt, no_disruptive_elections
 
 
@@ -16,7 +17,7 @@ def test_a_minority_elects_no_leader_and_does_not_disrupt_the_majority(cluster: 
     minority = cluster.others(leader)[:2]
     majority = cluster.others(*minority)
 
-    with cluster.network.partitioned(minority, majority), cluster.run_clients(nodes=majority):
+    with cluster.network.partitioned(minority, majority), cluster.run_clients(nodes=majority, rate=MODERATE):
         cluster.wait_until(lambda: all(cluster.role(node) == "Candidate" for node in minority), "both campaign")
         cluster.wait_for_writes(50)
         assert not any(map(cluster.leads, minority))
@@ -25,8 +26,8 @@ def test_a_minority_elects_no_leader_and_does_not_disrupt_the_majority(cluster: 
 
 
 def test_a_leader_whose_followers_are_down_steps_down(cluster: Cluster) -> None:
-    with cluster.run_clients():
-        cluster.wait_for_writes(30)
+    with cluster.run_clients(rate=MODERATE):
+        cluster.wait_for_writes(10)
         followers = cluster.followers(cluster.wait_for_leader())
 
         cluster.kill(followers)
@@ -34,22 +35,22 @@ def test_a_leader_whose_followers_are_down_steps_down(cluster: Cluster) -> None:
         assert_no_write_succeeds(cluster)
 
         cluster.start(followers)
-        cluster.wait_for_writes(30)
+        cluster.wait_for_writes(10)
 
 
 @pytest.mark.cluster(nodes=5)
 def test_five_nodes_survive_the_death_of_two_leaders_but_not_of_three(cluster: Cluster) -> None:
     killed = []
-    with cluster.run_clients():
+    with cluster.run_clients(rate=MODERATE):
         for _ in range(3):
-            cluster.wait_for_writes(30)
+            cluster.wait_for_writes(10)
             leader = cluster.wait_for_leader()
             cluster.kill(leader)
             killed.append(leader)
         assert_no_write_succeeds(cluster)
 
         cluster.start(killed[-1])
-        cluster.wait_for_writes(30)
+        cluster.wait_for_writes(10)
         for node in killed[:-1]:
             cluster.start(node)
             cluster.wait_until(partial(cluster.caught_up, node), f"{node} has caught up")
@@ -67,19 +68,19 @@ def assert_no_write_succeeds(cluster: Cluster) -> None:
 @pytest.mark.cluster(checks=[leadership_transfer_is_prompt])
 def test_the_leadership_is_transferred_to_each_node_under_load(cluster: Cluster) -> None:
     """Thesis 3.10."""
-    with cluster.run_clients():
+    with cluster.run_clients(rate=MODERATE):
         for node in (*cluster.nodes, *cluster.nodes):
             cluster.transfer_leadership(node)
-            cluster.wait_for_writes(30)
+            cluster.wait_for_writes(10)
 
 
 @pytest.mark.cluster(checks=[leadership_transfer_is_prompt])
 def test_the_leader_hands_over_in_a_graceful_rolling_restart(cluster: Cluster) -> None:
-    with cluster.run_clients():
+    with cluster.run_clients(rate=MODERATE):
         for node in cluster.nodes:
-            cluster.wait_for_writes(30)
+            cluster.wait_for_writes(10)
             cluster.shut_down(node)
             cluster.wait_for_leader(other_than=node)
-            cluster.wait_for_writes(30)
+            cluster.wait_for_writes(10)
             cluster.start(node)
             cluster.wait_until(partial(cluster.caught_up, node), f"{node} has caught up")

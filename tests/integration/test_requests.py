@@ -6,11 +6,12 @@ from functools import partial
 
 import pytest
 
-from bench.api import CLIENT, Cluster, Mode, NodeSettings, Operation, Put, Settings, cuts
+from bench.api import CLIENT, Cluster, Link, Mode, NodeSettings, Operation, Put, Settings
 from bench.cluster import Client
 from bench.core.workload import OpGenerator, retrying
 from bench.workloads.key_value.requests import Cas
 from tests.integration.konsul import snapshot_index
+from tests.integration.load import MODERATE
 
 
 def test_every_node_redirects_clients_to_the_current_leader(cluster: Cluster) -> None:
@@ -95,7 +96,7 @@ def complete_on_leader(cluster: Cluster, requests: Callable[[Client, str], Seque
     return cluster.wait_until(attempt, "a leader completes all requests")
 
 
-@pytest.mark.cluster(settings=Settings(node=NodeSettings(snapshot_threshold=60, trailing_logs=10)))
+@pytest.mark.cluster(settings=Settings(node=NodeSettings(snapshot_threshold=20, trailing_logs=5)))
 @pytest.mark.parametrize("mode", list(Mode))
 def test_a_write_that_is_retried_after_a_lost_response_takes_effect_once(cluster: Cluster, mode: Mode) -> None:
     """Thesis 6.3. This holds on any leader, also one that has restarted from a snapshot."""
@@ -104,13 +105,11 @@ def test_a_write_that_is_retried_after_a_lost_response_takes_effect_once(cluster
     cluster.put("price", "12")
     counters = ["a", "b", "c"]
 
-    with cluster.run_clients([retrying(increments(key), client_id=key) for key in counters]):
-        cluster.wait_for_writes(30)
-        leader = cluster.wait_for_leader()
-        with cluster.network.cutting(cuts.between(CLIENT, leader), mode):
-            assert not cluster.client(leader).get("price").ok
+    with cluster.run_clients([retrying(increments(key), client_id=key) for key in counters], rate=MODERATE):
+        cluster.wait_for_writes(10)
+        lose_responses(cluster, cluster.wait_for_leader(), mode)
         for node in cluster.nodes:
-            cluster.wait_for_writes(30)
+            cluster.wait_for_writes(10)
             cluster.wait_until(partial(snapshot_index, cluster, node), f"{node} takes a snapshot")
             cluster.restart(node)
             cluster.wait_until(partial(cluster.caught_up, node), f"{node} has caught up")
@@ -124,6 +123,15 @@ def test_a_write_that_is_retried_after_a_lost_response_takes_effect_once(cluster
         (retried,) = complete_on_leader(cluster, lambda client, _: [client.call(early)])
         assert retried.modify_index == created.modify_index
     assert cluster.read_newest("price") == "12"
+
+
+def lose_responses(cluster: Cluster, node: str, mode: Mode) -> None:
+    """Cut the link from `node` to the clients until that has hit a response."""
+    responses = [Link(node, CLIENT)]
+    with cluster.network.cutting(responses, mode):
+        cluster.send(node, Put("probe", "1"))  # The other clients may have moved to a new leader.
+        cluster.wait_until_faults_hit(responses)
+        cluster.network.reset([Link(CLIENT, node)])  # Otherwise TCP would deliver the response after the cut.
 
 
 def increments(key: str) -> OpGenerator:

@@ -8,6 +8,7 @@ from bench.api import Cluster, DamagedFile, NodeSettings, Settings
 from bench.core.workload import OpGenerator
 from bench.workloads.key_value.requests import Item, SetAll
 from tests.integration.konsul import snapshot_files, snapshot_index
+from tests.integration.load import MODERATE
 
 pytestmark = pytest.mark.cluster(settings=Settings(node=NodeSettings(trailing_logs=1)))
 
@@ -41,8 +42,8 @@ def test_a_follower_with_an_empty_disk_receives_a_snapshot(cluster: Cluster) -> 
 def test_a_node_whose_latest_snapshot_is_damaged_restarts_from_the_previous_one(cluster: Cluster) -> None:
     follower = cluster.followers(cluster.wait_for_leader())[0]
     for _ in range(2 * RETAINED):
-        with cluster.run_clients():
-            cluster.wait_for_writes(30)
+        with cluster.run_clients(rate=MODERATE):
+            cluster.wait_for_writes(10)
         take_snapshot(cluster, follower)
     assert len(snapshot_files(cluster, follower)) == RETAINED
 
@@ -81,7 +82,7 @@ def take_snapshot(cluster: Cluster, node: str) -> None:
 
 def wait_until_restored(cluster: Cluster, node: str) -> None:
     """Wait under load until `node` has received a snapshot and the rest of the log."""
-    with cluster.run_clients(nodes=cluster.others(node)):
+    with cluster.run_clients(nodes=cluster.others(node), rate=MODERATE):
         cluster.wait_until(lambda: snapshot_index(cluster, node) > 0, f"{node} receives a snapshot")
         cluster.wait_until(lambda: cluster.caught_up(node), f"{node} has caught up")
-        cluster.wait_for_writes(30)
+        cluster.wait_for_writes(10)
