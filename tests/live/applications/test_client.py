@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 import requests
 
-from bench.api import CLIENT, Cluster, Link, Mode, Verdict, cuts
+from bench.api import CLIENT, Cluster, Link, Mode, Settings, Verdict, cuts
 from bench.live.backend import LiveCluster
 from bench.report.terminal import explain
 from bench.runs.runner import Run
@@ -22,8 +22,8 @@ pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
 
 TWO_PORTS = """
 command = [
-    "{python} -m http.server --bind 127.0.0.1 {client.port}",
-    "{python} -m http.server --bind 127.0.0.1 {admin.port}",
+    "{python} -S -m http.server --bind 127.0.0.1 {client.port}",
+    "{python} -S -m http.server --bind 127.0.0.1 {admin.port}",
 ]
 ports = { client = "clients", admin = "clients", peer = "peers" }
 """
@@ -37,7 +37,7 @@ while True:
     time.sleep(0.02)
 """
 PUBLISHER = """
-command = '''{python} -c 'import contextlib, socket, sys, time
+command = '''{python} -S -c 'import contextlib, socket, sys, time
 server = socket.create_server(("127.0.0.1", {client.port}))
 while True:
     with server.accept()[0] as peer, contextlib.suppress(OSError):
@@ -52,11 +52,10 @@ while connection.recv(100):
 """
 
 
-def play(body: Callable[..., None], folder: Path, *, world: str = "live", description: str = "") -> Run:
+def play(body: Callable[..., None], folder: Path, *, description: str) -> Run:
+    """Run `body` on one node, which is the bundled one if the description is empty."""
     (folder / "system.toml").write_text(description)
-    return run_test(
-        body, folder, world=world, system=str(folder) if description else "konsul", nodes=1 if description else 3
-    )
+    return run_test(body, folder, system=str(folder) if description else "konsul", nodes=1)
 
 
 def responds(address: Address) -> bool:
@@ -68,17 +67,17 @@ def responds(address: Address) -> bool:
 
 
 @pytest.mark.parametrize("world", ["live", "simulated"])
-@pytest.mark.parametrize("mode", [Mode.BLACKHOLE, Mode.HOLD])
-def test_a_request_arrives_although_its_reply_is_lost(world: str, mode: Mode, tmp_path: Path) -> None:
+def test_a_request_arrives_although_its_reply_is_lost(world: str, tmp_path: Path) -> None:
     def body(cluster: Cluster) -> None:
-        leader = cluster.put("x", "1")
-        client = cluster.client(leader)
-        client.get("x")  # A new connection would need the node's packets.
-        with cluster.network.cutting([Link(leader, CLIENT)], mode):
-            assert not client.put("x", "2").ok
-            assert cluster.client(cluster.others(leader)[0]).get("x").value == "2"
+        for mode in (Mode.BLACKHOLE, Mode.HOLD):
+            leader = cluster.put("x", f"before {mode}")
+            client = cluster.client(leader)
+            client.get("x")  # A new connection would need the node's packets.
+            with cluster.network.cutting([Link(leader, CLIENT)], mode):
+                assert not client.put("x", f"during {mode}").ok
+                assert cluster.client(cluster.others(leader)[0]).get("x").value == f"during {mode}"
 
-    run = play(body, tmp_path, world=world)
+    run = run_test(body, tmp_path, world=world, settings=Settings(client_timeout_s=2))
     assert run.verdict is Verdict.VALID, explain(run.stored)
 
 
@@ -92,7 +91,7 @@ def test_it_can_be_named_as_a_side(world: str, tmp_path: Path) -> None:
         with cluster.network.isolated(CLIENT, Mode.REFUSE):
             assert not any(cluster.client(node).get("x").ok for node in cluster.nodes)
 
-    run = play(body, tmp_path, world=world)
+    run = run_test(body, tmp_path, world=world)
     assert run.verdict is Verdict.VALID, explain(run.stored)
 
 

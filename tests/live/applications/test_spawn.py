@@ -20,17 +20,20 @@ from bench.runs.runner import Run
 from faults.errors import UserError
 from tests.runs import run_test
 
-pytestmark = [pytest.mark.usefixtures("toxiproxy", "interceptor")]
+pytestmark = [
+    pytest.mark.usefixtures("toxiproxy", "interceptor"),
+    pytest.mark.cluster(settings=Settings(patience=2, client_timeout_s=2)),
+]
 
 POLLER = """
-import sys, time, urllib.request
-opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+import socket, sys, time
 while True:
     for address in sys.argv[1:]:
         since_s = time.monotonic()
         try:
-            opener.open(f"http://{address}/cluster/status", timeout=1)
-            result = "reached"
+            with socket.create_connection(address.split(":"), timeout=1) as connection:
+                connection.sendall(b"GET /cluster/status HTTP/1.0\\r\\n\\r\\n")
+                result = "reached" if b" 200 " in connection.makefile("rb").readline() else "missed"
         except OSError:
             result = "missed"
         print(result, sys.argv.index(address), f"in {time.monotonic() - since_s:.1f} s at {time.time():.0f}")
@@ -40,7 +43,7 @@ while True:
 
 
 def poller(cluster: Cluster, name: str, *addresses: object) -> Process:
-    application = cluster.spawn(name, [sys.executable, "-c", POLLER, *map(str, addresses)])
+    application = cluster.spawn(name, [sys.executable, "-Sc", POLLER, *map(str, addresses)])
     application.wait_for_line("reached 1")
     return application
 
@@ -50,7 +53,80 @@ def python(cluster: Cluster, source: str, name: str = "alice") -> Process:
 
 
 def play(body: Callable[[Cluster], None], folder: Path) -> Run:
-    return run_test(body, folder)
+    return run_test(body, folder, nodes=1)
+
+
+# Verdicts, each of a run of its own
+
+
+def test_the_ending_asks_nothing_of_it_and_it_does_not_outlive_the_run(tmp_path: Path) -> None:
+    pids = []
+
+    def body(cluster: Cluster) -> None:
+        alice = python(cluster, "import os, time; child = os.fork(); child and print('child', child); time.sleep(600)")
+        pids.append(int(alice.wait_for_line().split()[1]))
+        cluster.pause(alice)
+        cluster.kill(python(cluster, "import time; time.sleep(600)", name="bob"))
+        cluster.put("x", "1")
+
+    run = play(body, tmp_path)
+    assert run.verdict is Verdict.VALID, explain(run.stored)
+    assert {start.node for start in select(run.stored.evidence().timeline, Started)} == {"n1"}
+    assert not psutil.pid_exists(pids[0])
+    assert re.search(r"alice.* child \d+", (run.folder / store.LOG).read_text())
+
+
+def test_an_exit_with_an_error_that_the_test_has_not_seen_fails_it(tmp_path: Path) -> None:
+    def body(cluster: Cluster) -> None:
+        alice = python(cluster, "1 / 0")
+        cluster.wait_until(lambda: not cluster.is_running(alice), "alice exits")
+
+    run = play(body, tmp_path)
+    assert run.verdict is Verdict.FAILED
+    assert "alice exited with status 1; it printed: ZeroDivisionError" in run.decisive.reason
+
+
+def test_a_failed_wait_for_a_line_shows_its_lines_and_not_the_logs_of_the_nodes(tmp_path: Path) -> None:
+    def body(cluster: Cluster) -> None:
+        alice = python(cluster, "import time; print('first'); time.sleep(600)")
+        alice.wait_for_line("first")
+        alice.wait_for_line("second", timeout_s=0.1)
+
+    run = play(body, tmp_path)
+    text = "\n".join(brief(view_of(run.stored), [run.decisive], replay="", rows=100))
+    assert "the last lines of alice" in text
+    assert "n1's log" not in text
+
+
+def test_a_cut_that_it_never_used_is_unknown(tmp_path: Path) -> None:
+    def body(cluster: Cluster) -> None:
+        with cluster.network.isolated(python(cluster, "import time; time.sleep(600)")):
+            cluster.put("x", "1")
+
+    run = play(body, tmp_path)
+    assert run.verdict is Verdict.UNKNOWN
+    assert "nothing was sent over alice" in run.decisive.reason
+
+
+def test_a_key_that_it_has_written_is_no_false_alarm_even_while_the_test_records(tmp_path: Path) -> None:
+    def body(cluster: Cluster) -> None:
+        url = f"http://{{client:{cluster.wait_for_leader()}}}/kv/order"
+        source = f"import requests; requests.put('{url}', json=dict(value='paid')).raise_for_status()"
+        with cluster.record("put", "other", "1", node="n1") as operation:
+            assert python(cluster, source).wait_for_exit() == 0
+            operation.fail("it was never sent")
+        assert cluster.read_newest("order") == "paid"
+
+    run = play(body, tmp_path)
+    assert run.verdict in (Verdict.VALID, Verdict.UNKNOWN), explain(run.stored)
+
+
+# Links, faults and output, on one cluster
+
+
+@pytest.fixture
+def cluster(shared_cluster: Cluster) -> Cluster:
+    return shared_cluster
 
 
 def test_a_cut_of_one_application_spares_the_other_and_the_clients(cluster: Cluster) -> None:
@@ -105,15 +181,12 @@ def test_an_isolated_node_loses_its_applications_only_with_its_clients(cluster: 
         alice.wait_for_line("missed", new=True)
 
 
-def test_it_cannot_reach_a_node_that_was_unplugged_before_its_start(tmp_path: Path) -> None:
-    def body(cluster: Cluster) -> None:
-        with cluster.network.isolated("n1", clients=True):
-            alice = poller(cluster, "alice", "{client:n2}", "{client:n1}")
-            assert alice.wait_for_line().startswith("missed 2")
-        alice.wait_for_line("reached 2")
-
-    run = play(body, tmp_path)
-    assert run.verdict is Verdict.VALID, explain(run.stored)
+@pytest.mark.filterwarnings("error:UNKNOWN")
+def test_it_cannot_reach_a_node_that_was_unplugged_before_its_start(cluster: Cluster) -> None:
+    with cluster.network.isolated("n1", clients=True):
+        newcomer = poller(cluster, "newcomer", "{client:n2}", "{client:n1}")  # No other test has used this name.
+        assert newcomer.wait_for_line().startswith("missed 2")
+    newcomer.wait_for_line("reached 2")
 
 
 def test_it_is_paused_killed_and_started_like_a_node(cluster: Cluster) -> None:
@@ -160,8 +233,8 @@ def test_a_wait_for_a_line_ends_at_the_exit_and_the_name_is_free_again(cluster: 
     assert python(cluster, "print('again')").wait_for_line() == "again"
 
 
-@pytest.mark.cluster(settings=Settings(patience=100))
 def test_a_timeout_is_exact_and_uses_up_no_line(cluster: Cluster) -> None:
+    """The cluster's patience does not multiply it."""
     alice = python(cluster, "import time; print('first'); print('second'); time.sleep(600)")
     alice.wait_for_line("first")
     with pytest.raises(WaitTimeoutError, match=r"timed out after 0\.2 s"):
@@ -195,65 +268,3 @@ def test_mistakes_are_refused(cluster: Cluster) -> None:
     for message, mistake in mistakes.items():
         with pytest.raises(UserError, match=message):
             mistake()
-
-
-def test_the_ending_asks_nothing_of_it_and_it_does_not_outlive_the_run(tmp_path: Path) -> None:
-    pids = []
-
-    def body(cluster: Cluster) -> None:
-        alice = python(cluster, "import os, time; child = os.fork(); child and print('child', child); time.sleep(600)")
-        pids.append(int(alice.wait_for_line().split()[1]))
-        cluster.pause(alice)
-        cluster.kill(python(cluster, "import time; time.sleep(600)", name="bob"))
-        cluster.put("x", "1")
-
-    run = play(body, tmp_path)
-    assert run.verdict is Verdict.VALID, explain(run.stored)
-    assert {start.node for start in select(run.stored.evidence().timeline, Started)} == {"n1", "n2", "n3"}
-    assert not psutil.pid_exists(pids[0])
-    assert re.search(r"alice.* child \d+", (run.folder / store.LOG).read_text())
-
-
-def test_an_exit_with_an_error_that_the_test_has_not_seen_fails_it(tmp_path: Path) -> None:
-    def body(cluster: Cluster) -> None:
-        alice = python(cluster, "1 / 0")
-        cluster.wait_until(lambda: not cluster.is_running(alice), "alice exits")
-
-    run = play(body, tmp_path)
-    assert run.verdict is Verdict.FAILED
-    assert "alice exited with status 1; it printed: ZeroDivisionError" in run.decisive.reason
-
-
-def test_a_failed_wait_for_a_line_shows_its_lines_and_not_the_logs_of_the_nodes(tmp_path: Path) -> None:
-    def body(cluster: Cluster) -> None:
-        alice = python(cluster, "import time; print('first'); time.sleep(600)")
-        alice.wait_for_line("first")
-        alice.wait_for_line("second", timeout_s=0.1)
-
-    run = play(body, tmp_path)
-    text = "\n".join(brief(view_of(run.stored), [run.decisive], replay="", rows=100))
-    assert "the last lines of alice" in text
-    assert "n1's log" not in text
-
-
-def test_a_cut_that_it_never_used_is_unknown(tmp_path: Path) -> None:
-    def body(cluster: Cluster) -> None:
-        with cluster.network.isolated(python(cluster, "import time; time.sleep(600)")):
-            cluster.put("x", "1")
-
-    run = play(body, tmp_path)
-    assert run.verdict is Verdict.UNKNOWN
-    assert "nothing was sent over alice" in run.decisive.reason
-
-
-def test_a_key_that_it_has_written_is_no_false_alarm_even_while_the_test_records(tmp_path: Path) -> None:
-    def body(cluster: Cluster) -> None:
-        url = f"http://{{client:{cluster.wait_for_leader()}}}/kv/order"
-        source = f"import requests; requests.put('{url}', json=dict(value='paid')).raise_for_status()"
-        with cluster.record("put", "other", "1", node="n1") as operation:
-            assert python(cluster, source).wait_for_exit() == 0
-            operation.fail("it was never sent")
-        assert cluster.read_newest("order") == "paid"
-
-    run = play(body, tmp_path)
-    assert run.verdict in (Verdict.VALID, Verdict.UNKNOWN), explain(run.stored)
