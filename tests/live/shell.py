@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import os
 import re
-import subprocess
-import sys
+from collections.abc import Sequence
+from contextlib import ExitStack
 from pathlib import Path
 from typing import Any
 
@@ -13,10 +13,11 @@ import requests
 
 from bench.live.ports import Ports
 from bench.live.waiting import wait_until
+from tests import forked
 
-ROOT = Path(__file__).parents[2]
 DEADLINE_S = 30.0
 BASE = 22000
+NODE = ("-m", "node")
 
 
 class Shell:
@@ -25,16 +26,18 @@ class Shell:
     def __init__(self, folder: Path, ports: Ports) -> None:
         self.folder = folder
         self.ports = ports
-        self.started: list[subprocess.Popen[str]] = []
+        self._running = ExitStack()
 
     def free_port(self) -> int:
         return self.ports.first_free(BASE).port
 
     def environment(self, **variables: str) -> dict[str, str]:
         clean = {name: value for name, value in os.environ.items() if not name.startswith("KONSUL_")}
-        return {**clean, "PYTHONPATH": str(ROOT), "KONSUL_METRICS_PORT": "off", **variables}
+        return {**clean, "KONSUL_METRICS_PORT": "off", **variables}
 
-    def start(self, node_id: str, raft_port: int, **variables: str) -> tuple[subprocess.Popen[str], str]:
+    def start(
+        self, node_id: str, raft_port: int, command: Sequence[str] = NODE, /, **variables: str
+    ) -> tuple[forked.Process, str]:
         """Start a node, and return its process and the HTTP address that it printed."""
         environment = self.environment(
             KONSUL_RAFT_ENABLED="true",
@@ -42,47 +45,21 @@ class Shell:
             KONSUL_RAFT_ADVERTISE_ADDR=f"127.0.0.1:{raft_port}",
             **variables,
         )
-        with (self.folder / f"{node_id}.log").open("a") as log:
-            process = subprocess.Popen(
-                [sys.executable, "-m", "node"],
-                cwd=self.folder,
-                env=environment,
-                stdout=subprocess.PIPE,
-                stderr=log,
-                text=True,
-            )
-        self.started.append(process)
-        assert process.stdout is not None
-        line = process.stdout.readline()
-        match = re.search(r"HTTP on (http://\S+?),", line)
-        assert match is not None, f"{node_id} printed {line!r}"
+        process = self._running.enter_context(forked.started(*command, cwd=self.folder, env=environment))
+        wait_until(lambda: process.stdout() or process.poll() is not None, f"{node_id} has started")
+        match = re.search(r"HTTP on (http://\S+?),", process.stdout())
+        assert match is not None, process.stderr()
         return process, match.group(1)
 
     def refused(self, **variables: str) -> str:
         """Start a node that must refuse to run, and return its error message."""
-        result = subprocess.run(
-            [sys.executable, "-m", "node"],
-            cwd=self.folder,
-            env=self.environment(**variables),
-            capture_output=True,
-            text=True,
-            timeout=30,
-            check=False,
-        )
+        result = forked.run_python(*NODE, cwd=self.folder, env=self.environment(**variables), timeout=DEADLINE_S)
         assert result.returncode == 2, result
         assert len(result.stderr.splitlines()) == 1, result.stderr
         return result.stderr
 
-    def log_of(self, node_id: str) -> str:
-        """Return the node's standard error across all incarnations."""
-        return (self.folder / f"{node_id}.log").read_text()
-
     def end(self) -> None:
-        for process in self.started:
-            process.kill()
-            process.wait()
-            assert process.stdout is not None
-            process.stdout.close()
+        self._running.close()
 
 
 def leader_of(url: str) -> str | None:
@@ -98,7 +75,7 @@ class Cluster:
         self.shell = shell
         self.variables = variables
         self.ports: dict[str, int] = {}
-        self.processes: dict[str, subprocess.Popen[str]] = {}
+        self.processes: dict[str, forked.Process] = {}
         self.urls: dict[str, str] = {}
         self.start("n1")
         wait_until(lambda: leader_of(self.urls["n1"]), "n1 leads alone")
@@ -115,7 +92,6 @@ class Cluster:
 
     def kill(self, name: str) -> None:
         self.processes[name].kill()
-        self.processes[name].wait()
 
     def call(self, name: str, method: str, path: str, body: Any = None) -> requests.Response:
         return requests.request(method, self.urls[name] + path, json=body, timeout=30)

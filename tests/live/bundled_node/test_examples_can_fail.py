@@ -16,6 +16,8 @@ FAILURES = {
     "test_latency.py": ("stable and high", "waiting until: clients make 15 more writes"),
 }
 """For each file, one of its tests, and a part of that test's failure."""
+SHORTER_WAITS = "import bench.cluster.cluster\nbench.cluster.cluster.DEFAULT_TIMEOUT_S = 8"
+"""One of the failures is a timeout. With the right profile, that wait takes three seconds."""
 
 
 @pytest.mark.usefixtures("toxiproxy")
@@ -24,6 +26,7 @@ def test_the_file_fails_for_a_seeded_bug_or_a_wrong_setting(file: Path, tmp_path
     (option,) = re.findall(r"To see a failure, add (--\S+ \w+)", file.read_text())
     test, failure = FAILURES[file.name]
     shutil.copy(file, tmp_path)
+    (tmp_path / "conftest.py").write_text(SHORTER_WAITS)
 
     output = run_pytest(tmp_path, "-k", test, "--cluster-patience=0.5", *option.split()).stdout
 

@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import resource
+import signal
 import socket
-import subprocess
-import sys
 from contextlib import ExitStack
 
 import pytest
@@ -13,8 +12,17 @@ import requests
 
 from bench.live.waiting import wait_until
 from faults.processes.managed import DEFAULT_OPEN_FILES, allow_open_files
+from tests import forked
 from tests.live.clusters import under_one_leader
-from tests.live.shell import DEADLINE_S, ROOT, Cluster, Shell, leader_of
+from tests.live.shell import DEADLINE_S, Cluster, Shell, leader_of
+
+NODE_WITH_DEFAULT_LIMIT = f"""
+import resource
+from node.__main__ import main
+_, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
+resource.setrlimit(resource.RLIMIT_NOFILE, ({DEFAULT_OPEN_FILES}, hard))
+main([])
+"""
 
 
 def test_cluster_grows_to_three_and_survives_leader_kill(shell: Shell) -> None:
@@ -38,7 +46,7 @@ def test_cluster_grows_to_three_and_survives_leader_kill(shell: Shell) -> None:
 
 def test_node_exits_cleanly_on_sigterm(shell: Shell) -> None:
     process, _ = shell.start("node1", shell.free_port(), KONSUL_RAFT_BOOTSTRAP="true")
-    process.terminate()
+    process.send_signal(signal.SIGTERM)
     assert process.wait(20) == 0
 
 
@@ -74,8 +82,7 @@ def test_1000_half_sent_requests_block_neither_port(shell: Shell) -> None:
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     with ExitStack() as stack:
         stack.callback(resource.setrlimit, resource.RLIMIT_NOFILE, (soft, hard))
-        resource.setrlimit(resource.RLIMIT_NOFILE, (DEFAULT_OPEN_FILES, hard))
-        shell.start("node1", peer_port, KONSUL_PORT=str(client_port))
+        shell.start("node1", peer_port, ("-c", NODE_WITH_DEFAULT_LIMIT), KONSUL_PORT=str(client_port))
         allow_open_files(4096)
         for port, path in {client_port: "/cluster/status", peer_port: "/raft/identity"}.items():
             for half_request in [half_header, half_body] * 500:
@@ -91,7 +98,7 @@ def test_missing_variable_is_reported(shell: Shell) -> None:
 def test_damaged_data_and_data_of_another_node_are_rejected(shell: Shell) -> None:
     process, url = shell.start("node1", shell.free_port(), KONSUL_RAFT_BOOTSTRAP="true")
     wait_until(lambda: leader_of(url), "a leader")
-    process.terminate()
+    process.send_signal(signal.SIGTERM)
     process.wait()
     start = {
         "KONSUL_RAFT_ENABLED": "true",
@@ -107,8 +114,6 @@ def test_damaged_data_and_data_of_another_node_are_rejected(shell: Shell) -> Non
 @pytest.mark.parametrize(("argument", "status"), [("--help", 0), ("bogus", 2)])
 def test_arguments_print_usage(argument: str, status: int) -> None:
     """Regression: --help started the node instead."""
-    result = subprocess.run(
-        [sys.executable, "-m", "node", argument], cwd=ROOT, capture_output=True, text=True, timeout=60, check=False
-    )
+    result = forked.run_python("-m", "node", argument, timeout=DEADLINE_S)
     assert result.returncode == status
     assert "KONSUL_RAFT_NODE_ID" in result.stdout + result.stderr

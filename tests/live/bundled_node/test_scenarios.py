@@ -35,28 +35,21 @@ def assert_valid_also_when_checked_again(run: Run) -> None:
     assert recheck(run.stored).agrees
 
 
-@pytest.mark.parametrize(
-    "scenario",
-    [
-        test_basics.test_three_nodes,
-        test_basics.test_kill_leader,
-        test_basics.test_split_brain,
-        pytest.param(test_extended.test_older_disk, marks=pytest.mark.long),
-        pytest.param(test_extended.test_lost_log, marks=pytest.mark.long),
-    ],
-)
-def test_a_scenario_passes(scenario: Callable[[Cluster], None], tmp_path: Path) -> None:
+def test_the_basic_scenarios_pass(tmp_path: Path) -> None:
+    def basics(cluster: Cluster) -> None:
+        test_basics.test_three_nodes(cluster)
+        test_basics.test_split_brain(cluster)
+        test_basics.split_brain(cluster, followers=0, direction="nothing_in", mode=Mode.HOLD)
+        test_basics.split_brain(cluster, followers=0, direction="nothing_out", mode=Mode.REFUSE)
+        test_basics.test_kill_leader(cluster)
+
+    assert_valid_also_when_checked_again(run_test(basics, tmp_path))
+
+
+@pytest.mark.long
+@pytest.mark.parametrize("scenario", [test_extended.test_older_disk, test_extended.test_lost_log])
+def test_an_extended_scenario_passes(scenario: Callable[[Cluster], None], tmp_path: Path) -> None:
     assert_valid_also_when_checked_again(run_test(scenario, tmp_path))
-
-
-@pytest.mark.parametrize(
-    ("nodes", "direction", "mode"), [(4, "nothing_in", Mode.HOLD), (5, "nothing_out", Mode.REFUSE)]
-)
-def test_the_other_kinds_of_partition_pass(nodes: int, direction: str, mode: Mode, tmp_path: Path) -> None:
-    def partition(cluster: Cluster) -> None:
-        test_basics.split_brain(cluster, followers=1, direction=direction, mode=mode)
-
-    assert_valid_also_when_checked_again(run_test(partition, tmp_path, nodes=nodes))
 
 
 @pytest.mark.parametrize("name", long_except(["power_loss"], sorted(VARIANTS.values())))

@@ -258,7 +258,7 @@ def test_full_disk_stops_node_without_losing_acknowledged_writes(shell: Shell) -
     assert acknowledged
     assert len(acknowledged) < 200
     assert cluster.processes["n1"].wait(20) == 1
-    assert "the node stops: its driver failed" in shell.log_of("n1")
+    assert "the node stops: its driver failed" in cluster.processes["n1"].stderr()
     cluster.start("n1")
     cluster.leader()
     for key in acknowledged:
