@@ -1,7 +1,6 @@
 """Controls for the rounds on connections: each finds a bug in a toy's use of TCP, and passes the toy without it."""
 
 from pathlib import Path
-from typing import NamedTuple
 
 import pytest
 
@@ -11,6 +10,7 @@ from bench.ending.ending import EndingMode
 from bench.report.terminal import explain
 from bench.runs.runner import Run, run_case
 from tests.live.clusters import TOYS
+from tests.live.search.connection_controls import CONTROLS, Control
 from tests.live.toys.quorum import BUGS
 from tests.marks import long_except
 from tests.round_orders import planned_round
@@ -22,23 +22,6 @@ SETTINGS = Settings(
     node=NodeSettings(heartbeat_timeout_s=0.5, election_timeout_s=0.5),
 )
 SEEDS = range(3)
-
-
-class Control(NamedTuple):
-    bug: str
-    verdict: Verdict = Verdict.OUTAGE
-    served_by: str = "all"
-    turns: int = 1
-
-
-CONTROLS = {
-    "long_cut": Control("blocking_connect"),
-    "power_cycle": Control("one_connection"),
-    "forgotten_connections": Control("no_deadline"),
-    "lagging_follower[bandwidth] + late_connection": Control("late_close", served_by="leader"),
-    "reset_connections": Control("reset_is_failure", Verdict.INVALID, served_by="leader", turns=6),
-    "one_port_dies": Control("trusts_heartbeats", Verdict.INVALID),
-}
 NAMES = long_except({"one_port_dies"}, CONTROLS)
 live = pytest.mark.usefixtures("toxiproxy", "interceptor", "packet_drops")
 

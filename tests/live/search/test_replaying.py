@@ -3,12 +3,9 @@
 from __future__ import annotations
 
 import json
-import math
 import os
 import re
 import signal
-import subprocess
-import sys
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack
 from pathlib import Path
@@ -20,6 +17,7 @@ from bench.core.case import Case, LoadSize, PlannedRound, Rounds, Settings
 from bench.core.timeline import EndingFinished, StallOutcome
 from bench.live.waiting import wait_until
 from bench.runs import case_file, store
+from tests import forked
 from tests.docs import ROOT
 from tests.forked import run_pytest
 from tests.live.clusters import TOYS
@@ -31,15 +29,16 @@ RELIABLE_CASE = ROOT / "bench" / "scenarios" / "known_bugs" / "cases" / "forget_
 """A single node that loses its vote when it is killed."""
 FORGETFUL = TOYS / "forgetful.toml"
 MAIN = """
-import runpy
+import os, runpy
 from bench.commands import shrink
 shrink.RATE_TRIES = 1
+os.dup2(1, 2)
 runpy.run_module("bench", run_name="__main__")
 """
-"""The CLI, which replays a live failure only once. The failures here recur every time."""
+"""The CLI, with all its output on stdout. It replays a failure only once, because those here recur every time."""
 
 
-Start = Callable[..., subprocess.Popen[str]]
+Start = Callable[..., forked.Process]
 
 
 @pytest.fixture
@@ -47,20 +46,16 @@ def bench(tmp_path: Path, toxiproxy: Path) -> Iterator[Start]:
     """A function that starts the CLI in its own process group, as a shell does. The test's end kills it."""
     with ExitStack() as running:
 
-        def start(*arguments: str | Path, server: Path = toxiproxy) -> subprocess.Popen[str]:
-            process = subprocess.Popen(
-                [sys.executable, "-c", MAIN, *map(str, arguments)],
-                cwd=ROOT,
-                env={**os.environ, "BENCH_RUNS": str(tmp_path), "TOXIPROXY_SERVER": str(server)},
-                stdout=subprocess.PIPE,
-                stderr=subprocess.STDOUT,
-                text=True,
-                start_new_session=True,
-            )
-            running.callback(running.enter_context(process).kill)
-            return process
+        def start(*arguments: str | Path, server: Path = toxiproxy) -> forked.Process:
+            environment = {**os.environ, "BENCH_RUNS": str(tmp_path), "TOXIPROXY_SERVER": str(server)}
+            return running.enter_context(forked.started("-c", MAIN, *arguments, cwd=ROOT, env=environment))
 
         yield start
+
+
+def final_output(process: forked.Process) -> str:
+    process.wait()
+    return process.stdout()
 
 
 @pytest.mark.parametrize(
@@ -75,14 +70,12 @@ def test_signal_stops_all_clusters_and_reports_finished_tries(
 ) -> None:
     """A terminal signals the whole process group, and `kill` a single process."""
     replay = bench("replay", RELIABLE_CASE, "--world", "live", "--jobs", "2", "--tries", "99", "--json")
-    assert replay.stdout is not None
-    lines = iter(replay.stdout.readline, "")
-    assert any(line.startswith("INVALID") for line in lines), "the first try ends"
+    wait_until(lambda: re.search("(?m)^INVALID", replay.stdout()), "the first try ends", 60, seen=replay.stdout)
     wait_until(lambda: len(list(tmp_path.glob("forget_vote/*/nodes/n1/trace.jsonl"))) > 2, "others are under way")
     started = psutil.Process(replay.pid).children(recursive=True)
     send(replay.pid, number)
-    output = "".join(lines)
-    assert replay.wait(30) == status, output
+    output = final_output(replay)
+    assert replay.returncode == status, output
     assert re.search(r"(\d+) of \1 INVALID", output), output
     assert '"tries": {' in output
     assert output.endswith(f"bench: interrupted{suffix}\n")
@@ -95,7 +88,7 @@ def test_each_try_reports_why_its_cluster_did_not_start(bench: Start, tmp_path: 
     broken_toxiproxy.write_text('#!/bin/sh\n[ "$1" = -version ] && echo toxiproxy-server version 9\n')
     broken_toxiproxy.chmod(0o755)
     replay = bench("replay", RELIABLE_CASE, "--world", "live", "--tries", "2", "--repeat", "1", server=broken_toxiproxy)
-    output, _ = replay.communicate(timeout=60)
+    output = final_output(replay)
     assert replay.returncode == 2, output
     assert len(re.findall("ERROR +[0-9].* did not start on", output)) == 2, output
 
@@ -117,7 +110,7 @@ def test_live_search_stops_only_at_invalid_unless_it_keeps_going(
     rounds = f"{write_rounds(tmp_path)},once"
     search = f"explore --nodes 3 --seeds 1-2 --rounds {rounds} --faults pause --jobs 1 --no-shrink --json"
     explore = bench(*search.split(), "--system", describe(tmp_path, mode, DIGESTS), *options)
-    output, _ = explore.communicate()
+    output = final_output(explore)
     assert explore.returncode == status, output
     assert len(json.loads(output.splitlines()[-1])["failed"]) == cases
 
@@ -127,27 +120,10 @@ def test_live_search_gives_up_if_no_cluster_starts(bench: Start, tmp_path: Path,
     description = tmp_path / "exits.toml"
     description.write_text(FORGETFUL.read_text().replace("{python}", "false"))
     explore = bench("explore", "--nodes", "2", "--system", description)
-    output, _ = explore.communicate(timeout=100)
+    output = final_output(explore)
     assert explore.returncode == 2, output
     assert "did not start" in output
     assert "giving up: the first 10 cases" in output
-
-
-def fewest_rounds(runs: Path) -> float:
-    return min((len(case_file.read(file).body.entries) for file in runs.glob("*/*/smallest.json")), default=math.inf)
-
-
-def test_ctrl_c_ends_shrinking_with_the_smallest_case_so_far(bench: Start, tmp_path: Path) -> None:
-    rounds = (PlannedRound("harmless"), PlannedRound("once"))
-    case = Case(flaw="commit_old_term", settings=Settings().with_profile("low-latency"), body=Rounds(rounds=rounds))
-    file = tmp_path / "large.json"
-    file.write_bytes(case.to_json())
-    shrink = bench("shrink", file, "--rounds", write_rounds(tmp_path), "--jobs", "1")
-    wait_until(lambda: fewest_rounds(tmp_path) == 1, "a smaller case is saved", 60)
-    os.killpg(shrink.pid, signal.SIGINT)
-    output, _ = shrink.communicate(timeout=60)
-    assert shrink.returncode == 130, output
-    assert "may reduce it further" in output
 
 
 @pytest.mark.timeout(600)  # Shrinking and its replays may each use their whole time limit.
@@ -156,19 +132,19 @@ def test_lost_writes_in_toy_database_are_found_shrunk_replayed_and_kept_as_a_tes
 ) -> None:
     search = "explore --nodes 2 --seeds 9-99 --rounds full_restart --jobs 1"
     explore = bench(*search.split(), "--system", describe(tmp_path, "hoards", ""))
-    output, _ = explore.communicate()
+    output = final_output(explore)
     assert explore.returncode == 1, output
     assert "shrunk to " in output
     assert re.search("(lost write|replicas differ|stale read): ", output)
     found = output
     *_, line = re.findall("bench (replay .*smallest.json.*)", found)
     replay = bench(*line.split())
-    output, _ = replay.communicate()
+    output = final_output(replay)
     assert replay.returncode == 1, output
     assert " is still there: " in output
 
     (command,) = re.findall("as a test: python -m bench (.*) >", found)
-    source, _ = bench(*command.split()).communicate(timeout=60)
+    source = final_output(bench(*command.split()))
     (tmp_path / "test_finding.py").write_text(source)
     assert "1 failed" in run_pytest(tmp_path, "-x", "test_finding.py").stdout, source
 
@@ -196,7 +172,7 @@ def test_only_the_first_run_of_shrinking_waits_out_an_outage(bench: Start, tmp_p
     (file := tmp_path / "outage.json").write_bytes(case.to_json())
     (rounds := tmp_path / "rounds.py").write_text(WEDGE)
     shrink = bench("shrink", file, "--system", describe(tmp_path), "--rounds", rounds, "--jobs", "1")
-    output, _ = shrink.communicate(timeout=240)
+    output = final_output(shrink)
     outcomes = [it.outcome for run in store.runs_in(tmp_path).runs for it in run.evidence().records(EndingFinished)]
     *tries, first = outcomes
     stalled = {outcome for outcome in tries if outcome}

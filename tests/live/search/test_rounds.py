@@ -15,7 +15,7 @@ from bench.runs.runner import Run, run_case
 from faults.processes import wall_clock
 from tests import members
 from tests.live.clusters import TOYS
-from tests.live.search import test_connection_rounds as connections
+from tests.live.search import connection_controls as connections
 from tests.live.toys.raft import BUGS
 from tests.marks import long_except
 from tests.round_orders import as_listed, planned_round
