@@ -45,58 +45,6 @@ def etcd() -> None:
         pytest.skip(str(error))
 
 
-@pytest.fixture
-def cluster(tmp_path: Path, toxiproxy: Path) -> Iterator[LiveCluster]:
-    with unopened(plan(3, system=SYSTEM), tmp_path, toxiproxy) as found, found:
-        yield found
-
-
-def test_clients_get_the_result_of_each_operation(cluster: LiveCluster) -> None:
-    def steps(leader: str) -> None:
-        client = cluster.client(leader)
-        written = client.put("k", "one")
-        assert written.modify_index is not None
-        read = client.get("k", consistent=True)
-        assert read.value == "one"
-        assert read.modify_index == written.modify_index
-        refused = client.cas("k", "two", written.modify_index + 1)
-        assert refused.reason == "cas mismatch"
-        assert refused.modify_index == written.modify_index
-        assert client.cas("k", "two", written.modify_index).outcome is Outcome.OK
-        assert client.set_all({"k": "three", "l": "four"}).outcome is Outcome.OK
-        assert client.get_all(["k", "l", "m"]).values == {"k": "three", "l": "four"}
-        assert client.delete("k").outcome is Outcome.OK
-        assert client.delete("k").reason == "key not found"
-        assert client.get("k").value is None
-
-    under_one_leader(leadership_of(cluster), steps)
-
-
-@pytest.mark.long
-def test_a_wiped_member_rejoins_and_can_lead(cluster: LiveCluster) -> None:
-    old = cluster.put("k", "kept")
-    new = next(node for node in cluster.nodes if node != old)
-    cluster.restart(new, wipe=True)
-    cluster.wait_until_converged()
-
-    def steps(leader: str) -> None:
-        assert leader == new or cluster.client(leader).transfer(new).value == new
-        assert cluster.wait_for_leader() == new
-
-    under_one_leader(leadership_of(cluster), steps)
-    assert cluster.client(new).call(Get("k", Freshness.STALE)).value == "kept"
-
-
-def test_members_are_compared_at_the_same_revision(cluster: LiveCluster) -> None:
-    cluster.put("k", "v")
-    cluster.wait_until_converged()
-    cluster.backend.poll_statuses(at_once=True)
-    digests = list(select(cluster.timeline, StateDigest))
-    held = [record for record in digests if record.index == max(it.index for it in digests)]
-    assert {record.node for record in held} == set(cluster.nodes)
-    assert len({(record.index, record.digest) for record in held}) == 1
-
-
 def test_a_member_whose_data_differs_is_detected(tmp_path: Path, toxiproxy: Path) -> None:
     def play(cluster: Cluster) -> None:
         assert isinstance(cluster, LiveCluster)
@@ -111,17 +59,6 @@ def test_a_member_whose_data_differs_is_detected(tmp_path: Path, toxiproxy: Path
     (finding,) = (finding for finding in run.findings if finding.check == "statuses_are_consistent")
     assert finding.verdict == Verdict.INVALID, explain(run.stored)
     assert "n2" in finding.nodes
-
-
-def test_an_unsupported_admin_request_gives_the_reason(cluster: LiveCluster) -> None:
-    with pytest.raises(ValueError, match="does not cover taking snapshots"):
-        Commands(cluster, lambda _: None).member("snapshot", "n1")
-
-
-def test_clients_do_not_retry_writes(cluster: LiveCluster) -> None:
-    with cluster.run_clients("register"):
-        cluster.wait_for_writes(30)
-    assert {one.request.sequence for one in cluster.history if isinstance(one.request, WriteRequest)} == {0}
 
 
 @pytest.mark.long
@@ -180,3 +117,69 @@ def test_a_restart_of_a_wiped_majority_is_refused_and_is_no_outage(tmp_path: Pat
     run = run_test(play, tmp_path, system=SYSTEM)
 
     assert run.verdict is Verdict.UNKNOWN, explain(run.stored)
+
+
+# Tests that share one cluster
+
+
+@pytest.fixture(scope="module")
+def cluster(tmp_path_factory: pytest.TempPathFactory, toxiproxy: Path) -> Iterator[LiveCluster]:
+    with unopened(plan(3, system=SYSTEM), tmp_path_factory.mktemp("etcd"), toxiproxy) as found, found:
+        yield found
+
+
+def test_clients_get_the_result_of_each_operation(cluster: LiveCluster) -> None:
+    def steps(leader: str) -> None:
+        client = cluster.client(leader)
+        written = client.put("k", "one")
+        assert written.modify_index is not None
+        read = client.get("k", consistent=True)
+        assert read.value == "one"
+        assert read.modify_index == written.modify_index
+        refused = client.cas("k", "two", written.modify_index + 1)
+        assert refused.reason == "cas mismatch"
+        assert refused.modify_index == written.modify_index
+        assert client.cas("k", "two", written.modify_index).outcome is Outcome.OK
+        assert client.set_all({"k": "three", "l": "four"}).outcome is Outcome.OK
+        assert client.get_all(["k", "l", "m"]).values == {"k": "three", "l": "four"}
+        assert client.delete("k").outcome is Outcome.OK
+        assert client.delete("k").reason == "key not found"
+        assert client.get("k").value is None
+
+    under_one_leader(leadership_of(cluster), steps)
+
+
+@pytest.mark.long
+def test_a_wiped_member_rejoins_and_can_lead(cluster: LiveCluster) -> None:
+    old = cluster.put("k", "kept")
+    new = next(node for node in cluster.nodes if node != old)
+    cluster.restart(new, wipe=True)
+    cluster.wait_until_converged()
+
+    def steps(leader: str) -> None:
+        assert leader == new or cluster.client(leader).transfer(new).value == new
+        assert cluster.wait_for_leader() == new
+
+    under_one_leader(leadership_of(cluster), steps)
+    assert cluster.client(new).call(Get("k", Freshness.STALE)).value == "kept"
+
+
+def test_members_are_compared_at_the_same_revision(cluster: LiveCluster) -> None:
+    cluster.put("k", "v")
+    cluster.wait_until_converged()
+    cluster.backend.poll_statuses(at_once=True)
+    digests = list(select(cluster.timeline, StateDigest))
+    held = [record for record in digests if record.index == max(it.index for it in digests)]
+    assert {record.node for record in held} == set(cluster.nodes)
+    assert len({(record.index, record.digest) for record in held}) == 1
+
+
+def test_an_unsupported_admin_request_gives_the_reason(cluster: LiveCluster) -> None:
+    with pytest.raises(ValueError, match="does not cover taking snapshots"):
+        Commands(cluster, lambda _: None).member("snapshot", "n1")
+
+
+def test_clients_do_not_retry_writes(cluster: LiveCluster) -> None:
+    with cluster.run_clients("register"):
+        cluster.wait_for_writes(30)
+    assert {one.request.sequence for one in cluster.history if isinstance(one.request, WriteRequest)} == {0}

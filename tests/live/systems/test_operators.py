@@ -50,8 +50,8 @@ def run(folder: Path, play: Callable[[Cluster], object], more: str = "", functio
 @pytest.mark.usefixtures("toxiproxy")
 def test_a_node_is_unsealed_after_each_start_and_its_helper_outlives_it(tmp_path: Path) -> None:
     def helpers() -> list[int]:
-        children = psutil.Process().children(recursive=True)
-        return [child.pid for child in children if child.is_running() and str(tmp_path) in " ".join(child.cmdline())]
+        children = [child.as_dict(["pid", "cmdline"]) for child in psutil.Process().children(recursive=True)]
+        return [child["pid"] for child in children if str(tmp_path) in " ".join(child["cmdline"] or ())]
 
     def play(cluster: Cluster) -> None:
         before = helpers()

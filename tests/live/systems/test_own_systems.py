@@ -33,7 +33,7 @@ from bench.systems.spec import SystemSpec
 from faults.errors import UserError
 from faults.kinds import Crash, FullDisk
 from faults.links import Mode
-from tests.live.clusters import TOYS, time_out_when, unopened
+from tests.live.clusters import TOYS, has_exited, time_out_when, unopened
 from tests.plans import plan
 from tests.runs import run_test
 
@@ -71,8 +71,8 @@ def test_a_correct_database_is_valid(tmp_path: Path, toxiproxy: Path) -> None:
 
 
 def test_a_case_reads_back_acknowledged_writes(tmp_path: Path, toxiproxy: Path) -> None:
-    system, clients = str(TOYS / "register.toml"), Clients(at_s=0, for_s=2, number=2)
-    schedule = Schedule(nodes=("n1", "n2", "n3"), members=("n1", "n2", "n3"), length_s=2, faults=(clients,))
+    system, clients = str(TOYS / "register.toml"), Clients(at_s=0, for_s=1, number=1)
+    schedule = Schedule(nodes=("n1", "n2", "n3"), members=("n1", "n2", "n3"), length_s=1, faults=(clients,))
     case = Case(workload="keys", system=system, body=schedule).with_body(retries=False)
     done = run_case(case, runs=tmp_path, world="live")
     kept = next(finding for finding in done.findings if finding.check == "acknowledged_writes_survive")
@@ -134,8 +134,8 @@ def test_etcd_described_in_toml_passes_kill_leader(tmp_path: Path, toxiproxy: Pa
 
 WEB_SERVERS = """
 command = [
-    "{python} -m http.server {client.port} -b 127.0.0.1 -d {data}",
-    "{python} -m http.server {gossip.port} -b 127.0.0.1 -d {data}",
+    "{python} -S -m http.server {client.port} -b 127.0.0.1 -d {data}",
+    "{python} -S -m http.server {gossip.port} -b 127.0.0.1 -d {data}",
 ]
 client = "client.py"
 ports = { client = "clients", raft = "peers", gossip = "peers" }
@@ -160,7 +160,8 @@ def web_servers(folder: Path, line_7: str = "") -> str:
     return str(folder)
 
 
-def test_files_and_actions_of_a_description(tmp_path: Path, toxiproxy: Path) -> None:
+def test_files_and_actions_of_a_description(tmp_path: Path, toxiproxy: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("bench.live.node.STOP_DEADLINE_S", 2)  # The action `stop` does not end the node.
     planned = plan(2, system=web_servers(tmp_path))
     with unopened(planned, tmp_path / "runs", toxiproxy) as found, found:
         n1, n2 = (found.backend.processes[node].plan.data for node in found.nodes)
@@ -237,9 +238,9 @@ def here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 def left_behind() -> list[psutil.Process]:
     """Return the keepers and their processes. A keeper is a child of the forkserver, and outlives its descendants."""
-    # The browser of another test lives until the session ends.
-    children = [child for child in psutil.Process().children() if "chrom" not in child.name()]
-    return [process for child in children for process in child.children(recursive=True)]
+    children = [child for child in psutil.Process().children() if not has_exited(child.pid)]
+    servers = [child for child in children if "forkserver" in " ".join(child.cmdline())]
+    return [process for server in servers for process in server.children(recursive=True)]
 
 
 @pytest.mark.parametrize(
@@ -257,12 +258,12 @@ def left_behind() -> list[psutil.Process]:
         ("sh leaves.sh", DidNotStartError, "did not start: it exited with status 0, .* in the foreground"),
         ("sh silent.sh", WaitTimeoutError, r"n1: .*nothing responds at 127\.0\.0\.1:\d+; it listens at no address"),
         (
-            "{python} -u -m http.server 0 --bind 127.0.0.1",
+            "{python} -S -u -m http.server 0 --bind 127.0.0.1",
             WaitTimeoutError,
             r"it listens at 127\.0\.0\.1:\d+; last output: Serving HTTP",
         ),
         (
-            "{python} -m http.server {client.port:n1} --bind 127.0.0.1",
+            "{python} -S -m http.server {client.port:n1} --bind 127.0.0.1",
             DidNotStartError,
             "n[12] did .*Address already in use",
         ),
@@ -304,6 +305,7 @@ def test_a_node_that_ignores_sigterm_is_killed(here: Path, toxiproxy: Path, monk
     monkeypatch.setattr("bench.live.node.STOP_DEADLINE_S", 0.1)
     planned = plan(1, system=str(SystemSpec.of_command("sh stubborn.sh", "up")))
     with unopened(planned, here, toxiproxy) as found, found:
+        assert left_behind(), "the search for processes misses a running node"
         assert found.shut_down("n1") == "n1"
         assert found.backend.processes["n1"].state == "down"
     assert left_behind() == []
@@ -464,7 +466,7 @@ def test_status_shows_only_what_the_nodes_report(
 
 
 def test_status_of_a_bare_command_has_no_url_member_or_leader(tmp_path: Path, toxiproxy: Path) -> None:
-    system = str(SystemSpec.of_command("{python} -m http.server --bind {client.host} {client.port}"))
+    system = str(SystemSpec.of_command("{python} -S -m http.server --bind {client.host} {client.port}"))
     with unopened(plan(1, system=system), tmp_path, toxiproxy) as found, found:
         status, address = Commands(found, print).status(), str(found.client_address("n1"))
     (row,) = status["nodes"]

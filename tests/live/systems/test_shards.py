@@ -47,8 +47,12 @@ def run(folder: Path, play: Callable[[Cluster], None]) -> Run:
     return run_test(play, folder / "runs", system=str(folder))
 
 
-def test_the_leader_is_that_of_the_key_that_a_call_names(tmp_path: Path) -> None:
+def test_the_status_shows_all_leaders_and_a_call_gets_that_of_its_key(tmp_path: Path) -> None:
     def play(cluster: Cluster) -> None:
+        assert isinstance(cluster, LiveCluster)
+        status = Commands(cluster, on_down=print).status()
+        assert [row["role"] for row in status["nodes"]] == ["Leader"] * 3
+        assert not status["disagreements"]
         for key, leader in {"c": "n1", "a": "n2", "b": "n3"}.items():
             assert cluster.put(key, "value") == cluster.resolve("leader", key) == leader
             assert cluster.resolve("leader") == "n1", "a write does not change what the word means"
@@ -83,14 +87,3 @@ def test_a_client_that_discovers_a_node_is_a_bypass_unless_it_maps_the_address(
     done = run(tmp_path, play)
     assert done.verdict is (Verdict.VALID if maps_addresses else Verdict.ERROR), explain(done.stored)
     assert maps_addresses or "client->n1 was bypassed" in done.decisive.reason
-
-
-def test_the_status_shows_the_leader_of_every_shard(tmp_path: Path) -> None:
-    def play(cluster: Cluster) -> None:
-        assert isinstance(cluster, LiveCluster)
-        status = Commands(cluster, on_down=print).status()
-        assert [row["role"] for row in status["nodes"]] == ["Leader"] * 3
-        assert not status["disagreements"]
-
-    done = run(tmp_path, play)
-    assert done.verdict is Verdict.VALID, explain(done.stored)
