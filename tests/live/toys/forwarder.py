@@ -13,7 +13,8 @@ import socket
 import socketserver
 import threading
 import time
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+import plain_http
 
 BUGS = {
     "stale_cache": "serves reads from a cache when the primary is silent",
@@ -106,20 +107,9 @@ class DatagramPeer(socketserver.DatagramRequestHandler):
             self.wfile.write(node.apply(self.rfile.read()))
 
 
-class Client(BaseHTTPRequestHandler):
-    def do_GET(self) -> None:
-        value = self.rfile.read(int(self.headers.get("Content-Length", 0))).decode()
-        with node.lock:
-            status, body = node.serve(self.path, value)
-        self.send_response(status)
-        self.end_headers()
-        self.wfile.write(body.encode())
-
-    def do_PUT(self) -> None:
-        self.do_GET()
-
-    def log_message(self, format: str, *arguments: object) -> None:
-        """Log no requests."""
+def respond(_method: str, key: str, value: str) -> tuple[int, str]:
+    with node.lock:
+        return node.serve(key, value)
 
 
 def send_heartbeats(ports: list[int]) -> None:
@@ -145,5 +135,6 @@ if __name__ == "__main__":
     address = "127.0.0.1", options.peer
     for server in socketserver.ThreadingTCPServer(address, Peer), socketserver.UDPServer(address, DatagramPeer):
         threading.Thread(target=server.serve_forever, daemon=True).start()
-    threading.Thread(target=send_heartbeats, args=(options.members,), daemon=True).start()
-    ThreadingHTTPServer(("127.0.0.1", options.client), Client).serve_forever()
+    others = [port for port in options.members if port != options.peer]
+    threading.Thread(target=send_heartbeats, args=(others,), daemon=True).start()
+    plain_http.serve(("127.0.0.1", options.client), respond)

@@ -9,7 +9,8 @@ import socket
 import sys
 import threading
 import time
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+
+import plain_http
 
 INTERVAL_S = 0.05
 
@@ -29,21 +30,16 @@ def receive() -> None:
         values.setdefault(key.decode(), value)
 
 
-class Client(BaseHTTPRequestHandler):
-    def do_GET(self) -> None:
-        self.send_response(200 if self.path in values else 404)
-        self.end_headers()
-        self.wfile.write(values.get(self.path, b""))
-
-    def do_PUT(self) -> None:
-        values[self.path] = self.rfile.read(int(self.headers["Content-Length"]))
-        spread(self.path)
-        self.do_GET()
+def respond(method: str, key: str, value: str) -> tuple[int, str]:
+    if method == "PUT":
+        values[key] = value.encode()
+        spread(key)
+    return 200 if key in values else 404, values.get(key, b"").decode()
 
 
 udp.bind(own)
 threading.Thread(target=receive, daemon=True).start()
-threading.Thread(target=ThreadingHTTPServer(client, Client).serve_forever, daemon=True).start()
+threading.Thread(target=plain_http.serve, args=(client, respond), daemon=True).start()
 while True:
     time.sleep(INTERVAL_S)
     for known in () if "--once" in sys.argv else list(values):

@@ -16,9 +16,9 @@ import signal
 import threading
 import time
 import zlib
-from http.client import HTTPConnection
-from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
+
+import plain_http
 
 BUGS = {
     "no_sync": "acknowledges writes without syncing them",
@@ -40,7 +40,7 @@ BUGS = {
     "new_format": "starts with an empty log after an upgrade, because the name of the file has changed",
     "no_catch_up": "takes its own log for complete",
 }
-FILE_BYTES = 4 << 20
+FILE_BYTES = 1 << 20
 RECORD_BYTES = 2048
 """Several sectors, so that a power loss can tear a record."""
 
@@ -144,10 +144,8 @@ class Renamed(Appended):
 LAYOUTS = {layout.__name__: layout for layout in (Appended, Preallocated, Mapped, InPlace, InHalves, Renamed)}
 
 
-class Store(ThreadingHTTPServer):
-    request_queue_size = 64
-
-    def __init__(self, port: int, log: Appended, peers: list[str]) -> None:
+class Store:
+    def __init__(self, log: Appended, peers: list[str]) -> None:
         self.log, self.peers, self.lock = log, peers, threading.Lock()
         self.values: dict[str, str] = {}
         self.written_s = 0.0
@@ -157,7 +155,6 @@ class Store(ThreadingHTTPServer):
         for peer in peers if log.bug != "no_catch_up" else ():
             self.catch_up(peer)
         print("loaded", len(self.values), "keys", flush=True)
-        super().__init__(("127.0.0.1", port), Handler)
 
     def load(self, record: bytes) -> None:
         key, value, checksum = json.loads(record)
@@ -167,7 +164,7 @@ class Store(ThreadingHTTPServer):
 
     def catch_up(self, peer: str) -> None:
         """Copy the peer's keys that follow the last own one."""
-        theirs = json.loads(send(peer, "GET", "/") or "{}")
+        theirs = json.loads(plain_http.send(peer, "GET", "/") or "{}")
         for key in reversed([*itertools.takewhile(lambda key: key not in self.values, reversed(theirs))]):
             self.put(key, theirs[key])
 
@@ -185,45 +182,19 @@ class Store(ThreadingHTTPServer):
                     os._exit(1)
             self.values[key] = value
 
+    def respond(self, method: str, path: str, body: str) -> tuple[int, str]:
+        """Serve a GET or PUT of a client, or the POST of a peer's write."""
+        if method == "GET":
+            return self.get(path)
+        self.put(path, body)
+        for peer in self.peers if method == "PUT" else ():
+            if self.log.bug != "silent_is_dead" or plain_http.send(peer, "GET", "/", timeout_s=0.2):
+                plain_http.send(peer, "POST", path, body)
+        return 200, ""
 
-def send(peer: str, method: str, path: str, body: bytes | None = None, timeout_s: float | None = None) -> bytes:
-    """Return the peer's response, which is empty if the peer is down."""
-    try:
-        with contextlib.closing(HTTPConnection(peer, timeout=timeout_s)) as connection:
-            connection.request(method, path, body)
-            return connection.getresponse().read()
-    except OSError:
-        return b""
-
-
-class Handler(BaseHTTPRequestHandler):
-    server: Store
-
-    def do_GET(self) -> None:
-        value = json.dumps(self.server.values) if self.path == "/" else self.server.values.get(self.path)
-        self.respond(404 if value is None else 200, value or "")
-
-    def do_PUT(self) -> None:
-        length = int(self.headers["Content-Length"])
-        if len(body := self.rfile.read(length)) == length:
-            self.server.put(self.path, body.decode())
-            for peer in self.server.peers if self.command == "PUT" else ():
-                if self.server.log.bug != "silent_is_dead" or send(peer, "GET", "/", timeout_s=0.2):
-                    send(peer, "POST", self.path, body)
-            self.respond(200, "")
-
-    def do_POST(self) -> None:
-        """Store a write of a peer."""
-        self.do_PUT()
-
-    def respond(self, status: int, body: str) -> None:
-        self.send_response(status)
-        self.send_header("Content-Length", str(len(body.encode())))
-        self.end_headers()
-        self.wfile.write(body.encode())
-
-    def log_message(self, format: str, *arguments: object) -> None:
-        """Log no requests."""
+    def get(self, path: str) -> tuple[int, str]:
+        value = json.dumps(self.values) if path == "/" else self.values.get(path)
+        return 404 if value is None else 200, value or ""
 
 
 if __name__ == "__main__":
@@ -242,4 +213,4 @@ if __name__ == "__main__":
         os._exit(options.stop_status or 0)
 
     signal.signal(signal.SIGTERM, signal.SIG_IGN if options.bug == "stop_hangs" else shut_down)
-    Store(options.port, log, options.peers).serve_forever()
+    plain_http.serve(("127.0.0.1", options.port), Store(log, options.peers).respond)
