@@ -2,10 +2,10 @@
 
 from collections.abc import Callable
 from pathlib import Path
+from typing import Any
 
 from bench.cluster import Cluster
 from bench.runs.runner import Run
-from faults.disk.data_loss import DiskModel
 from tests.live.clusters import TOYS
 from tests.runs import run_test
 
@@ -23,14 +23,10 @@ def describe_store(folder: Path, arguments: str = "{data}", keys: str = "") -> s
 
 
 def run_store(
-    folder: Path,
-    play: Callable[[Cluster], None],
-    arguments: str,
-    keys: str = "",
-    nodes: int = 1,
-    disk: DiskModel = "ext4",
+    folder: Path, play: Callable[[Cluster], None], arguments: str, keys: str = "", nodes: int = 1, **options: Any
 ) -> Run:
-    return run_test(play, folder / "runs", system=describe_store(folder, arguments, keys), nodes=nodes, disk=disk)
+    """Run a test on the store. `options` are those of `run_test`."""
+    return run_test(play, folder / "runs", system=describe_store(folder, arguments, keys), nodes=nodes, **options)
 
 
 def write(cluster: Cluster, *keys: str) -> None:

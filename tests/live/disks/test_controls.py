@@ -13,6 +13,7 @@ import pytest
 
 from bench.cluster import Cluster
 from bench.core.verdict import Verdict
+from bench.ending.ending import EndingMode
 from bench.live.backend import LiveCluster
 from bench.live.waiting import wait_until
 from bench.report.terminal import explain
@@ -85,7 +86,7 @@ def write_during(fault: AnyFault, cluster: Cluster) -> None:
 
 
 def damage(kind: Damage, cluster: Cluster) -> None:
-    for number in range(30):
+    for number in range(10):
         cluster.client("n1").put(f"key-{number}", "v" * 2000)
     cluster.begin(DamagedFile("n2", kind, "log"))
 
@@ -167,7 +168,9 @@ def run_control(control: Control, folder: Path, *, has_bug: bool) -> Run:
     arguments = f"{{data}} --layout {control.layout}"
     if has_bug:
         arguments += f" --bug {control.bug}"
-    return run_store(folder, control.play, arguments, control.keys, control.nodes, control.disk)
+    # A full ending would keep restarting a store that cannot start.
+    ending = EndingMode.QUICK if has_bug else EndingMode.FULL
+    return run_store(folder, control.play, arguments, control.keys, control.nodes, disk=control.disk, ending=ending)
 
 
 @pytest.mark.parametrize("name", CONTROLS)
@@ -190,26 +193,16 @@ def test_the_fault_finds_its_bug(name: str, tmp_path: Path, monkeypatch: pytest.
 def test_the_corrected_store_passes(name: str, tmp_path: Path) -> None:
     run = run_control(CONTROLS[name], tmp_path, has_bug=False)
     assert run.verdict is Verdict.VALID, explain(run.stored)
+    if name == "power loss, appended":
+        assert any("n1 had synced all its data [ext4 model]" in finding.reason for finding in run.findings)
+    if name == "power loss, mmap":
+        assert "mmap: a full disk does not fail" in explain(run.stored, whole=True).partition("not tested")[2]
 
 
-@pytest.mark.parametrize(
-    ("arguments", "verdict", "words"),
-    [
-        ("{data}", Verdict.VALID, "n1 had synced all its data [ext4 model]"),
-        ("{folder} --bug no_sync", Verdict.UNKNOWN, "found no file in the data folder of n1"),
-    ],
-)
-def test_a_power_loss_says_what_it_reached(arguments: str, verdict: Verdict, words: str, tmp_path: Path) -> None:
-    run = run_store(tmp_path, power_loss, arguments)
-    (finding,) = (finding for finding in run.findings if finding.check == "faults_hit")
-    assert run.verdict == verdict, explain(run.stored)
-    assert finding.verdict == verdict
-    assert words in finding.reason
-
-
-def test_a_kind_of_write_that_escapes_a_fault_is_named_as_not_tested(tmp_path: Path) -> None:
-    run = run_store(tmp_path, power_loss, "{data} --layout Mapped")
-    assert "mmap: a full disk does not fail" in explain(run.stored, whole=True).partition("not tested")[2]
+def test_a_power_loss_that_finds_no_file_is_unknown(tmp_path: Path) -> None:
+    run = run_store(tmp_path, power_loss, "{folder} --bug no_sync")
+    assert run.verdict is Verdict.UNKNOWN, explain(run.stored)
+    assert "found no file in the data folder of n1" in run.decisive.reason
 
 
 @pytest.mark.parametrize(

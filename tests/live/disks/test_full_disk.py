@@ -77,7 +77,7 @@ def outcomes(folder: Path, calls: list[str], *, is_full: bool = True) -> tuple[d
         sparse.truncate(65536)
     space = DiskSpace(data, logs=[data / "*.out"])
     space.is_full, interceptor, output = is_full, SyscallInterceptor({}, space=space), folder / "output"
-    argv = [sys.executable, "-c", PROGRAM, *calls]
+    argv = [sys.executable, "-Sc", PROGRAM, *calls]
     process = launch_program(argv, env={}, output=output, name="stock", interceptor=interceptor, folder=folder)
     process.join(60)
     process.kill()

@@ -41,7 +41,8 @@ class Launcher:
         self._started: list[ManagedProcess] = []
 
     def start(self, interceptor: SyscallInterceptor, program: str, *arguments: object) -> ManagedProcess:
-        argv = [sys.executable, "-c", IMPORTS + program, *map(str, arguments)]
+        imports = "".join(f"import {module}\n" for module in MODULES if f"{module}." in program)
+        argv = [sys.executable, "-Sc", imports + program, *map(str, arguments)]
         self._started.append(launch_program(argv, env={}, output=self._output, name="stock", interceptor=interceptor))
         return self._started[-1]
 
@@ -63,7 +64,8 @@ class Launcher:
             self._started.pop().kill()
 
 
-IMPORTS = "import errno, os, select, signal, socket, subprocess, sys, threading, time\n"
+MODULES = ("errno", "os", "select", "signal", "socket", "subprocess", "sys", "threading", "time")
+"""A program imports those that it uses. All of them would triple the cost of its start."""
 
 
 @pytest.fixture
@@ -111,7 +113,7 @@ t.start()
 t.join()""",
     "in a program that it starts": """
 code = f"import socket; socket.create_connection(('{host}', {port})).sendall(b'hello')"
-subprocess.run([sys.executable, "-c", code], check=True)""",
+subprocess.run([sys.executable, "-Sc", code], check=True)""",
 }
 PARSE_ADDRESS = "host, port = sys.argv[1], int(sys.argv[2])\n"
 
@@ -184,7 +186,8 @@ while True:
         peer.sendall(b"x")
     except OSError:
         peer = None
-    control.sendall(b"x")"""
+    control.sendall(b"x")
+    time.sleep(0.001)"""
 )
 """A program that sends one byte on an uncut control connection for each attempt to send to its peer."""
 
@@ -238,7 +241,7 @@ def proxied(toxiproxy: Path, tmp_path: Path, ports: Ports) -> Iterator[tuple[Tox
 
 
 AB, BA = Link("a", "b"), Link("b", "a")
-ROUNDS = 10
+ROUNDS = 4
 
 
 @pytest.mark.parametrize("mode", [Mode.REFUSE, Mode.HOLD])
@@ -365,7 +368,7 @@ how = struct.pack("=3Q", os.O_CREAT | os.O_WRONLY | os.O_DSYNC, 0o600, 0)
 os.write(ctypes.CDLL(None).syscall(437, -100, b"log", how, len(how)), b"kept")""",
     "by a program that it starts": """
 code = "import os; os.write(os.open('log', os.O_CREAT | os.O_WRONLY | os.O_SYNC), b'kept')"
-subprocess.run([sys.executable, "-c", code], check=True)""",
+subprocess.run([sys.executable, "-Sc", code], check=True)""",
     "pwritev2": SYNCED_MIDWAY + "os.pwritev(log, [b'kept'], 3, os.RWF_DSYNC)",
     "msync": SYNCED_MIDWAY
     + """

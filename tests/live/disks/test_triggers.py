@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from bench.cluster import Cluster
-from bench.core.case import Case, PlannedRound, Rounds, Settings
+from bench.core.case import Case, LoadSize, PlannedRound, Rounds, Settings
 from bench.core.timeline import Killed, Triggered, select
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
@@ -71,7 +71,8 @@ def search(folder: Path, arguments: str, *points: str) -> Run:
     system = describe_store(folder, f"{{data}} {arguments}", "compacts_after = 4")
     turns = tuple(PlannedRound("all_crash_while_compacting", point=point) for point in points)
     settings = Settings().with_profile("low-latency")
-    case = Case(settings=settings, workload="keys", system=system, body=Rounds(nodes=1, rounds=turns))
+    body = Rounds(nodes=1, load=LoadSize(writers=1), rounds=turns)
+    case = Case(settings=settings, workload="keys", system=system, body=body)
     return run_case(case, runs=folder / "runs", world="live")
 
 
