@@ -1,8 +1,7 @@
-"""The live cluster: processes, logs, files, node faults and clients."""
+"""The start, crashes and the end of a live cluster. Each test has its own, mostly of one node."""
 
 from __future__ import annotations
 
-import ipaddress
 import os
 import signal
 import socket
@@ -22,141 +21,35 @@ from bench.core.case import Plan
 from bench.core.errors import (
     ClusterStoppedError,
     DidNotStartError,
-    NoSuchNodeError,
     UnsupportedError,
     WaitTimeoutError,
 )
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome
-from bench.core.timeline import BenchFailed, Exited, FaultBegan, FaultEnded, Killed, ShutDown, UnsyncedDataLost, select
+from bench.core.timeline import BenchFailed, Exited, select
 from bench.core.verdict import Verdict
 from bench.core.workload import OpGenerator
 from bench.live.backend import LiveCluster
-from bench.live.waiting import wait_until
-from bench.workloads.key_value.durability import acknowledged_writes_survive
 from bench.workloads.key_value.generators import distinct_writes
-from bench.workloads.key_value.requests import Freshness, Get, Put
+from bench.workloads.key_value.requests import Get, Put
 from faults.kinds import ClockDrift, Crash, FailedFsync, FullDisk, Pause
-from faults.links import CLIENT, UP, Address, Link, peer_links
+from faults.links import peer_links
 from faults.network.toxiproxy import ToxiproxyError
 from faults.nodes import NodeState
 from faults.processes import syscall_probe
 from faults.processes.managed import launch
 from tests.integration.node_checks import leadership_transfer_is_prompt
-from tests.live.clusters import leadership_of, under_one_leader, unopened
+from tests.live.clusters import unopened
 from tests.plans import plan
 
 
 @pytest.fixture
 def cluster(tmp_path: Path, toxiproxy: Path) -> Iterator[LiveCluster]:
-    with unopened(plan(3, profile="low-latency"), tmp_path, toxiproxy) as live, live:
+    with unopened(plan(1, profile="low-latency"), tmp_path, toxiproxy) as live, live:
         yield live
 
 
-def follower_of(cluster: LiveCluster) -> str:
-    leader = cluster.wait_for_leader()
-    return next(node for node in cluster.nodes if node != leader)
-
-
-# Processes and files
-
-
-def test_killed_and_paused_nodes_do_not_block_the_merged_log(cluster: LiveCluster) -> None:
-    log = cluster.backend.recording.log
-    for _ in range(2):
-        leader = cluster.wait_for_leader()
-        elections = log.read_text().count("Leader in term")
-        victim = cluster.kill(leader)
-        survivor = cluster.wait_for_leader(other_than=victim)
-        paused = next(node for node in cluster.nodes if node not in (victim, survivor))
-        cluster.pause(paused)
-        cluster.wait_until(partial(_has_new_election, log, elections), "the election in the merged log")
-        cluster.resume(paused)
-        cluster.restart(victim)
-
-
-def _has_new_election(log: Path, elections: int) -> bool:
-    return log.read_text().count("Leader in term") > elections
-
-
-def test_each_node_has_its_own_process_and_files(cluster: LiveCluster) -> None:
-    pids = {cluster.backend.processes[node].pid for node in cluster.nodes}
-    assert len(pids) == 3
-    for node in cluster.nodes:
-        files = {path.name for path in cluster.backend.processes[node].plan.folder.iterdir()}
-        assert {"data", "node.log", "stdout.log", "trace.jsonl"} <= files
-
-
-def test_everything_listens_only_on_loopback(cluster: LiveCluster) -> None:
-    children = psutil.Process().children(recursive=True)
-    listening = [c for p in children for c in p.net_connections("inet") if c.status == psutil.CONN_LISTEN]
-    assert listening
-    assert [c for c in listening if not ipaddress.ip_address(c.laddr.ip).is_loopback] == []
-
-
-def test_hits_of_a_cut_survive_kill_and_pause_of_the_sender(cluster: LiveCluster) -> None:
-    leader = cluster.wait_for_leader()
-    target, *others = sorted(cluster.nodes, key=lambda node: node == leader)
-    for silence in (cluster.restart, cluster.pause):
-        cluster.wait_until_converged()  # After a cut, TCP can stay silent for longer than the next one lasts.
-        with cluster.network.cutting([Link(node, target) for node in others]):
-            writer = cluster.put("k", "kept", among=others)
-            silence(writer)
-    with cluster.network.cutting([Link(CLIENT, target)]):
-        cluster.resume(writer)
-    heals = cluster.backend.recording.evidence().records(FaultEnded)
-    restarted, paused, of_clients = (it.hits.amount for it in heals if it.hits and it.hits.unit == "packet")
-    assert min(restarted, paused) > 0
-    assert of_clients == 0, "no client has used that link"
-
-
-def test_wiped_node_catches_up(cluster: LiveCluster) -> None:
-    leader = cluster.put("k", "kept")
-    follower = next(node for node in cluster.nodes if node != leader)
-    cluster.restart(follower, wipe=True)
-    cluster.wait_until_converged()
-    kept = [op.request.key for op in cluster.history if isinstance(op.request, Put) and op.outcome is Outcome.OK]
-    assert [cluster.client(follower).get(key).value for key in kept] == ["kept"]
-
-
-def test_several_nodes_shut_down_together(cluster: LiveCluster) -> None:
-    cluster.shut_down(cluster.nodes)
-    stops = {stop.node: stop.exit_code for stop in select(cluster.timeline, ShutDown)}
-    assert stops == dict.fromkeys(cluster.nodes, 0)
-
-
-def test_state_distinguishes_paused_from_down(cluster: LiveCluster) -> None:
-    cluster.pause("n2")
-    cluster.kill("n3")
-    assert [cluster.backend.processes[node].state for node in cluster.nodes] == ["running", "paused", "down"]
-    with pytest.raises(NoSuchNodeError, match="n3 is down"):
-        cluster.pause("n3")
-    cluster.resume("n2")
-    assert [record.fault for record in select(cluster.timeline, FaultBegan)] == [Pause(("n2",)), Crash(("n3",))]
-    assert [record.node for record in select(cluster.timeline, Killed)] == ["n3"]
-    assert [record.targets for record in select(cluster.timeline, FaultEnded)] == [("n2",)]
-
-
-def test_wait_timeout_reports_the_condition_and_node_states(cluster: LiveCluster) -> None:
-    cluster.kill("n3")
-
-    def steps(_: str) -> None:
-        with pytest.raises(WaitTimeoutError, match="pigs fly") as raised:
-            cluster.wait_until(lambda: False, "pigs fly", timeout_s=0.1)
-        _, *seen = str(raised.value).splitlines()
-        assert [line.split()[0] for line in seen] == ["n1:", "n2:", "n3:"]
-        assert "Leader in term" in "".join(seen)
-        assert seen[2].endswith("down, no response")
-
-    under_one_leader(leadership_of(cluster), steps)
-
-
-def test_cluster_works_over_delayed_links(cluster: LiveCluster) -> None:
-    links = [Link(a, b) for a in cluster.nodes for b in cluster.nodes if a != b]
-    cluster.wait_for_leader()
-    with cluster.network.delayed(links, 40):
-        cluster.put("slow-but-sure", "kept")
-    cluster.wait_until_converged()
+# The start
 
 
 def test_nodes_use_planned_names_and_a_spare_waits_to_join(tmp_path: Path, toxiproxy: Path) -> None:
@@ -214,8 +107,8 @@ def test_without_the_interceptor_only_features_that_need_it_are_rejected(
 
 
 def test_node_restarts_when_its_full_disk_heals(cluster: LiveCluster) -> None:
-    node = follower_of(cluster)
-    with cluster.run_clients():
+    node = cluster.wait_for_leader()
+    with cluster.run_clients(clients=1):
         with cluster.inject(FullDisk(node)):
             cluster.wait_until(
                 lambda: cluster.backend.processes[node].state == "down", f"{node} stops because its disk is full"
@@ -229,12 +122,11 @@ def test_node_restarts_when_its_full_disk_heals(cluster: LiveCluster) -> None:
 
 
 def test_node_that_exits_after_its_full_disk_healed_is_restarted(cluster: LiveCluster) -> None:
-    for node in cluster.nodes:
-        cluster.backend.disks.prepare_full_disk(node)  # This restarts the node, which would depose the leader later.
+    cluster.backend.disks.prepare_full_disk("n1")  # This restarts the node, which would depose the leader later.
     cluster.wait_until_converged()
     node = cluster.wait_for_leader()
     with cluster.inject(FullDisk(node)):
-        cluster.client(node).put("k", "v")  # If it was deposed, it fails on the new leader's first entry.
+        cluster.client(node).put("k", "v")
     back = "it has died because its disk was full, and runs again"
     cluster.wait_until(lambda: node in dict(exits(cluster)) and cluster.is_running(node), back)
     cluster.wait_until(partial(cluster.caught_up, node), f"{node} has caught up")
@@ -254,7 +146,7 @@ def crash_reasons(cluster: LiveCluster) -> list[str]:
 
 
 def test_crash_is_a_violation_even_after_a_restart(cluster: LiveCluster) -> None:
-    node = follower_of(cluster)
+    node = cluster.wait_for_leader()
     pid = cluster.backend.processes[node].pid
     assert pid is not None
     os.kill(pid, signal.SIGABRT)
@@ -265,25 +157,22 @@ def test_crash_is_a_violation_even_after_a_restart(cluster: LiveCluster) -> None
 
 
 def test_idle_node_survives_a_full_disk(cluster: LiveCluster) -> None:
-    def steps(_: str) -> None:
-        node = follower_of(cluster)
-        cluster.wait_until_converged()
-        cluster.backend.disks.prepare_full_disk(node)
-        cluster.wait_until_converged()
-        before = cluster.backend.processes[node].pid
-        with cluster.inject(FullDisk(node)):
-            pass
-        cluster.put("k", "kept")
-        cluster.wait_until_converged()
-        assert cluster.backend.processes[node].pid == before
-
-    under_one_leader(leadership_of(cluster), steps)
+    node = cluster.wait_for_leader()
+    cluster.wait_until_converged()
+    cluster.backend.disks.prepare_full_disk(node)
+    cluster.wait_until_converged()
+    before = cluster.backend.processes[node].pid
+    with cluster.inject(FullDisk(node)):
+        pass
+    cluster.put("k", "kept")
+    cluster.wait_until_converged()
+    assert cluster.backend.processes[node].pid == before
 
 
 @pytest.mark.usefixtures("interceptor")
 def test_node_killed_during_fsync_stays_down_until_healed(cluster: LiveCluster) -> None:
-    node = follower_of(cluster)
-    with cluster.run_clients():
+    node = cluster.wait_for_leader()
+    with cluster.run_clients(clients=1):
         with cluster.inject(Crash(node, during_fsync=True)):
             cluster.wait_until(
                 lambda: cluster.backend.processes[node].state == "down", f"{node} dies during its next fsync"
@@ -298,23 +187,20 @@ def test_node_killed_during_fsync_stays_down_until_healed(cluster: LiveCluster) 
 
 @pytest.mark.usefixtures("interceptor")
 def test_healing_cancels_a_pending_kill_during_fsync(cluster: LiveCluster) -> None:
-    def steps(_: str) -> None:
-        node = follower_of(cluster)
-        cluster.wait_until_converged()
-        before = cluster.backend.processes[node].pid
-        with cluster.inject(Crash(node, during_fsync=True)):
-            pass
-        cluster.put("k", "kept")
-        cluster.wait_until_converged()
-        assert cluster.backend.processes[node].pid == before
-
-    under_one_leader(leadership_of(cluster), steps)
+    node = cluster.wait_for_leader()
+    cluster.wait_until_converged()
+    before = cluster.backend.processes[node].pid
+    with cluster.inject(Crash(node, during_fsync=True)):
+        pass
+    cluster.put("k", "kept")
+    cluster.wait_until_converged()
+    assert cluster.backend.processes[node].pid == before
 
 
 @pytest.mark.usefixtures("interceptor")
 def test_node_started_on_a_failing_disk_stops_at_its_first_fsync(cluster: LiveCluster) -> None:
-    node = follower_of(cluster)
-    with ExitStack() as failing, cluster.run_clients():
+    node = cluster.wait_for_leader()
+    with ExitStack() as failing, cluster.run_clients(clients=1):
         with cluster.inject(Crash(node)):
             failing.enter_context(cluster.inject(FailedFsync(node)))
         cluster.wait_until(lambda: cluster.backend.processes[node].state == "down", f"{node} stops")
@@ -323,36 +209,10 @@ def test_node_started_on_a_failing_disk_stops_at_its_first_fsync(cluster: LiveCl
     assert crash_reasons(cluster) == []
 
 
-@pytest.mark.usefixtures("interceptor")
-def test_acknowledged_writes_survive_power_loss_on_all_nodes(cluster: LiveCluster) -> None:
-    with cluster.run_clients() as load:
-        cluster.wait_until(lambda: load.acknowledged() > 20, "some writes")
-        cluster.power_off(cluster.nodes)
-        assert {record.node for record in select(cluster.timeline, UnsyncedDataLost)} == set(cluster.nodes)
-        cluster.start(cluster.nodes)
-        cluster.wait_for_leader()
-    cluster.wait_until_converged()
-    cluster.read_back()
-    assert acknowledged_writes_survive(cluster.backend.recording.evidence()).verdict is Verdict.VALID
-
-
-def test_down_and_paused_node_starts_when_both_faults_heal(cluster: LiveCluster) -> None:
-    for first_over in ("the crash", "the pause"):
-        with ExitStack() as crash, ExitStack() as pause:
-            pause.enter_context(cluster.inject(Pause("n3")))
-            assert cluster.backend.processes["n3"].state == "paused"
-            crash.enter_context(cluster.inject(Crash("n3")))
-            assert cluster.backend.processes["n3"].state == "down"
-            (crash if first_over == "the crash" else pause).close()
-            assert cluster.backend.processes["n3"].state == "down"
-        assert cluster.backend.processes["n3"].state == "running"
-        cluster.wait_until(partial(cluster.caught_up, "n3"), "n3 has caught up")
-
-
 def test_node_that_dies_while_being_paused_restarts_on_heal(
     cluster: LiveCluster, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    node = follower_of(cluster)
+    node = cluster.wait_for_leader()
     pid = cluster.backend.processes[node].pid
     assert pid is not None
 
@@ -403,22 +263,6 @@ def test_operation_is_recorded_before_its_response(cluster: LiveCluster) -> None
     cluster.wait_until(lambda: workers.idle, "the last response")
     (completed,) = written()
     assert completed.completed_s < float("inf")
-
-
-def test_every_read_mode_returns_the_written_value(cluster: LiveCluster) -> None:
-    def read() -> list[str | None]:
-        client = cluster.client(cluster.wait_for_leader())
-        client.put("k", "v")
-        reads = [client.call(Get("k", freshness)) for freshness in Freshness]
-        return [op.value for op in reads] if all(op.outcome is Outcome.OK for op in reads) else []
-
-    assert cluster.wait_until(read, "a leader answers all") == ["v", "v", "v"]
-
-
-def test_client_retries_until_there_is_a_leader(cluster: LiveCluster) -> None:
-    cluster.kill(cluster.wait_for_leader())
-    with cluster.run_clients([distinct_writes(0, 0)], nodes=["leader"]) as workers:
-        cluster.wait_until(lambda: workers.acknowledged() > 3, "a leader is found, and takes writes")
 
 
 def test_generator_error_is_raised_in_the_waiting_thread(cluster: LiveCluster) -> None:
@@ -508,54 +352,28 @@ def test_dead_toxiproxy_is_restarted_and_reported_without_a_link_change(cluster:
     assert no_bench_failure(Evidence((), {}, tuple(cluster.timeline))).verdict is Verdict.ERROR
 
 
-@pytest.mark.parametrize("end", ["kill", "stop", "die"])
-def test_links_to_a_node_refuse_connections_until_it_listens_again(cluster: LiveCluster, end: str) -> None:
-    victim, peer = "n2", "n1"
-    node_plan = cluster.backend.processes[victim].plan
-    listeners = [node_plan.proxy, cluster.backend.processes[peer].plan.dial[node_plan.peer]]
-
-    def refuses(listener: Address) -> bool:
-        try:
-            socket.create_connection(listener).close()
-        except ConnectionRefusedError:
-            return True
-        return False
-
-    if end == "die":
-        pid = cluster.backend.processes[victim].pid
-        assert pid is not None
-        os.kill(pid, signal.SIGKILL)
-        wait_until(lambda: all(map(refuses, listeners)), "its links refuse")
-    else:
-        {"kill": cluster.kill, "stop": cluster.shut_down}[end](victim)
-    assert [refuses(listener) for listener in listeners] == [True, True]
-    assert set(cluster.network.state().values()) == {UP}
-    cluster.restart(victim)
-    cluster.wait_until(lambda: cluster.status(victim), "it answers")
-    assert [refuses(listener) for listener in listeners] == [False, False]
-
-
-def test_a_leader_keeps_its_links_until_it_has_handed_over(cluster: LiveCluster) -> None:
-    with cluster.network.delayed(peer_links(cluster.nodes), 30):
-        cluster.wait_until_converged()
-        cluster.shut_down(cluster.wait_for_leader())
-        cluster.wait_for_leader()
-    assert leadership_transfer_is_prompt(cluster.backend.recording.evidence()).verdict is Verdict.VALID
+def test_a_leader_keeps_its_links_until_it_has_handed_over(tmp_path: Path, toxiproxy: Path) -> None:
+    with unopened(plan(3, profile="low-latency"), tmp_path, toxiproxy) as cluster, cluster:
+        with cluster.network.delayed(peer_links(cluster.nodes), 30):
+            cluster.wait_until_converged()
+            cluster.shut_down(cluster.wait_for_leader())
+            cluster.wait_for_leader()
+        assert leadership_transfer_is_prompt(cluster.backend.recording.evidence()).verdict is Verdict.VALID
 
 
 def test_restart_raises_if_the_node_refuses_to_start(cluster: LiveCluster) -> None:
-    victim = follower_of(cluster)
+    victim = cluster.wait_for_leader()
     cluster.kill(victim)
     for file in cluster.backend.processes[victim].plan.data.glob("raft.db*"):
         file.write_bytes(b"no database")
     with pytest.raises(DidNotStartError, match=f"{victim} did not start; last output: konsul: .*raft.db is damaged"):
         cluster.restart(victim)
     cluster.restart(victim, wipe=True)
-    cluster.wait_until_converged()
+    cluster.wait_until(lambda: cluster.status(victim), "the wiped node responds")
 
 
 def test_stolen_port_is_a_bench_failure_not_a_node_crash(cluster: LiveCluster) -> None:
-    victim = follower_of(cluster)
+    victim = cluster.wait_for_leader()
     cluster.kill(victim)
     with (
         socket.create_server(cluster.backend.processes[victim].plan.listen),

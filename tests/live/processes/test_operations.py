@@ -38,7 +38,9 @@ HTTPServer(("127.0.0.1", int(sys.argv[1])), Handler).serve_forever()
 @pytest.fixture
 def system(tmp_path: Path) -> str:
     (tmp_path / "server.py").write_text(SERVER)
-    (tmp_path / "system.toml").write_text('command = "{python} server.py {client.port} {v}"\noptions = { v = "1" }\n')
+    (tmp_path / "system.toml").write_text(
+        'command = "{python} -S server.py {client.port} {v}"\noptions = { v = "1" }\n'
+    )
     return str(tmp_path)
 
 

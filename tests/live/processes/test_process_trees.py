@@ -47,10 +47,10 @@ DATABASE = """
         time.sleep(0.01)
     """
 STARTED_BY = {
-    "itself": "exec $PYTHON database.py $@",
-    "a script": "$PYTHON database.py $@ & wait",
-    "a script in another session": "setsid $PYTHON database.py $@ & wait",
-    "a double fork without environment": "(setsid env -i $PYTHON database.py $@ &); exec sleep 1000",
+    "itself": "exec $PYTHON -S database.py $@",
+    "a script": "$PYTHON -S database.py $@ & wait",
+    "a script in another session": "setsid $PYTHON -S database.py $@ & wait",
+    "a double fork without environment": "(setsid env -i $PYTHON -S database.py $@ &); exec sleep 1000",
 }
 
 
@@ -134,7 +134,7 @@ def test_a_stop_reports_a_process_that_had_to_be_killed(workdir: Path) -> None:
 
 
 def test_a_stop_request_that_ends_the_script_leaves_its_server_time(workdir: Path) -> None:
-    node = shell("$PYTHON database.py & wait", workdir)
+    node = shell("$PYTHON -S database.py & wait", workdir)
     wait_for_writes(workdir)
 
     def request_exit() -> bool:

@@ -51,7 +51,7 @@ class Memory:
 
     def argv(self, code: str) -> list[str]:
         program = f"{PRELUDE}{code}\nprint('ready', flush=True); time.sleep(1000)"
-        return [sys.executable, "-c", program, self.name, str(self.key)]
+        return [sys.executable, "-Sc", program, self.name, str(self.key)]
 
     def start(self, code: str) -> ManagedProcess:
         self.output.write_text("")
