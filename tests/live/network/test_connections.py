@@ -3,16 +3,19 @@
 import contextlib
 import socket
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
 
 from bench.api import CLIENT, Cluster, Finding, Link, Mode, Strand, Verdict, cuts
+from bench.checkers.fault_coverage import faults_hit, no_bench_failure
 from bench.core.errors import WaitTimeoutError
+from bench.core.evidence import Evidence
 from bench.report.terminal import explain
 from bench.runs.runner import Run
 from faults.errors import UserError
+from faults.processes import syscall_probe
 from tests.live.clusters import TOYS, time_out_when, unopened
 from tests.live.network.messenger import MESSENGER, SILENCE_S, Session, call
 from tests.plans import plan
@@ -34,115 +37,113 @@ def finding_of(run: Run, check: str) -> Finding:
     return next(finding for finding in run.findings if finding.check == check)
 
 
-def assert_passes(play: Callable[[Cluster], None], runs: Path) -> None:
-    """Assert that the scenario's assertions hold, that its faults hit, and that the bench does not fail."""
-    run = run_messengers(play, runs)
-    for check in ("outcome", "faults_hit", "no_bench_failure"):
-        assert finding_of(run, check).verdict is Verdict.VALID, explain(run.stored)
+@pytest.fixture(scope="module")
+def messengers(tmp_path_factory: pytest.TempPathFactory, toxiproxy: Path) -> Iterator[Cluster]:
+    if reason := syscall_probe.why_unavailable():  # The fixture `interceptor` would come too late.
+        pytest.skip(reason)
+    with unopened(plan(2, system=MESSENGER), tmp_path_factory.mktemp("messengers"), toxiproxy) as live, live:
+        yield live
+    finding = no_bench_failure(live.backend.evidence())
+    assert finding.verdict is Verdict.VALID, finding.reason
+
+
+@pytest.fixture
+def cluster(messengers: Cluster) -> Iterator[Cluster]:
+    """The module's two nodes without any word. Every fault of the test must hit."""
+    for node in messengers.nodes:
+        call(messengers.client_address(node), "clear")
+    earlier = len(messengers.timeline)
+    yield messengers
+    messengers.heal()
+    finding = faults_hit(Evidence((), {}, tuple(messengers.timeline)[earlier:]))
+    assert finding.verdict in (Verdict.VALID, Verdict.SKIPPED), finding.reason
 
 
 # Between nodes
 
 
 @drops_packets
-def test_a_stranded_connection_is_overtaken_by_a_new_one_and_delivers_after_the_heal(tmp_path: Path) -> None:
-    def play(cluster: Cluster) -> None:
-        n1 = cluster.client_address("n1")
-        with Session(n1, "bulk") as old:
-            old.call("first")
-            with cluster.network.stranded(PEERS):
-                old.request("late")
-                cluster.wait_until_faults_hit()
-                assert call(n1, "new", "bulk") == "first new"
-            assert old.response() == "first new late"
-
-    assert_passes(play, tmp_path)
-
-
-@drops_packets
-def test_a_connection_that_is_stranded_for_ever_stays_silent_until_a_reset(tmp_path: Path) -> None:
-    def play(cluster: Cluster) -> None:
-        n1 = cluster.client_address("n1")
-        with Session(n1, "bulk") as busy, Session(n1, "bulk") as idle:
-            busy.call("first")
-            idle.call("second")
-            cluster.begin(Strand(links=tuple(PEERS), forever=True))
-            busy.request("lost")
+def test_a_stranded_connection_is_overtaken_by_a_new_one_and_delivers_after_the_heal(cluster: Cluster) -> None:
+    n1 = cluster.client_address("n1")
+    with Session(n1, "bulk") as old:
+        old.call("first")
+        with cluster.network.stranded(PEERS):
+            old.request("late")
             cluster.wait_until_faults_hit()
-            cluster.network.heal()
-            idle.request("lost")
-            assert idle.is_silent()
-            cluster.network.reset(PEERS)
-            assert idle.response() == "ConnectionResetError"
-        assert call(n1, "new", "bulk") == "first second new"
-
-    assert_passes(play, tmp_path)
+            assert call(n1, "new", "bulk") == "first new"
+        assert old.response() == "first new late"
 
 
 @drops_packets
-def test_a_reset_ends_open_connections_and_needs_no_heal(tmp_path: Path) -> None:
-    def play(cluster: Cluster) -> None:
-        n1 = cluster.client_address("n1")
-        with Session(n1, "bulk") as old:
-            old.call("first")
-            cluster.network.reset(PEERS)
-            assert old.call("lost") == "ConnectionResetError"
-        assert call(n1, "new", "bulk") == "first new"
-
-    assert_passes(play, tmp_path)
+def test_a_connection_that_is_stranded_for_ever_stays_silent_until_a_reset(cluster: Cluster) -> None:
+    n1 = cluster.client_address("n1")
+    with Session(n1, "bulk") as busy, Session(n1, "bulk") as idle:
+        busy.call("first")
+        idle.call("second")
+        cluster.begin(Strand(links=tuple(PEERS), forever=True))
+        busy.request("lost")
+        cluster.wait_until_faults_hit()
+        cluster.network.heal()
+        idle.request("lost")
+        assert idle.is_silent()
+        cluster.network.reset(PEERS)
+        assert idle.response() == "ConnectionResetError"
+    assert call(n1, "new", "bulk") == "first second new"
 
 
 @drops_packets
-def test_the_bytes_of_a_cut_arrive_after_the_heal_unless_a_reset_loses_them(tmp_path: Path) -> None:
-    def play(cluster: Cluster) -> None:
-        n1 = cluster.client_address("n1")
-        with Session(n1, "bulk") as old:
-            old.call("first")
-            with cluster.network.cutting(PEERS):
-                old.request("late")
-                cluster.wait_until_faults_hit()
-            assert old.response() == "first late"
-            with cluster.network.cutting(PEERS):
-                old.request("lost")
-                cluster.wait_until_faults_hit()
-                cluster.network.reset(PEERS)
-                assert old.is_silent()
-            assert old.response() == "ConnectionResetError"
-        assert call(n1, "new", "bulk") == "first late new"
+def test_a_reset_ends_open_connections_and_needs_no_heal(cluster: Cluster) -> None:
+    n1 = cluster.client_address("n1")
+    with Session(n1, "bulk") as old:
+        old.call("first")
+        cluster.network.reset(PEERS)
+        assert old.call("lost") == "ConnectionResetError"
+    assert call(n1, "new", "bulk") == "first new"
 
-    assert_passes(play, tmp_path)
+
+@drops_packets
+def test_the_bytes_of_a_cut_arrive_after_the_heal_unless_a_reset_loses_them(cluster: Cluster) -> None:
+    n1 = cluster.client_address("n1")
+    with Session(n1, "bulk") as old:
+        old.call("first")
+        with cluster.network.cutting(PEERS):
+            old.request("late")
+            cluster.wait_until_faults_hit()
+        assert old.response() == "first late"
+        with cluster.network.cutting(PEERS):
+            old.request("lost")
+            cluster.wait_until_faults_hit()
+            cluster.network.reset(PEERS)
+            assert old.is_silent()
+        assert old.response() == "ConnectionResetError"
+    assert call(n1, "new", "bulk") == "first late new"
 
 
 @pytest.mark.parametrize("mode", list(Mode))
-def test_a_cut_of_one_port_spares_the_others(mode: Mode, tmp_path: Path) -> None:
-    def play(cluster: Cluster) -> None:
-        n1 = cluster.client_address("n1")
-        with Session(n1, "bulk") as bulk, Session(n1, "control") as control:
-            bulk.call("first")
-            control.call("second")
-            with cluster.network.isolated("n1", mode, port="bulk"):
-                bulk.request("cut")
-                cluster.wait_until_faults_hit()
-                call(n1, "datagram", "gossip")
-                cluster.wait_until(lambda: "datagram" in call(cluster.client_address("n2")), "the datagram arrives")
-                assert control.call("third") == "first second datagram third"
-        assert "healed" in call(n1, "healed", "bulk")
-
-    assert_passes(play, tmp_path)
+def test_a_cut_of_one_port_spares_the_others(mode: Mode, cluster: Cluster) -> None:
+    n1 = cluster.client_address("n1")
+    with Session(n1, "bulk") as bulk, Session(n1, "control") as control:
+        bulk.call("first")
+        control.call("second")
+        with cluster.network.isolated("n1", mode, port="bulk"):
+            bulk.request("cut")
+            cluster.wait_until_faults_hit()
+            call(n1, "datagram", "gossip")
+            cluster.wait_until(lambda: "datagram" in call(cluster.client_address("n2")), "the datagram arrives")
+            assert control.call("third") == "first second datagram third"
+        bulk.response()  # The late word must not reach the next test.
+    assert "healed" in call(n1, "healed", "bulk")
 
 
-def test_a_cut_of_a_udp_port_drops_only_datagrams(tmp_path: Path) -> None:
-    def play(cluster: Cluster) -> None:
-        n1 = cluster.client_address("n1")
-        n2 = cluster.client_address("n2")
-        with cluster.network.partitioned(["n1"], ["n2"], port="gossip"):
-            call(n1, "lost", "gossip")
-            call(n1, "stream", "bulk")
-        call(n1, "healed", "gossip")
-        cluster.wait_until(lambda: "healed" in call(n2), "the datagram arrives")
-        assert call(n2) == "stream healed"
-
-    assert_passes(play, tmp_path)
+def test_a_cut_of_a_udp_port_drops_only_datagrams(cluster: Cluster) -> None:
+    n1 = cluster.client_address("n1")
+    n2 = cluster.client_address("n2")
+    with cluster.network.partitioned(["n1"], ["n2"], port="gossip"):
+        call(n1, "lost", "gossip")
+        call(n1, "stream", "bulk")
+    call(n1, "healed", "gossip")
+    cluster.wait_until(lambda: "healed" in call(n2), "the datagram arrives")
+    assert call(n2) == "stream healed"
 
 
 def test_a_cut_drops_the_datagrams_of_connected_sockets(tmp_path: Path) -> None:
@@ -169,19 +170,17 @@ connected.send(sys.argv[2].encode())
             cluster.wait_until_faults_hit([Link("app", "n2")])
         assert call(n2) == "app healed"
 
-    assert_passes(play, tmp_path)
-
-
-def test_a_port_that_the_link_lacks_is_refused_and_nothing_is_cut(tmp_path: Path) -> None:
-    def play(cluster: Cluster) -> None:
-        with pytest.raises(UserError, match=r"bluk.*bulk"):
-            cluster.network.cut(PEERS, port="bluk")
-        with pytest.raises(UserError, match=r"bulk.*client"):
-            cluster.network.cut(CLIENTS, port="bulk")
-        assert call(cluster.client_address("n1"), "passes", "bulk") == "passes"
-
     run = run_messengers(play, tmp_path)
-    assert finding_of(run, "outcome").verdict is Verdict.VALID, explain(run.stored)
+    for check in ("outcome", "faults_hit", "no_bench_failure"):
+        assert finding_of(run, check).verdict is Verdict.VALID, explain(run.stored)
+
+
+def test_a_port_that_the_link_lacks_is_refused_and_nothing_is_cut(cluster: Cluster) -> None:
+    with pytest.raises(UserError, match=r"bluk.*bulk"):
+        cluster.network.cut(PEERS, port="bluk")
+    with pytest.raises(UserError, match=r"bulk.*client"):
+        cluster.network.cut(CLIENTS, port="bulk")
+    assert call(cluster.client_address("n1"), "passes", "bulk") == "passes"
 
 
 @drops_packets
@@ -203,7 +202,7 @@ def test_bytes_that_cross_a_cut_are_a_failure_of_the_bench(tmp_path: Path) -> No
 def test_the_error_of_a_cluster_that_half_closes_names_that_limit(
     tmp_path: Path, toxiproxy: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    with unopened(plan(3, system=f"{TOYS / 'quorum.toml'}@bug=half_close"), tmp_path, toxiproxy) as cluster:
+    with unopened(plan(2, system=f"{TOYS / 'quorum.toml'}@bug=half_close"), tmp_path, toxiproxy) as cluster:
         time_out_when(cluster.backend.links.startup_hint, monkeypatch)
         with pytest.raises(WaitTimeoutError, match=r"n\d half-closed a connection to n\d"), cluster:
             pass
@@ -233,54 +232,45 @@ connection.shutdown(socket.{"SHUT_WR" if half_closes else "SHUT_RDWR"})
 
 @drops_packets
 @pytest.mark.parametrize("recorded", [False, True])
-def test_a_blackhole_on_a_client_link_drops_connects_and_delays_requests(recorded: bool, tmp_path: Path) -> None:
-    def play(cluster: Cluster) -> None:
-        n1 = cluster.client_address("n1", recorded=recorded)
-        with Session(n1) as old:
-            old.call("first")
-            with cluster.network.cutting(CLIENTS):
-                old.request("late")
-                with pytest.raises(TimeoutError):
-                    socket.create_connection(n1, SILENCE_S)
-                assert call(cluster.client_address("n2"), "peer", "bulk") == "first peer"
-            assert old.response() == "first peer late"
-        assert call(n1) == "first peer late"
-
-    assert_passes(play, tmp_path)
+def test_a_blackhole_on_a_client_link_drops_connects_and_delays_requests(recorded: bool, cluster: Cluster) -> None:
+    n1 = cluster.client_address("n1", recorded=recorded)
+    with Session(n1) as old:
+        old.call("first")
+        with cluster.network.cutting(CLIENTS):
+            old.request("late")
+            with pytest.raises(TimeoutError):
+                socket.create_connection(n1, SILENCE_S)
+            assert call(cluster.client_address("n2"), "peer", "bulk") == "first peer"
+        assert old.response() == "first peer late"
+    assert call(n1) == "first peer late"
 
 
 @drops_packets
 @pytest.mark.parametrize("recorded", [False, True])
-def test_a_client_notices_a_power_cycle_only_when_it_sends(recorded: bool, tmp_path: Path) -> None:
-    def play(cluster: Cluster) -> None:
-        n1 = cluster.client_address("n1", recorded=recorded)
-        with Session(n1) as old:
-            old.call("first")
-            cluster.power_off(["n1"])
-            with pytest.raises(TimeoutError):
-                socket.create_connection(n1, SILENCE_S)
-            cluster.restart("n1")
-            assert call(n1, "new") == "new"
-            assert old.is_silent()
-            old.request("lost")
-            with contextlib.suppress(ConnectionResetError):  # Toxiproxy may pass the RST on as an orderly close.
-                assert old.recv(1) == b""
-
-    assert_passes(play, tmp_path)
+def test_a_client_notices_a_power_cycle_only_when_it_sends(recorded: bool, cluster: Cluster) -> None:
+    n1 = cluster.client_address("n1", recorded=recorded)
+    with Session(n1) as old:
+        old.call("first")
+        cluster.power_off(["n1"])
+        with pytest.raises(TimeoutError):
+            socket.create_connection(n1, SILENCE_S)
+        cluster.restart("n1")
+        assert call(n1, "new") == "new"
+        assert old.is_silent()
+        old.request("lost")
+        with contextlib.suppress(ConnectionResetError):  # Toxiproxy may pass the RST on as an orderly close.
+            assert old.recv(1) == b""
 
 
 @pytest.mark.parametrize("closes", [False, True])
-def test_a_delay_that_only_the_users_own_socket_meets_has_hit(closes: bool, tmp_path: Path) -> None:
-    def play(cluster: Cluster) -> None:
-        with Session(cluster.client_address("n1")) as own:
-            own.call("first")
-            with cluster.network.delayed(CLIENTS, 20):
-                own.call("slow")
-                if closes:
-                    own.shutdown(socket.SHUT_WR)
-                    assert own.recv(1) == b""
-
-    assert_passes(play, tmp_path)
+def test_a_delay_that_only_the_users_own_socket_meets_has_hit(closes: bool, cluster: Cluster) -> None:
+    with Session(cluster.client_address("n1")) as own:
+        own.call("first")
+        with cluster.network.delayed(CLIENTS, 20):
+            own.call("slow")
+            if closes:
+                own.shutdown(socket.SHUT_WR)
+                assert own.recv(1) == b""
 
 
 def test_a_delay_that_an_idle_socket_does_not_meet_has_missed(tmp_path: Path) -> None:

@@ -2,12 +2,12 @@
 
 import shlex
 import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
+from tests import forked
 from tests.docs import ROOT
 from tests.live.network import without_pidfd_getfd
 from tests.live.terminal import Terminal, terminal_in
@@ -17,11 +17,16 @@ pytestmark = pytest.mark.usefixtures("interceptor")  # It shows that this machin
 REASON = "pidfd_getfd is not available"
 NOTE = f"cuts work here by stalling the proxy, and no fault drops packets: {REASON}"
 USERS_TESTS = """
+import pytest
 from bench.api import peer_links
 
-def test_write(cluster):
-    cluster.put("greeting", "hello")
+def test_cut(cluster):
+    old = cluster.put("greeting", "hello")
+    with cluster.network.isolated(old):
+        cluster.put("greeting", "bye", among=cluster.others(old))
+        assert cluster.client(old).get("greeting").value == "hello"
 
+@pytest.mark.cluster(nodes=2)
 def test_strand(cluster):
     with cluster.network.stranded(peer_links(cluster.nodes)):
         pass
@@ -43,9 +48,13 @@ def output_of(done: subprocess.CompletedProcess[str], status: int = 0) -> str:
 
 def restricted(terminal: Terminal, command: str) -> str:
     """Run ``python -m COMMAND`` under the filter, and return its output."""
-    arguments = [sys.executable, "-m", without_pidfd_getfd.__name__, "-m", *shlex.split(command)]
-    environment = terminal.environment | {"PYTHONPATH": str(ROOT), "GITHUB_STEP_SUMMARY": ""}
-    return output_of(subprocess.run(arguments, cwd=terminal.folder, env=environment, capture_output=True, text=True))
+    arguments = ["-m", without_pidfd_getfd.__name__, *shlex.split(command)]
+    environment = terminal.environment | {
+        "PYTHONPATH": str(ROOT),
+        "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1",
+        "GITHUB_STEP_SUMMARY": "",
+    }
+    return output_of(forked.run_python(*arguments, cwd=terminal.folder, env=environment))
 
 
 def test_doctor_names_the_fallback_and_its_remedy(terminal: Terminal) -> None:
@@ -69,30 +78,19 @@ def test_a_cluster_of_up_takes_every_fault_but_strand(terminal: Terminal) -> Non
     assert NOTE in output_of(terminal.run("down"))
 
 
-def test_the_three_scenarios_are_valid(terminal: Terminal) -> None:
-    output = restricted(
-        terminal, "pytest -p bench.pytest_plugin --pyargs bench.scenarios.test_basics --cluster-runs runs"
-    )
-    assert "3 passed" in output
-    assert NOTE in output
-    for name in ("three_nodes", "kill_leader", "split_brain"):
-        (folder,) = terminal.folder.glob(f"runs/test_{name}/*")
-        assert NOTE in output_of(terminal.run("show", str(folder)))
-        assert NOTE in output_of(terminal.run("check", str(folder)))
-
-
-def test_pytest_warns_of_the_fallback_and_skips_a_strand(terminal: Terminal) -> None:
+def test_pytest_passes_a_cut_with_a_warning_and_skips_a_strand(terminal: Terminal) -> None:
     (terminal.folder / "test_mine.py").write_text(USERS_TESTS)
-    terminal.environment["PYTEST_DISABLE_PLUGIN_AUTOLOAD"] = "1"
-    output = restricted(terminal, "pytest -q -rs -p bench.pytest_plugin test_mine.py")
+    output = restricted(terminal, "pytest -q -rs -p bench.pytest_plugin --cluster-runs runs test_mine.py")
     assert "1 passed, 1 skipped" in output
     assert NOTE in output
     assert REASON in output.partition("short test summary")[2]
+    (folder,) = terminal.folder.glob("runs/test_cut/*")
+    assert NOTE in output_of(terminal.run("show", str(folder)))
+    assert NOTE in output_of(terminal.run("check", str(folder)))
 
 
 @pytest.mark.long
-@pytest.mark.timeout(600)
 @pytest.mark.parametrize("name", ["three_nodes", "kill_leader", "split_brain"])
-def test_the_example_tests_pass(name: str, terminal: Terminal) -> None:
-    file = ROOT / f"tests/integration/test_{name}.py"
-    assert NOTE in restricted(terminal, f"pytest -q -n0 '{file}'")
+def test_a_main_scenario_passes(name: str, terminal: Terminal) -> None:
+    command = f"pytest -p bench.pytest_plugin --pyargs bench.scenarios.test_basics::test_{name}"
+    assert NOTE in restricted(terminal, command)

@@ -1,11 +1,11 @@
-"""Python under a seccomp filter that fails pidfd_getfd with EPERM, as Docker's default profile does.
+"""A module under a seccomp filter that fails pidfd_getfd with EPERM, as Docker's default profile does.
 
-Usage: python -m tests.live.network.without_pidfd_getfd PYTHON_ARGUMENT...
+Usage: python -m tests.live.network.without_pidfd_getfd MODULE ARGUMENT...
 """
 
 import ctypes
 import errno
-import os
+import runpy
 import struct
 import sys
 
@@ -29,4 +29,5 @@ if __name__ == "__main__":
     libc.prctl(seccomp.PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0)
     if libc.prctl(PR_SET_SECCOMP, SECCOMP_MODE_FILTER, program, 0, 0) != 0:
         raise OSError(ctypes.get_errno(), "cannot install the filter")
-    os.execv(sys.executable, [sys.executable, *sys.argv[1:]])
+    del sys.argv[0]
+    runpy.run_module(sys.argv[0], run_name="__main__", alter_sys=True)

@@ -4,7 +4,7 @@ Usage: messenger.py TTL NODE DATA NODE:CLIENT_PORT:BULK_PORT:CONTROL_PORT:GOSSIP
 
 The line ``WORD`` stores that word, and its response lists all words of this node. ``WORD PORT`` passes the word to the
 other node's port of that name, without a timeout. Each client's connection has its own connections to the other node.
-The port `connected` is the UDP port, through a connected socket.
+The port `connected` is the UDP port, through a connected socket. The word `clear` removes all words.
 """
 
 import socket
@@ -51,7 +51,9 @@ class Datagram(socketserver.BaseRequestHandler):
 
 
 def store(word: str) -> str:
-    if word:
+    if word == "clear":
+        words.clear()
+    elif word:
         words.append(word)
     return " ".join(words)
 
