@@ -15,6 +15,7 @@ from bench.live.backend import LiveCluster
 from bench.report.terminal import explain
 from bench.rounds import ROUNDS
 from bench.runs.runner import run_case
+from tests.marks import long_except
 from tests.members import CONTROLS, SYSTEM, run_members
 from tests.runs import run_round
 
@@ -44,8 +45,7 @@ def test_views_that_converge_are_valid_and_the_status_shows_them_meanwhile(tmp_p
     assert "served" not in reasons["service_recovers"][1]
 
 
-@pytest.mark.long
-@pytest.mark.parametrize("name", WITHOUT_WRITES)
+@pytest.mark.parametrize("name", long_except(["dropped_node[cut]"], WITHOUT_WRITES))
 @pytest.mark.timeout(300)
 def test_a_round_without_writes_reaches_its_state(name: str, tmp_path: Path) -> None:
     done = run_round(name, tmp_path, system=str(SYSTEM))
