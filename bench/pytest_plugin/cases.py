@@ -3,9 +3,10 @@
 from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
-from typing import Any
+from typing import Annotated, Any
 
 import pytest
+from msgspec import Meta
 from msgspec.structs import replace
 
 from bench.core.case import Case, LoadSize, PlannedRound, Rounds
@@ -19,8 +20,8 @@ from bench.runs.recurrence import REPRODUCTION_TRIES, Answer, Recurrence, retry,
 from bench.runs.runner import Run, run_case
 from bench.runs.specs import LEFT_OUT
 from bench.systems.spec import DEFAULT_SYSTEM, NAMES, SystemSpec
-from faults.arguments import converts_arguments
-from faults.errors import UserError
+from faults.arguments import convert, converts_arguments
+from faults.errors import UserError, require_known
 
 
 def replay_case(item: pytest.Item, system: str | Path) -> None:
@@ -85,6 +86,9 @@ class RoundPlayer:
         item = self._item
         with runs.as_test_outcome():
             case = self._case(_body(rounds, **options))
+            tries = convert(tries, Annotated[int, Meta(ge=1)], "tries", "play_rounds")
+            if decisive:
+                require_known("planned round", decisive, [planned.name for planned in rounds])
             world = item.config.stash[OPTIONS].world or "live"
             play = partial(_play, item, case, world, item.name, item.config.rootpath / file if file else None)
             why_futile = partial(why_not_tested, round_name=decisive or rounds[-1].name, needs_state=needs_state)

@@ -1,7 +1,7 @@
 """The plugin's options. Each `--cluster-NAME` is also `cluster_NAME` in the ini file."""
 
 from collections.abc import Sequence
-from contextlib import chdir
+from contextlib import chdir, suppress
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -54,8 +54,6 @@ def read(config: pytest.Config) -> Options:
     try:
         if keep and (world == "simulated" or config.getoption("numprocesses", None)):
             raise UserError("--cluster-keep needs real processes and a terminal; use --cluster-world live and -n0")
-        if patience and not 0.01 <= float(patience) <= 100:
-            raise UserError(f"--cluster-patience {patience} is out of range; use 0.01 to 100")
         with chdir(folder_of("system")):
             system = SystemSpec.parse(value_of("system") or str(DEFAULT_SYSTEM)).absolute()
         return Options(
@@ -65,10 +63,17 @@ def read(config: pytest.Config) -> Options:
             profile=require_known("profile", profile, PROFILES) if profile else None,
             world=require_known("world", world, ("live", "simulated")) if world else None,
             seeds=parse_seeds(seeds) if seeds else (),
-            patience=float(patience) if patience else None,
+            patience=_parse_patience(patience) if patience else None,
             runs=folder_of("runs") / runs if runs else config.invocation_params.dir / runs_path(),
             stores_valid_runs=bool(runs),
             keep=keep,
         )
     except ValueError as error:
         raise pytest.UsageError(f"raft-bench: {error}") from None
+
+
+def _parse_patience(text: str) -> float:
+    with suppress(ValueError):
+        if 0.01 <= float(text) <= 100:
+            return float(text)
+    raise UserError(f"--cluster-patience {text} is invalid; use a number from 0.01 to 100")

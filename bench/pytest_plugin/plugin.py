@@ -33,7 +33,7 @@ IS_RUNNING = pytest.StashKey[bool]()
 """Present in a test's stash while its body runs."""
 MARKER = (
     "cluster(nodes=3, system=, workload=, checks=, needs=, spare=, settings=, profile=, patience=, flaw=, "
-    "skip_untested=): the test's cluster"
+    "seed=, skip_untested=): the test's cluster"
 )
 HELP = {
     "system": "the system under test, such as etcd or mydb.toml (default: the bundled node); on the command line, it "
@@ -195,10 +195,11 @@ def _marked(
     request: pytest.FixtureRequest, system: str | Path, seed: int, /, *nodes: int, **overrides: Any
 ) -> dict[str, Any]:
     """Return the arguments for a cluster: those of the markers and the factory, or else of the options."""
-    from bench.pytest_plugin.runs import marker_arguments
+    from bench.pytest_plugin.runs import as_test_outcome, marker_arguments
 
     defaults = {"system": system, "seed": seed, "workload": _load(request.config).workload}
-    return defaults | marker_arguments(request.node, *nodes, **overrides)
+    with as_test_outcome():
+        return defaults | marker_arguments(request.node, *nodes, **overrides)
 
 
 # Verdicts

@@ -38,8 +38,8 @@ def attach(item: pytest.Item, folder: Path, finding: Finding, *, has_headline: b
     Pass `has_headline=False` if the test's failure already shows the finding's first line.
     """
     verdict = finding.verdict
-    earlier = dict(item.user_properties).get("cluster_verdict", Verdict.VALID)
-    if not Verdict(str(earlier)).exit_status:  # A test with several clusters keeps its first failure.
+    earlier = Verdict(str(dict(item.user_properties).get("cluster_verdict", Verdict.VALID)))
+    if not earlier.exit_status or verdict.rank < earlier.rank:  # A test with several clusters has the worst verdict.
         reason = "" if verdict is Verdict.VALID else finding.reason
         item.user_properties += [("cluster_verdict", verdict.value), ("cluster_reason", reason)]
         if verdict.exit_status or item.config.stash[OPTIONS].stores_valid_runs:

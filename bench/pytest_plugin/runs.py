@@ -11,8 +11,9 @@ from typing import TYPE_CHECKING, Any, Self
 import pytest
 
 from bench.checkers.fault_coverage import REAL_PARTITIONS
+from bench.core.body import ClusterSize
 from bench.core.capabilities import CAPABILITIES
-from bench.core.case import PROFILES, Settings
+from bench.core.case import PROFILES, Patience, Settings
 from bench.core.errors import UnsupportedError
 from bench.core.verdict import Check, Finding, Verdict, by_precedence, combined, count_waivers, first_violation
 from bench.pytest_plugin import reporting
@@ -58,6 +59,8 @@ def marker_arguments(node: pytest.Item | pytest.Module, /, *nodes: int, **overri
     arguments: dict[str, Any] = {}
     markers = [(marker.args, marker.kwargs) for marker in node.iter_markers("cluster")]
     for positional, named in (*reversed(markers), (nodes, overrides)):
+        if len(positional) > 2:
+            raise UserError(f"{MARKER} takes only nodes and system by position; name the other arguments")
         arguments.update(zip(("nodes", "system"), positional, strict=False))
         arguments.update(named)
     return arguments
@@ -87,7 +90,7 @@ def spec_of_marker(
     chosen = chosen_system(owner.config, system)
     required = Requirements(
         name=owner.name,
-        nodes=nodes,
+        nodes=convert(nodes, ClusterSize, "nodes", MARKER),
         spare=spare,
         checks=tuple(convert(checks or (), Sequence[Check], "checks", MARKER)),
         needs=tuple(_as_list(needs)),
@@ -100,10 +103,10 @@ def spec_of_marker(
         RunKind.TEST,
         world=world,
         system=chosen.with_workload(workload),
-        seed=seed,
+        seed=convert(seed, int, "seed", MARKER),
         profile=require_known("profile", options.profile or profile, PROFILES),
         flaw=require_known("flaw", flaw, BUGS) if flaw else flaw,
-        patience=options.patience or patience,
+        patience=options.patience or convert(patience, Patience | None, "patience", MARKER),
         command=reporting.replay_command(owner, seed),
     )
 

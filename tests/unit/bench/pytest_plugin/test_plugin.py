@@ -8,7 +8,6 @@ import shutil
 
 import pytest
 
-import bench.pytest_plugin.runs  # noqa: F401  Pytester unloads the modules that a session imports.
 from bench.core.case import Case
 from bench.core.violation import KeptViolation, Situation
 from bench.runs import store
@@ -17,35 +16,7 @@ from bench.scenarios.known_bugs import BUGS
 from bench.search import search_result
 from tests.docs import PAGES, differences, write_files
 from tests.round_cases import FAILING, case_of, write_rounds
-
-PLUGIN = ("-p", "bench.pytest_plugin")
-PREAMBLE = """
-import pytest, unittest
-from bench.api import *
-from bench.core.timeline import BenchFailed
-from bench.workloads.key_value import CLIENTS
-
-def undecided(evidence):
-    return Finding("undecided", Verdict.UNKNOWN, "too few reads")
-
-def no_bad_key(evidence):
-    bad = any(getattr(op.request, "key", "") == "bad" for op in evidence.history)
-    return Finding("no_bad_key", Verdict.INVALID if bad else Verdict.VALID, "a | key is bad")
-
-pytestmark = pytest.mark.cluster(checks=[*CLIENTS, no_bad_key])
-"""
-
-
-@pytest.fixture(autouse=True)
-def isolated(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
-    monkeypatch.setenv("GITHUB_STEP_SUMMARY", "summary.md")
-    monkeypatch.delenv("BENCH_RUNS", raising=False)
-
-
-def run(pytester: pytest.Pytester, tests: str, *options: str) -> pytest.RunResult:
-    pytester.makepyfile(test_it=PREAMBLE + tests)
-    return pytester.runpytest(*PLUGIN, "--cluster-world=simulated", *options)
+from tests.unit.bench.pytest_plugin.sessions import PLUGIN, run
 
 
 def test_the_documented_tests_pass_with_each_seed_and_leave_no_runs(pytester: pytest.Pytester) -> None:
@@ -83,35 +54,6 @@ def test_a_violation_fails_the_test_with_evidence_and_a_command_that_repeats_it(
     assert (pytester.path / shown["report"]).exists()
     assert r"test_it[seed7] | INVALID | a \| key is bad |" in (pytester.path / "summary.md").read_text()
     pytester.runpytest(*PLUGIN, *shlex.split(shown["replay"])[1:]).assert_outcomes(failed=1)
-
-
-@pytest.mark.parametrize(
-    ("marker", "body", "outcome", "text"),
-    [
-        ("cluster(5)", "assert len(cluster.nodes) == 5", "passed", ""),
-        ("cluster()", "assert cluster.nodes == ()", "failed", "E *assert ('n1'"),
-        ("cluster(needs=['prometheus'])", "pass", "skipped", "needs wall-clock time"),
-        ("cluster()", "cluster.begin(ClockJump('n1', 60))", "skipped", "no wall clock"),
-        ("cluster(system='etcd')", "pass", "skipped", "only the bundled node"),
-        ("cluster(skip_untested=True)", "cluster.put('a', '1')", "passed", ""),
-        ("cluster(skip_untested=True, checks=[undecided])", "cluster.put('a', '1')", "skipped", "untested: undecided"),
-        ("cluster(needs=['magic'])", "pass", "errors", "unknown capability magic"),
-        ("cluster(checks=[CLIENTS])", "pass", "errors", "each item to be a function"),
-        ("cluster(checks=[lambda _: 1 / 0])", "pass", "failed", "ZeroDivisionError"),
-        ("cluster(system='konsull')", "pass", "errors", "there is no system"),
-        ("cluster()", "cluster.network.isolated('n1')", "failed", "a fault never began"),
-        ("cluster(node=5)", "pass", "errors", "has no argument node"),
-        ("xfail(strict=True)", "cluster.put('bad', '1')", "xfailed", ""),
-        ("cluster()", "cluster_factory(nodes=1).put('bad', '1')", "failed", "no_bad_key"),
-        ("cluster()", "cluster.put('bad', '1'); cluster_factory(nodes=1).monitor()", "failed", "no_bad_key"),
-        ("cluster()", "cluster.network.cut([Link('n1', 'n2')])", "passed", "UNKNOWN faults_hit"),
-        ("cluster()", "cluster.timeline.record(BenchFailed(0, 'a proxy died'))", "failed", "a proxy died"),
-    ],
-)
-def test_outcomes(pytester: pytest.Pytester, marker: str, body: str, outcome: str, text: str) -> None:
-    result = run(pytester, f"@pytest.mark.{marker}\ndef test_it(cluster, cluster_factory): {body}")
-    result.assert_outcomes(**{outcome: 1})
-    result.stdout.fnmatch_lines([f"*{text}*"])
 
 
 def test_the_system_option_skips_what_names_another_system(pytester: pytest.Pytester) -> None:
@@ -325,11 +267,6 @@ def test_only_the_configuration_names_a_path_or_a_command(pytester: pytest.Pytes
     assert not (pytester.path / "executed").exists()
 
 
-@pytest.mark.parametrize("option", ["--cluster-world=mars", "--cluster-seeds=9-1", "--cluster-keep"])
-def test_a_bad_option_is_a_usage_error(pytester: pytest.Pytester, option: str) -> None:
-    assert run(pytester, "", option).ret == pytest.ExitCode.USAGE_ERROR
-
-
 def test_a_case_of_rounds_is_a_regression_test_with_the_rounds_beside_it(pytester: pytest.Pytester) -> None:
     write_rounds(pytester.path)
     (pytester.path / "own.case.json").write_bytes(case_of("harmless").to_json())
@@ -356,7 +293,10 @@ def test_a_case_that_never_reaches_its_state_is_skipped(
     result.stdout.fnmatch_lines(["SKIPPED *crash is untested*"])
 
 
-def test_rounds_are_played_by_name_and_prove_nothing_unless_they_complete(pytester: pytest.Pytester) -> None:
+def test_rounds_are_played_by_name_and_prove_nothing_unless_they_complete(
+    pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("bench.runs.recurrence.MAX_FUTILE_TRIES", 1)
     write_rounds(pytester.path)
     tests = f"""
 del pytestmark

@@ -2,7 +2,6 @@
 
 import pytest
 
-import bench.pytest_plugin.cases  # noqa: F401  Pytester unloads the modules that a session imports.
 from bench.core.case import Case, NodeSettings, PlannedRound, Rounds, Settings
 from bench.core.violation import KeptViolation, Situation
 from bench.runs import store
@@ -47,6 +46,12 @@ def test_all_fixtures_have_the_same_settings(pytester: pytest.Pytester, options:
 
 def test_rounds_run_under_the_workload_of_the_command_line(pytester: pytest.Pytester) -> None:
     (manifest,) = manifests_of(pytester, PLAYS_ROUNDS, "--cluster-workload=register")
+    assert manifest.workload == "register"
+
+
+def test_the_workload_of_the_marker_replaces_that_of_the_command_line(pytester: pytest.Pytester) -> None:
+    tests = "import pytest\npytestmark = pytest.mark.cluster(workload='register')" + PLAYS_ROUNDS
+    (manifest,) = manifests_of(pytester, tests, "--cluster-workload=log")
     assert manifest.workload == "register"
 
 

@@ -2,8 +2,6 @@
 
 import pytest
 
-import bench.pytest_plugin.runs  # noqa: F401  Pytester unloads the modules that a session imports.
-
 PREAMBLE = """
 import threading, unittest, pytest
 
@@ -22,13 +20,6 @@ HANGING = {
     "swallowed": "def test_it(cluster):\n  try: hang()\n  except BaseException: pass",
 }
 UNLIMITED = "def test_it(cluster): assert not is_limited()"
-
-
-@pytest.fixture(autouse=True)
-def isolated(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setenv("PYTEST_DISABLE_PLUGIN_AUTOLOAD", "1")
-    monkeypatch.setenv("GITHUB_STEP_SUMMARY", "")
-    monkeypatch.delenv("BENCH_RUNS", raising=False)
 
 
 def run(pytester: pytest.Pytester, tests: str, *options: str) -> pytest.RunResult:

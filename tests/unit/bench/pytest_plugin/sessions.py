@@ -1,0 +1,25 @@
+"""Sessions of pytest in this process, on simulated clusters."""
+
+import pytest
+
+PLUGIN = ("-p", "bench.pytest_plugin")
+PREAMBLE = """
+import pytest, unittest
+from bench.api import *
+from bench.core.timeline import BenchFailed
+from bench.workloads.key_value import CLIENTS
+
+def undecided(evidence):
+    return Finding("undecided", Verdict.UNKNOWN, "too few reads")
+
+def no_bad_key(evidence):
+    bad = any(getattr(op.request, "key", "") == "bad" for op in evidence.history)
+    return Finding("no_bad_key", Verdict.INVALID if bad else Verdict.VALID, "a | key is bad")
+
+pytestmark = pytest.mark.cluster(checks=[*CLIENTS, no_bad_key])
+"""
+
+
+def run(pytester: pytest.Pytester, tests: str, *options: str) -> pytest.RunResult:
+    pytester.makepyfile(test_it=PREAMBLE + tests)
+    return pytester.runpytest(*PLUGIN, "--cluster-world=simulated", *options)

@@ -1,0 +1,106 @@
+"""The outcome of a test, for each argument of the marker, each fixture and each verdict."""
+
+import pytest
+
+from tests.unit.bench.pytest_plugin.sessions import run
+
+
+@pytest.mark.parametrize(
+    ("marker", "body", "outcome", "text"),
+    [
+        ("cluster(5)", "assert len(cluster.nodes) == 5", "passed", ""),
+        ("cluster()", "assert cluster.nodes == ()", "failed", "E *assert ('n1'"),
+        ("cluster(needs=['prometheus'])", "pass", "skipped", "needs wall-clock time"),
+        ("cluster()", "cluster.begin(ClockJump('n1', 60))", "skipped", "no wall clock"),
+        ("cluster(system='etcd')", "pass", "skipped", "only the bundled node"),
+        ("cluster(skip_untested=True)", "cluster.put('a', '1')", "passed", ""),
+        ("cluster(skip_untested=True, checks=[undecided])", "cluster.put('a', '1')", "skipped", "untested: undecided"),
+        ("cluster(needs=['magic'])", "pass", "errors", "unknown capability magic"),
+        ("cluster(checks=[CLIENTS])", "pass", "errors", "each item to be a function"),
+        ("cluster(checks=[lambda _: 1 / 0])", "pass", "failed", "ZeroDivisionError"),
+        ("cluster(system='konsull')", "pass", "errors", "there is no system"),
+        ("cluster()", "cluster.network.isolated('n1')", "failed", "a fault never began"),
+        ("cluster(node=5)", "pass", "errors", "has no argument node"),
+        ("xfail(strict=True)", "cluster.put('bad', '1')", "xfailed", ""),
+        ("cluster()", "cluster_factory(nodes=1).put('bad', '1')", "failed", "no_bad_key"),
+        ("cluster()", "cluster.put('bad', '1'); cluster_factory(nodes=1).monitor()", "failed", "no_bad_key"),
+        ("cluster()", "cluster.network.cut([Link('n1', 'n2')])", "passed", "UNKNOWN faults_hit"),
+        ("cluster()", "cluster.timeline.record(BenchFailed(0, 'a proxy died'))", "failed", "a proxy died"),
+        ("cluster(checks=[undecided])", "pass", "passed", "Warning: UNKNOWN undecided: too few reads; see *runs"),
+        ("filterwarnings('error:UNKNOWN')", "cluster.network.cut([Link('n1', 'n2')])", "failed", "UNKNOWN faults_hit"),
+    ],
+)
+def test_outcomes(pytester: pytest.Pytester, marker: str, body: str, outcome: str, text: str) -> None:
+    result = run(pytester, f"@pytest.mark.{marker}\ndef test_it(cluster, cluster_factory): {body}")
+    result.assert_outcomes(**{outcome: 1})
+    result.stdout.fnmatch_lines([f"*{text}*"])
+
+
+@pytest.mark.parametrize("verdict", ["INVALID", "CRASH", "OUTAGE", "FAILED", "ERROR"])
+def test_each_failing_verdict_fails_the_test_and_keeps_its_run(pytester: pytest.Pytester, verdict: str) -> None:
+    tests = f"""
+def mine(evidence): return Finding("mine", Verdict.{verdict}, "it broke")
+@pytest.mark.cluster(1, checks=[mine])
+def test_it(cluster): pass
+"""
+    result = run(pytester, tests)
+    result.assert_outcomes(failed=1)
+    result.stdout.fnmatch_lines([f"{verdict} mine: it broke"])
+    assert list(pytester.path.glob("runs/test_it/*/report.html"))
+
+
+def test_a_test_with_several_clusters_has_their_worst_verdict(pytester: pytest.Pytester) -> None:
+    tests = """
+def test_it(cluster_factory):
+    cluster_factory(1, checks=[undecided])
+    cluster_factory(1).put("bad", "1")
+    cluster_factory(1).put("good", "1")
+"""
+    run(pytester, tests).assert_outcomes(failed=1)
+    assert "test_it | INVALID |" in (pytester.path / "summary.md").read_text()
+
+
+def test_a_missing_program_is_an_error(pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("bench.pytest_plugin.runs.why_unavailable", lambda: None)
+    result = run(pytester, "def test_it(cluster): pass", "--cluster-world=live", "--cluster-system=etcd@./missing")
+    result.assert_outcomes(errors=1)
+    result.stdout.fnmatch_lines(["*/missing *"])
+
+
+@pytest.mark.parametrize(
+    ("arguments", "message"),
+    [
+        ("0", "invalid nodes for the cluster marker: 0*"),
+        ("'three'", "*nodes*"),
+        ("3, 'konsul', 'register'", "*takes only nodes and system by position*"),
+        ("spare=-1", "*spare*"),
+        ("workload='magic'", "cannot pick a workload*"),
+        ("settings={'patience': 2}", "*settings*"),
+        ("profile='magic'", "there is no profile 'magic'*"),
+        ("patience=0", "*patience*"),
+        ("patience='long'", "*patience*"),
+        ("flaw='magic'", "there is no flaw 'magic'*"),
+        ("seed='x'", "*seed*"),
+    ],
+)
+def test_a_wrong_marker_is_an_error_of_one_line(pytester: pytest.Pytester, arguments: str, message: str) -> None:
+    result = run(pytester, f"@pytest.mark.cluster({arguments})\ndef test_it(cluster): pass")
+    result.assert_outcomes(errors=1)
+    result.stdout.fnmatch_lines(["*ERROR at setup of test_it*", message, "=*"], consecutive=True)
+
+
+@pytest.mark.parametrize(
+    ("marker", "arguments", "message"),
+    [
+        ("", "", "play_rounds needs a round*"),
+        ("", "PlannedRound('magic')", "*round*magic*"),
+        ("", "PlannedRound('power_loss'), tries=0", "*tries*"),
+        ("", "PlannedRound('power_loss'), decisive='magic'", "*round*magic*"),
+        ("spare=1", "PlannedRound('power_loss')", "play_rounds cannot follow spare*"),
+    ],
+)
+def test_wrong_rounds_fail_with_one_line(pytester: pytest.Pytester, marker: str, arguments: str, message: str) -> None:
+    tests = f"pytestmark = pytest.mark.cluster({marker})\ndef test_it(play_rounds): play_rounds({arguments})"
+    result = run(pytester, tests)
+    result.assert_outcomes(failed=1)
+    result.stdout.fnmatch_lines(["*_ test_it _*", message, "=*"], consecutive=True)
