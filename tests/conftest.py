@@ -10,15 +10,17 @@ import os
 import signal
 import sys
 import zlib
-from collections.abc import Generator
+from collections.abc import Generator, Iterator
 from pathlib import Path
 
 import pytest
+from _pytest.pytester import SysModulesSnapshot
 
 from bench.systems import forkserver
 from faults.errors import UserError
 from faults.host import host
 from faults.install.download import find_server
+from tests import budget, skips
 
 MAX_WORKERS = 8
 TIMEOUT_S = 120
@@ -29,12 +31,14 @@ FIRST_FILES = [TESTS / f"integration/test_{name}.py" for name in FIRST_NAMES]
 """The tests that the README presents. They run first."""
 
 
-def pytest_addoption(parser: pytest.Parser) -> None:
+def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginManager) -> None:
     parser.addoption("--long", action="store_true", help="also run the tests marked `long`")
     parser.addoption("--regenerate", action="store_true", help="record golden transcripts and regression data again")
+    if not pluginmanager.has_plugin("xdist"):  # tox.ini passes these.
+        parser.addoption("--numprocesses", "--dist", dest="ignored", help="has no effect without pytest-xdist")
 
 
-def pytest_configure() -> None:
+def pytest_configure(config: pytest.Config) -> None:
     # A background job inherits these as ignored, and so would the commands that the tests interrupt.
     signal.signal(signal.SIGINT, signal.default_int_handler)
     signal.signal(signal.SIGHUP, signal.SIG_DFL)
@@ -42,31 +46,48 @@ def pytest_configure() -> None:
     os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
     sys.dont_write_bytecode = False
     gc.set_threshold(50_000)  # As in the fuzzer: simulations allocate much and leave few cycles.
+    # Any part of the default suite must fit its budget too.
+    is_default_suite = not any(map(config.getoption, ("long", "pyargs", "cluster_seeds")))
+    budget.enforce(config, budget.LIMITS if is_default_suite else {})
 
 
+@pytest.hookimpl(optionalhook=True)
 def pytest_xdist_auto_num_workers(config: pytest.Config) -> int:
-    """Return the number of workers. Unit tests compute, and the others wait for about half of their time.
+    """Return the number of workers. Unit tests compute, and the others also wait.
 
-    More workers gain nothing, because each cluster then runs for longer, and its heartbeats and polls take CPU time.
+    More workers cost CPU time: each collects all tests, and each cluster runs for longer with its heartbeats and polls.
     """
     if config.getoption("pyargs"):  # The built-in scenarios, whose system may need the whole machine.
         return 0
-    per_core = 1 if all("tests/unit" in argument for argument in config.args) else 2
+    per_core = 1 if all("tests/unit" in argument for argument in config.args) else 1.5
     return min(MAX_WORKERS, math.ceil(host.cores() * per_core))
+
+
+@contextlib.contextmanager
+def one_worker_at_a_time(path: Path) -> Iterator[None]:
+    """Lock the file, so that in a fresh clone one worker fills a cache and the others read it."""
+    with path.open() as file:
+        with contextlib.suppress(OSError):  # NFS refuses this lock, which only saves time.
+            fcntl.flock(file, fcntl.LOCK_EX)
+        yield
 
 
 @pytest.hookimpl(wrapper=True)
 def pytest_make_collect_report(collector: pytest.Collector) -> Generator[None, object, object]:
-    """Import a test file in one worker at a time. In a fresh clone, each worker would otherwise compile it."""
     if not isinstance(collector, pytest.Module):
         return (yield)
-    with collector.path.open() as file:
-        with contextlib.suppress(OSError):  # NFS refuses this lock, which only saves time.
-            fcntl.flock(file, fcntl.LOCK_EX)
+    with one_worker_at_a_time(collector.path):  # Pytest compiles the file.
         return (yield)
 
 
-def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> None:
+@pytest.hookimpl(wrapper=True)
+def pytest_collection_modifyitems(config: pytest.Config, items: list[pytest.Item]) -> Generator[None, None, None]:
+    select_and_order(config, items)
+    with one_worker_at_a_time(Path(__file__)):  # Hypothesis parses every module of the bench for constants.
+        yield
+
+
+def select_and_order(config: pytest.Config, items: list[pytest.Item]) -> None:
     if config.getoption("timeout", None) is None:
         for item in items:
             if item.path.is_relative_to(TESTS) and not item.get_closest_marker("timeout"):
@@ -93,6 +114,18 @@ def pytest_runtest_setup(item: pytest.Item) -> None:
         pytest.skip(reason)
 
 
+@pytest.hookimpl(tryfirst=True)
+def pytest_terminal_summary(terminalreporter: pytest.TerminalReporter) -> None:
+    reports = [report for report in terminalreporter.stats.get("skipped", ()) if report.nodeid.startswith("tests/")]
+    if not reports or terminalreporter.hasopt("s"):
+        return
+    terminalreporter.section("skipped tests (-rs shows where)")
+    for line in skips.summarize(report.longrepr[2].removeprefix("Skipped: ") for report in reports):
+        terminalreporter.line(line)
+    for report in reports:
+        getattr(report, "keywords", {}).pop("cluster", None)  # The bench's plugin would list the test again.
+
+
 def needs_real_processes(item: pytest.Item) -> bool:
     return any(item.path.is_relative_to(TESTS / folder) for folder in ("integration", "live"))
 
@@ -101,3 +134,19 @@ def needs_real_processes(item: pytest.Item) -> bool:
 def preloaded_forkserver() -> None:
     """Preload the node. If another test started the forkserver first, every node would spend 0.5 s on imports."""
     forkserver.preload()
+
+
+@pytest.fixture
+def lasting_imports(monkeypatch: pytest.MonkeyPatch, tmp_path_factory: pytest.TempPathFactory) -> None:
+    """Let pytester unload only a test's own files. Each session would otherwise import parts of the bench again."""
+    temporary = str(tmp_path_factory.getbasetemp())
+
+    def is_lasting(name: str) -> bool:
+        return not str(getattr(sys.modules[name], "__file__", "")).startswith(temporary)
+
+    monkeypatch.setattr("_pytest.pytester.SysModulesSnapshot", lambda preserve: SysModulesSnapshot(is_lasting))
+
+
+@pytest.fixture
+def pytester(lasting_imports: None, pytester: pytest.Pytester) -> pytest.Pytester:
+    return pytester

@@ -25,6 +25,8 @@ from functools import cache
 from multiprocessing.connection import Connection, Pipe
 from pathlib import Path
 
+from tests import budget
+
 ROOT = Path(__file__).parents[1]
 _ORIGINAL_ENVIRONMENT = dict(os.environ)
 
@@ -68,7 +70,8 @@ def started(
 ) -> Iterator[Process]:
     """Start a command as `run_python` does, without waiting for it. Kill it if it outlasts the block."""
     words = [str(argument) for argument in arguments]
-    environment = {"PYTHONPATH": str(ROOT), **(os.environ if env is None else env)}
+    environment = budget.counted(os.environ if env is None else env)
+    environment["PYTHONPATH"] += f"{os.pathsep}{ROOT}"
     with ExitStack() as exits:
         streams = Path(exits.enter_context(tempfile.TemporaryDirectory()))
         (streams / "stdin").write_text(input)

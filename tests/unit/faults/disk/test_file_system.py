@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shutil
 import subprocess
 from collections.abc import Iterator
 from pathlib import Path
@@ -15,14 +14,14 @@ from bench.commands.main import cli
 from bench.scenarios import test_basics
 from faults.disk.file_system import why_unsuitable
 from faults.errors import UserError
+from tests.marks import require_program
 from tests.runs import run_test
 
 
 @pytest.fixture(params=[[], ["-o", "hard_remove"]], ids=["hides deleted files", "loses deleted files"])
 def fuse(request: pytest.FixtureRequest, tmp_path: Path) -> Iterator[Path]:
     """A folder on FUSE."""
-    if shutil.which("bindfs") is None:
-        pytest.skip("there is no bindfs on PATH")
+    require_program("bindfs")
     source = tmp_path / "source"
     mounted = tmp_path / "mounted"
     source.mkdir()
