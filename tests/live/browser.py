@@ -13,7 +13,7 @@ from typing import TYPE_CHECKING
 
 import pytest
 
-from tests.marks import require_tool
+from tests.marks import require_tool, why_missing
 
 if TYPE_CHECKING:
     from selenium.webdriver import Chrome
@@ -33,7 +33,7 @@ def started() -> Iterator[Chrome]:
 
     binary, driver = next(filter(None, map(shutil.which, BROWSERS)), None), shutil.which(DRIVER)
     if binary is None or driver is None:
-        pytest.skip(f"there is no {'browser' if binary is None else DRIVER} on PATH; Debian has chromium-driver")
+        pytest.skip(why_missing(DRIVER))
     options = ChromeOptions()
     options.binary_location = binary
     for option in (*OPTIONS, f"--window-size={SIZE[0]},{SIZE[1]}"):

@@ -10,7 +10,7 @@ from bench.systems.spec import SystemSpec
 from faults.errors import UserError
 from tests.docs import ROOT, write_files
 from tests.forked import run_pytest
-from tests.marks import long_except
+from tests.marks import long_except, require_program
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor", "packet_drops")
 
@@ -39,8 +39,9 @@ def require_example(example: str, variant: str) -> None:
     if example == "sentinel_failover":
         if require("redis") < (7,):
             pytest.skip("this needs Redis 7 or newer")
-        if not shutil.which("node") or not (EXAMPLES / example / "node_modules").is_dir():
-            pytest.skip(f"this needs Node.js, and `npm ci` in examples/{example}")
+        require_program("node")
+        if not (EXAMPLES / example / "node_modules").is_dir():
+            pytest.skip(f"No module named ioredis; run: npm ci --prefix examples/{example}")
     elif example == "lost_reply":
         require("redis")
     elif example == "fenced_lock":

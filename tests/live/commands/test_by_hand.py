@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import os
 import shlex
-import shutil
 import signal
 import subprocess
 from typing import TYPE_CHECKING
@@ -17,6 +16,7 @@ from tests.docs import PAGES, outline
 from tests.live.commands.live_page import Page
 from tests.live.databases import require
 from tests.live.terminal import Terminal, bench, final_output, leader_of_majority, run_generated_test, wait_for_output
+from tests.marks import needs_program
 
 if TYPE_CHECKING:
     from selenium.webdriver import Chrome
@@ -25,15 +25,11 @@ SIMULATED = "--cluster-world=simulated"
 """For the generated tests of the bundled node. Those of etcd and Redis run on real processes."""
 
 
-def needs(program: str) -> pytest.MarkDecorator:
-    return pytest.mark.skipif(shutil.which(program) is None, reason=f"there is no {program} on PATH")
-
-
 def wait_for_price(terminal: Terminal, node: str) -> None:
     wait_until(lambda: terminal.run("get", "price", "--node", node).stdout, f"{node} has the price")
 
 
-@needs("etcd")
+@needs_program("etcd")
 @pytest.mark.usefixtures("interceptor")
 def test_a_stale_read_is_checked_stored_exported_replayed_and_kept(terminal: Terminal) -> None:
     terminal.up("3 --system etcd@reads=serializable")
@@ -75,7 +71,7 @@ def test_a_split_brain_of_the_bundled_node_is_seen_and_kept(terminal: Terminal) 
     assert "1 passed" in run_generated_test(terminal, SIMULATED, "--cluster-flaw=none")
 
 
-@needs("etcd")
+@needs_program("etcd")
 @pytest.mark.usefixtures("interceptor")
 def test_a_stale_read_that_needs_latency_is_kept(terminal: Terminal) -> None:
     terminal.up("3 --system etcd@reads=serializable")
@@ -146,7 +142,7 @@ def test_a_seeded_bug_shows_on_the_live_page_and_its_clicks_are_kept(
     assert "1 passed" in run_generated_test(terminal, SIMULATED, "--cluster-flaw=none")
 
 
-@needs("curl")
+@needs_program("curl")
 def test_the_curl_that_up_prints_is_not_held_against_the_node_at_ctrl_c(terminal: Terminal) -> None:
     up = terminal.up("1")
     curl = next(line for line in up.stdout().splitlines() if "curl" in line)

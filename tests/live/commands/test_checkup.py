@@ -15,9 +15,10 @@ from tests.docs import PAGES, ROOT, commands, missing_lines
 from tests.forked import run_python
 from tests.live.clusters import TOYS
 from tests.live.terminal import wait_until_unused
+from tests.marks import needs_program
 
 pytestmark = pytest.mark.usefixtures("interceptor")
-needs_etcd = pytest.mark.skipif(shutil.which("etcd") is None, reason="there is no etcd on PATH")
+needs_etcd = needs_program("etcd")
 
 QUORUMDB = {
     "TODO: the command that runs one node": "{python} quorumdb.py {client.port} {data} {peers...}",

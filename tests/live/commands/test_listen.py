@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import json
-import shutil
 import socket
 import subprocess
 import sys
@@ -15,6 +14,7 @@ import requests
 from bench.live.ports import Ports
 from tests.docs import ROOT
 from tests.live.terminal import Terminal, terminal_in
+from tests.marks import require_program
 
 OUTSIDE = "127.0.0.2"
 """Like a container's own address, this one does not lead to a server on 127.0.0.1."""
@@ -44,8 +44,8 @@ def test_a_chosen_port_keeps_the_token_and_the_host_check(tmp_path: Path, toxipr
 
 def test_all_interfaces_reach_the_page_after_a_warning(tmp_path: Path, toxiproxy: Path) -> None:
     """This has a network of its own, so that no other machine can reach the port."""
-    if not all(map(shutil.which, ("unshare", "ip", "curl"))):
-        pytest.skip("this needs unshare, ip and curl")
+    for program in ("unshare", "ip", "curl"):
+        require_program(program)
     if subprocess.run([*OWN_NETWORK, "ip", "link", "set", "lo", "up"], capture_output=True, check=False).returncode:
         pytest.skip("this needs user namespaces")
     environment = Terminal(tmp_path, toxiproxy).environment

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-pytest.importorskip("selenium", reason="selenium is not installed; run: pip install -r requirements-dev.txt")
+pytest.importorskip("selenium", reason="No module named selenium; run: pip install -r requirements-dev.txt")
 
 from selenium.webdriver import ActionChains, Chrome
 from selenium.webdriver.common.by import By

@@ -34,6 +34,7 @@ from faults.errors import UserError
 from faults.kinds import Crash, FullDisk
 from faults.links import Mode
 from tests.live.clusters import TOYS, has_exited, time_out_when, unopened
+from tests.marks import require_program
 from tests.plans import plan
 from tests.runs import run_test
 
@@ -116,8 +117,7 @@ def test_a_scenario_that_the_description_rules_out_is_skipped_before_any_node_st
 
 @pytest.mark.long
 def test_etcd_described_in_toml_passes_kill_leader(tmp_path: Path, toxiproxy: Path) -> None:
-    if shutil.which("etcd") is None:
-        pytest.skip("there is no etcd on PATH; Debian has it as etcd-server")
+    require_program("etcd")
     system, world = str(TOYS / "etcd.toml"), "live"
     done = run_test(test_basics.test_kill_leader, tmp_path, world=world, system=system)
     assert done.verdict is Verdict.VALID, explain(done.stored)

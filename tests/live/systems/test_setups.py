@@ -17,6 +17,7 @@ from bench.systems.spec import SystemSpec
 from faults.errors import UserError
 from faults.install.download import find_server
 from tests.live.clusters import TOYS, time_out_when, unopened
+from tests.marks import require_program
 from tests.plans import plan
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
@@ -54,8 +55,7 @@ def quick_diagnosis(monkeypatch: pytest.MonkeyPatch) -> None:
 @pytest.fixture
 def certificates(tmp_path: Path) -> None:
     """Write two self-signed certificates with their keys. Only that of the server names 127.0.0.1."""
-    if not shutil.which("openssl"):
-        pytest.skip("there is no openssl on PATH")
+    require_program("openssl")
     for name, address in (("server", "127.0.0.1"), ("client", "10.0.0.1")):
         command = "openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -keyout - -out -"
         names = ["-subj", f"/CN={name}", "-addext", f"subjectAltName=IP:{address}"]

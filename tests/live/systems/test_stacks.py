@@ -1,7 +1,6 @@
 """The bench finds where a program of any runtime is stuck, and the program keeps running."""
 
 import os
-import shutil
 import subprocess
 import sys
 from collections.abc import Callable, Iterator, Sequence
@@ -19,6 +18,7 @@ from bench.systems.stacks.threads import NoStacksError, counted_stacks
 from faults.processes import tracing
 from faults.processes.managed import ManagedProcess, launch_program
 from tests.live.clusters import TOYS
+from tests.marks import require_program
 
 STUCK = TOYS / "stuck"
 PR_SET_NO_NEW_PRIVS = 38
@@ -30,8 +30,7 @@ def start(tmp_path: Path) -> Iterator[Start]:
     """A function that starts a program below a shell, like a node, and waits until it prints `sign`."""
 
     def start_program(*argv: object, sign: str = "ready") -> ManagedProcess:
-        if not shutil.which(str(argv[0])):
-            pytest.skip(f"this needs {argv[0]}")
+        require_program(str(argv[0]))
         output = tmp_path / "output"
         output.touch()
         env = with_hooks(os.environ, tmp_path / "hooks")
@@ -84,16 +83,14 @@ def test_a_released_go_program_shows_its_goroutines(start: Start, toxiproxy: Pat
 @pytest.mark.timeout(300)
 @pytest.mark.parametrize("options", [(), ("-trimpath", "-buildmode=pie", "-ldflags=-s -w")])
 def test_go_shows_inlined_and_running_functions(options: Sequence[str], start: Start, tmp_path: Path) -> None:
-    if not shutil.which("go"):
-        pytest.skip("this needs go")
+    require_program("go")
     subprocess.run(["go", "build", *options, "-o", tmp_path / "stuck", "stuck.go"], cwd=STUCK, check=True)
     assert_stuck_at(start(tmp_path / "stuck"), [(3, "main.waitForLock (stuck.go:13)"), (1, "main.spin (stuck.go:")])
 
 
 @pytest.mark.long
 def test_the_jvm_shows_its_threads_again_and_again(start: Start) -> None:
-    if not shutil.which("javac"):
-        pytest.skip("this needs a JDK")
+    require_program("javac")
     process = start("java", STUCK / "Stuck.java")
     for _ in range(2):
         assert_stuck_at(process, [(3, "Stuck.waitForLock (Stuck.java:3)")])
@@ -108,8 +105,7 @@ def test_a_native_program_without_gdb_says_what_to_add(start: Start, monkeypatch
 
 @pytest.mark.long
 def test_gdb_shows_a_native_program(start: Start) -> None:
-    if not shutil.which("gdb"):
-        pytest.skip("this needs gdb")
+    require_program("gdb")
     assert_stuck_at(start("perl", "-e", "$| = 1; print 'ready'; sleep"), [(1, "Perl_pp_sleep")])
 
 
