@@ -26,6 +26,7 @@ from multiprocessing.connection import Connection, Pipe
 from pathlib import Path
 
 from tests import budget
+from tests.budget import sitecustomize
 
 ROOT = Path(__file__).parents[1]
 _ORIGINAL_ENVIRONMENT = dict(os.environ)
@@ -127,7 +128,7 @@ class Process:
 
 def _site_folder(environment: Mapping[str, str]) -> str | None:
     """Return the folder on PYTHONPATH with a sitecustomize.py. That must run before the server's imports."""
-    folders = environment["PYTHONPATH"].split(os.pathsep)
+    folders = [folder for folder in environment["PYTHONPATH"].split(os.pathsep) if folder != sitecustomize.FOLDER]
     return next((folder for folder in folders if Path(folder, "sitecustomize.py").exists()), None)
 
 
