@@ -34,7 +34,7 @@ FIRST_FILES = [TESTS / f"integration/test_{name}.py" for name in FIRST_NAMES]
 def pytest_addoption(parser: pytest.Parser, pluginmanager: pytest.PytestPluginManager) -> None:
     parser.addoption("--long", action="store_true", help="also run the tests marked `long`")
     parser.addoption("--regenerate", action="store_true", help="record golden transcripts and regression data again")
-    if not pluginmanager.has_plugin("xdist"):  # tox.ini passes these.
+    if not any(map(pluginmanager.has_plugin, ("xdist", "xdist.plugin"))):  # tox.ini passes these.
         parser.addoption("--numprocesses", "--dist", dest="ignored", help="has no effect without pytest-xdist")
 
 
