@@ -19,7 +19,7 @@ import pytest
 from tests.budget import sitecustomize
 from tests.budget.sitecustomize import CLUSTERS, FOLDER, INTERPRETERS, LOG_VARIABLE, TEST_VARIABLE
 
-LIMITS = {CLUSTERS: 300, INTERPRETERS: 40}
+LIMITS = {CLUSTERS: 450, INTERPRETERS: 55}
 
 
 def enforce(config: pytest.Config, limits: Mapping[str, int]) -> None:
