@@ -130,7 +130,7 @@ jobs:
       - name: Partitions drop packets
         run: docker exec bench python -m bench doctor | grep 'real partitions  *ok'
       - run: docker exec bench pytest tests/integration
-      - run: docker exec bench pytest --pyargs bench.scenarios.test_basics --cluster-system etcd
+      - run: docker exec bench pytest --pyargs raft_bench.scenarios.test_basics --cluster-system etcd
       - run: docker exec bench python -m bench explore --system etcd --rounds power_loss --seeds 1 --for 20s
       - name: The live page is reachable, and needs its token
         run: |

@@ -57,7 +57,7 @@ def write_test(
         fixture += ", attempt"
     test = "\n".join([*head, f"def test_{identifier}({fixture}):", textwrap.indent(body, INDENT), ""])
     imported = sorted(_names_in(test, ast.Load).intersection(api.__all__) - _names_in(test, ast.Store))
-    imports = f"\nfrom bench.api import {', '.join(imported)}\n" if imported else ""
+    imports = f"\nfrom raft_bench.api import {', '.join(imported)}\n" if imported else ""
     return f"import pytest\n{imports}\n\n{test}"
 
 

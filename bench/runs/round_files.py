@@ -20,7 +20,7 @@ def load(path: Path) -> dict[str, Round]:
     except UserError as error:
         raise UserError(f"{path}: {error}") from error
     if not rounds:
-        raise UserError(f"{path} has no round; decorate a function with @fault_round from bench.api")
+        raise UserError(f"{path} has no round; decorate a function with @fault_round from raft_bench.api")
     return rounds
 
 

@@ -1,6 +1,6 @@
 """The three main scenarios, for any system: an election, a failover and a partition.
 
-Run them with ``pytest --pyargs bench.scenarios.test_basics --cluster-system etcd``.
+Run them with ``pytest --pyargs raft_bench.scenarios.test_basics --cluster-system etcd``.
 """
 
 import itertools

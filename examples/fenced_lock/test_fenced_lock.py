@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.api import Cluster
+from raft_bench.api import Cluster
 
 WORKER = Path(__file__).with_name("worker.py")
 

@@ -8,7 +8,7 @@ from redis import Redis
 from redis.backoff import NoBackoff
 from redis.retry import Retry
 
-from bench.api import CLIENT, Cluster, Link
+from raft_bench.api import CLIENT, Cluster, Link
 
 # The application
 

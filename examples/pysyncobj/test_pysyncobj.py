@@ -9,7 +9,7 @@ from collections.abc import Mapping, Sequence
 
 import pytest
 
-from bench.api import Cluster
+from raft_bench.api import Cluster
 
 pytestmark = pytest.mark.cluster(system="pysyncobj")
 

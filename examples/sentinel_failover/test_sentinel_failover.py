@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.api import Cluster
+from raft_bench.api import Cluster
 
 COUNTER = Path(__file__).with_name("counter.js")
 

@@ -11,7 +11,7 @@ from typing import Any
 import pytest
 import requests
 
-from bench.api import Cluster, Put, SlowDisk
+from raft_bench.api import Cluster, Put, SlowDisk
 
 # The application
 

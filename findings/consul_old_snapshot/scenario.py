@@ -8,8 +8,8 @@ import contextlib
 import pytest
 import requests
 
-from bench.core.errors import WaitTimeoutError
 from bench.live.backend import LiveCluster
+from raft_bench.api import WaitTimeoutError
 
 
 @pytest.mark.cluster(nodes=3)

@@ -4,9 +4,7 @@ import contextlib
 
 import pytest
 
-from bench.api import Cluster
-from bench.core.errors import WaitTimeoutError
-from faults.cuts import one_way
+from raft_bench.api import Cluster, WaitTimeoutError, cuts
 
 
 @pytest.mark.cluster(nodes=3)
@@ -15,7 +13,7 @@ def test_dqlite_retry(cluster: Cluster) -> None:
     cluster.put("x", "0")
     old = cluster.wait_for_leader()
     others = cluster.followers(old)
-    with cluster.network.cutting(one_way(others, [old])):
+    with cluster.network.cutting(cuts.one_way(others, [old])):
         cluster.client(old).put("x", "1")  # The followers store it, but their responses are lost.
         cluster.read_newest("x", among=others)
         cluster.put("x", "2", among=others)

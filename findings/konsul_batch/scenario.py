@@ -6,7 +6,7 @@ succeeds on the leader and fails on the followers. The leader acknowledges it, a
 
 import pytest
 
-from bench.api import Cluster, Outcome
+from raft_bench.api import Cluster, Outcome
 
 KEYS = [f"k{number}" for number in range(32)]
 """Enough keys that two nodes rarely give the first one the same index by chance."""

@@ -5,7 +5,7 @@ Replication is asynchronous, and an isolated primary accepts writes until Patron
 
 import pytest
 
-from bench.api import Cluster
+from raft_bench.api import Cluster
 
 
 @pytest.mark.cluster(nodes=3)

@@ -5,14 +5,14 @@ message the logs were never compared, so the old leader commits its own stale en
 """
 
 import os
+from collections.abc import Generator
 
 import pytest
 
-from bench.api import Cluster, Put, cuts
-from bench.core.workload import OpGenerator
+from raft_bench.api import Cluster, Operation, Put, cuts
 
 
-def large_write(key: str) -> OpGenerator:
+def large_write(key: str) -> Generator[Put, Operation, None]:
     """Write a value that does not compress, so that a snapshot has several chunks."""
     yield Put(key, os.urandom(8000).hex())
 

@@ -1,12 +1,13 @@
 """seaweedfs/raft 1.2.4: a restart after a compaction loses acknowledged writes."""
 
+from collections.abc import Generator
+
 import pytest
 
-from bench.api import Cluster, Put
-from bench.core.workload import OpGenerator
+from raft_bench.api import Cluster, Operation, Put
 
 
-def pending_write() -> OpGenerator:
+def pending_write() -> Generator[Put, Operation, None]:
     yield Put("pending", "1")
 
 

@@ -2,7 +2,7 @@
 
 import pytest
 
-from bench.api import Cluster
+from raft_bench.api import Cluster
 
 
 @pytest.mark.cluster(nodes=5, needs=["leader", "workload"])

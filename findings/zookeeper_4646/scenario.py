@@ -5,9 +5,9 @@ A follower acknowledges a new leader before it has persisted the entries that it
 
 import pytest
 
-from bench.api import Evidence, Finding, Get, SlowDisk, Verdict
 from bench.checkers.calls import violation
 from bench.live.backend import LiveCluster
+from raft_bench.api import Evidence, Finding, Get, SlowDisk, Verdict
 
 
 def served_value_survives(evidence: Evidence) -> Finding:

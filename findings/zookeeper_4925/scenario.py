@@ -6,7 +6,7 @@ it later synchronises others from that cache, gap included.
 
 import pytest
 
-from bench.api import Cluster
+from raft_bench.api import Cluster
 
 
 @pytest.mark.cluster(nodes=5)

@@ -18,7 +18,7 @@ from tests.docs import PAGES, ROOT
 from tests.unit.sources import statements
 
 PYPROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
-OWN = ("bench", "faults", "findings", "node", "tests", "tools")
+OWN = ("bench", "faults", "findings", "node", "raft_bench", "tests", "tools")
 DISTRIBUTIONS = {"_pytest": "pytest", "nats": "nats-py", "toxiproxy": "toxiproxy-python"}
 """The distributions whose name is not that of their module."""
 

@@ -26,7 +26,7 @@ from tools.references import markdown
 INTRODUCTION = """# Python API
 
 ```python
-from bench.api import SlowDisk
+from raft_bench.api import SlowDisk
 
 
 def test_a_slow_leader_still_commits(cluster):
@@ -34,7 +34,7 @@ def test_a_slow_leader_still_commits(cluster):
         cluster.put("price", "12")
 ```
 
-Import everything from `bench.api`. Other modules may change without notice. A pytest test often needs no import,
+Import everything from `raft_bench.api`. Other modules may change without notice. A pytest test often needs no import,
 because the fixture `cluster` is a [`Cluster`](#cluster). [The guide to pytest](../guides/pytest.md) has more
 examples."""
 

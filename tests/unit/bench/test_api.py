@@ -27,7 +27,7 @@ def test_the_documentation_imports_only_from_the_api() -> None:
     text = "".join(
         text for page, text in PAGES.items() if page.startswith(("README", "docs/")) and "CONTRIBUTING" not in page
     )
-    assert set(re.findall(r"^from ((?:bench|faults)[\w.]*) import", text, re.MULTILINE)) == {"bench.api"}
+    assert set(re.findall(r"^from ((?:raft_bench|bench|faults)[\w.]*) import", text, re.M)) == {"raft_bench.api"}
 
 
 def test_each_exported_class_function_and_method_has_a_docstring() -> None:

@@ -30,7 +30,7 @@ pytestmark = pytest.mark.usefixtures("invariants")
 
 
 def test_the_built_in_scenarios_are_valid_also_when_checked_again(tmp_path: Path) -> None:
-    done = run_pytest(tmp_path, "--pyargs", "bench.scenarios", "--cluster-world=simulated", "--cluster-runs=runs")
+    done = run_pytest(tmp_path, "--pyargs", "raft_bench.scenarios", "--cluster-world=simulated", "--cluster-runs=runs")
     assert done.returncode == 0, done.stdout
     assert "31 passed, 1 skipped" in done.stdout  # A simulated disk cannot lose its log.
     for run in runs_in(tmp_path / "runs").runs:

@@ -1,0 +1,3 @@
+"""The entry point for pytest."""
+
+pytest_plugins = ["bench.pytest_plugin"]
