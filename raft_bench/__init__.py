@@ -11,4 +11,4 @@ import sys
 
 from bench import scenarios
 
-sys.modules[f"{__name__}.scenarios"] = scenarios
+sys.modules[f"{__name__}.scenarios"] = scenarios  # Pytest finds it here, once it has loaded `pytest_plugin`.

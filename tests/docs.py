@@ -46,7 +46,7 @@ def apply_diff(diff: str, program: Path) -> None:
 def commands(page: str, marker: str) -> Iterator[tuple[list[str], list[str]]]:
     """Yield the arguments and the shown output of each command. Those of pytest begin with "pytest"."""
     for block in re.findall(rf"(?s)<!-- {marker} -->\n```console\n(.*?)```", PAGES[page]):
-        for example in re.split(r"\$ (?:python -m bench |(?=pytest ))", block)[1:]:
+        for example in re.split(r"\$ (?:python -m bench |raft-bench |(?=pytest ))", block)[1:]:
             command, *shown = example.splitlines()
             yield shlex.split(command), shown
 

@@ -62,7 +62,7 @@ def run_pytest(
     """Run pytest with the bench's plugin in a user's folder. Here `env` adds to the environment."""
     defaults = {"PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1", "BENCH_RUNS": str(folder / "runs"), "GITHUB_STEP_SUMMARY": ""}
     environment = {**os.environ, **defaults, **(env or {})}
-    return run_python("-m", "pytest", "-q", "-p", "bench.pytest_plugin", *arguments, cwd=folder, env=environment)
+    return run_python("-m", "pytest", "-q", "-p", "raft_bench.pytest_plugin", *arguments, cwd=folder, env=environment)
 
 
 @contextmanager

@@ -3,7 +3,6 @@
 * `plugin`: the fixtures and hooks. `options`: their configuration.
 * `runs`: starts and checks the clusters of a test. `reporting`: shows the results.
 * `time_limits`: ends a test that hangs.
-* `name_clashes`: detects a project's module that hides one of the bench's packages.
 """
 
 pytest_plugins = ["bench.pytest_plugin.plugin"]

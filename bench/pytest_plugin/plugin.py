@@ -7,7 +7,6 @@ project sets one of the options or has a test that uses a cluster.
 from __future__ import annotations
 
 import os
-import re
 import sys
 from collections.abc import Callable, Generator, Iterator
 from contextlib import ExitStack, suppress
@@ -17,8 +16,6 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pytest
-
-from .name_clashes import PACKAGES, conflict
 
 if TYPE_CHECKING:
     from bench.cluster import Cluster
@@ -71,7 +68,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
-    uses_seed = {"_raft_bench", "cluster_seed"} <= set(metafunc.fixturenames) and not conflict()
+    uses_seed = {"_raft_bench", "cluster_seed"} <= set(metafunc.fixturenames)
     if not uses_seed or not _has_options(metafunc.config):
         return
     with suppress(pytest.UsageError):  # The end of the collection reports it.
@@ -79,20 +76,10 @@ def pytest_generate_tests(metafunc: pytest.Metafunc) -> None:
             metafunc.parametrize("cluster_seed", seeds, indirect=True, ids="seed{}".format, scope="module")
 
 
-def pytest_exception_interact(node: pytest.Item | pytest.Collector, call: pytest.CallInfo[Any], report: Any) -> None:
-    """Explain why a module with cluster tests cannot import the bench."""
-    if not call.excinfo or not isinstance(node, pytest.Module):
-        return
-    error = call.excinfo.value.__cause__
-    is_ours = isinstance(error, ImportError) and str(error.name).partition(".")[0] in PACKAGES
-    if is_ours and re.search(rb"def test\w*\([^)]*cluster", node.path.read_bytes()):
-        report.longrepr = conflict() or report.longrepr
-
-
 def pytest_collection_finish(session: pytest.Session) -> None:
     """Import the bench after the project's own modules, and before a fixture can replace `datetime`."""
     is_used = any("_raft_bench" in getattr(item, "fixturenames", ()) for item in session.items)
-    if (is_used or _has_options(session.config)) and not conflict():
+    if is_used or _has_options(session.config):
         _load(session.config)
         import_module("bench.pytest_plugin.runs")
 
@@ -102,9 +89,7 @@ def _has_options(config: pytest.Config) -> bool:
 
 
 def _load(config: pytest.Config) -> Options:
-    """Enable time limits and return the options. Raises pytest.UsageError for a wrong option or a hidden bench."""
-    if message := conflict():
-        raise pytest.UsageError(message)
+    """Enable time limits and return the options. Raises pytest.UsageError for a wrong option."""
     from bench.pytest_plugin.options import OPTIONS, read
     from bench.pytest_plugin.time_limits import TIME_LIMITS, TimeLimits
 
@@ -213,7 +198,7 @@ def pytest_sessionfinish(session: pytest.Session) -> None:
     skips = reporter.stats.get("skipped", ())
     # Under xdist, only the workers have imported the bench.
     uses_bench = "faults.host" in sys.modules or any("cluster" in getattr(skip, "keywords", ()) for skip in skips)
-    if not uses_bench or conflict():
+    if not uses_bench:
         return
     from faults.host import blames_host
 

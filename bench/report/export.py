@@ -36,7 +36,7 @@ BUILD_PATH = re.compile("(?<=[@=])/[^@,]+")
 """An absolute path in a system's name, which points to one of the user's own builds."""
 WITH_COMMAND = re.compile('"event":"ApplicationStarted"|"step":"Spawn"')
 """The records of the timeline that have an application's command."""
-USE_CLONE = '[ -d bench ] && export PATH="$PWD/.venv/bin:$PATH" PYTHONPATH="$PWD"  # A clone needs no installation.'
+USE_CLONE = '[ -d raft_bench ] && export PATH="$PWD/.venv/bin:$PATH" PYTHONPATH="$PWD"  # Run from a clone.'
 PRIVATE_KEY = re.compile(rb"-----BEGIN [A-Z ]*PRIVATE KEY-----")
 """A description names such a file for HTTPS."""
 
@@ -59,7 +59,8 @@ def export(run: StoredRun, folder: Path) -> list[str]:
 
     system, builds = _portable_name(manifest.system.absolute())
     view = _portable_view(view, case, system, own)
-    command = "python -m bench" + terminal.repeat_command(replace(view.run, folder=Path())).removeprefix(PROGRAM)
+    arguments = terminal.repeat_command(replace(view.run, folder=Path())).removeprefix(PROGRAM)
+    command = f"python -m raft_bench{arguments}"
     copies = [*_copy(own, folder, OWN), *_copy(source, folder, SYSTEM)]
     names = {run.folder.absolute(): "RUN"}
     if own:

@@ -4,6 +4,7 @@ import hashlib
 import math
 import os
 import platform
+import re
 from datetime import datetime
 from enum import StrEnum
 from functools import cache
@@ -114,6 +115,6 @@ def code_digest() -> str:
     for package in SOURCES:
         folder = ROOT / package
         for file in sorted([*folder.rglob("*.py"), *folder.rglob("system.toml")]):
-            content = file.read_bytes()
+            content = re.sub(rb"raft_bench\.|raft_(?=bench)", b"", file.read_bytes())  # The wheel adds these.
             digest.update(f"{file.relative_to(ROOT)} {len(content)}\n".encode() + content)
     return digest.hexdigest()

@@ -26,7 +26,7 @@ RESPONSE_TIMEOUT_S = 20.0
 """The time after which a frozen scheduler or worker is given up, so that it cannot block the search."""
 MAX_PARALLEL_CHECKS = 64
 """The new workers whose sources are checked at once, so that a frozen one does not delay the others."""
-UPDATE_HINT = "install the same version of the bench there, and restart it"
+UPDATE_HINT = "install the same version of the bench there in the same way, and restart it"
 SCHEDULER_LOST = "lost the connection to the scheduler; run the same command with --resume"
 DASK_SETTINGS = {
     "distributed.scheduler.worker-ttl": "30s",

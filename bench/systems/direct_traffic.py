@@ -163,7 +163,7 @@ def _is_in_test_code() -> bool:
     """Return whether the innermost caller that is no library, and not this module, is the user's code."""
     for frame, _ in traceback.walk_stack(None):
         module = frame.f_globals.get("__name__", "")
-        if module != __name__ and module.partition(".")[0] in ("bench", "faults"):
+        if module != __name__ and module.startswith(("bench.", "faults.")):
             return False
         if module != __name__ and not LIBRARY.search(frame.f_code.co_filename):
             return True

@@ -23,7 +23,7 @@ from bench.systems.protocol import NodePlan, Obstacle, System, SystemDefinition
 from bench.systems.sessions import HttpConnection, ThreadLocalSession
 from faults.network.http_client import HttpResponse
 
-MODULE = "node"
+MODULE = "node.__main__"
 STATUS_TIMEOUT_S = 1.0
 """`System.status` waits for about a second."""
 LIMITS = (

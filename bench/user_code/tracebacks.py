@@ -16,8 +16,8 @@ ROOT = Path(__file__).resolve().parents[2]
 OWN_PACKAGES = (ROOT / "bench", ROOT / "faults", ROOT / "node")
 BUILT_IN_SCENARIOS = ROOT / "bench" / "scenarios"
 """The tests in this folder count as user code."""
-INSTALLED_FINDINGS = ROOT / "raft_bench" / "findings"
-"""The wheel has the scenarios of findings/ here, among the libraries."""
+FINDINGS = ROOT / "findings"
+"""Their scenarios count as user code, although an installation has them among the libraries."""
 GLUE_FILES = (contextlib.__file__, "<string>")
 """Frames of context managers and generated dataclass methods."""
 LIBRARIES = {Path(sysconfig.get_path(name)).resolve() for name in ("stdlib", "platstdlib", "purelib", "platlib")}
@@ -116,7 +116,7 @@ def drop_own_frames(error: BaseException) -> None:
 def _is_library(filename: str) -> bool:
     """Return whether the file is neither the bench's nor the user's. An installed bench lies among the libraries."""
     folders = set(Path(filename).resolve().parents)
-    return _is_glue(filename) or (bool(folders & LIBRARIES) and folders.isdisjoint((*OWN_PACKAGES, INSTALLED_FINDINGS)))
+    return _is_glue(filename) or (bool(folders & LIBRARIES) and folders.isdisjoint((*OWN_PACKAGES, FINDINGS)))
 
 
 def _is_glue(filename: str) -> bool:

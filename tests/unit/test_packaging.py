@@ -16,6 +16,7 @@ from click.testing import CliRunner
 from bench.commands.main import cli
 from tests.docs import PAGES, ROOT
 from tests.unit.sources import statements
+from tools.wheel import rewrite
 
 PYPROJECT = tomllib.loads((ROOT / "pyproject.toml").read_text())
 OWN = ("bench", "faults", "findings", "node", "raft_bench", "tests", "tools")
@@ -64,6 +65,8 @@ def declared_for(file: Path) -> set[str]:
             more = extras.get(name.partition("_")[0], ())
         case ["bench", "search", "dask_cluster.py" | "remote.py"]:
             more = extras["dask"]
+        case ["tools", "wheel.py"]:
+            more = PYPROJECT["build-system"]["requires"]
         case _:
             more = ()
     return names_of([*PYPROJECT["project"]["dependencies"], *more])
@@ -100,6 +103,25 @@ def test_the_generator_of_the_site_is_pinned_apart() -> None:
     generator = names_of(group("docs"))
     assert names_of(pins_in("requirements-docs.txt")) >= generator
     assert names_of(pins_in("requirements.txt")) & generator == set()
+
+
+@pytest.mark.parametrize(
+    "source",
+    [
+        "    from @faults import cuts",
+        "from @node.raft.core import Raft",
+        '("@node.__main__", "@bench.", f"@bench.commands.{name}", "node", "node.log")',
+        "usage: python -m @node",
+        "from node_tools import node",
+    ],
+)
+def test_the_wheel_prefixes_only_the_names_of_modules(source: str) -> None:
+    assert rewrite(source.replace("@", "")) == source.replace("@", "raft_bench.")
+
+
+def test_the_build_refuses_an_import_that_it_cannot_rewrite() -> None:
+    with pytest.raises(ValueError, match="`import faults` cannot be rewritten"):
+        rewrite("import faults")
 
 
 def test_the_changelog_has_the_printed_version() -> None:

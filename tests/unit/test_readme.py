@@ -36,12 +36,16 @@ def test_the_index_lists_every_page() -> None:
     assert set(pages) - set(listed) == {"README.md"}, "add a line for each new page to docs/README.md"
 
 
-def test_the_command_has_one_spelling() -> None:
-    assert re.findall(rf"raft-bench (?:{'|'.join(COMMANDS)})\b.*", ALL_TEXT) == []
+def test_each_page_has_one_spelling_of_the_command() -> None:
+    """Pages that work outside the checkout need the installed command."""
+    spelling = re.compile(rf"(python -m bench|raft-bench) (?:{'|'.join(COMMANDS)})\b")
+    assert [page for page, text in PAGES.items() if len(set(spelling.findall(text))) > 1] == []
 
 
 def test_documented_options_exist() -> None:
-    for command, arguments in re.findall(r"python -m bench ([a-z-]+)([^'`#\n]*)", ALL_TEXT):
+    for command, arguments in re.findall(
+        r"(?:python -m bench|raft-bench(?! documentation| -)) ([a-z-]+)([^'`#\n]*)", ALL_TEXT
+    ):
         usage = CliRunner().invoke(cli, [command, "--help"])
         assert usage.exit_code == 0, command
         assert [option for option in re.findall(r"--[a-z-]+", arguments) if option not in usage.output] == []

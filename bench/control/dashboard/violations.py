@@ -47,7 +47,8 @@ class RunningChecks:
         return self._violation
 
     def _check_in_new_process(self) -> Finding | None:
-        argv = [sys.executable, "-m", __name__, str(self._folder), self._system]
+        flags = ["-P"] if sys.flags.safe_path else []  # A checkout in the working folder would hide an installation.
+        argv = [sys.executable, *flags, "-m", __name__, str(self._folder), self._system]
         done = run_program(argv, env=os.environ, folder=Path.cwd(), timeout_s=LIMIT_S)
         if done.returncode:
             last_line = done.stderr.decode(errors="replace").strip().rpartition("\n")[2]

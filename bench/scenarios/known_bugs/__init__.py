@@ -38,18 +38,12 @@ class ThirdPartyBug(NamedTuple):
     fixed: str = ""
 
 
-def _findings_folder() -> Path:
-    root = FOLDER.parents[2]
-    installed = root / "raft_bench/findings"  # pyproject.toml puts it there in a wheel.
-    return installed if installed.exists() else root / "findings"
-
-
 def _case_or_scenario(folder: Path) -> Path:
     case = folder / "case.json"
     return case if case.exists() else folder / "scenario.py"
 
 
-FINDINGS = _findings_folder()
+FINDINGS = FOLDER.parents[2] / "findings"
 THIRD_PARTY_BUGS = {
     name: ThirdPartyBug(_case_or_scenario(FINDINGS / name), **fields)
     for name, fields in tomllib.loads((FINDINGS / "catalogue.toml").read_text(encoding="utf-8")).items()

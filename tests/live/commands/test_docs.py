@@ -79,7 +79,7 @@ def run_shell_command(terminal: Terminal, command: str) -> str:
 
 @pytest.mark.timeout(300)
 def test_the_tutorial_finds_keeps_and_fixes_its_bug(terminal: Terminal) -> None:
-    page = PAGES["docs/tutorials/first-bug.md"]
+    page = PAGES["docs/tutorials/first-bug.md"].replace("raft-bench ", "python -m bench ")
     shutil.copytree(ROOT / "docs/tutorials/quorumdb", terminal.folder, dirs_exist_ok=True)
     assert (terminal.folder / "quorumdb.toml").read_text() in page
     (terminal.folder / "conftest.py").write_text(LIGHT_LOAD)

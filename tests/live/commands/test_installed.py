@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import os
-import shutil
 import subprocess
 import sys
 from pathlib import Path
@@ -11,9 +10,11 @@ from pathlib import Path
 import pytest
 
 from bench.live.waiting import wait_until
+from bench.runs.manifest import code_digest
 from bench.scenarios.known_bugs import THIRD_PARTY_BUGS
 from tests.docs import ROOT, write_files
 from tests.live.clusters import find_by_env
+from tools.wheel import write_package
 
 PACKAGES = ("bench", "faults", "node")
 KILLS_PYTEST = """
@@ -24,8 +25,8 @@ def test_it(cluster):
 """
 HANGS = """
 import threading
-import bench.runs.specs
-bench.runs.specs.LIMIT_S = 1
+from raft_bench.bench.runs import specs
+specs.LIMIT_S = 1
 def test_it(cluster):
     threading.Event().wait()
 """
@@ -46,20 +47,25 @@ def test_it(monkeypatch, cluster_factory):
     cluster.kill("n1")
 """
 LOADS_FINDINGS = """
-from bench.runs import case_file
-from bench.user_code.loading import execute_file
-from bench.scenarios.known_bugs import THIRD_PARTY_BUGS
+from raft_bench.bench.runs import case_file
+from raft_bench.bench.user_code.loading import execute_file
+from raft_bench.bench.scenarios.known_bugs import THIRD_PARTY_BUGS
 for bug in THIRD_PARTY_BUGS.values():
     load = execute_file if bug.file.suffix == ".py" else case_file.load
     load(bug.file)
     print(bug.file)
 """
-OWN_MODULE = """
+OWN_MODULES = """
 import sys
-assert not sys.modules.keys() & {packages}
-from {name} import MINE
-def test_unrelated(): pass
-def test_with_a_cluster(cluster): pass
+assert "raft_bench.faults" not in sys.modules
+import bench, faults, node
+from raft_bench.api import Cluster
+from raft_bench.bench.runs.manifest import code_digest
+def test_it(cluster_factory):
+    cluster = cluster_factory(1)
+    cluster.put("x", bench.MINE + faults.MINE + node.MINE)
+    assert isinstance(cluster, Cluster)
+    assert code_digest() == "{digest}"
 """
 
 
@@ -86,18 +92,15 @@ def test_a_cluster_works_although_the_test_patches_the_clock_requests_proxies_an
     assert "1 passed" in done.stdout, done.stdout
 
 
-@pytest.mark.parametrize("file", ["bench/__init__.py", "faults.py", "node/__init__.py"])
-def test_a_module_named_like_one_of_the_bench_fails_only_the_tests_with_a_cluster(tmp_path: Path, file: str) -> None:
-    shutil.copytree(ROOT / "bench/pytest_plugin", tmp_path / "raft_bench")  # Pip installs the plugin under this name.
-    (tmp_path / file).parent.mkdir(exist_ok=True)
-    (tmp_path / file).write_text("MINE = 1")
-    name = file.partition("/")[0].removesuffix(".py")
-    (tmp_path / "test_it.py").write_text(OWN_MODULE.format(name=name, packages=PACKAGES))
-    (tmp_path / "test_steps.py").write_text("import bench.simulated.backend\ndef test_it(cluster): pass")
-    options = ("--disable-plugin-autoload", "--continue-on-collection-errors", "--cluster-seeds=1")
-    output = run(tmp_path, ROOT, "-m", "pytest", "-p", "raft_bench.plugin", *options).stdout
-    assert "1 passed, 2 errors" in output, output
-    assert output.count(f"\ncannot start a cluster: {tmp_path / file} hides raft-bench's package `{name}`;") == 2
+@pytest.mark.usefixtures("toxiproxy")
+def test_a_project_may_have_modules_named_like_the_packages_of_the_checkout(tmp_path: Path) -> None:
+    write_package(tmp_path / "site")
+    for name in PACKAGES:
+        (tmp_path / f"{name}.py").write_text("MINE = 'mine'")
+    (tmp_path / "test_it.py").write_text(OWN_MODULES.format(digest=code_digest()))
+    options = ("--disable-plugin-autoload", "-p", "raft_bench.pytest_plugin")
+    done = run(tmp_path, tmp_path / "site", "-m", "pytest", *options, "test_it.py")
+    assert "1 passed" in done.stdout, done.stdout + done.stderr
 
 
 @pytest.mark.long  # Downloads the build backend.
@@ -109,12 +112,11 @@ def test_an_installed_copy_is_complete_and_works_in_any_folder(tmp_path: Path) -
 
     site = tmp_path / "site"
     run(tmp_path, site, "-m", "pip", "install", "--no-deps", "--target", site, ROOT).check_returncode()
-    moved = {Path("bench/pytest_plugin", file.name) for file in site.glob("raft_bench/*.py")}
-    assert files(site) | moved == files(ROOT)
-    assert not (site / "tests").exists()
+    assert files(site / "raft_bench") == files(ROOT)
+    assert {entry.name for entry in site.iterdir() if entry.suffix != ".dist-info"} == {"bin", "raft_bench"}
     write_files("README.md", tmp_path)
     assert "1 passed" in run(tmp_path, site, "-m", "pytest", "test_partition.py").stdout
-    assert "3 passed" in run(tmp_path, site, "-m", "pytest", "--pyargs", "bench.scenarios.test_basics").stdout
+    assert "3 passed" in run(tmp_path, site, "-m", "pytest", "--pyargs", "raft_bench.scenarios.test_basics").stdout
     (tmp_path / "test_hangs.py").write_text(HANGS)
     output = run(tmp_path, site, "-m", "pytest", "-p", "no:timeout", "test_hangs.py").stdout
     assert "the test did not finish within 1 s" in output

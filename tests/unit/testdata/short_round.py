@@ -1,6 +1,6 @@
 """The round for the shortest case that a search can have."""
 
-from bench.api import Cluster, Pause, RoundContext, fault_round
+from raft_bench.api import Cluster, Pause, RoundContext, fault_round
 
 
 @fault_round(needs=["pause"], place="last")
