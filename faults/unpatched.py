@@ -2,6 +2,8 @@
 
 Freezegun, responses and `monkeypatch` replace attributes of modules and classes for the whole process. A deadline
 would then never come, and a healthy node would never respond.
+
+The bench in turn leaves the process as it was: it patches only private copies of libraries, and undoes other changes.
 """
 
 from __future__ import annotations
@@ -9,15 +11,19 @@ from __future__ import annotations
 import contextlib
 import ctypes
 import os
+import sys
+import threading
 import warnings
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from datetime import UTC, datetime
-from functools import cache
-from importlib.util import find_spec, module_from_spec
+from functools import cache, wraps
+from importlib import import_module
+from importlib.util import find_spec, module_from_spec, spec_from_file_location
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 LOOPBACK = "127.0.0.1,localhost,127.0.0.0/8"
+PRIVATE_PREFIX = "_raft_bench_"
 _from_timestamp = datetime.fromtimestamp
 _LIBC = ctypes.PyDLL(None)
 
@@ -30,6 +36,45 @@ def _private_copy(name: str) -> Any:
     module = module_from_spec(spec)
     spec.loader.exec_module(module)
     return module
+
+
+def private_import(name: str) -> Any:
+    """Import a module from the bench's own copy of its package. The copy's relative imports stay within the copy."""
+    package, _, _ = name.partition(".")
+    if PRIVATE_PREFIX + package not in sys.modules:
+        original = find_spec(package)
+        if original is None:
+            raise ModuleNotFoundError(f"No module named {package!r}", name=package)
+        spec = spec_from_file_location(PRIVATE_PREFIX + package, original.origin)
+        assert spec is not None
+        assert spec.loader is not None
+        sys.modules[spec.name] = module_from_spec(spec)
+        spec.loader.exec_module(sys.modules[spec.name])
+    return import_module(PRIVATE_PREFIX + name)
+
+
+def reference_counted(change: Callable[[], Iterator[None]]) -> Callable[[], contextlib.AbstractContextManager[None]]:
+    """Like `contextmanager`, for blocks that overlap in any order: the first makes the change, the last undoes it."""
+    lock = threading.Lock()
+    undo = contextlib.ExitStack()
+    blocks = 0
+
+    @wraps(change)
+    def block() -> Iterator[None]:
+        nonlocal blocks
+        with lock:
+            if not blocks:
+                undo.enter_context(contextlib.contextmanager(change)())
+            blocks += 1
+        try:
+            yield
+        finally:
+            with lock:
+                blocks -= 1
+                if not blocks:
+                    undo.close()
+
+    return contextlib.contextmanager(block)
 
 
 def _wall_clock_s() -> float:

@@ -26,7 +26,7 @@ from typing import NoReturn
 
 PACKAGES = ("_pytest", "bench.commands", "bench.live", "bench.report", "bench.runs", "bench.simulated", "bench.systems")
 """Their modules are imported in advance. The plugin is not, because pytest would warn that it cannot rewrite it."""
-MODULES = ("pytest", "pdb", "node.__main__", "multiprocessing.popen_forkserver")
+MODULES = ("pytest", "pdb", "node.__main__")
 
 
 def main() -> None:

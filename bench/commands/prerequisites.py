@@ -5,6 +5,7 @@ from pathlib import Path
 from rich.markup import escape
 
 from bench.commands.output import console, print_lines
+from bench.systems.described.threads import discard_library_logs
 from bench.systems.spec import SystemSpec
 from faults.install.download import find_server
 from faults.install.go_build import InstallStep
@@ -12,6 +13,8 @@ from faults.install.go_build import InstallStep
 
 def fetch_programs(system: SystemSpec) -> Path:
     """Fetch the system's program and toxiproxy-server if needed. Return toxiproxy-server's path. Raises UserError."""
+    if system.is_third_party:
+        discard_library_logs()
     out = console(stderr=True)
 
     def show(step: InstallStep) -> None:

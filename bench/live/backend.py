@@ -76,7 +76,7 @@ from faults.links import Address, Link
 from faults.network.toxiproxy import ToxiproxyServer, servers_by_source, start_servers
 from faults.processes.managed import allow_open_files
 from faults.syscalls.interceptor import SyscallInterceptor
-from faults.unpatched import direct_loopback, time
+from faults.unpatched import direct_loopback, reference_counted, time
 
 T = TypeVar("T")
 
@@ -91,6 +91,12 @@ LOAD_INTERVAL_S = 5.0
 PROMETHEUS_BASE = 9090
 """The first port to try, which is Prometheus's default."""
 DECLARE_FULL_DISK = 'use up --full-disk, or needs=["full_disk"] in the marker of a test'
+
+
+@reference_counted
+def _process_settings() -> Iterator[None]:
+    with allow_open_files(MAX_OPEN_FILES), direct_loopback():
+        yield
 
 
 class LiveBackend(Backend):
@@ -180,8 +186,7 @@ class LiveBackend(Backend):
         system = self.system
         files = self.recording
         system.prepare()
-        allow_open_files(MAX_OPEN_FILES)
-        with direct_loopback(), closing(self._log), closing(self._ports) as ports, contextlib.ExitStack() as exits:
+        with _process_settings(), closing(self._log), closing(self._ports) as ports, contextlib.ExitStack() as exits:
             exits.enter_context(stalls.watched())
             files.log.touch()
             plans, routes = lay_out(self.nodes, system.definition, ports, files)

@@ -19,6 +19,7 @@ from bench.runs import case_file
 from bench.runs.recurrence import REPRODUCTION_TRIES, Answer, Recurrence, retry, why_not_tested
 from bench.runs.runner import Run, run_case
 from bench.runs.specs import LEFT_OUT
+from bench.systems.described.threads import mute_drivers
 from bench.systems.spec import DEFAULT_SYSTEM, NAMES, SystemSpec
 from faults.arguments import convert, converts_arguments
 from faults.errors import UserError, require_known
@@ -140,9 +141,10 @@ def _keeps(config: pytest.Config, world: str) -> bool:
 def _play(item: pytest.Item, case: Case, world: str, name: str, round_file: Path | None) -> Run:
     config = item.config
     keeper = runs.keeper_of(config) if _keeps(config, world) else None
-    run = run_case(
-        case, runs=config.stash[OPTIONS].runs, world=world, name=name, round_file=round_file, on_failure=keeper
-    )
+    with mute_drivers():
+        run = run_case(
+            case, runs=config.stash[OPTIONS].runs, world=world, name=name, round_file=round_file, on_failure=keeper
+        )
     runs.exit_if_terminated(keeper, run)
     return run
 

@@ -137,7 +137,7 @@ class ClusterRun:
     def started(self) -> Iterator[Self]:
         """Start the cluster, and stop it when the block ends at the latest. Raises UserError."""
         on_failure = (lambda *_: None) if self._is_for_pdb else self._keeper  # `after_test` keeps it for the prompt.
-        with self._life:
+        with mute_drivers(), self._life:
             self._session = self._life.enter_context(open_run(self._spec, self._options.runs, on_failure))
             try:
                 self.cluster = self._session.started_cluster()
@@ -317,8 +317,6 @@ def fetch(config: pytest.Config, system: SystemSpec, world: str) -> None:
         raise UnsupportedError(system.why_not_simulated)
     if world == "live":
         forkserver.preload(node=not system.is_third_party)
-        if system.is_third_party:
-            mute_drivers()
         reason = why_unavailable() if system.needs_interceptor else None
         if reason:
             raise UnsupportedError(f"third-party systems need the syscall interceptor: {reason}")

@@ -20,6 +20,7 @@ from bench.search.case_result import CaseResult
 from bench.search.load import ClusterCount, most_clusters
 from bench.search.pool import WorkerPool, processes, shared_events
 from bench.search.shrink import ROUNDS_PER_TRY, ShrinkProgress, shrink_case
+from bench.systems.described.threads import discard_library_logs
 from bench.systems.forkserver import preload
 from faults.processes.lifeline import die_with_parent
 from faults.processes.managed import launch
@@ -111,6 +112,7 @@ def _start_worker() -> None:
     die_with_parent()
     # An idle worker must not die of SIGTERM: it would keep the queue's lock, and the others would wait for ever.
     signal.signal(signal.SIGTERM, lambda *_: _terminated.set())
+    discard_library_logs()
     preload()
     # Wait for the forkserver's imports. On a busy machine they would use up Toxiproxy's startup timeout.
     launch(time.sleep, (0,), name="first").join()

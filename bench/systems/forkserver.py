@@ -1,13 +1,14 @@
 """Early start of the forkserver, before a command imports anything heavy."""
 
 from faults.processes import managed
+from faults.unpatched import PRIVATE_PREFIX
 
 PRELOADED = [
     "bench.systems.module",
     "node.__main__",
     "encodings.idna",
-    "multiprocessing.queues",
-    "multiprocessing.synchronize",
+    f"{PRIVATE_PREFIX}multiprocessing.queues",
+    f"{PRIVATE_PREFIX}multiprocessing.synchronize",
 ]
 """The modules that each bundled node would otherwise import. Only the forkserver imports them."""
 

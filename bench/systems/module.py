@@ -16,12 +16,12 @@ from collections.abc import Mapping
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-import multiprocessing_logging
-
 from bench.systems.log_format import RunFormatter
 from faults.processes import syscall_probe
-from faults.processes.managed import CONTEXT, SPAWN_LOCK, ManagedProcess, launch, redirect_output
+from faults.processes.managed import SPAWN_LOCK, ManagedProcess, launch, redirect_output
 from faults.processes.private_api import replace, written_for
+from faults.processes.private_multiprocessing import CONTEXT
+from faults.unpatched import private_import
 
 if TYPE_CHECKING:  # The forkserver imports this module, and must start fast.
     from bench.systems.protocol import NodePlan
@@ -29,6 +29,7 @@ if TYPE_CHECKING:  # The forkserver imports this module, and must start fast.
 DRAIN_TIMEOUT_S = 2.0
 
 LIBRARY = "multiprocessing-logging 0.4.0"
+multiprocessing_logging = private_import("multiprocessing_logging")
 # By default the library's queues work only with the fork start method.
 replace(multiprocessing_logging, "multiprocessing", CONTEXT, version=LIBRARY)
 

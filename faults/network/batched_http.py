@@ -13,10 +13,12 @@ from http.client import HTTPException
 from urllib.parse import urlsplit
 
 from httptools import HttpParserError
-from toxiproxy.api import validate_response
 
 from faults.links import Address
 from faults.network.http_client import HttpResponse, ResponseReader
+from faults.unpatched import private_import
+
+validate_response = private_import("toxiproxy.api").validate_response
 
 CONNECT_TIMEOUT_S = 2.5
 RESPONSE_TIMEOUT_S = 11.0

@@ -7,12 +7,9 @@ from functools import partial
 from itertools import chain, zip_longest
 from typing import Any, NamedTuple
 
-from toxiproxy.api import APIConsumer
-from toxiproxy.proxy import Proxy
-
 from faults.links import UP, Link, LinkState, Mode, Route
 from faults.network.toxiproxy import ToxiproxyServer
-from faults.unpatched import time
+from faults.unpatched import private_import, time
 
 DELIVERY_S = 0.05
 """Time allowed for held bytes to drain. An idle machine needs under a millisecond."""
@@ -175,8 +172,8 @@ class Toxics:
                 server.call(call)
 
 
-def _proxy(route: Route) -> Proxy:
-    return Proxy(name=route.name, upstream="", listen="", enabled=True)
+def _proxy(route: Route) -> Any:
+    return private_import("toxiproxy").Proxy(name=route.name, upstream="", listen="", enabled=True)
 
 
 def released_holds(previous: Streams, wanted: Streams) -> list[str]:
@@ -270,7 +267,8 @@ def _add_call(proxy: Any, name: str, toxic: Mapping[str, Any]) -> ProxyCall:
 
 
 def _update_call(proxy: Any, name: str, toxic: Mapping[str, Any]) -> ProxyCall:
-    return partial(APIConsumer.post, f"/proxies/{proxy.name}/toxics/{name}", json=toxic)
+    api = private_import("toxiproxy.api").APIConsumer
+    return partial(api.post, f"/proxies/{proxy.name}/toxics/{name}", json=toxic)
 
 
 def _cuts_of(streams: Streams) -> dict[str, dict[str, Any]]:

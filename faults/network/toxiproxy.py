@@ -1,7 +1,8 @@
 """A managed Toxiproxy server, controlled through toxiproxy-python 0.1.1.
 
 The library has no timeout and treats 5xx as success, so `faults.network.batched_http` replaces its `requests`. The
-library also stores the server address on a class, so a lock guards each call.
+library also stores the server address on a class, so a lock guards each call. Both concern only the bench's private
+copy of the library.
 """
 
 import contextlib
@@ -14,9 +15,6 @@ from pathlib import Path
 from typing import Any, TypeVar
 
 import psutil
-import toxiproxy.api
-from toxiproxy import Toxiproxy
-from toxiproxy.api import APIConsumer
 
 from faults import stalls
 from faults.errors import UserError
@@ -29,7 +27,7 @@ from faults.network.sockets import dialled_ports
 from faults.processes import proc
 from faults.processes.managed import ManagedProcess, launch_program
 from faults.processes.private_api import replace
-from faults.unpatched import time
+from faults.unpatched import private_import, time
 
 START_DEADLINE_S = 15.0
 START_POLL_S = 0.002
@@ -48,9 +46,11 @@ class ToxiproxyError(UserError):
     """Toxiproxy did not respond, or rejected a request."""
 
 
+Toxiproxy = private_import("toxiproxy").Toxiproxy
+APIConsumer = private_import("toxiproxy.api").APIConsumer
 _ADDRESS_LOCK = threading.RLock()
 _REQUESTS = Requests()
-replace(toxiproxy.api, "requests", _REQUESTS, version="toxiproxy-python 0.1.1")
+replace(private_import("toxiproxy.api"), "requests", _REQUESTS, version="toxiproxy-python 0.1.1")
 
 
 @dataclass(eq=False)

@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import contextlib
 import gc
-import multiprocessing
 import os
 import resource
 import select
@@ -23,11 +22,6 @@ import sys
 import tempfile
 import threading
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
-from functools import cache
-from importlib.machinery import ModuleSpec
-from multiprocessing import connection, forkserver, resource_tracker
-from multiprocessing.connection import wait
-from multiprocessing.util import Finalize
 from pathlib import Path
 from typing import Any
 
@@ -36,18 +30,14 @@ import psutil
 from faults import stalls
 from faults.host import host
 from faults.processes import keeper, proc
-from faults.processes.private_api import replace
+from faults.processes.private_multiprocessing import CONTEXT, Finalize, start_forkserver, wait
 from faults.processes.senders import SHELL_OFFSET, Senders
-from faults.processes.signals import TERMINATION_SIGNALS, postponed
+from faults.processes.signals import postponed
 from faults.syscalls import seccomp
 from faults.syscalls.interceptor import SyscallInterceptor
-from faults.unpatched import environment, existing_folder, time
+from faults.unpatched import existing_folder, time
 
-# With a frozen clock, `wait` would never time out, and `is_alive` would never return.
-replace(connection, "time", time, version="the multiprocessing of Python 3.11 to 3.14")
-
-CONTEXT = multiprocessing.get_context("forkserver")
-CHILD_MODULES = ("faults.processes.managed", "faults.processes.syscall_probe", "multiprocessing.popen_forkserver")
+CHILD_MODULES = ("faults.processes.managed", "faults.processes.syscall_probe")
 """The modules that children would otherwise import at each start."""
 SPAWN_LOCK = threading.RLock()
 """Held during a start, so that no other child inherits the new child's descriptors."""
@@ -71,20 +61,26 @@ _KEEPERS: set[int] = set()
 """The IDs of the keepers that this process has launched."""
 
 
-def allow_open_files(number: int) -> None:
-    """Raise this process's soft limit on open files to this number, or as far as its hard limit allows."""
+@contextlib.contextmanager
+def allow_open_files(number: int) -> Iterator[None]:
+    """During the block, raise the soft limit on open files to this number, or as far as the hard limit allows."""
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     limit = number if hard == resource.RLIM_INFINITY else min(number, hard)
-    if soft != resource.RLIM_INFINITY and soft < limit:
+    is_too_low = soft != resource.RLIM_INFINITY and soft < limit
+    if is_too_low:
         resource.setrlimit(resource.RLIMIT_NOFILE, (limit, hard))
+    try:
+        yield
+    finally:
+        if is_too_low and resource.getrlimit(resource.RLIMIT_NOFILE) == (limit, hard):
+            resource.setrlimit(resource.RLIMIT_NOFILE, (soft, hard))
 
 
 def preload(modules: Sequence[str]) -> None:
-    """Start the forkserver now, importing `modules`; does not wait for it."""
-    # Children inherit the forkserver's limit.
-    allow_open_files(DEFAULT_OPEN_FILES)
+    """Start the forkserver unless it runs, importing `modules`; does not wait for it."""
     CONTEXT.set_forkserver_preload([*CHILD_MODULES, *modules])
-    _start_forkserver_beside_packages()
+    with allow_open_files(DEFAULT_OPEN_FILES):  # Children inherit the forkserver's limit.
+        start_forkserver()
 
 
 @existing_folder()
@@ -103,10 +99,10 @@ def launch(
     """
     intercepting = interceptor.installer() if interceptor else contextlib.nullcontext()
     with SPAWN_LOCK, postponed(), intercepting as installer:
-        _start_forkserver()
+        preload([])
         ours, theirs = socket.socketpair()
         arguments = (theirs, shares_memory, installer, target, args)
-        with theirs, _without_main_script():
+        with theirs:
             process = CONTEXT.Process(target=_run_child, args=arguments, name=name, daemon=True)
             process.start()
         return ManagedProcess(process, ours, interceptor)
@@ -489,44 +485,6 @@ def redirect_output(output: Path) -> None:
     os.dup2(file, 1)
     os.dup2(file, 2)
     os.close(file)
-
-
-@contextlib.contextmanager
-def _without_main_script() -> Iterator[None]:
-    """Keep `multiprocessing` from importing the main script in each child, which for pytest takes longer than a start.
-
-    It skips a main module that is named ``__main__``.
-    """
-    main = sys.modules["__main__"]
-    spec = getattr(main, "__spec__", None)
-    main.__spec__ = ModuleSpec("__main__", None)
-    try:
-        yield
-    finally:
-        main.__spec__ = spec
-
-
-def _start_forkserver() -> None:
-    """Start the forkserver if necessary, with termination signals blocked."""
-    # Start the resource tracker first, because starting it unblocks these signals in this thread.
-    resource_tracker.ensure_running()
-    previous = signal.pthread_sigmask(signal.SIG_BLOCK, TERMINATION_SIGNALS)
-    try:
-        forkserver.ensure_running()
-    finally:
-        signal.pthread_sigmask(signal.SIG_SETMASK, previous)
-
-
-@cache
-def _start_forkserver_beside_packages() -> None:
-    """Start the forkserver so that it imports the bench's own packages.
-
-    It searches its working folder and PYTHONPATH first, where the user may have a node.py.
-    """
-    packages = str(Path(__file__).parents[2])
-    path = os.pathsep.join(filter(None, (packages, os.environ.get("PYTHONPATH"))))
-    with contextlib.chdir(packages), environment(PYTHONPATH=path):
-        _start_forkserver()
 
 
 def _wait_for(readable: socket.socket | int, timeout_s: float | None) -> None:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import gc
 import itertools
-import multiprocessing
 import threading
 import time
 from collections.abc import Callable, Iterator
@@ -21,6 +20,7 @@ from bench.live.backend import LiveCluster
 from bench.live.waiting import wait_until
 from bench.runs import store
 from bench.runs.manifest import Manifest, RunKind
+from faults.processes.private_multiprocessing import CONTEXT
 
 TOYS = Path(__file__).with_name("toys")
 MAX_LEADERS = 4
@@ -82,7 +82,7 @@ def find_by_env(variable: str, value: str) -> list[psutil.Process]:
 
 def count_resources() -> tuple[int, int, int]:
     """Count this process's file descriptors, threads and children after garbage collection."""
-    multiprocessing.active_children()  # Otherwise it keeps the pipes of dead processes until the next start.
+    CONTEXT.active_children()  # Otherwise it keeps the pipes of dead processes until the next start.
     gc.collect()
     me = psutil.Process()
     return me.num_fds(), threading.active_count(), len(me.children(recursive=True))

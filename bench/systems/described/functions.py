@@ -7,7 +7,6 @@ or a timeout, the connection is closed and the next call opens a new one.
 import asyncio
 import dis
 import inspect
-import logging
 import traceback
 from collections.abc import Mapping
 from concurrent.futures import Future
@@ -72,8 +71,6 @@ class ClientFile:
         self.definitely_failed = listed if isinstance(listed, tuple) else (listed,)
         if not all(map(inspect.isclass, self.definitely_failed)):
             raise UserError(f"{file}: DEFINITELY_FAILED is not a tuple of classes; write it as (SomeError, OtherError)")
-        # Libraries log each broken connection, by default to the terminal. The history has the errors that matter.
-        logging.basicConfig(handlers=[logging.NullHandler()])
 
     def takes(self, function: str, parameter: str) -> bool:
         return parameter in self._parameters[function]

@@ -5,12 +5,14 @@ Starting a thread costs about as much as a request, so an idle one waits a momen
 
 import logging
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 from concurrent.futures import Future
-from functools import cache, wraps
+from functools import wraps
 from queue import Empty, SimpleQueue
 from typing import Any
 from weakref import WeakSet
+
+from faults.unpatched import reference_counted
 
 IDLE_S = 0.5
 """The time after which an idle thread ends. Under load, the next call comes far sooner."""
@@ -19,7 +21,7 @@ _Call = tuple[Callable[[], object], Future[Any]]
 _idle: list[SimpleQueue[_Call]] = []
 """The inbox of each idle thread. A caller that removes one must send it a call."""
 _driver_threads = WeakSet[threading.Thread]()
-"""The threads of this module. After `mute_drivers`, also those that one of them starts."""
+"""The threads of this module. During `mute_drivers`, also those that one of them starts."""
 
 
 def in_thread(function: Callable[[], object]) -> Future[Any]:
@@ -58,23 +60,13 @@ def _run(function: Callable[[], object], future: Future[Any]) -> None:
         del future  # The traceback has this frame. A cycle would keep the connection, and its threads, alive.
 
 
-def mute_drivers() -> None:
-    """Keep the logs of the client file's libraries out of the root logger's present handlers.
+@reference_counted
+def mute_drivers() -> Iterator[None]:
+    """During the block, keep the logs of the client file's libraries out of the root logger's present handlers.
 
     A user's test may use the same library, whose logs must stay. So the thread decides, and not the logger's name.
+    Python does not record which thread has started another, so this wraps `Thread.start`, as tracing libraries do.
     """
-    _follow_new_threads()
-    for handler in logging.getLogger().handlers:
-        handler.addFilter(_is_not_from_driver)
-
-
-def _is_not_from_driver(_: logging.LogRecord) -> bool:
-    return threading.current_thread() not in _driver_threads
-
-
-@cache
-def _follow_new_threads() -> None:
-    """Wrap `Thread.start`, as tracing libraries do. Python does not record which thread has started another."""
     start = threading.Thread.start
 
     @wraps(start)
@@ -84,3 +76,20 @@ def _follow_new_threads() -> None:
         start(self)
 
     threading.Thread.start = start_with_origin  # type: ignore[method-assign]
+    handlers = list(logging.getLogger().handlers)
+    for handler in handlers:
+        handler.addFilter(_is_not_from_driver)
+    yield
+    for handler in handlers:
+        handler.removeFilter(_is_not_from_driver)
+    if threading.Thread.start is start_with_origin:
+        threading.Thread.start = start  # type: ignore[method-assign]
+
+
+def _is_not_from_driver(_: logging.LogRecord) -> bool:
+    return threading.current_thread() not in _driver_threads
+
+
+def discard_library_logs() -> None:
+    """Keep libraries from logging each broken connection to the terminal. Only for a process that the bench owns."""
+    logging.basicConfig(handlers=[logging.NullHandler()])

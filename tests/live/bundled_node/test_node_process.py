@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import resource
 import signal
 import socket
 from contextlib import ExitStack
@@ -79,11 +78,9 @@ def test_1000_half_sent_requests_block_neither_port(shell: Shell) -> None:
     half_header = b"PUT /kv/a HTTP/1.1\r\nHo"
     half_body = b"PUT /kv/a HTTP/1.1\r\nContent-Length: 8\r\n\r\nhalf"
     client_port, peer_port = shell.free_port(), shell.free_port()
-    soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     with ExitStack() as stack:
-        stack.callback(resource.setrlimit, resource.RLIMIT_NOFILE, (soft, hard))
         shell.start("node1", peer_port, ("-c", NODE_WITH_DEFAULT_LIMIT), KONSUL_PORT=str(client_port))
-        allow_open_files(4096)
+        stack.enter_context(allow_open_files(4096))
         for port, path in {client_port: "/cluster/status", peer_port: "/raft/identity"}.items():
             for half_request in [half_header, half_body] * 500:
                 connection = stack.enter_context(socket.create_connection(("127.0.0.1", port), DEADLINE_S))

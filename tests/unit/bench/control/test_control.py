@@ -155,8 +155,7 @@ def test_key_is_single_use_and_only_yields_the_token(client: FlaskClient, handle
 
 def test_server_responds_although_the_bench_has_many_files_open() -> None:
     """The tracking of unsynced data keeps each data file open, and select() takes only the first 1,024 descriptors."""
-    allow_open_files(4096)
-    with contextlib.ExitStack() as exits:
+    with allow_open_files(4096), contextlib.ExitStack() as exits:
         for _ in range(1100):
             exits.callback(os.close, os.open(os.devnull, os.O_RDONLY))
         server = ControlServer(control_app("secret", {}))

@@ -16,7 +16,7 @@ def test_a_library_is_muted_for_the_bench_but_not_for_the_test(caplog: pytest.Lo
         keepalive.start()
         keepalive.join()
 
-    mute_drivers()
-    in_thread(lambda: use_library("the bench")).result()
-    use_library("the test")
+    with mute_drivers():
+        in_thread(lambda: use_library("the bench")).result()
+        use_library("the test")
     assert caplog.messages == ["the test connects", "the test has lost the connection"]

@@ -5,11 +5,10 @@ from __future__ import annotations
 import logging
 from types import SimpleNamespace
 
-import multiprocessing_logging
 import pytest
 
-from bench.systems.module import close_write_end, drain_log
-from faults.processes.managed import CONTEXT
+from bench.systems.module import close_write_end, drain_log, multiprocessing_logging
+from faults.processes.private_multiprocessing import CONTEXT
 
 
 def test_log_queue_ends_when_last_writer_closes() -> None:

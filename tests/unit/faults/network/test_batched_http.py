@@ -8,10 +8,10 @@ import threading
 from collections.abc import Iterator
 
 import pytest
-from toxiproxy.exceptions import NotFound
 
 from faults.links import Address
 from faults.network.batched_http import HTTP_ERRORS, Requests
+from faults.unpatched import private_import
 
 OK = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\n{}"
 GONE = b"HTTP/1.1 204 No Content\r\n\r\n"
@@ -65,7 +65,12 @@ def test_batch_is_pipelined_in_order(server: Server) -> None:
 
 @pytest.mark.parametrize(
     ("response", "error"),
-    [(MISSING, (NotFound,)), (VIOLATION, HTTP_ERRORS), (b"", HTTP_ERRORS), (b"what?\r\n\r\n", HTTP_ERRORS)],
+    [
+        (MISSING, (private_import("toxiproxy.exceptions").NotFound,)),
+        (VIOLATION, HTTP_ERRORS),
+        (b"", HTTP_ERRORS),
+        (b"what?\r\n\r\n", HTTP_ERRORS),
+    ],
 )
 def test_failed_request_raises_when_batch_ends(
     server: Server, response: bytes, error: tuple[type[Exception], ...]

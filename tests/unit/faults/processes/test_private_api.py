@@ -8,10 +8,9 @@ from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
-from toxiproxy.api import APIConsumer
 
 from faults.links import Address
-from faults.network.toxiproxy import ToxiproxyError, ToxiproxyServer
+from faults.network.toxiproxy import APIConsumer, ToxiproxyError, ToxiproxyServer
 from faults.processes.lifeline import release_forkserver
 from faults.processes.private_api import replace
 
