@@ -1,6 +1,7 @@
 """The `replay` command: reruns a case, live or simulated."""
 
 import json
+import os
 import sys
 from collections import Counter
 from collections.abc import Iterable, Iterator
@@ -34,15 +35,16 @@ from bench.core.steps import Steps
 from bench.core.verdict import Finding, Verdict, Visibility, worst
 from bench.report.brief import brief, notable
 from bench.report.run_view import view_of
-from bench.runs import case_file
+from bench.runs import case_file, store
 from bench.runs.recurrence import REPRODUCTION_TRIES, Recurrence, retry, with_repeat
 from bench.runs.runner import Run, run_case
-from bench.runs.store import require_local_disk
 from bench.scenarios.known_bugs import BUGS, FINDINGS, THIRD_PARTY_BUGS
 from bench.search.case_result import CaseResult
 from bench.search.case_runner import CaseRunner
 from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
+from bench.systems.stacks import hook_files
 from faults.errors import UserError
+from faults.unpatched import environment
 
 round_file_option = click.option(
     "--rounds", "round_file", metavar="FILE.py", help="Your own rounds, if the case has any."
@@ -131,7 +133,8 @@ class _Replay:
         if seeded := BUGS.get(source):
             print_lines(self.out, f"{source}, seen in {seeded.source}\n  Raft, {seeded.rule}")
             source = str(seeded.case_file)
-        case, name, options = find_case(str(bug.file) if bug else source, options, self.round_file)
+        origin = str(bug.file) if bug else source
+        case, name, options = find_case(origin, options, self.round_file)
         if self.repeat:
             case = with_repeat(case, self.repeat)
         needs_processes = self.keep or isinstance(case.body, Steps) or case.violation
@@ -139,6 +142,7 @@ class _Replay:
         if world_for(self.world or default_world, SystemSpec.parse(case.system)) == "simulated":
             return self._simulate(case, name, options)
         runner = replace(prepare_runner(options, source if bug else name, self.round_file), keep_all=self.keep_all)
+        _choose_hooks(self.out, case, origin)
         if self.keep:
             return _keep_case(self.out, runner, case, tries)
         if bug or case.violation is None:
@@ -185,6 +189,19 @@ class _Replay:
         verdict = worst(run.verdict for run in runs)
         # A skipped run says nothing about the bug, and `git bisect` must not take it for a pass.
         return (Verdict.UNKNOWN if verdict is Verdict.SKIPPED else verdict).exit_status
+
+
+def _choose_hooks(out: Console, case: Case, origin: str) -> None:
+    """For the case or run of an outage, turn on the stack hooks until the command ends, unless the user has chosen."""
+    if not SystemSpec.parse(case.system).is_third_party:
+        return
+    verdict: str | None = case.violation.verdict if case.violation else None
+    if not Path(origin).is_file():
+        verdict = store.find(runs_path(), origin).manifest.verdict
+    if verdict == Verdict.OUTAGE and hook_files.SWITCH not in os.environ:
+        click.get_current_context().with_resource(environment(**{hook_files.SWITCH: "1"}))
+    if hook_files.hooks_requested():
+        print_lines(out, hook_files.NOTE)
 
 
 def _try_once(out: Console, runner: CaseRunner, case: Case) -> Run:
@@ -267,7 +284,7 @@ def prepare_runner(options: CaseOptions, name: str, round_file: str | None = Non
     visibility = options.visibility or Visibility.TRACES
     runs = runs_folder().absolute()
     file = Path(round_file).absolute() if round_file else None
-    require_local_disk(runs)
+    store.require_local_disk(runs)
     fetch_programs(system)
     return CaseRunner(runs, name, visibility, options.jobs, round_file=file)
 

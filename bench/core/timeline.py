@@ -405,7 +405,7 @@ class Occasion(StrEnum):
 
 
 class StacksDumped(NodeRecord, frozen=True):
-    """A node's distinct stacks, or the `problem` that has prevented a dump."""
+    """A node's distinct stacks, and any `problem` that has prevented the dump or a part of it."""
 
     occasion: Occasion
     stacks: tuple[Stack, ...] = ()

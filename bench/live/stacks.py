@@ -13,6 +13,8 @@ from bench.core.timeline import Occasion, StacksDumped, select
 from bench.core.verdict import Verdict
 from bench.live.node import LiveNode
 from bench.systems.protocol import System
+from bench.systems.stacks.hook_files import hooks_requested, why_no_hook
+from bench.systems.stacks.python import has_event_loop
 from bench.systems.stacks.runtimes import threads_of
 from bench.systems.stacks.threads import NoStacksError, as_text, counted_stacks, from_text
 
@@ -57,7 +59,9 @@ class LiveStacks(Stacks):
         else:
             file = node.plan.folder / f"stacks-{at_s:.1f}-{occasion}.txt"
             file.write_text(text or as_text(threads))
-            dumped = StacksDumped(at_s, name, occasion, counted_stacks(threads), str(file.relative_to(self._folder)))
+            problem = why_no_hook() if has_event_loop(threads) and not hooks_requested() else ""
+            path = str(file.relative_to(self._folder))
+            dumped = StacksDumped(at_s, name, occasion, counted_stacks(threads), path, problem)
         self._backend.timeline.record(dumped)
         return dumped
 

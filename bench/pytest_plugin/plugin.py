@@ -274,6 +274,8 @@ def pytest_terminal_summary(terminalreporter: Any) -> None:
     reports = (report for group in terminalreporter.stats.values() for report in group)
     checked = [report for report in reports if "cluster_verdict" in dict(getattr(report, "user_properties", ()))]
     _print_waivers(terminalreporter, checked)
+    for note in {value for report in checked for name, value in report.user_properties if name == "cluster_note"}:
+        terminalreporter.line(note, yellow=True)
     is_xdist_worker = hasattr(terminalreporter.config, "workerinput")
     file = os.environ.get("GITHUB_STEP_SUMMARY")
     if checked and file and not is_xdist_worker:

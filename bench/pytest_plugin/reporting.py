@@ -16,6 +16,7 @@ from bench.report import terminal
 from bench.report.brief import brief
 from bench.report.run_view import view_of
 from bench.runs import store
+from bench.systems.stacks import hook_files
 
 MAX_ROWS = 200
 """The most tests in the table, because GitHub limits the size of a step summary."""
@@ -44,6 +45,8 @@ def attach(item: pytest.Item, folder: Path, finding: Finding, *, has_headline: b
         item.user_properties += [("cluster_verdict", verdict.value), ("cluster_reason", reason)]
         if verdict.exit_status or item.config.stash[OPTIONS].stores_valid_runs:
             item.user_properties.append(("cluster_run", str(folder)))
+    if hook_files.hooks_requested() and store.read(folder).manifest.has_stack_hooks:
+        item.user_properties.append(("cluster_note", hook_files.NOTE))
     if verdict.exit_status:
         headline, *lines = _section(store.read(folder), finding)
         if has_headline or not headline.endswith(finding.reason):

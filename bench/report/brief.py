@@ -18,6 +18,7 @@ from bench.report.log_excerpts import application_excerpts, node_excerpts
 from bench.report.run_view import RunView
 from bench.report.stacks import MAX_STACKS, stuck_nodes
 from bench.runs.specs import LEFT_OUT
+from bench.systems.stacks import hook_files
 from bench.text.events import EventKind
 
 COLUMNS = 120
@@ -112,6 +113,8 @@ def _paths(view: RunView, replay: str) -> list[str]:
     lines = [f"report: {terminal.relative_path(view.run.report)}"]
     if view.run.manifest.digest:
         lines.insert(0, f"digest: {view.run.manifest.digest}")
+    if view.run.manifest.has_stack_hooks:
+        lines.insert(0, hook_files.NOTE)
     if replay:
         lines.append(f"replay: {replay}")
     return lines

@@ -60,11 +60,12 @@ def stack_lines(dumps: Sequence[StacksDumped], earlier: Iterable[StacksDumped], 
     if most is not None and len(places) > most:
         lines.append(f"... {len(places) - most} more in the report")
     lines += _missing_threads(dumps, healthy_dumps)
-    if not lines and any(dumped.file for dumped in dumps):
+    if not lines and any(dumped.file and not dumped.problem for dumped in dumps):
         lines.append("none: every thread is where a healthy node has one too, so look at the logs and the statuses")
     for problem in dict.fromkeys(dumped.problem for dumped in dumps if dumped.problem):
-        nodes = [dumped.node for dumped in dumps if dumped.problem == problem]
-        lines.append(f"no stacks of {listed(nodes)}: {problem}")
+        affected = [dumped for dumped in dumps if dumped.problem == problem]
+        extent = "incomplete" if affected[0].file else "no"
+        lines.append(f"{extent} stacks of {listed([dumped.node for dumped in affected])}: {problem}")
     return lines
 
 

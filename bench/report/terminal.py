@@ -33,6 +33,7 @@ from bench.rounds import ROUNDS
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.store import CASE, RunState, StoredRun
 from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
+from bench.systems.stacks import hook_files
 from bench.text import event_listing
 from faults.phrases import listed, times
 
@@ -77,6 +78,8 @@ def explain(run: StoredRun, *, whole: bool = False) -> str:
     # A whole timeline has thousands of lines, and would push the findings off the screen.
     rendered.insert(len(rendered) if whole else 0, result)
     rendered += advice(shown)
+    if run.manifest.has_stack_hooks:
+        rendered.append(hook_files.NOTE)
     rendered += [_section(heading, lines) for heading, lines in paths.items() if lines]
     return "\n".join(rendered)
 
@@ -117,6 +120,7 @@ def header(manifest: Manifest) -> list[str]:
         f"profile {manifest.profile}" if manifest.profile else "",
         plan.system,
         f"flaw {plan.flaw}" if plan.flaw else "",
+        "with stack hooks" if manifest.has_stack_hooks else "",
         f"digest {manifest.digest}" if manifest.digest else "",
     ]
     duration = f", {manifest.seconds:.1f} s" if manifest.seconds is not None else ""

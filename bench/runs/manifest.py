@@ -82,6 +82,8 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     visibility: Visibility = Visibility.TRACES
     has_invariants: bool = False
     """Whether the fuzzer has made the run. A replay without its invariants could pass."""
+    has_stack_hooks: bool = False
+    """Whether any nodes on Python or Node.js have loaded the hooks of `bench.systems.stacks`."""
     guarantees: dict[str, str] = {}
     expected: tuple[Expected, ...] = ()
     machine: Machine = msgspec.field(default_factory=this_machine)

@@ -12,7 +12,21 @@ from faults.unpatched import time
 
 HOOKS = Path(__file__).with_name("hooks")
 VARIABLE = "BENCH_STACKS"
+SWITCH = "BENCH_STACK_HOOKS"
+"""The variable that requests the hooks. They are off by default, because they change a program's timing."""
+NOTE = f"stack hooks are on, which slows any Node.js node down; {SWITCH}=0 turns them off"
 POLL_S = 0.01
+
+
+def hooks_requested() -> bool:
+    return os.environ.get(SWITCH, "") not in ("", "0")
+
+
+def why_no_hook() -> str:
+    """Return the reason that a process lacks its hook, with advice."""
+    if hooks_requested():
+        return "the hook is not active; start the program with the node's whole environment"
+    return f"code that awaits shows only through a hook; run again with {SWITCH}=1"
 
 
 def with_hooks(env: Mapping[str, str], folder: Path) -> dict[str, str]:
@@ -26,7 +40,7 @@ def ask_hook(pid: int, request: Callable[[Path], None]) -> list[Thread]:
     """Call `request` with the hook's folder, and return its response. Raises NoStacksError."""
     folder = psutil.Process(pid).environ().get(VARIABLE)
     if folder is None:
-        raise NoStacksError(f"the process lacks the variable {VARIABLE}; start it with the node's whole environment")
+        raise NoStacksError(why_no_hook())
     response = Path(folder, f"{pid}.json")
     response.parent.mkdir(exist_ok=True)
     response.unlink(missing_ok=True)
@@ -34,7 +48,7 @@ def ask_hook(pid: int, request: Callable[[Path], None]) -> list[Thread]:
     deadline_s = time.monotonic() + TIMEOUT_S / 2
     while not response.exists():
         if time.monotonic() > deadline_s:
-            raise NoStacksError("its main thread did not respond, so it is blocked outside the interpreter")
+            raise NoStacksError("its hook has failed, or its main thread is blocked outside the interpreter")
         time.sleep(POLL_S)
     threads = msgspec.json.decode(response.read_bytes(), type=list[tuple[str, list[Frame]]])
     response.unlink()

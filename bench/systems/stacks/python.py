@@ -28,15 +28,18 @@ def py_spy() -> str:
 
 
 def threads_and_tasks(pid: int) -> list[Thread]:
-    """Return all threads and tasks, without stopping the process. Raises NoStacksError."""
+    """Return all threads, and the tasks if the hook is loaded, without stopping the process. Raises NoStacksError."""
     tracing.allow(pid)
     threads = _threads(pid)
-    has_event_loop = any("/asyncio/" in frame.file for thread in threads for frame in thread.frames)
     number = signal.SIGRTMIN + SIGNAL_OFFSET
-    if has_event_loop and proc.handles(pid, number):
+    if has_event_loop(threads) and proc.handles(pid, number):
         with contextlib.suppress(NoStacksError):  # The main thread is blocked, which its own stack shows.
             threads += ask_hook(pid, lambda _: os.kill(pid, number))
     return [Thread(name, [_classified(frame) for frame in frames]) for name, frames in threads]
+
+
+def has_event_loop(threads: list[Thread]) -> bool:
+    return any("/asyncio/" in frame.file for thread in threads for frame in thread.frames)
 
 
 def _threads(pid: int) -> list[Thread]:

@@ -13,6 +13,7 @@ import pytest
 from bench.core.timeline import Stack
 from bench.live.waiting import wait_until
 from bench.systems.stacks.hook_files import with_hooks
+from bench.systems.stacks.python import SIGNAL_OFFSET
 from bench.systems.stacks.runtimes import attach_commands, threads_of
 from bench.systems.stacks.threads import NoStacksError, counted_stacks
 from faults.processes import tracing
@@ -71,6 +72,17 @@ def test_nodejs_shows_pending_promises_and_an_endless_loop(start: Start) -> None
     process = start("node", STUCK / "stuck.cjs")
     assert_stuck_at(process, [(3, "waitForLock (stuck.cjs:2)"), (1, "spin ")])
     assert attach_commands(process.pids()) == [f"node inspect -p {process.pids()[-1]}"]
+
+
+def test_an_error_in_the_hook_of_python_does_not_reach_the_program(tmp_path: Path) -> None:
+    code = f"import signal; signal.raise_signal(signal.SIGRTMIN + {SIGNAL_OFFSET})"
+    subprocess.run([sys.executable, "-c", code], env=with_hooks(os.environ, tmp_path / "missing"), check=True)
+
+
+def test_an_error_in_the_hook_of_nodejs_does_not_reach_the_program(tmp_path: Path) -> None:
+    require_program("node")
+    code = "Object.freeze(Error); Promise.resolve()"
+    subprocess.run(["node", "-e", code], env=with_hooks(os.environ, tmp_path), check=True)
 
 
 def test_a_released_go_program_shows_its_goroutines(start: Start, toxiproxy: Path) -> None:

@@ -37,10 +37,12 @@ function trackPromises() {
   const entries = new WeakMap();
   require("v8").promiseHooks.createHook({
     init: function onInit(promise) {
-      if (pending.size >= MAX_PENDING) pending.delete(pending.values().next().value);
-      const entry = { since: performance.now(), holder: capture(onInit) };
-      entries.set(promise, entry);
-      pending.add(entry);
+      try {
+        if (pending.size >= MAX_PENDING) pending.delete(pending.values().next().value);
+        const entry = { since: performance.now(), holder: capture(onInit) };
+        entries.set(promise, entry);
+        pending.add(entry);
+      } catch {} // The program may have frozen or replaced a global, such as `Error`.
     },
     settled: (promise) => pending.delete(entries.get(promise)),
   });
@@ -67,9 +69,12 @@ function serveRequest() {
 }
 
 if (isMainThread && FOLDER && require("v8").promiseHooks) {
-  trackPromises();
-  const env = { BENCH_STACKS: FOLDER };
-  new Worker(__filename, { workerData: REPORT, env, execArgv: [] }).unref();
+  // No error may reach the program. The bench reports a hook that does not respond.
+  try {
+    const env = { BENCH_STACKS: FOLDER };
+    new Worker(__filename, { workerData: REPORT, env, execArgv: [] }).on("error", () => {}).unref();
+    trackPromises();
+  } catch {}
 } else if (workerData === REPORT) {
   setInterval(serveRequest, POLL_MS);
 }

@@ -3,6 +3,7 @@
 It only installs the handler of a signal, and then loads the `sitecustomize` that it hides.
 """
 
+import contextlib
 import os
 import signal
 import sys
@@ -10,7 +11,13 @@ import sys
 SIGNAL_OFFSET = 9
 
 
-def write_tasks(*_: object) -> None:
+def on_signal(*_: object) -> None:
+    """Respond if possible. An exception would surface in the program's main thread, so the bench times out instead."""
+    with contextlib.suppress(Exception):
+        write_tasks()
+
+
+def write_tasks() -> None:
     import asyncio
     import gc
     import json
@@ -45,5 +52,6 @@ def load_hidden_module() -> None:
 
 
 if __name__ == "sitecustomize":
-    signal.signal(signal.SIGRTMIN + SIGNAL_OFFSET, write_tasks)
+    with contextlib.suppress(AttributeError, ValueError):  # A Mac lacks the signal, and a subinterpreter all handlers.
+        signal.signal(signal.SIGRTMIN + SIGNAL_OFFSET, on_signal)
     load_hidden_module()

@@ -76,3 +76,8 @@ def test_own_frames_come_first_and_the_runtimes_own_threads_are_left_out() -> No
 def test_the_output_of_an_action_is_counted_without_its_addresses() -> None:
     (stack,) = counted_stacks(from_text("thread 1\n  lock(0xc001)\n\nthread 2\n  lock(0xc002)\n"))
     assert stack == Stack(("lock()",), "", 2)
+
+
+def test_an_incomplete_dump_does_not_claim_that_nothing_is_stuck() -> None:
+    dumped = StacksDumped(30, "n1", Occasion.OUTAGE, (IDLE,), "stuck.txt", "use the hook")
+    assert lines(OUTAGE, HEALTHY, dumped) == ["incomplete stacks of n1: use the hook"]
