@@ -5,6 +5,7 @@ import sys
 import warnings
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Self
 
@@ -20,7 +21,7 @@ from bench.pytest_plugin import reporting
 from bench.pytest_plugin.options import NO_FLAW, OPTIONS
 from bench.pytest_plugin.time_limits import TIME_LIMITS
 from bench.runs import store
-from bench.runs.checking import check_last_test
+from bench.runs.checking import CRASHED, OUTCOME, check_last_test
 from bench.runs.manifest import RunKind
 from bench.runs.runner import Run, open_run
 from bench.runs.specs import Requirements, RunSpec, spec_of
@@ -335,6 +336,8 @@ def report(item: pytest.Item, folder: Path, findings: Sequence[Finding], *, may_
     """Attach the worst finding to the test. With `may_fail`, it also decides the test's result."""
     decisive = by_precedence(findings)[0]
     fails = may_fail and decisive.verdict.is_failure
+    if not may_fail and (decisive.check, decisive.rule) == (OUTCOME, CRASHED):
+        decisive = replace(decisive, details=())  # Pytest prints the traceback of the test's own exception.
     reporting.attach(item, folder, decisive, has_headline=not fails)
     for finding in findings:
         if finding.check == REAL_PARTITIONS:

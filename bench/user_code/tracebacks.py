@@ -89,14 +89,15 @@ def _frames_outside_libraries(error: BaseException) -> list[traceback.FrameSumma
 
 
 def user_traceback(error: BaseException) -> str:
-    """Format the traceback, including chained errors, without the bench's frames."""
+    """Format the traceback, including chained errors, without the frames of the bench and of the test runner."""
     summary = traceback.TracebackException.from_exception(error)
     pending: list[traceback.TracebackException | None] = [summary]
     while pending:
         link = pending.pop()
         if link is not None:
             frames = [frame for frame in link.stack if _is_user_file(frame.filename)]
-            link.stack = traceback.StackSummary.from_list(frames)
+            first = next((index for index, frame in enumerate(frames) if not _is_library(frame.filename)), 0)
+            link.stack = traceback.StackSummary.from_list(frames[first:])
             pending += [link.__cause__, link.__context__, *(link.exceptions or ())]
     return _escape_surrogates("".join(summary.format()).rstrip())
 

@@ -26,6 +26,15 @@ def test_the_documented_tests_pass_with_each_seed_and_leave_no_runs(pytester: py
     assert not list(pytester.path.glob("runs/*/*"))
 
 
+def test_an_exception_in_a_test_has_only_the_traceback_of_pytest(pytester: pytest.Pytester) -> None:
+    result = run(pytester, "def test_it(cluster):\n    {}['price']", "--tb=short")
+    result.assert_outcomes(failed=1)
+    assert result.stdout.str().count("{}['price']") == 1
+    (stored,) = pytester.path.glob("runs/*/*/verdict.json")
+    assert "{}['price']" in stored.read_text()
+    assert "pluggy" not in stored.read_text()
+
+
 @pytest.mark.parametrize("fixture", ["cluster", "shared_cluster"])
 def test_the_summary_lists_the_waivers_of_a_test_that_passes(pytester: pytest.Pytester, fixture: str) -> None:
     tests = f"""
