@@ -32,9 +32,13 @@ def main() -> None:
             file=sys.stderr,
         )
         sys.exit(2)
-    from bench.commands import main as commands  # Only now, because it needs the packages.
+    try:
+        from bench.commands import main as commands  # Only now, because it needs the packages.
 
-    commands.main()
+        commands.main()
+    except KeyboardInterrupt:  # After its imports, the command handles Ctrl-C itself.
+        print("bench: interrupted", file=sys.stderr)
+        sys.exit(130)
 
 
 if __name__ == "__main__":

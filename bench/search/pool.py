@@ -2,10 +2,13 @@
 
 import itertools
 import multiprocessing
+import signal
 from collections.abc import Callable, Iterable, Iterator
 from concurrent.futures import FIRST_COMPLETED, BrokenExecutor, Executor, Future, ProcessPoolExecutor, wait
 from contextlib import contextmanager
 from dataclasses import dataclass, field
+from multiprocessing import resource_tracker
+from multiprocessing.context import SpawnContext, SpawnProcess
 from multiprocessing.managers import SyncManager
 from typing import TypeVar, cast
 
@@ -48,10 +51,26 @@ class WorkerPool:
                 yield future.result()
 
 
+class _Worker(SpawnProcess):
+    """A process that blocks SIGINT until `die_with_parent`. Ctrl-C during its imports would print a traceback."""
+
+    def start(self) -> None:
+        resource_tracker.ensure_running()  # Its start unblocks the signal.
+        previous = signal.pthread_sigmask(signal.SIG_BLOCK, {signal.SIGINT})
+        try:
+            super().start()
+        finally:
+            signal.pthread_sigmask(signal.SIG_SETMASK, previous)
+
+
+class _WorkerContext(SpawnContext):
+    Process = _Worker
+
+
 @contextmanager
 def shared_events() -> Iterator[list[CaseEvent]]:
     """Yield a queue of events that this process and its workers share."""
-    manager = SyncManager(ctx=multiprocessing.get_context("spawn"))
+    manager = SyncManager(ctx=_WorkerContext())
     with postponed():  # A manager that is interrupted at its start would never be shut down.
         manager.start(die_with_parent)
     with manager:
@@ -62,7 +81,7 @@ def shared_events() -> Iterator[list[CaseEvent]]:
 def processes(jobs: int, initializer: Callable[[], None], capacity: Callable[[int], int]) -> Iterator[WorkerPool]:
     """Start a process pool. Leaving the block terminates its workers. Raises UserError if one dies earlier."""
     earlier_children = set(multiprocessing.active_children())
-    with ProcessPoolExecutor(jobs, multiprocessing.get_context("spawn"), initializer) as pool:
+    with ProcessPoolExecutor(jobs, _WorkerContext(), initializer) as pool:
         try:
             yield WorkerPool(pool, capacity)
         except BrokenExecutor as error:

@@ -1,11 +1,13 @@
 """The end of a child when its parent dies, even by kill -9."""
 
 import os
+import signal
 from multiprocessing import forkserver
 from typing import Any
 
 from faults.host import host
 from faults.processes.private_api import written_for
+from faults.processes.signals import handled
 
 
 def release_forkserver() -> None:
@@ -24,5 +26,7 @@ def die_with_parent() -> None:
     A worker killed while it holds a queue's lock would block its parent forever.
     """
     os.setpgid(0, 0)
+    with handled([signal.SIGINT], signal.SIG_IGN):  # This discards a Ctrl-C that was blocked during the start.
+        signal.pthread_sigmask(signal.SIG_UNBLOCK, {signal.SIGINT})
     release_forkserver()
     host.die_with_parent()
