@@ -125,7 +125,9 @@ class ClusterRun:
         self._reported_waivers = Counter[str]()
         self._life = contextlib.ExitStack()
         self._result: Run | None = None
+        self._is_stopping = False
         self._is_in_test = True
+        """Whether a test or its check is unfinished. At the teardown, that means an interruption."""
         self._test_began_s = 0.0
         self._reported: list[Finding] = []
         """The failures and warnings of the earlier tests on a shared cluster."""
@@ -146,15 +148,18 @@ class ClusterRun:
                 report_or_discard(self._config, self._finish())
                 raise
             yield self
-            if self._result is None:
+            if not self._is_stopping:
                 self._finish_at_teardown()
 
     def _finish_at_teardown(self) -> None:
         if self._is_in_test:
             self._session.abort(KeyboardInterrupt())
+            with contextlib.suppress(KeyboardInterrupt):  # Pytest is exiting, and would not catch a second Ctrl-C.
+                report_or_discard(self._config, self._finish())
+            return
         run = self._finish()
         report_or_discard(self._config, run)
-        if not (self.has_ended or self._is_in_test):  # The teardown of other fixtures can still use a shared cluster.
+        if not self.has_ended:  # The teardown of other fixtures can still use a shared cluster.
             _fail_or_warn(by_precedence(self._unreported(run))[0], run.folder, has_report=False)
 
     def before_test(self, item: pytest.Item) -> None:
@@ -188,8 +193,12 @@ class ClusterRun:
         """Check the cluster. Raises pytest's skip or failure if that changes the test's result."""
         self._is_in_test = False
         with as_test_outcome():
-            if not self.has_ended:
-                self._conclude(item, error)
+            try:
+                if not self.has_ended:
+                    self._conclude(item, error)
+            except KeyboardInterrupt:
+                self._is_in_test = True
+                raise
             if isinstance(error, UnsupportedError):
                 raise error
 
@@ -256,6 +265,7 @@ class ClusterRun:
 
     def _finish(self) -> Run:
         """Stop the cluster, and return its checked run."""
+        self._is_stopping = True
         self._life.close()
         self._result = self._session.run
         exit_if_terminated(self._keeper, self._result)

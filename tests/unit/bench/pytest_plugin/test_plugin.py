@@ -26,6 +26,20 @@ def test_the_documented_tests_pass_with_each_seed_and_leave_no_runs(pytester: py
     assert not list(pytester.path.glob("runs/*/*"))
 
 
+@pytest.mark.parametrize("step", ["play_ending", "check_and_store"])
+@pytest.mark.parametrize("fixture", ["cluster", "shared_cluster"])
+def test_ctrl_c_during_the_checks_raises_nothing_out_of_pytest(
+    pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch, fixture: str, step: str
+) -> None:
+    def interrupt(_: object) -> None:
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(f"bench.runs.runner.Session.{step}", interrupt)
+    pytester.makepyfile(f"def test_it({fixture}): pass")
+    result = pytester.runpytest(*PLUGIN, "--cluster-world=simulated", no_reraise_ctrlc=True)
+    assert result.ret == pytest.ExitCode.INTERRUPTED
+
+
 def test_an_exception_in_a_test_has_only_the_traceback_of_pytest(pytester: pytest.Pytester) -> None:
     result = run(pytester, "def test_it(cluster):\n    {}['price']", "--tb=short")
     result.assert_outcomes(failed=1)
