@@ -54,9 +54,10 @@ from faults.kinds import (
     Shutdown,
     SlowDisk,
     Strand,
+    Toxic,
     Trigger,
 )
-from faults.links import CLIENT, Link, Mode, peer_links
+from faults.links import CLIENT, Link, LinkProxy, Mode, peer_links
 
 __all__ = [
     "CLIENT",
@@ -83,6 +84,7 @@ __all__ = [
     "Join",
     "Leave",
     "Link",
+    "LinkProxy",
     "Load",
     "MessageFaults",
     "Mode",
@@ -105,6 +107,7 @@ __all__ = [
     "Sides",
     "SlowDisk",
     "Strand",
+    "Toxic",
     "Transfer",
     "Trigger",
     "UserError",

@@ -75,8 +75,21 @@ class Route:
     @property
     def name(self) -> str:
         """The proxy's name in Toxiproxy."""
-        name = f"{self.link}.{self.port_name}" if self.port_name else str(self.link)
-        return f"{name}.relayed" if self.via else name
+        return f"{self.link}.{self.suffix}" if self.suffix else str(self.link)
+
+    @property
+    def suffix(self) -> str:
+        """The part of the name that distinguishes the proxies of one link."""
+        return f"{self.port_name}.relayed" if self.via else self.port_name
+
+
+class LinkProxy(NamedTuple):
+    """A proxy in Toxiproxy. It carries the connections that the source of `link` opens to one port of its target."""
+
+    link: Link
+    server: Address
+    """The host and port of its server's HTTP API."""
+    name: str
 
 
 class Mode(StrEnum):
@@ -106,6 +119,26 @@ class PortCut(NamedTuple):
 
 
 @dataclass(frozen=True)
+class LinkToxic:
+    """The effect of a `faults.kinds.Toxic`, which explains the fields."""
+
+    type: str
+    attributes: tuple[tuple[str, float], ...]
+    toxicity: float
+    stream: str
+    proxy: str
+    name: str
+
+    def __str__(self) -> str:
+        settings = [f"{name}={value}" for name, value in self.attributes if value]
+        if self.toxicity < 1:
+            settings.append(f"toxicity={self.toxicity:g}")
+        if self.stream:
+            settings.append(self.stream)
+        return f"{self.type} ({', '.join(settings)})" if settings else self.type
+
+
+@dataclass(frozen=True)
 class LinkState:
     """The effect of one or more faults on a link. Raises ValueError for values out of range."""
 
@@ -120,6 +153,7 @@ class LinkState:
     port_cuts: tuple[PortCut, ...] = ()
     stranded: bool = False
     """Whether some connections are silent although new ones pass."""
+    toxics: tuple[LinkToxic, ...] = ()
 
     def __post_init__(self) -> None:
         convert_fields(self)
@@ -144,6 +178,7 @@ class LinkState:
             reordering=_either(self.reordering, other.reordering),
             port_cuts=self.port_cuts + other.port_cuts,
             stranded=self.stranded or other.stranded,
+            toxics=self.toxics + other.toxics,
         )
 
     def cut_of_port(self, name: str) -> LinkState:
@@ -172,6 +207,7 @@ class LinkState:
             parts.append(f"{self.rate_kib_s} KiB/s")
         noise = {"loss": self.loss, "duplication": self.duplication, "reordering": self.reordering}
         parts += [f"{name} {probability:g}" for name, probability in noise.items() if probability]
+        parts += map(str, self.toxics)
         return ", ".join(parts) or "up"
 
 

@@ -296,6 +296,9 @@ def _literal(value: object) -> str:
             return str(int(value))
         case tuple() | list():
             return f"[{', '.join(map(_literal, value))}]"
+        case dict():
+            items = (f"{_literal(key)}: {_literal(item)}" for key, item in value.items())
+            return "{" + ", ".join(items) + "}"
         case msgspec.Struct():
             return _call(type(value).__name__, **changed_fields(value))
     return repr(value)

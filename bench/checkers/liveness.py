@@ -48,7 +48,7 @@ from bench.core.timeline import (
 )
 from bench.core.verdict import Finding, Verdict, cite, passed
 from bench.core.violation import Situation
-from faults.kinds import KINDS, Bandwidth, Delay, LinkFault, SlowDisk
+from faults.kinds import KINDS, Bandwidth, Delay, LinkFault, SlowDisk, Toxic
 from faults.links import CLIENT
 from faults.phrases import counted, in_term, listed
 
@@ -458,6 +458,8 @@ def _due_s(since_s: float, evidence: Evidence) -> float:
 
 
 def _is_hung(period: Period, settings: Settings) -> bool:
+    if isinstance(period.fault, Toxic):
+        return period.fault.blocks_for(hung_after_s(settings))
     if isinstance(period.fault, Delay):
         return (period.fault.latency_ms - period.fault.jitter_ms) / 1000 >= hung_after_s(settings)
     return isinstance(period.fault, SlowDisk) and period.delay_s >= hung_after_s(settings)
@@ -482,7 +484,7 @@ def _hindrances(majority: Majority, evidence: Evidence) -> Iterator[Period]:
         if since_s > until_s:
             continue
         slowed = set(period.nodes) - majority.nodes
-        is_latency = isinstance(period.fault, Delay | Bandwidth | SlowDisk) and CLIENT not in slowed
+        is_latency = isinstance(period.fault, Delay | Bandwidth | SlowDisk | Toxic) and CLIENT not in slowed
         if not (is_latency and _are_followers(slowed, since_s, until_s, evidence)):
             yield period._replace(since_s=since_s, until_s=until_s)
 

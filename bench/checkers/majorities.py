@@ -20,7 +20,7 @@ from bench.analysis.periods import DECIMALS, Period, after_awake, disturbances, 
 from bench.analysis.roster import Roster
 from bench.core.evidence import Evidence
 from bench.core.timeline import Exited, FileDamaged, Ready, ShutDown, Started, Status
-from faults.kinds import Delay, FailedFsync, FullDisk, Move, SlowDisk, Target
+from faults.kinds import Delay, FailedFsync, FullDisk, Move, SlowDisk, Target, Toxic
 from faults.links import Link
 
 Nodes = frozenset[str]
@@ -103,7 +103,7 @@ def small_latencies(evidence: Evidence) -> dict[Period, float]:
     without_election_s = settings.node.heartbeat_timeout_s / HEARTBEAT_TIMEOUT_DIVISOR
     without_timeout_s = settings.client_timeout_s / (2 * ROUND_TRIPS)
     limit_s = min(without_election_s, without_timeout_s)
-    slowed = [period for period in fault_periods(evidence.timeline) if isinstance(period.fault, Delay | SlowDisk)]
+    slowed = [period for period in fault_periods(evidence.timeline) if _is_latency(period)]
     small = {}
     for period in slowed:
         on_target = (other for other in slowed if other.target == period.target)
@@ -111,6 +111,11 @@ def small_latencies(evidence: Evidence) -> dict[Period, float]:
         if total_s <= limit_s:
             small[period] = total_s
     return small
+
+
+def _is_latency(period: Period) -> bool:
+    fault = period.fault
+    return fault.only_delays if isinstance(fault, Toxic) else isinstance(fault, Delay | SlowDisk)
 
 
 def _events(evidence: Evidence) -> Iterator[HealthChange | Members]:

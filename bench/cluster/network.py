@@ -8,8 +8,8 @@ from bench.backend.protocol import Backend
 from faults import cuts
 from faults.arguments import converts_method_arguments
 from faults.errors import UserError
-from faults.kinds import Bandwidth, Cut, Delay, Fault, Reset, Strand
-from faults.links import CLIENT, Address, Link, LinkState, Mode
+from faults.kinds import Bandwidth, Cut, Delay, Fault, Reset, Strand, Toxic
+from faults.links import CLIENT, Address, Link, LinkProxy, LinkState, Mode
 
 
 @converts_method_arguments
@@ -67,6 +67,13 @@ class Network:
         """Limit the bandwidth of each link until the block ends."""
         return self._injector.block(Bandwidth(links=tuple(sorted(links)), rate_kib_s=rate_kib_s))
 
+    def toxic(
+        self, links: Collection[Link], type: str, *, toxicity: float = 1.0, **attributes: float
+    ) -> AbstractContextManager[object]:
+        """Put a `Toxic` on the links until the block ends, as in ``toxic(links, "reset_peer", timeout=100)``."""
+        fault = Toxic(links=tuple(sorted(links)), type=type, attributes=attributes, toxicity=toxicity)
+        return self._injector.block(fault)
+
     def stranded(self, links: Collection[Link], *, forever: bool = False) -> AbstractContextManager[object]:
         """Silence the links' open connections while new ones pass. They deliver after the block, unless `forever`."""
         return self._injector.block(Strand(links=tuple(sorted(links)), forever=forever))
@@ -108,6 +115,19 @@ class Network:
     def ports(self, node: str) -> list[str]:
         """Return the names of the ports at which other nodes reach this one."""
         return self._backend.links.ports(self._backend.resolve(node))
+
+    def proxies(self, links: Collection[Link] | None = None) -> list[LinkProxy]:
+        """Return the Toxiproxy proxies of `links` (default: all). Needs ``toxic``.
+
+        A change that you make to one through its server is a fault, which lasts until you undo or heal it.
+        A link to `CLIENT` or an application has no proxy: it is the downstream of the opposite link.
+        """
+        self._backend.require("toxic")
+        proxies = self._backend.links.link_proxies()
+        if links is None:
+            return proxies
+        resolved = {link.renamed(self._injector.resolve) for link in links}
+        return [proxy for proxy in proxies if proxy.link in resolved]
 
     def state(self) -> Mapping[Link, LinkState]:
         """Return the combined effect of the active faults on each link."""

@@ -35,13 +35,14 @@ from faults.kinds import (
     Shutdown,
     SlowDisk,
     Strand,
+    Toxic,
     Trigger,
 )
 from faults.kinds.base import ANY
 from faults.links import CLIENT, Link, Mode
 from faults.phrases import counted, listed
 
-HEALABLE = {"cut": Cut, "delay": Delay, "limit": Bandwidth, "drop": PacketLoss, "strand": Strand}
+HEALABLE = {"cut": Cut, "delay": Delay, "limit": Bandwidth, "drop": PacketLoss, "strand": Strand, "toxic": Toxic}
 """The fault for each value of `heal --only`."""
 ALL = "all"
 """The word for all nodes."""
@@ -377,6 +378,26 @@ def drop_command(sides: tuple[str, ...], percent: int, name: str) -> None:
     The description must mark a port as "peers over udp". This replaces an earlier loss on those links.
     """
     _inject(name, PacketLoss(**_sides(name, sides), loss=percent / 100))
+
+
+@cluster_command("toxic n1 n2 reset_peer -a timeout=100", *TRIGGERS)
+@sides_argument
+@click.argument("kind", metavar="TYPE")
+@click.option("-a", "--attribute", "settings", metavar="NAME=NUMBER", multiple=True, help="An attribute of the toxic.")
+@click.option("--toxicity", type=click.FloatRange(0, 1), default=1.0, help="The share of the connections to affect.")
+def toxic_command(sides: tuple[str, ...], kind: str, settings: tuple[str, ...], toxicity: float, name: str) -> None:
+    """Add a toxic of Toxiproxy between A and B, or between A and all other nodes.
+
+    The sides are as for `cut`. This replaces an earlier toxic of that TYPE on those links.
+    """
+    attributes = {}
+    for setting in settings:
+        attribute, _, number = setting.partition("=")
+        try:
+            attributes[attribute] = float(number)
+        except ValueError:
+            raise click.UsageError(f"{setting!r} is not an attribute; write it as timeout=100") from None
+    _inject(name, Toxic(**_sides(name, sides), type=kind, attributes=attributes, toxicity=toxicity))
 
 
 @cluster_command("heal n1 --only delay")

@@ -45,6 +45,7 @@ GROUPS = {
         "delay": ("faults", "Add latency to links."),
         "limit": ("faults", "Limit a link's bandwidth."),
         "drop": ("faults", "Drop a share of a link's datagrams."),
+        "toxic": ("faults", "Add any toxic of Toxiproxy to a link."),
         "heal": ("faults", "End faults of nodes and links."),
     },
     "Clients": {

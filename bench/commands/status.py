@@ -15,6 +15,7 @@ from faults.errors import UserError
 @cluster_command("status --open")
 @click.option("--open", "view", flag_value="page", help="Print the address of the live page, and open it in a browser.")
 @click.option("--json", "view", flag_value="json", help="Print JSON.")
+@click.option("--proxies", "view", flag_value="proxies", help="List the Toxiproxy server and proxy of each link.")
 @click.option("--all", "list_all", is_flag=True, help="List the running clusters, with their process IDs and folders.")
 def status_command(view: str | None, list_all: bool, name: str) -> None:
     """Show every node, every application and every faulty link."""
@@ -35,6 +36,9 @@ def status_command(view: str | None, list_all: bool, name: str) -> None:
             webbrowser.open(entry.page(key))
         case "json":
             click.echo(json.dumps(send_command(name, "status"), indent=2))
+        case "proxies":
+            for proxy in send_command(name, "status")["proxies"]:
+                click.echo(f"{proxy['server']}  {proxy['name']}")
         case _:
             console().print(cluster_table(send_command(name, "status")), soft_wrap=True)
 

@@ -113,6 +113,10 @@ class Commands:
             "shards": shards,
             "disagreements": self._disagreements(),
             "links": {str(link): text for link, text in descriptions.items() if text != str(UP)},
+            "proxies": [
+                {"link": str(link), "server": f"http://{server}", "name": name}
+                for link, server, name in links.link_proxies()
+            ],
             "waiting": [f"{fault.phrase} {fault.on}" for fault in cluster.injector.waiting()],
             "link_labels": {link: text for link, text in labels.items() if text},
             "groups": groups_of(cluster.nodes, [link for link in state if state[link].cut]),

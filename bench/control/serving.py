@@ -14,6 +14,7 @@ from flask import Blueprint
 
 from bench.control import registry
 from bench.control.api import ControlServer, control_app
+from bench.control.command_log import recording_commands
 from bench.control.commands import Commands
 from bench.control.dashboard.pages import cluster_blueprint, shared
 from bench.control.dashboard.recent import WINDOW_S, RecentActivity
@@ -62,6 +63,7 @@ def serving(
 ) -> Iterator[Commands]:
     """Serve the control API and list the cluster in the registry during the block. Call this in `registry.reserved`."""
     cluster.backend.memory_limit.apply(WINDOW_S)
+    cluster.backend.links.api.recording = partial(recording_commands, cluster)
     token = secrets.token_urlsafe(32)
     commands = Commands(cluster, lambda by: stop_requests.put(f"taken down by: {by}"))
     server = ControlServer(control_app(token, commands.table, _dashboard(cluster, commands)), listener)

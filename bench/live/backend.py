@@ -52,7 +52,7 @@ from bench.live.connections import Connections
 from bench.live.disks import LiveDisks
 from bench.live.external_clients import ExternalClients
 from bench.live.files import RunFiles
-from bench.live.layout import API_BASE, lay_out, lay_out_application
+from bench.live.layout import API_BASE, OWN_API_BASE, lay_out, lay_out_application
 from bench.live.links import LiveLinks
 from bench.live.log import ErrorScanner, last_lines, log_warning, merged_log_handler
 from bench.live.membership import Membership
@@ -193,7 +193,7 @@ class LiveBackend(Backend):
             external_routes = exits.enter_context(self._external.relayed(plans))
             routes = [*external_routes, *routes]
             self._create_nodes(plans)
-            api_address = partial(ports.first_free, API_BASE)
+            api_address = partial(ports.first_free, OWN_API_BASE)
             servers = servers_by_source(self._toxiproxy_binary, routes, api_address, files.toxiproxy_log)
             exits.enter_context(self.links.opened(servers))
             exited_helpers = exits.enter_context(system.running_helpers(plans[self.nodes[0]]))
@@ -203,6 +203,9 @@ class LiveBackend(Backend):
             exits.callback(self._connections.close)
             start_servers(servers.values())
             self.links.proxies.sync_with_nodes()
+            exits.callback(self.links.api.close)
+            for source, server in servers.items():
+                self._serve_api(source, server)
             watchdog = Watchdog(lambda: chain(self._maintain(), exited_helpers()), self._on_failure, files.folder)
             exits.callback(watchdog.close)
             exits.enter_context(self._statuses.polling())
@@ -244,10 +247,14 @@ class LiveBackend(Backend):
         for number, route in enumerate(routes):
             if route.port_name in plans[route.link.target].externals:  # The history lacks these requests.
                 routes[number] = self._external.via_relay(route)
-        api = self._ports.first_free(API_BASE)
+        api = self._ports.first_free(OWN_API_BASE)
         server = ToxiproxyServer(self._toxiproxy_binary, api, routes, self.recording.toxiproxy_log)
+        self._serve_api(application, server)
         self.links.add_application(application, server)
         self._dials[application] = dial
+
+    def _serve_api(self, source: str, server: ToxiproxyServer) -> None:
+        self.links.api.serve(self.links.proxies, source, server.api, self._ports.first_free(API_BASE).port)
 
     def stop_recording(self) -> None:
         """End the run, although the cluster keeps running."""
@@ -517,3 +524,4 @@ class LiveCluster(Cluster):
         self.backend: LiveBackend = LiveBackend(plan, recording, **options)
         super().__init__(self.backend, Injector(self.backend, on_error))
         self.backend.processes.injector = self.injector
+        self.backend.links.api.injector = self.injector

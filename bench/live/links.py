@@ -22,12 +22,13 @@ from bench.live.bypasses import Bypass, Bypasses
 from bench.live.external_clients import ExternalClients
 from bench.live.node import LiveNode
 from bench.live.program import LiveProgram
+from bench.live.toxiproxy_api import ToxiproxyApi
 from bench.systems.protocol import System
 from faults import stalls
 from faults.active import ActiveFaults
 from faults.host import host
 from faults.kinds.mechanisms import Hits, Links
-from faults.links import CLIENT, UP, Address, Link, LinkState, Mode, Route
+from faults.links import CLIENT, UP, Address, Link, LinkProxy, LinkState, Mode, Route
 from faults.network.borrowed import why_no_packet_drops
 from faults.network.datagrams import DatagramRelay
 from faults.network.proxies import ToxiproxyNetwork
@@ -85,6 +86,7 @@ class LiveLinks(Links):
         self._scanner = ThreadPoolExecutor(1, "bypasses")
         self._last_scan: Future[frozenset[Link]] | None = None
         self.bypasses = Bypasses((), system.definition.udp_ports)
+        self.api = ToxiproxyApi(timeline)
         self._proxies: ToxiproxyNetwork | None = None
 
     @property
@@ -196,6 +198,10 @@ class LiveLinks(Links):
             return []
         _, peer_ports = self._system.definition.ports_of(node)
         return list(peer_ports)
+
+    def link_proxies(self) -> list[LinkProxy]:
+        relays = self.api.relays
+        return [LinkProxy(route.link, relays[route.link.source].address, route.name) for route in self.proxies.routes]
 
     def ports_on(self, link: Link) -> list[str]:
         return [route.port_name for route in self.proxies.routes if route.link in (link, link.reverse)]

@@ -40,6 +40,7 @@ def link_label(state: LinkState, *, bypassed: bool = False) -> list[str]:
         labels.append(f"{state.latency_ms}{jitter}ms")
     if state.rate_kib_s is not None:
         labels.append(f"{state.rate_kib_s}K")
+    labels += dict.fromkeys(toxic.type for toxic in state.toxics)
     if state.noisy:
         labels.append("noise")
     if bypassed:

@@ -40,7 +40,7 @@ tests/unit/bench/simulated/test_controls.py, or tests/live/disks/test_controls.p
 from typing import NamedTuple, get_args
 
 from faults.kinds.base import Fault, Target, Trigger
-from faults.kinds.links import Bandwidth, Cut, Delay, LinkFault, MessageFaults, PacketLoss, Reset, Strand
+from faults.kinds.links import Bandwidth, Cut, Delay, LinkFault, MessageFaults, PacketLoss, Reset, Strand, Toxic
 from faults.kinds.nodes import (
     ClockDrift,
     ClockJump,
@@ -79,6 +79,7 @@ AnyFault = (
     | Reset
     | Delay
     | Bandwidth
+    | Toxic
     | PacketLoss
     | MessageFaults
 )
@@ -150,6 +151,7 @@ KINDS = {
     ),
     "strand": Kind("open connections go silent, while new ones pass", why_not_simulated=NO_TCP),
     "reset": Kind("open connections are reset"),
+    "toxic": Kind("a link has one of Toxiproxy's toxics", why_not_simulated=NO_TCP, slows=True),
     "moves": Kind(
         "a node moves to another address", why_not_live="all ports are assigned before the first node starts"
     ),
@@ -187,5 +189,6 @@ __all__ = [
     "Stop",
     "Strand",
     "Target",
+    "Toxic",
     "Trigger",
 ]

@@ -1,8 +1,9 @@
 """Faults of the network."""
 
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
-from typing import Annotated, ClassVar
+from operator import attrgetter
+from typing import Annotated, ClassVar, Literal
 
 import msgspec
 
@@ -10,10 +11,24 @@ from faults import cuts
 from faults.errors import UserError, require_known
 from faults.kinds.base import Fault, Handle, Milliseconds, Name
 from faults.kinds.mechanisms import Hits, Mechanisms
-from faults.links import CLIENT, Link, LinkState, Mode, PortCut, client_links, peer_links
+from faults.links import CLIENT, Link, LinkState, LinkToxic, Mode, PortCut, client_links, peer_links
 from faults.phrases import describe_links, describe_target
 
 Probability = Annotated[float, msgspec.Meta(ge=0, le=1)]
+TOXIC_ATTRIBUTES = {
+    "latency": ("latency", "jitter"),
+    "bandwidth": ("rate",),
+    "timeout": ("timeout",),
+    "reset_peer": ("timeout",),
+    "slow_close": ("delay",),
+    "slicer": ("average_size", "size_variation", "delay"),
+    "limit_data": ("bytes",),
+    "packet_loss": ("loss_rate", "correlation"),
+    "noop": (),
+}
+"""The attributes of each type of toxic. Toxiproxy would ignore a misspelt one."""
+TOXIC_FLUSH_S = 5.0
+"""The time within which the removal of a toxic delivers the delayed bytes, however long their delay."""
 
 
 class LinkFault(Fault, frozen=True):
@@ -240,6 +255,89 @@ class Bandwidth(OnLinks, frozen=True, kw_only=True):
     @property
     def effect(self) -> LinkState:
         return LinkState(rate_kib_s=self.rate_kib_s)
+
+
+class Toxic(OnLinks, frozen=True, kw_only=True):
+    """Any toxic of Toxiproxy until the fault ends, with Toxiproxy's own `type`, `attributes` and `toxicity`.
+
+    It acts on the bytes that travel along each link, as a `Delay` does. Choose the links as for `Cut`. Needs ``toxic``,
+    which the simulator lacks. Raises UserError for an unknown type or attribute.
+
+    Example: ``with cluster.inject(Toxic(sources=["leader"], type="limit_data", attributes={"bytes": 4096})):``
+    """
+
+    type: str
+    attributes: Mapping[str, int | float] = {}
+    toxicity: Probability = 1.0
+    """The share of the connections that it affects."""
+    stream: Literal["", "upstream", "downstream"] = ""
+    """If set, it acts only on this stream of the connections that each link's source opens."""
+    proxy: str = ""
+    """With `stream`, the only proxy of each link to get the toxic: ``"peer"`` selects ``n1->n2.peer``."""
+    name: str = ""
+    """With `stream`, the toxic's name in Toxiproxy."""
+
+    BEGAN: ClassVar[str] = "had a toxic on the links"
+
+    kind = "toxic"
+
+    def __post_init__(self) -> None:
+        super().__post_init__()
+        require_known("toxic", self.type, TOXIC_ATTRIBUTES)
+        for name, value in self.attributes.items():
+            require_known("attribute", name, TOXIC_ATTRIBUTES[self.type])
+            if self.type != "packet_loss" and not isinstance(value, int):
+                raise UserError(f"invalid {name} for {self.type}: {value}; expected a whole number")
+        size = self.attributes.get("average_size", 0)
+        if self.type == "slicer" and not (size and 0 <= self.attributes.get("size_variation", 0) <= size):
+            raise UserError("invalid sizes for slicer; give an average_size above 0, and no larger size_variation")
+        if (self.proxy or self.name) and not self.stream:
+            raise UserError("a toxic with a proxy or a name needs a stream; choose 'upstream' or 'downstream'")
+
+    def __hash__(self) -> int:
+        return hash((self.links, self.type))  # `attributes` has no hash.
+
+    @property
+    def state(self) -> str:
+        return f"under the toxic {self.effect}"
+
+    @property
+    def effect(self) -> LinkState:
+        attributes = tuple((name, self.attributes.get(name, 0)) for name in TOXIC_ATTRIBUTES[self.type])
+        toxicity = round(float(self.toxicity), 6)  # Toxiproxy stores no more digits.
+        return LinkState(toxics=(LinkToxic(self.type, attributes, toxicity, self.stream, self.proxy, self.name),))
+
+    @property
+    def delay_s(self) -> float:
+        if self.type not in ("latency", "slow_close"):
+            return 0.0
+        return min(sum(self.attributes.values()) / 1000, TOXIC_FLUSH_S)
+
+    @property
+    def only_delays(self) -> bool:
+        """Whether all bytes still arrive, at an unlimited rate."""
+        if self.type == "slicer":
+            return not self.attributes.get("delay")
+        return self.type in ("latency", "slow_close", "noop")
+
+    def blocks_for(self, seconds: float) -> bool:
+        """Return whether no byte on any connection passes within this time."""
+        latency_ms = self.attributes.get("latency", 0) - self.attributes.get("jitter", 0)
+        return self.toxicity == 1 and (self.type in ("timeout", "reset_peer") or latency_ms / 1000 >= seconds)
+
+    def replaces(self, earlier: Fault) -> bool:
+        identity = attrgetter("type", "stream", "proxy", "name")
+        return isinstance(earlier, Toxic) and identity(earlier) == identity(self)
+
+    def check(self, cluster: Mechanisms, targets: Sequence[Link]) -> None:
+        if not self.stream:
+            return
+        for link in targets:
+            names = [proxy.name for proxy in cluster.links.link_proxies() if proxy.link == link]
+            if not names:
+                raise UserError(f"{link} has no {self.stream}: it has no proxy of its own; leave out the stream")
+            if self.proxy:
+                require_known("proxy", f"{link}.{self.proxy}", names)
 
 
 class PacketLoss(OnLinks, frozen=True, kw_only=True):

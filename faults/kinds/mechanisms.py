@@ -10,7 +10,7 @@ from contextlib import AbstractContextManager, nullcontext
 from typing import NamedTuple, Protocol
 
 from faults.active import ActiveFaults
-from faults.links import Address, Link, LinkState
+from faults.links import Address, Link, LinkProxy, LinkState
 from faults.nodes import DOWN, HEALTHY, Damage, NodeState
 
 
@@ -244,6 +244,10 @@ class Links(abc.ABC):
     def ports(self, node: str) -> list[str]:
         """Return the names of the ports at which other nodes reach this one."""
         return []
+
+    def link_proxies(self) -> list[LinkProxy]:
+        """Return the proxies of all links in Toxiproxy."""
+        raise NotImplementedError
 
     def ports_on(self, link: Link) -> list[str]:
         """Return the names of the ports to which the connections between the link's ends lead."""

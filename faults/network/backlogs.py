@@ -141,4 +141,4 @@ def next_step(old: LinkState, new: LinkState) -> LinkState:
     # Removing a delay would flush megabytes. A shorter one lets them flow at the receiver's pace.
     latency_ms = new.latency_ms if has_delay(new) else SHORTEST_DELAY_MS
     delayed = replace(old, latency_ms=latency_ms, jitter_ms=new.jitter_ms)
-    return delayed if delayed != old else replace(old, rate_kib_s=new.rate_kib_s)
+    return delayed if delayed != old else replace(old, rate_kib_s=new.rate_kib_s, toxics=new.toxics)

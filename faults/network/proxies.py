@@ -24,7 +24,19 @@ from faults.network.backlogs import Backlogs
 from faults.network.borrowed import reset_on_exit
 from faults.network.firewall import SETTLE_POLL_S, Firewall, Rules
 from faults.network.sockets import accept_queue
-from faults.network.toxics import REFUSING_STREAMS, Streams, Toxics, adds_cut, duplex_streams, is_held, is_refused
+from faults.network.toxics import (
+    REFUSING_STREAMS,
+    Streams,
+    Toxics,
+    UserChange,
+    adds_cut,
+    duplex_streams,
+    is_held,
+    is_refused,
+    place_toxics,
+    refusing,
+    settings,
+)
 from faults.network.toxiproxy import ToxiproxyError, ToxiproxyServer, stop_servers
 from faults.network.traffic import ActivityMeter, ByteCounter
 from faults.unpatched import time
@@ -85,6 +97,8 @@ class ToxiproxyNetwork:
         """Routes whose target has a full accept queue. Their proxies drop attempts to connect, as its kernel does."""
         self._backed_up = frozenset[Route]()
         """Healed routes that keep their toxics until TCP delivers again. A removal would block, and then lose bytes."""
+        self._changed_by_user = frozenset[Route]()
+        """Routes that keep their toxics until the active faults include the user's change."""
         self._is_applied = True
         """False after an update that must wait, or failed for lack of descriptors. The next poll repeats it."""
 
@@ -118,6 +132,29 @@ class ToxiproxyNetwork:
             # A restart replaces `_toxics`, so the retry must look it up again.
             deviations = self._call_with_restart(lambda: self._toxics.deviations())
             return {**self.faults.states, **deviations}
+
+    # The user's own requests to Toxiproxy
+
+    @contextlib.contextmanager
+    def user_changes(self, source: str) -> Iterator[list[UserChange]]:
+        """Yield the user's changes to the server of `source`. Those that the block does not adopt as faults are undone.
+
+        The block runs without the lock of `faults`. Only one may be open at a time.
+        """
+        with self.faults.lock:
+            changes = self._call_with_restart(lambda: self._toxics.read_user_changes(self._servers[source]))
+            self._changed_by_user = frozenset(change.route for change in changes)
+        try:
+            yield changes
+        finally:
+            with self.faults.lock:
+                self._changed_by_user = frozenset()
+                self._update()
+
+    def undoes(self, change: UserChange, link: Link, effect: LinkState) -> bool:
+        """Return whether the change has removed a part of this effect on a link."""
+        alone = dict.fromkeys(self.faults.states, UP) | {link: effect}
+        return not change.removed.isdisjoint(settings(self._streams(change.route, alone)))
 
     # Faults beside the states of links
 
@@ -349,15 +386,19 @@ class ToxiproxyNetwork:
     def _state_of(self, route: Route) -> LinkState:
         return self.faults.states[route.link].on_port(route.port_name)
 
-    def _streams(self, route: Route) -> Streams:
-        """Return the desired state of the proxy's two streams."""
+    def _wanted(self, route: Route) -> Streams:
         if any(self._unpowered[node] for node in route.link):
             return Streams(BLACKHOLED, BLACKHOLED)
-        link_state = self.faults.states[route.link]
-        returning = self._returning_state(route)
+        return self._streams(route, self.faults.states)
+
+    def _streams(self, route: Route, states: Mapping[Link, LinkState]) -> Streams:
+        """Return the proxy's two streams for these states of the links."""
+        link_state = states[route.link]
+        returning = self._returning_state(route, states)
         if link_state.port_cuts:
             returning += link_state.cut_of_port(route.port_name)
-        streams = duplex_streams(self._state_of(route), returning)
+        streams = duplex_streams(link_state.on_port(route.port_name), returning)
+        streams = place_toxics(streams, route, link_state)
         if self._drops_packets:
             return streams
         return Streams(_hold_instead_of_blackhole(streams.up), _hold_instead_of_blackhole(streams.down))
@@ -366,10 +407,10 @@ class ToxiproxyNetwork:
         """Return whether the bytes that the target sends on the route's connections belong to the reverse link."""
         return self._both_ways or route.link.source in self._clients
 
-    def _returning_state(self, route: Route) -> LinkState:
+    def _returning_state(self, route: Route, states: Mapping[Link, LinkState]) -> LinkState:
         """Return the state of the bytes that the route's target sends on its connections."""
-        forward = self.faults.states[route.link]
-        reverse = self.faults.states.get(route.link.reverse)
+        forward = states[route.link]
+        reverse = states.get(route.link.reverse)
         if reverse is not None and route.link.source in self._clients:
             return reverse.on_port(route.port_name)
         if reverse is not None and self._both_ways:
@@ -406,7 +447,7 @@ class ToxiproxyNetwork:
 
         Drops begin first and end last, so nothing leaks when one cut replaces another.
         """
-        wanted = {route: self._streams(route) for route in self.routes}
+        wanted = {route: self._wanted(route) for route in self.routes}
         rules = self._rules(wanted)
         self._firewall.add_rules(rules)
         self._backed_up = self._find_backed_up(rules)
@@ -419,7 +460,8 @@ class ToxiproxyNetwork:
         self._firewall.stand_in_for(disabled & rules.keys())
         for route in self._closed - rules.keys():
             if not is_held(wanted[route]):
-                wanted[route] = REFUSING_STREAMS
+                wanted[route] = refusing(wanted[route])
+        wanted |= {route: self._toxics.applied[route] for route in self._changed_by_user}
         abandoned = [route for route in self.routes if route.link.source in self._ended]
         steps = self._backlogs.next_steps(self._toxics.applied, wanted)
         self._toxics.apply(wanted | steps, filtered=rules.keys(), closed=self._closed, abandoned=abandoned)

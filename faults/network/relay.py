@@ -26,12 +26,12 @@ class ConnectionObserver(Protocol):
 
 
 class Relay:
-    """A server on a free port that forwards each connection to `upstream`, until it is closed."""
+    """A server on `port`, or on a free one, that forwards each connection to `upstream`, until it is closed."""
 
-    def __init__(self, upstream: Address, new_observer: Callable[[], ConnectionObserver]) -> None:
+    def __init__(self, upstream: Address, new_observer: Callable[[], ConnectionObserver], port: int = 0) -> None:
         self._upstream = upstream
         self._new_observer = new_observer
-        self._listener = socket.create_server((LOCALHOST, 0), backlog=BACKLOG)
+        self._listener = socket.create_server((LOCALHOST, port), backlog=BACKLOG)
         self.address = Address(*self._listener.getsockname())
         self._open: set[int] = set()
         self._closed: deque[int] = deque(maxlen=MAX_CLOSED)

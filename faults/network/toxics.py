@@ -1,13 +1,16 @@
 """Translation of link states into Toxiproxy toxics. Written for Toxiproxy 2.13.0."""
 
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping
+import zlib
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from collections.abc import Set as AbstractSet
 from dataclasses import replace
 from functools import partial
 from itertools import chain, zip_longest
 from typing import Any, NamedTuple
+from urllib.parse import quote
 
-from faults.links import UP, Link, LinkState, Mode, Route
+from faults.kinds import Cut, Toxic
+from faults.links import UP, Link, LinkState, LinkToxic, Mode, Route
 from faults.network.toxiproxy import ToxiproxyServer
 from faults.unpatched import private_import, time
 
@@ -20,6 +23,12 @@ EASED_KIB_S = 1000
 """A limit at which a chunk passes in 32 ms. Without any limit, a whole backlog would pass during one change."""
 STREAMS = ("upstream", "downstream")
 """Toxiproxy's names for the fields of `Streams`."""
+OWN_NAMES = {f"{name}_{stream}" for name in (*HOLD_MS, "delay", "limit") for stream in STREAMS}
+"""The names of the toxics of holds, delays and limits. Any other toxic with such a name gets a new one."""
+DISABLED = ""
+"""The `settings` of a disabled proxy include this name, which no toxic can have."""
+END_WITH_CONNECTIONS = ("packet_loss", "reset_peer")
+"""The toxics whose end closes the connections. One leaves gaps in the streams; the other's timeout blocks a removal."""
 
 
 class Streams(NamedTuple):
@@ -43,6 +52,39 @@ class ProxyChange(NamedTuple):
     proxy: Any
     previous: Streams
     wanted: Streams
+
+
+class UserChange(NamedTuple):
+    """A change that the user has made to one proxy. An update of a toxic removes it and adds another."""
+
+    route: Route
+    removed: AbstractSet[str]
+    """The `settings` that the proxy no longer has."""
+    added: Sequence[Cut | Toxic]
+
+
+def settings(streams: Streams) -> set[str]:
+    """Return the names of a proxy's toxics, and `DISABLED` if it is disabled."""
+    names = set(_toxics(streams))
+    return names | {DISABLED} if is_refused(streams) else names
+
+
+def refusing(streams: Streams) -> Streams:
+    """Return the streams of a disabled proxy. It keeps the `toxics`, so that the user can still remove them."""
+    if not (streams.up.toxics or streams.down.toxics):
+        return REFUSING_STREAMS
+    return Streams(LinkState(cut=Mode.REFUSE, toxics=streams.up.toxics), LinkState(toxics=streams.down.toxics))
+
+
+def place_toxics(streams: Streams, route: Route, own: LinkState) -> Streams:
+    """Move the toxics that name a stream to their place. `own` is the state of the route's link."""
+    states = []
+    for stream, state in zip(STREAMS, streams, strict=True):
+        along_link = [toxic for toxic in state.toxics if not toxic.stream]
+        on_stream = [toxic for toxic in own.toxics if toxic.stream == stream and toxic.proxy in ("", route.suffix)]
+        toxics = (*along_link, *on_stream)
+        states.append(state if toxics == state.toxics else replace(state, toxics=toxics))
+    return Streams(*states)
 
 
 def duplex_streams(forward: LinkState, reverse: LinkState) -> Streams:
@@ -100,8 +142,47 @@ class Toxics:
         actual: dict[Route, LinkState] = {}
         for server in self._servers.values():
             proxies = server.proxies()
-            actual |= {route: parse_link_state(proxies[route.name]) for route in server.routes}
+            for route in server.routes:
+                state = parse_link_state(proxies[route.name]) if route.name in proxies else REFUSING_STREAMS.up
+                actual[route] = replace(state, toxics=self.applied[route].up.toxics)
         return {route.link: state for route, state in actual.items() if state != self.applied[route].up}
+
+    def read_user_changes(self, server: ToxiproxyServer) -> list[UserChange]:
+        """Read a server's proxies back, update `applied`, and return how they differed from it."""
+        proxies = server.proxies()
+        changes = []
+        for route in server.routes:
+            proxy = proxies.get(route.name)
+            upstream = server.discard_address if route in self._discarded else route.via or route.upstream
+            is_intact = proxy and (proxy["listen"], proxy["upstream"]) == (str(route.listen), str(upstream))
+            if proxy and is_intact and (proxy["enabled"] or is_refused(self.applied[route])):
+                changes.append(self._read_toxics(server, route, proxy))
+                continue
+            if proxy is None:
+                server.populate([route], enabled=False)
+            self.renew([route])
+            changes.append(UserChange(route, set(), [Cut(links=(route.link,), mode=Mode.REFUSE, port=route.port_name)]))
+        return [change for change in changes if change.removed or change.added]
+
+    def _read_toxics(self, server: ToxiproxyServer, route: Route, proxy: Mapping[str, Any]) -> UserChange:
+        previous = self.applied[route]
+        expected = _toxics(previous)
+        actual = {toxic["name"]: _parse_toxic(route, **toxic) for toxic in proxy["toxics"]}
+        intact = {name for name, toxic in expected.items() if actual.get(name) == _parse_toxic(route, name, **toxic)}
+        if not proxy["enabled"]:
+            intact.add(DISABLED)
+        added = [fault for name, fault in actual.items() if name not in intact]
+        states = []
+        for stream, state in zip(STREAMS, previous, strict=True):
+            effects = [fault.effect for fault in added if fault.stream == stream and fault.name not in OWN_NAMES]
+            states.append(sum(effects, _intact_part(state, stream, intact)))
+        self.applied[route] = Streams(*states)
+        for name in sorted(actual.keys() - settings(self.applied[route])):  # Half a hold, or a toxic to rename.
+            time.sleep(DELIVERY_S)
+            server.call(partial(_proxy(route).destroy_toxic, name))
+        if _must_close(previous, self.applied[route]):
+            self.renew([route])
+        return UserChange(route, settings(previous) - intact, added)
 
     def renew(self, routes: Collection[Route]) -> None:
         """Recreate these proxies, disabled and without toxics. That closes their connections."""
@@ -130,6 +211,7 @@ class Toxics:
         self._discarded ^= redirected
         # Removing a toxic that buffers bytes of a dead connection can block Toxiproxy for five seconds.
         dead = set(abandoned) | {route for route in wanted if is_refused(wanted[route])}
+        dead |= {route for route in wanted if _must_close(self.applied[route], wanted[route])}
         may_block = {route for route in dead - filtered if self.may_buffer(route)}
         self.renew(redirected | may_block)
         changes = {}
@@ -176,6 +258,12 @@ def _proxy(route: Route) -> Any:
     return private_import("toxiproxy").Proxy(name=route.name, upstream="", listen="", enabled=True)
 
 
+def _must_close(previous: Streams, wanted: Streams) -> bool:
+    changes = zip(previous, wanted, strict=True)
+    ending = (toxic for old, new in changes for toxic in old.toxics if toxic not in new.toxics)
+    return any(toxic.type in END_WITH_CONNECTIONS for toxic in ending)
+
+
 def released_holds(previous: Streams, wanted: Streams) -> list[str]:
     """Return the names of the hold toxics to remove. Let their bytes drain before calling `remaining_calls`.
 
@@ -203,7 +291,7 @@ def defer_while_cut(previous: Streams, wanted: Streams) -> Streams:
         elif new == UP:
             states.append(UP)
         else:
-            states.append(LinkState(new.cut, new.latency_ms, new.jitter_ms, new.rate_kib_s))
+            states.append(LinkState(new.cut, new.latency_ms, new.jitter_ms, new.rate_kib_s, toxics=new.toxics))
     return Streams(*states)
 
 
@@ -242,7 +330,7 @@ def remaining_calls(proxy: Any, previous: Streams, wanted: Streams) -> Iterator[
         yield _update_call(proxy, name, old[name])
     for name in old:
         if name not in new:
-            yield partial(proxy.destroy_toxic, name)
+            yield partial(proxy.destroy_toxic, quote(name))
     for name, toxic in new.items():
         if name not in old and name not in cuts:
             yield _add_call(proxy, name, toxic)
@@ -263,12 +351,12 @@ def _obstructing_limits(previous: Streams, wanted: Streams) -> list[str]:
 
 
 def _add_call(proxy: Any, name: str, toxic: Mapping[str, Any]) -> ProxyCall:
-    return partial(proxy.add_toxic, name=name, toxicity=1.0, **toxic)
+    return partial(proxy.add_toxic, name=name, **toxic)
 
 
 def _update_call(proxy: Any, name: str, toxic: Mapping[str, Any]) -> ProxyCall:
     api = private_import("toxiproxy.api").APIConsumer
-    return partial(api.post, f"/proxies/{proxy.name}/toxics/{name}", json=toxic)
+    return partial(api.post, f"/proxies/{proxy.name}/toxics/{quote(name)}", json=toxic)
 
 
 def _cuts_of(streams: Streams) -> dict[str, dict[str, Any]]:
@@ -292,7 +380,45 @@ def _toxics(streams: Streams) -> dict[str, dict[str, Any]]:
         if state.rate_kib_s is not None:
             attributes = {"rate": state.rate_kib_s}
             by_name[f"limit_{stream}"] = {"type": "bandwidth", "stream": stream, "attributes": attributes}
+        for toxic in state.toxics:
+            by_name[_name_of(toxic, stream)] = {
+                "type": toxic.type,
+                "stream": stream,
+                "attributes": dict(toxic.attributes),
+                "toxicity": toxic.toxicity,
+            }
     return by_name
+
+
+def _name_of(toxic: LinkToxic, stream: str) -> str:
+    if toxic.name and toxic.name not in OWN_NAMES:
+        return toxic.name
+    return f"{toxic.type}_{stream}_{zlib.crc32(repr(toxic).encode()):08x}"
+
+
+def _parse_toxic(route: Route, name: str, **toxic: Any) -> Toxic:
+    """Return the fault for Toxiproxy's description of a toxic."""
+    return Toxic(
+        links=(route.link,),
+        type=toxic["type"],
+        attributes={attribute: value for attribute, value in toxic["attributes"].items() if value},
+        toxicity=min(max(round(toxic.get("toxicity", 1.0), 6), 0.0), 1.0),
+        stream=toxic["stream"].lower(),
+        proxy=route.suffix,
+        name=name,
+    )
+
+
+def _intact_part(state: LinkState, stream: str, intact: AbstractSet[str]) -> LinkState:
+    """Return the part of a stream's state whose `settings` are `intact`."""
+    of_cut = {DISABLED} if state.cut is Mode.REFUSE else {f"{name}_{stream}" for name in HOLD_MS}
+    if not of_cut <= intact:
+        state = replace(state, cut=None)
+    if f"delay_{stream}" not in intact:
+        state = replace(state, latency_ms=0, jitter_ms=0)
+    if f"limit_{stream}" not in intact:
+        state = replace(state, rate_kib_s=None)
+    return replace(state, toxics=tuple(toxic for toxic in state.toxics if _name_of(toxic, stream) in intact))
 
 
 def parse_link_state(proxy: Mapping[str, Any]) -> LinkState:

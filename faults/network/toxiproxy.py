@@ -122,7 +122,7 @@ class ToxiproxyServer:
         self._wait_until_listening(self._process)
         with contextlib.suppress(psutil.NoSuchProcess):  # The next request reports that.
             self._program = psutil.Process(self._process.pid)
-        self._populate(self.routes, enabled=enabled)
+        self.populate(self.routes, enabled=enabled)
         missing = {route.name for route in self.routes} - set(self.proxies())
         if missing:
             raise ToxiproxyError(f"Toxiproxy did not create {', '.join(sorted(missing))}; see {self.log}")
@@ -194,7 +194,7 @@ class ToxiproxyServer:
         """Recreate these proxies, disabled and without toxics."""
         self.abort_dials(routes)
         self.call_pipelined(partial(APIConsumer.delete, f"/proxies/{route.name}") for route in routes)
-        self._populate(routes, enabled=False)
+        self.populate(routes, enabled=False)
 
     def abort_dials(self, routes: Collection[Route]) -> None:
         """Prepare these proxies for being disabled or deleted, which waits while one dials a full accept queue."""
@@ -214,7 +214,7 @@ class ToxiproxyServer:
                 if own.info().state == SYN_SENT and self.routes_by_upstream.get(own.dialled_address()) in stuck:
                     own.reset()
 
-    def _populate(self, routes: Iterable[Route], *, enabled: bool = True) -> None:
+    def populate(self, routes: Iterable[Route], *, enabled: bool = True) -> None:
         # Always set `listen`, or Toxiproxy binds to every interface.
         proxies = [
             {

@@ -61,7 +61,7 @@ SECTIONS = {
         "PlannedRound",
     ],
     "Faults": ["Fault", *_subclasses(Fault), "Damage", "Trigger", "FileCall"],
-    "Links": ["Link", "CLIENT", "Mode", "peer_links", "cuts"],
+    "Links": ["Link", "LinkProxy", "CLIENT", "Mode", "peer_links", "cuts"],
     "Requests and their results": [*_subclasses(Request), "Freshness", "Operation", "Outcome", "Access"],
     "Your own checks": ["Evidence", "Finding", "Verdict", "linearizable_as", "ILLEGAL"],
     "Errors": _subclasses(Exception),

@@ -1,4 +1,4 @@
-"""`strand`, `reset` and `cut --port` from the command line, and in everything that shows or repeats a run."""
+"""`strand`, `reset`, `cut --port` and toxics by hand, and in everything that shows or repeats a run."""
 
 import re
 import socket
@@ -81,10 +81,14 @@ def test_the_faults_are_shown_reported_replayed_and_kept(terminal: Terminal, mon
     terminal.succeed("put", "price", "10")
     bench(terminal, "cut n1 n3 --port heartbeat")
     bench(terminal, "strand n1 n2 --forever")
+    bench(terminal, "toxic n1 n2 slow_close -a delay=1")
+    server, proxy = bench(terminal, "status --proxies").splitlines()[-1].split()
+    toxic = {"type": "latency", "attributes": {"latency": 1}}
+    requests.post(f"{server}/proxies/{proxy}/toxics", json=toxic, timeout=30).raise_for_status()
     terminal.succeed("put", "price", "12")
     status = bench(terminal, "status")
     labels = from_live_page("poll").json()["link_labels"]
-    for link, label in (("n1->n2", "strand"), ("n1->n3", "cut:heartbeat")):
+    for link, label in (("n1->n2", "strand"), ("n1->n3", "cut:heartbeat"), ("n3->n2", "latency")):
         assert label in status
         assert label in labels[link]
     bench(terminal, "reset n1")
@@ -94,7 +98,7 @@ def test_the_faults_are_shown_reported_replayed_and_kept(terminal: Terminal, mon
 
     (by_hand,) = terminal.folder.glob("runs/up-default/*")
     states = [began.fault.state for began in store.read(by_hand).evidence().records(FaultBegan)]
-    assert len(states) == 3
+    assert len(states) == 5
     report = (by_hand / "report.html").read_text()
     assert [state for state in states if state not in report] == []
 
@@ -104,7 +108,7 @@ def test_the_faults_are_shown_reported_replayed_and_kept(terminal: Terminal, mon
 
     assert "1 passed" in run_generated_test(terminal)
     source = (terminal.folder / "test_by_hand.py").read_text()
-    for code in ('port="heartbeat"', "Strand(", "forever=True", "Reset("):
+    for code in ('port="heartbeat"', "Strand(", "forever=True", "Reset(", 'type="latency", attributes={"latency": 1}'):
         assert code in source
 
 

@@ -22,18 +22,20 @@ from unittest.mock import Mock
 
 import psutil
 import pytest
+import requests
 
 from bench.backend.injector import Injector
 from bench.backend.lookout import Lookout
 from bench.backend.protocol import Backend
 from bench.cluster.network import Network
-from bench.core.timeline import FaultBegan, FaultEnded, Record, Timeline
+from bench.core.timeline import BenchFailed, FaultBegan, FaultEnded, Record, Timeline
 from bench.live.links import LiveLinks
 from bench.live.ports import Ports
+from bench.live.toxiproxy_api import ToxiproxyApi
 from bench.live.waiting import wait_until
-from faults.kinds import Bandwidth, Cut, Delay
+from faults.kinds import Bandwidth, Cut, Delay, Toxic
 from faults.kinds.mechanisms import Hits
-from faults.links import Address, Link, LinkState, Mode, Route
+from faults.links import Address, Link, LinkProxy, LinkState, Mode, Route
 from faults.network.proxies import ToxiproxyNetwork
 from faults.network.toxiproxy import ToxiproxyError, ToxiproxyServer, servers_by_source
 
@@ -52,10 +54,15 @@ class ProxiedNetwork(Network):
         self.down: list[str] = []
         for server in servers.values():
             server.start()
-        self.proxies = ToxiproxyNetwork(servers, self.restarts.append, lambda: self.down, both_ways=both_ways)
+        self.toxiproxy = ToxiproxyNetwork(servers, self.restarts.append, lambda: self.down, both_ways=both_ways)
 
         class ProxiedLinks(LiveLinks):
-            proxies = self.proxies
+            proxies = self.toxiproxy
+
+            def link_proxies(self) -> list[LinkProxy]:
+                return [
+                    LinkProxy(route.link, servers[route.link.source].api, route.name) for route in self.proxies.routes
+                ]
 
         links = ProxiedLinks({}, {}, system=Mock(), timeline=Mock(), seed=0, external=Mock(messages=Counter()))
         backend = SimpleNamespace(
@@ -74,8 +81,8 @@ class ProxiedNetwork(Network):
         super().__init__(cast("Backend", backend), self.injector)
 
     def state(self) -> Mapping[Link, LinkState]:
-        routed = {route.link for route in self.proxies.routes}
-        return {link: state for link, state in self.proxies.state().items() if link in routed}
+        routed = {route.link for route in self.toxiproxy.routes}
+        return {link: state for link, state in self.toxiproxy.state().items() if link in routed}
 
     def delay(self, links: Collection[Link], latency_ms: int, jitter_ms: int = 0) -> None:
         self.injector.begin(Delay(links=tuple(links), latency_ms=latency_ms, jitter_ms=jitter_ms))
@@ -118,7 +125,7 @@ class EchoProxy:
         return connection
 
     def close(self) -> None:
-        self.network.proxies.close()
+        self.network.toxiproxy.close()
         self._echo.close()
 
 
@@ -440,11 +447,11 @@ def test_delay_can_change_after_the_receiver_dies(
         node.close()
         network.down.append("b")
         if noticed:
-            network.proxies.sync_with_nodes()
+            network.toxiproxy.sync_with_nodes()
         assert network.state() == {LINK: faults}
         network.delay([LINK], 5)
         network.heal()
-    network.proxies.close()
+    network.toxiproxy.close()
     assert network.restarts == []
 
 
@@ -453,7 +460,7 @@ def test_link_refuses_while_its_node_is_down_and_keeps_its_faults(proxy: EchoPro
     with proxy.connect() as connection, contextlib.ExitStack() as active:
         assert echoes(connection)
         proxy.network.down.append("b")
-        proxy.network.proxies.sync_with_nodes()
+        proxy.network.toxiproxy.sync_with_nodes()
         assert connection.recv(1) == b""
         if faults.latency_ms:
             proxy.network.delay([LINK], faults.latency_ms)
@@ -463,7 +470,7 @@ def test_link_refuses_while_its_node_is_down_and_keeps_its_faults(proxy: EchoPro
         with pytest.raises(ConnectionRefusedError):
             proxy.connect()
         proxy.network.down.clear()
-        proxy.network.proxies.sync_with_nodes()
+        proxy.network.toxiproxy.sync_with_nodes()
         assert proxy.network.state() == {LINK: faults}
     with proxy.connect() as connection:
         assert echoes(connection)
@@ -474,11 +481,11 @@ def test_link_refuses_until_the_started_node_listens(toxiproxy: Path, tmp_path: 
     with contextlib.closing(EchoProxy(toxiproxy, tmp_path, ports, starting)) as proxy:
         for down in (["c"], []):
             proxy.network.down[:] = down
-            proxy.network.proxies.sync_with_nodes()
+            proxy.network.toxiproxy.sync_with_nodes()
             with pytest.raises(ConnectionRefusedError):
                 socket.create_connection(starting.listen)
         with socket.create_server(starting.upstream) as node:
-            proxy.network.proxies.sync_with_nodes()
+            proxy.network.toxiproxy.sync_with_nodes()
             with socket.create_connection(starting.listen), node.accept()[0]:
                 pass
 
@@ -486,7 +493,12 @@ def test_link_refuses_until_the_started_node_listens(toxiproxy: Path, tmp_path: 
 def test_opening_the_links_to_a_node_waits_for_a_poll_that_is_under_way(
     proxy: EchoProxy, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    proxies, call, has_polled, may_open = proxy.network.proxies, proxy.server.call, threading.Event(), threading.Event()
+    proxies, call, has_polled, may_open = (
+        proxy.network.toxiproxy,
+        proxy.server.call,
+        threading.Event(),
+        threading.Event(),
+    )
 
     def late_call(request: Callable[[], object]) -> object:
         has_polled.set()
@@ -510,11 +522,11 @@ def test_opening_the_links_to_a_node_waits_for_a_poll_that_is_under_way(
 def test_blackhole_hides_that_the_node_is_down(proxy: EchoProxy, dies_first: bool) -> None:
     if dies_first:
         proxy.network.down.append("b")
-        proxy.network.proxies.sync_with_nodes()
+        proxy.network.toxiproxy.sync_with_nodes()
     with proxy.network.cutting([LINK], Mode.BLACKHOLE):
         for down in (["b"], []):
             proxy.network.down[:] = down
-            proxy.network.proxies.sync_with_nodes()
+            proxy.network.toxiproxy.sync_with_nodes()
             with pytest.raises(TimeoutError):
                 socket.create_connection(proxy.route.listen, SILENCE_S)
         assert proxy.network.state() == {LINK: LinkState(cut=Mode.BLACKHOLE)}
@@ -527,7 +539,7 @@ def test_blackhole_hides_that_the_node_is_down(proxy: EchoProxy, dies_first: boo
 def test_hold_hides_that_the_node_is_down(proxy: EchoProxy, first: str) -> None:
     def die() -> None:
         proxy.network.down.append("b")
-        proxy.network.proxies.sync_with_nodes()
+        proxy.network.toxiproxy.sync_with_nodes()
 
     if first == "the death":
         die()
@@ -540,7 +552,7 @@ def test_hold_hides_that_the_node_is_down(proxy: EchoProxy, first: str) -> None:
             with pytest.raises(TimeoutError):
                 connection.recv(1)
         proxy.network.down.clear()
-        proxy.network.proxies.sync_with_nodes()
+        proxy.network.toxiproxy.sync_with_nodes()
         late = proxy.connect()
         late.sendall(b"?")
         late.settimeout(SILENCE_S)
@@ -584,7 +596,7 @@ def test_a_restart_that_fails_is_reported_too(proxy: EchoProxy, tmp_path: Path) 
     psutil.Process(proxy.server.pid).kill()
     wait_until(lambda: proxy.server.has_crashed, "Toxiproxy has exited")
     with pytest.raises(ToxiproxyError, match="did not start"):
-        proxy.network.proxies.sync_with_nodes()
+        proxy.network.toxiproxy.sync_with_nodes()
     assert proxy.network.restarts
 
 
@@ -685,9 +697,75 @@ def test_a_port_that_a_running_node_has_closed_refuses_unless_its_link_is_silent
     route = Route(LINK, ports.first_free(BASE), Address(*node.getsockname()))
     server = ToxiproxyServer(toxiproxy, ports.first_free(BASE), [route], tmp_path / "toxiproxy.log")
     network = ProxiedNetwork({LINK.source: server})
-    with contextlib.closing(network.proxies):
+    with contextlib.closing(network.toxiproxy):
         with node:
-            assert network.proxies.admits(route.listen.port)
-        assert not network.proxies.admits(route.listen.port)
+            assert network.toxiproxy.admits(route.listen.port)
+        assert not network.toxiproxy.admits(route.listen.port)
         network.cut([LINK], Mode.BLACKHOLE)
-        assert network.proxies.admits(route.listen.port)
+        assert network.toxiproxy.admits(route.listen.port)
+
+
+# The user's own requests to Toxiproxy
+
+Api = Callable[..., None]
+PROXY = f"/proxies/{LINK}"
+
+
+@pytest.fixture
+def api(proxy: EchoProxy) -> Iterator[Api]:
+    """Yield a function that sends a user's request. Afterwards, a heal must restore the proxy."""
+    network = proxy.network
+    timeline = Timeline(time.monotonic)
+    healthy = proxy.server.proxies()
+    with contextlib.closing(ToxiproxyApi(timeline)) as relays:
+        relays.injector = network.injector
+        relays.serve(network.toxiproxy, LINK.source, proxy.server.api, port=0)
+
+        def send(method: str, path: str, **body: object) -> None:
+            url = f"http://{relays.relays[LINK.source].address}{path}"
+            requests.request(method, url, json=body, timeout=30).raise_for_status()
+
+        yield send
+    network.heal()
+    assert proxy.server.proxies() == healthy
+    assert network.restarts == []
+    assert [record for record in timeline if isinstance(record, BenchFailed)] == []
+
+
+def test_the_users_toxic_is_a_fault_until_it_is_removed(proxy: EchoProxy, api: Api) -> None:
+    api("POST", f"{PROXY}/toxics", name="my own", type="slow_close", toxicity=1 / 3)
+    api("POST", f"{PROXY}/toxics", name="cap", type="limit_data", attributes={"bytes": 1})
+    api("PATCH", f"{PROXY}/toxics/cap", attributes={"bytes": 2})
+    with proxy.connect() as connection:
+        connection.sendall(b"long")
+        assert connection.recv(4) == b"lo"
+    proxy.network.down.append("b")
+    proxy.network.toxiproxy.sync_with_nodes()
+    api("DELETE", f"{PROXY}/toxics/cap")
+    proxy.network.down.clear()
+    assert proxy.network.events() == ["+Toxic", "+Toxic", "-Toxic", "+Toxic", "-Toxic"]
+    assert str(proxy.network.state()[LINK]) == "slow_close (toxicity=0.333333, downstream)"
+
+
+def test_a_disabled_deleted_or_redirected_proxy_is_a_cut_until_it_is_enabled(proxy: EchoProxy, api: Api) -> None:
+    proxy.network.delay([LINK], 1)
+    for method, body in ("POST", {"enabled": False}), ("DELETE", {}), ("POST", {"upstream": "127.0.0.1:1"}):
+        api(method, PROXY, **body)
+        api("POST", PROXY, enabled=True)
+        with proxy.connect() as connection:
+            assert echoes(connection)
+    assert proxy.network.events() == ["+Delay", *["+Cut", "-Cut"] * 3]
+
+
+def test_the_user_can_end_and_change_the_faults_of_the_bench(proxy: EchoProxy, api: Api) -> None:
+    network = proxy.network
+    network.delay([LINK], 1)
+    network.cut([LINK], Mode.HOLD)
+    api("DELETE", f"{PROXY}/toxics/hold_downstream")
+    api("PATCH", f"{PROXY}/toxics/delay_upstream", attributes={"latency": 2})
+    assert str(network.state()[LINK]) == "latency (latency=2, upstream)"
+    network.delay([LINK], 3)
+    network.injector.begin(Toxic(links=(LINK,), type="packet_loss", attributes={"loss_rate": 0.5}))
+    with network.limited([LINK], 9), network.cutting([LINK], Mode.REFUSE):
+        api("POST", "/reset")
+        assert network.injector.active() == []

@@ -15,7 +15,7 @@ from bench.runs import case_file
 from bench.runs.runner import Run
 from bench.scenarios import known_bugs
 from faults.kinds import Bandwidth, Cut, Delay, MessageFaults
-from faults.links import Mode
+from faults.links import Link, Mode
 from tests.live.clusters import TOYS
 from tests.runs import run_test
 from tools.fuzz_node.simulation import simulate
@@ -79,14 +79,21 @@ def bandwidth(cluster: Cluster) -> None:
         read(cluster, "n1", "a")
 
 
-CONTROLS = {
-    "stale_cache": blackhole,
-    "refused_is_dead": refusal,
-    "timeout_is_failure": hold,
-    "no_deduplication": lost_response,
-    "late_response": delay,
-    "short_read": bandwidth,
-}
+def slicer(cluster: Cluster) -> None:
+    with cluster.network.toxic([Link("n2", "n1")], "slicer", average_size=150, delay=100_000):
+        cluster.client("n2").put("a", "v" * 150)
+        read(cluster, "n1", "a")
+
+
+CONTROLS = [
+    ("stale_cache", blackhole),
+    ("refused_is_dead", refusal),
+    ("timeout_is_failure", hold),
+    ("no_deduplication", lost_response),
+    ("late_response", delay),
+    ("short_read", bandwidth),
+    ("short_read", slicer),
+]
 
 
 def run_forwarder(folder: Path, play: Play, arguments: str = "") -> Run:
@@ -101,9 +108,9 @@ def run_forwarder(folder: Path, play: Play, arguments: str = "") -> Run:
     return run_test(play_with_ending, folder / "runs", system=str(system), nodes=2)
 
 
-@pytest.mark.parametrize("bug", CONTROLS)
-def test_the_link_fault_finds_its_bug(bug: str, tmp_path: Path) -> None:
-    run = run_forwarder(tmp_path, CONTROLS[bug], f"--bug {bug}")
+@pytest.mark.parametrize(("bug", "play"), CONTROLS)
+def test_the_link_fault_finds_its_bug(bug: str, play: Play, tmp_path: Path) -> None:
+    run = run_forwarder(tmp_path, play, f"--bug {bug}")
     assert run.verdict is Verdict.INVALID, explain(run.stored)
     assert {it.check for it in run.findings if it.verdict is Verdict.INVALID} & {
         "linearizable",
@@ -111,9 +118,9 @@ def test_the_link_fault_finds_its_bug(bug: str, tmp_path: Path) -> None:
     }
 
 
-@pytest.mark.parametrize("bug", CONTROLS)
-def test_the_corrected_forwarder_passes(bug: str, tmp_path: Path) -> None:
-    run = run_forwarder(tmp_path, CONTROLS[bug])
+@pytest.mark.parametrize("play", [play for _, play in CONTROLS])
+def test_the_corrected_forwarder_passes(play: Play, tmp_path: Path) -> None:
+    run = run_forwarder(tmp_path, play)
     assert run.verdict is Verdict.VALID, explain(run.stored)
 
 

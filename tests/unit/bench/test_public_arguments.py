@@ -29,6 +29,7 @@ WITH_METHODS = (api.Cluster, Network, Client, api.RoundContext, Load)
 NOT_CONSTRUCTED = (
     api.DidNotStartError,
     api.Evidence,
+    api.LinkProxy,
     api.NodeStatus,
     api.Operation,
     api.UserError,

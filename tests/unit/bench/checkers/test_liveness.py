@@ -58,6 +58,7 @@ from faults.kinds import (
     Pause,
     Reset,
     SlowDisk,
+    Toxic,
 )
 from faults.links import CLIENT, Link, Mode, peer_links
 from node.flaws import Parts, load
@@ -523,6 +524,25 @@ def test_the_others_must_serve_while_a_disk_hangs(node: str, rule: str) -> None:
     assert finding.rule == rule
     assert check_history(stalled, *timeline, expected=suggested(finding)).verdict is Verdict.SKIPPED
     assert check_history(stalled + requests(5, 20, OK, nodes=["n2"]), *timeline).verdict is Verdict.VALID
+
+
+@pytest.mark.parametrize(
+    ("toxic", "verdict"),
+    [
+        (Toxic(links=PAIRS, type="reset_peer"), Verdict.SKIPPED),
+        (Toxic(sources=("n1",), type="reset_peer"), Verdict.OUTAGE),
+        (Toxic(sources=("n1",), type="reset_peer", toxicity=0.5), Verdict.SKIPPED),
+        (Toxic(sources=("n1",), type="latency", attributes={"latency": 60_000}), Verdict.OUTAGE),
+        (Toxic(sources=("n1",), type="limit_data", attributes={"bytes": 500}), Verdict.SKIPPED),
+        (Toxic(sources=("n3",), type="limit_data", attributes={"bytes": 500}), Verdict.OUTAGE),
+        (Toxic(links=PAIRS, type="latency", attributes={"latency": 1}), Verdict.OUTAGE),
+        (Toxic(links=PAIRS, type="slicer", attributes={"average_size": 9}), Verdict.OUTAGE),
+        (Toxic(links=PAIRS, type="slicer", attributes={"average_size": 9, "delay": 9000}), Verdict.SKIPPED),
+    ],
+    ids=str,
+)
+def test_a_toxic_counts_as_the_cut_or_the_slow_link_that_it_resembles(toxic: Toxic, verdict: Verdict) -> None:
+    assert check_history(requests(), Status(0.5, "n1", 0.5, "Leader", 1), *active(toxic, 1)).verdict is verdict
 
 
 @pytest.mark.parametrize(("slow", "verdict"), [("n3", Verdict.OUTAGE), ("n1", Verdict.SKIPPED)])

@@ -177,7 +177,7 @@ def test_a_fault_that_the_search_cannot_inject_is_refused() -> None:
 
 def test_the_rounds_inject_all_live_faults_but_those_of_scenarios() -> None:
     never_played = {*FAULT_NAMES} - {*NOT_LIVE, *faults_of(ROUNDS.values())}
-    assert never_played == {"older_disk", "lost_files"}
+    assert never_played == {"older_disk", "lost_files", "toxic"}
 
 
 def test_a_description_leaves_out_faults_rounds_and_families(tmp_path: Path) -> None:

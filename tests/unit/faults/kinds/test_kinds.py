@@ -14,6 +14,7 @@ from bench.core.errors import UnsupportedError
 from bench.core.workload import Rate
 from bench.simulated.backend import SimulatedCluster
 from faults import kinds
+from faults.errors import UserError
 from faults.kinds import AnyFault, Fault
 from faults.links import UP, Link
 from faults.nodes import HEALTHY
@@ -44,6 +45,7 @@ EXAMPLES: list[AnyFault] = [
     kinds.Reset(sources=("leader",)),
     kinds.Delay(targets=("n2",), latency_ms=40, jitter_ms=5),
     kinds.Bandwidth(sources=("n1",), rate_kib_s=16),
+    kinds.Toxic(sources=("n1",), type="limit_data", attributes={"bytes": 100}, toxicity=0.5),
     kinds.PacketLoss(sources=("n1",), loss=0.3),
     kinds.MessageFaults(loss=0.2, duplication=0.1),
 ]
@@ -103,6 +105,22 @@ def test_fault_begins_and_ends_in_the_simulator_or_is_refused(fault: AnyFault) -
         assert set(cluster.network.state().values()) == {UP}
         cluster.play_ending()
         assert_recovered(cluster)
+
+
+@pytest.mark.parametrize(
+    ("kind", "attributes", "error"),
+    [
+        ("reset_pear", {}, "did you mean reset_peer"),
+        ("limit_data", {"byte": 1}, "did you mean bytes"),
+        ("timeout", {"timeout": 0.5}, "expected a whole number"),
+        ("slicer", {}, "give an average_size"),
+    ],
+)
+def test_toxic_refuses_what_toxiproxy_would_ignore_or_reject(
+    kind: str, attributes: dict[str, float], error: str
+) -> None:
+    with pytest.raises(UserError, match=error):
+        kinds.Toxic(sources=("n1",), type=kind, attributes=attributes)
 
 
 def test_longest_delay_includes_the_jitter() -> None:

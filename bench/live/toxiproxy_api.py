@@ -1,0 +1,94 @@
+"""Toxiproxy's API for the user, whose changes become faults.
+
+Users reach each server through a relay. Before a response passes it, the bench reads the server's proxies back. So even
+the shortest change is in the timeline when the user's call returns, and an idle cluster polls nothing.
+"""
+
+import threading
+from collections.abc import Callable, Iterator
+from contextlib import AbstractContextManager, nullcontext
+from functools import partial
+from operator import is_
+from typing import NamedTuple, cast
+
+from msgspec.structs import replace
+
+from bench.backend.injector import Injector
+from bench.core.steps import Command, Heal, Inject
+from bench.core.timeline import BenchFailed, Remark, Timeline
+from faults.kinds import AnyFault, LinkFault
+from faults.links import Address, Link
+from faults.network.proxies import ToxiproxyNetwork
+from faults.network.relay import Relay
+from faults.network.toxics import UserChange
+
+
+class ToxiproxyApi:
+    """The relays to a cluster's Toxiproxy servers."""
+
+    injector: Injector
+    """Set by the cluster, which creates it after the backend."""
+
+    def __init__(self, timeline: Timeline) -> None:
+        self.relays: dict[str, Relay] = {}
+        """The relay to the server of each source of links."""
+        self.recording: Callable[[], AbstractContextManager[list[Command]]] = lambda: nullcontext([])
+        """The block that collects the commands for a change. A run by hand stores them for its test."""
+        self._timeline = timeline
+        self._lock = threading.Lock()
+        self._is_closed = False
+
+    def serve(self, network: ToxiproxyNetwork, source: str, server: Address, port: int) -> None:
+        """Relay `port` to the API of the server for `source`, until `close`."""
+        observer = _Observer(partial(self._adopt_changes, network, source))
+        self.relays[source] = Relay(server, lambda: observer, port)
+
+    def close(self) -> None:
+        for relay in self.relays.values():
+            relay.close()
+        with self._lock:
+            self._is_closed = True
+
+    def _adopt_changes(self, network: ToxiproxyNetwork, source: str) -> None:
+        with self._lock:
+            if self._is_closed:
+                return
+            try:
+                with network.user_changes(source) as changes:
+                    for change in changes:
+                        self._adopt(network, change)
+            except Exception as error:  # noqa: BLE001  # The relay's thread would lose it.
+                failure = f"cannot record your change to the Toxiproxy of {source}: {error}"
+                self._timeline.record(BenchFailed(self._timeline.clock(), failure))
+
+    def _adopt(self, network: ToxiproxyNetwork, change: UserChange) -> None:
+        route = change.route
+        self._timeline.record(Remark(self._timeline.clock(), f"saw your change to the proxy {route.name}"))
+        with self.recording() as commands:
+            for link in (route.link, route.link.reverse):
+                for injection in self.injector.active(link):
+                    fault = injection.fault
+                    if isinstance(fault, LinkFault) and network.undoes(change, link, fault.effect):
+                        self.injector.heal([link], partial(is_, fault))
+                        commands += self._heal_commands(link, type(fault))
+            for added in change.added:
+                self.injector.begin(added)
+                commands.append(Inject(added))
+
+    def _heal_commands(self, link: Link, kind: type[LinkFault]) -> Iterator[Command]:
+        """Yield the commands for the end of one fault. A heal ends its whole class, so the others begin again."""
+        yield Heal(links=(link,), only=kind.__name__)
+        for injection in self.injector.active(link):
+            if isinstance(injection.fault, kind):
+                on_link = replace(injection.fault, sources=(), targets=(), links=(link,))
+                yield Inject(cast("AnyFault", on_link))
+
+
+class _Observer(NamedTuple):
+    before_response: Callable[[], None]
+
+    def on_request(self, chunk: bytes) -> None:
+        pass
+
+    def on_response(self, chunk: bytes) -> None:
+        self.before_response()
