@@ -30,7 +30,7 @@ from bench.core.timeline import (
     VersionSet,
 )
 from bench.core.verdict import NO_BENCH_FAILURE, Finding, Verdict
-from faults.kinds import Cut, Fault, LinkFault, MessageFaults, Reset, Target
+from faults.kinds import Cut, Fault, LinkFault, MessageFaults, Reset, Target, Toxic
 from faults.kinds.base import NODE, combined_hits
 from faults.kinds.mechanisms import Hits
 from faults.links import CLIENT, Link, Mode
@@ -261,7 +261,7 @@ def _hits(evidence: Evidence) -> Iterator[tuple[FaultBegan | FaultArmed, Hits | 
         elif isinstance(began.fault, LinkFault):
             attempts = 0
             for period in fault_periods([began, *own_ends]):
-                times_s = attempts_s.get(period.target, [])
+                times_s = attempts_s.get(_link_of_attempts(period), [])
                 attempts += bisect_left(times_s, period.until_s) - bisect_left(times_s, period.since_s)
             hits = _with_attempts(hits, attempts, began)
         yield began, hits
@@ -270,6 +270,14 @@ def _hits(evidence: Evidence) -> Iterator[tuple[FaultBegan | FaultArmed, Hits | 
         hits = own_ends[-1].hits if own_ends else None
         if hits and hits.missed:
             yield armed, hits
+
+
+def _link_of_attempts(period: Period) -> Target:
+    """Return the link whose requests hit a fault. A toxic on responses can close a connection before it is counted."""
+    link = period.target
+    if isinstance(period.fault, Toxic) and isinstance(link, Link) and link.target == CLIENT:
+        return link.reverse
+    return link
 
 
 def _attempts_by_link(evidence: Evidence) -> dict[Target, list[float]]:

@@ -6,10 +6,13 @@ import pytest
 
 from bench.checkers.fault_coverage import faults_hit, some_fault_hit
 from bench.core.evidence import Evidence
+from bench.core.timeline import FaultBegan, FaultEnded
 from bench.core.verdict import Verdict
 from bench.core.workload import Rate
 from bench.simulated.backend import SimulatedCluster
-from faults.kinds import AnyFault, ClockDrift, Crash, Pause, Shutdown
+from faults.kinds import AnyFault, ClockDrift, Crash, Pause, Shutdown, Toxic
+from faults.kinds.mechanisms import Hits
+from faults.links import CLIENT, Link
 from tests.plans import plan
 
 
@@ -36,3 +39,13 @@ def test_restarting_a_node_that_is_down_is_no_miss() -> None:
         cluster.restart(cluster.kill("n2"))
         assert cluster.is_running("n2")
     assert faults_hit(Evidence((), {}, tuple(cluster.timeline))).verdict is Verdict.VALID
+
+
+@pytest.mark.parametrize(("node", "verdict"), [("n1", Verdict.VALID), ("n2", Verdict.UNKNOWN)])
+def test_a_request_hits_a_toxic_on_its_response_even_if_no_byte_was_counted(node: str, verdict: Verdict) -> None:
+    with SimulatedCluster(plan(2)) as cluster:
+        read = cluster.client(node).get("x")
+    links = (Link("n1", CLIENT),)
+    began = FaultBegan(0, 0, Toxic(links=links, type="reset_peer"), links)
+    ended = FaultEnded(read.completed_s + 1, 0, links, Hits(0, "byte"))
+    assert faults_hit(Evidence((read,), {}, (began, ended))).verdict is verdict
