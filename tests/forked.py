@@ -8,6 +8,7 @@ The process is a real one, in its own session, and can start clusters. Use a new
 * The checkout's bench is already imported. Python's own options and variables have no effect, except for PYTHONPATH.
 * The process is no child of the test. /proc shows the warm interpreter's command line and environment for it and for
   its bundled nodes, so `find_by_env` misses them.
+* Its exit waits for threads and runs `atexit`, but destroys no objects, so it flushes no file that is left open.
 """
 
 from __future__ import annotations

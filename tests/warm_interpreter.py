@@ -5,6 +5,7 @@ Each command has a parent that reports its exit status, and a spare child that b
 
 from __future__ import annotations
 
+import atexit
 import fcntl
 import gc
 import os
@@ -36,7 +37,9 @@ def main() -> None:
     for package in PACKAGES:
         for found in pkgutil.iter_modules(import_module(package).__path__, f"{package}."):
             import_module(found.name)
+    import_module("bench.runs.manifest").code_digest()  # Each command inherits the cached result.
     gc.freeze()
+    gc.set_threshold(50_000)  # As in conftest.py.
     gc.enable()
     assert threading.active_count() == 1, "an import has started a thread, so forking is unsafe"
 
@@ -143,13 +146,28 @@ def run(arguments: list[str]) -> NoReturn:
     sys.orig_argv = [sys.executable, *arguments]
     sys.argv = [option, *rest]
     sys.modules["__main__"] = ModuleType("__main__")
-    if option == "-m":
-        sys.modules.pop(f"{target}.__main__", None)
-        runpy.run_module(target, run_name="__main__", alter_sys=True)
-    else:
-        assert option == "-c", f"cannot fork for {option}; use -m or -c"
-        exec(target, vars(sys.modules["__main__"]))
-    sys.exit()
+    try:
+        if option == "-m":
+            sys.modules.pop(f"{target}.__main__", None)
+            runpy.run_module(target, run_name="__main__", alter_sys=True)
+        else:
+            assert option == "-c", f"cannot fork for {option}; use -m or -c"
+            exec(target, vars(sys.modules["__main__"]))
+    except SystemExit as exiting:
+        if not isinstance(exiting.code, int | None):
+            raise
+        exit_without_teardown(exiting.code or 0)
+    exit_without_teardown(0)
+
+
+def exit_without_teardown(status: int) -> NoReturn:
+    """Exit as Python does, but free no modules. That would copy each page of the server, which takes 0.2 s."""
+    threading._shutdown()  # type: ignore[attr-defined]  # noqa: SLF001
+    atexit._run_exitfuncs()  # noqa: SLF001
+    for stream in (sys.stdout, sys.stderr):
+        if stream and not stream.closed:
+            stream.flush()
+    os._exit(status)
 
 
 if __name__ == "__main__":
