@@ -44,6 +44,6 @@ def test_a_refused_temporary_folder_names_its_variable(tmp_path: Path, monkeypat
 @pytest.mark.usefixtures("toxiproxy", "interceptor")
 def test_systems_alternate_on_new_clusters() -> None:
     counting = Measurement(lambda *_: (float(number) for number in itertools.count()), 1, trials_per_cluster=2)
-    a, b = (SystemSpec.parse(str(TOYS / name)) for name in ("copies.toml", "quorum.toml"))
+    a, b = (SystemSpec.parse(str(TOYS / name)) for name in ("register.toml", "quorum.toml"))
     samples = sample_interleaved(counting, [a, b], "default", LEADER_FAULTS["kill"], 3)
     assert list(samples) == [(a, 0), (a, 1), (b, 0), (b, 1), (a, 0), (b, 0)]
