@@ -2,7 +2,7 @@
 
 Usage: quorumdb.py PORT DATA_FOLDER PEER...
 
-Every request reads the key's newest record from a majority of the nodes, and then stores a record on a majority.
+Every request reads the key's newest record from a majority of the nodes, and ends once its result is on a majority.
 Any two majorities share a node, so a read meets every acknowledged write.
 """
 
@@ -57,7 +57,7 @@ def merge_on_peer(peer, key, record):
 
 
 def merge_on_majority(key, record):
-    """Send the record to all nodes, and return the newest record of the first majority that responds."""
+    """Send the record to all nodes, and return the newest records of the first majority that responds."""
     pool = ThreadPoolExecutor(len(peers))
     calls = [pool.submit(merge_on_peer, peer, key, record) for peer in peers]
     pool.shutdown(wait=False)
@@ -66,7 +66,7 @@ def merge_on_majority(key, record):
         if not call.exception():
             records.append(call.result())
         if 2 * len(records) > len(peers) + 1:
-            return max(records)
+            return records
     raise TimeoutError("no majority")
 
 
@@ -74,12 +74,14 @@ class Handler(BaseHTTPRequestHandler):
     """GET and PUT for clients, and POST for peers. The path is the key."""
 
     def do_GET(self):
-        newest = merge_on_majority(self.path, MISSING)
-        merge_on_majority(self.path, newest)  # Its write may be incomplete, and no later read may miss it.
+        records = merge_on_majority(self.path, MISSING)
+        newest = max(records)
+        if min(records) < newest:  # Its write may be incomplete, and no later read may miss it.
+            merge_on_majority(self.path, newest)
         self.respond(404 if newest == MISSING else 200, {"value": newest[2]})
 
     def do_PUT(self):
-        value, newest = self.read_body()["value"], merge_on_majority(self.path, MISSING)
+        value, newest = self.read_body()["value"], max(merge_on_majority(self.path, MISSING))
         merge_on_majority(self.path, [newest[0] + 1, uuid.uuid4().hex, value])
         self.respond(200, {})
 
