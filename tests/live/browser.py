@@ -22,6 +22,12 @@ BROWSERS = ("chromium", "chromium-browser", "google-chrome", "google-chrome-stab
 DRIVER = "chromedriver"
 OPTIONS = ("--headless=new", "--no-sandbox", "--disable-dev-shm-usage", "--disable-background-networking")
 """The sandbox does not work as root. The tests open only the bench's own pages."""
+UNUSED_PARTS = (
+    "--disable-gpu",
+    "--disable-software-rasterizer",
+    "--disable-features=WebUIOmniboxPopup,WebUIOmniboxAimPopup,PreloadTopChromeWebUI,SpareRendererForSitePerProcess",
+)
+"""An emulated GPU and the browser's own controls would take a third of the time of its start."""
 SIZE = (1280, 900)
 
 
@@ -36,7 +42,7 @@ def started() -> Iterator[Chrome]:
         pytest.skip(why_missing(DRIVER))
     options = ChromeOptions()
     options.binary_location = binary
-    for option in (*OPTIONS, f"--window-size={SIZE[0]},{SIZE[1]}"):
+    for option in (*OPTIONS, *UNUSED_PARTS, f"--window-size={SIZE[0]},{SIZE[1]}"):
         options.add_argument(option)
     options.set_capability("goog:loggingPrefs", {"browser": "ALL"})
     chrome = Chrome(options=options, service=ChromeService(driver))
