@@ -8,7 +8,7 @@ import signal
 import subprocess
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack
+from contextlib import AbstractContextManager, ExitStack
 from pathlib import Path
 
 import psutil
@@ -23,12 +23,13 @@ from bench.runs.manifest import ROOT, SOURCES
 from bench.runs.round_files import known_rounds
 from bench.search.case_runner import CaseRunner
 from bench.search.cases import SearchSpace
-from bench.search.dask_cluster import dask_workers
+from bench.search.dask_cluster import DASK_SETTINGS, dask_workers
 from bench.search.explore import Search
 from bench.search.summary import round_rows
 from bench.systems.spec import SystemSpec
 from faults.host import host
 from faults.processes.proc import DEAD
+from tests import forked
 from tests.live.clusters import TOYS, find_by_env
 from tests.live.shell import BASE
 from tests.marks import require_tool
@@ -82,31 +83,41 @@ def python(tmp_path: Path) -> Iterator[Start]:
         yield start
 
 
+def forked_dask(command: str, folder: Path) -> AbstractContextManager[forked.Process]:
+    """Run a module of Dask with the checkout's sources, and with as little monitoring as a local cluster has."""
+    settings = {f"DASK_{name.replace('.', '__').upper()}": str(value) for name, value in DASK_SETTINGS.items()}
+    environment = {**os.environ, **settings, "TMPDIR": str(folder)}
+    return forked.started("-m", *command.split(), cwd=folder, env=environment)
+
+
 @pytest.fixture
-def scheduler(python: Start, ports: Ports) -> str:
+def scheduler(ports: Ports, tmp_path: Path) -> Iterator[str]:
     """The address of a scheduler without workers."""
     address = f"tcp://{ports.first_free(BASE)}"
-    python(f"distributed.cli.dask_scheduler --host {address} {NO_DASHBOARD}", ROOT)
-    return address
+    with forked_dask(f"distributed.cli.dask_scheduler --host {address} {NO_DASHBOARD}", tmp_path):
+        yield address
 
 
 def test_violation_of_a_lost_worker_counts_although_the_other_worker_passes_its_seed(
-    python: Start, scheduler: str, toxiproxy: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    scheduler: str, toxiproxy: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("TOXIPROXY_SERVER", str(toxiproxy))
-    processes = [python(f"{WORKER} {scheduler}", ROOT) for _ in range(2)]
     own = tmp_path / "rounds.py"
     own.write_text(PANICS_ONCE)
     space = SearchSpace().with_rounds([known_rounds(own)["panics_once"]], 3)
     runner = CaseRunner(tmp_path / "runs", round_file=own, ending=EndingMode.QUICK)
     search = Search(space, runner, ((0, 0),))
 
-    with dask_workers(scheduler, None, print) as workers:
+    with (
+        forked_dask(f"{WORKER} {scheduler}", tmp_path) as first,
+        forked_dask(f"{WORKER} {scheduler}", tmp_path) as second,
+        dask_workers(scheduler, None, print) as workers,
+    ):
         wait_until(lambda: workers.capacity(0) == 2, "both workers", 60)
         batches = search.run(workers)
         while not search.found:
             next(batches)
-        (busy,) = (process for process in processes if process.pid == int((tmp_path / "worker").read_text()))
+        (busy,) = (process for process in (first, second) if process.pid == int((tmp_path / "worker").read_text()))
         descendants = psutil.Process(busy.pid).children(recursive=True)
         busy.kill()
         (retry,) = (result for batch in batches for result in batch)
