@@ -16,8 +16,12 @@ FAILURES = {
     "test_latency.py": ("stable and high", "waiting until: clients make 15 more writes"),
 }
 """For each file, one of its tests, and a part of that test's failure."""
-SHORTER_WAITS = "import bench.cluster.cluster\nbench.cluster.cluster.DEFAULT_TIMEOUT_S = 8"
-"""One of the failures is a timeout. With the right profile, that wait takes three seconds."""
+SHORTER_WAITS = """
+from functools import partialmethod
+from bench.cluster import Cluster
+Cluster.__init__ = partialmethod(Cluster.__init__, default_timeout_s=8)
+"""
+"""One of the failures is a timeout. With the right profile, that wait takes about four seconds."""
 
 
 @pytest.mark.usefixtures("toxiproxy")
