@@ -197,6 +197,7 @@ class Backend(abc.ABC):
     """The nodes to which no client connects."""
     guarantees: Mapping[str, str] = {}
     expected: tuple[Expected, ...] = ()
+    max_value_bytes: int | None = None
     forgets_after_s: float | None = None
     """The time after which a node has given up a silent peer, if the description states it."""
     lifecycle = Lifecycle.READY

@@ -121,6 +121,7 @@ class LiveBackend(Backend):
         self.without_clients = system.definition.without_clients
         self.guarantees = system.definition.guarantees
         self.expected = system.definition.expected
+        self.max_value_bytes = system.definition.max_value_bytes
         self.forgets_after_s = system.definition.forgets_after_s
         self.lifecycle = Lifecycle.NEW
         self._toxiproxy_binary = server

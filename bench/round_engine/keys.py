@@ -171,4 +171,5 @@ class Keys:
         """Return a unique text. Its padding is random, so that it does not compress."""
         if not value_bytes and self._rng.random() < LARGE_SHARE:
             value_bytes = self._large_bytes
-        return f"{next(self._numbers)}.{self._rng.randbytes(value_bytes // 2).hex()}"
+        text = f"{next(self._numbers)}.{self._rng.randbytes(value_bytes // 2).hex()}"
+        return text[: self._backend.max_value_bytes]

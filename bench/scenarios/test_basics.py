@@ -38,7 +38,7 @@ def test_kill_leader(cluster: Cluster) -> None:
         cluster.wait_until(lambda: cluster.status(old) is not None, f"{old} responds again")
 
 
-@pytest.mark.cluster(needs=[*WRITES, "strong_consistency"])
+@pytest.mark.cluster(needs=[*WRITES, "linearizable_writes"])
 def test_split_brain(cluster: Cluster) -> None:
     """Only a majority acknowledges writes during a partition, and all nodes converge after it heals."""
     split_brain(cluster, followers=0, direction="both_ways", mode=Mode.BLACKHOLE)

@@ -7,7 +7,7 @@ import pytest
 from bench.api import Cluster, DidNotStartError, Mode
 from bench.scenarios.test_basics import MANY, WRITES, split_brain
 
-CONSISTENT = (*WRITES, "strong_consistency")
+CONSISTENT = (*WRITES, "linearizable_writes")
 RESIZABLE = (*CONSISTENT, "identical_nodes")
 """A system with roles has a fixed size."""
 

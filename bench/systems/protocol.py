@@ -152,6 +152,7 @@ class SystemDefinition(abc.ABC):
     log_patterns = LogPatterns()
     expected: tuple[Expected, ...] = ()
     """The exits, log lines and outages that are by design."""
+    max_value_bytes: int | None = None
     forgets_after_s: float | None = None
     """The time after which a node has given up a silent peer, if the description states it."""
     http_scheme = ""

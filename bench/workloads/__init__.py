@@ -2,6 +2,7 @@
 
 import random
 from collections.abc import Callable, Iterable
+from dataclasses import replace
 from typing import Protocol, get_args
 
 from bench.core import history
@@ -10,6 +11,7 @@ from bench.core.operations import AdminRequest, Operation, Request
 from bench.core.workload import OpGenerator, Workload, retrying
 from bench.workloads.eventual import EVENTUAL, EVENTUAL_WITH_DELETES
 from bench.workloads.key_value import KEY_VALUE
+from bench.workloads.key_value.generators import shortened
 from bench.workloads.log import LOG_WORKLOAD
 from bench.workloads.queue import QUEUE, TWO_STEP_QUEUE
 from bench.workloads.transactions import TRANSACTIONS
@@ -38,6 +40,8 @@ def request_types() -> tuple[type[Request], ...]:
 
 class Provider(Protocol):
     """A system or a backend."""
+
+    max_value_bytes: int | None
 
     @property
     def chosen_workload(self) -> Workload | None:
@@ -68,11 +72,15 @@ def default_workload(system: Provider) -> Workload:
 
 
 def find_workload(name: str, system: Provider) -> Workload:
-    """Return a built-in workload, or the system's own. Raises UserError for an unknown name."""
+    """Return a built-in or own workload, within the system's limit on values. Raises UserError for an unknown name."""
     known = WORKLOADS | served_workloads(system.why_unsupported)
     if chosen := system.chosen_workload:
         known[chosen.name] = chosen
-    return known[require_known("workload", name, known)]
+    workload = known[require_known("workload", name, known)]
+    max_bytes = system.max_value_bytes
+    if max_bytes is None or workload not in KEY_VALUE:
+        return workload
+    return replace(workload, generator=lambda client, rng: shortened(workload.generator(client, rng), max_bytes))
 
 
 def needs_of(workload: Workload, *, retries: bool) -> tuple[str, ...]:

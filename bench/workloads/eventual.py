@@ -1,6 +1,7 @@
 """The workload of an eventually consistent store. Any read may be stale, but the healed replicas must come to agree.
 
-The store may resolve concurrent writes in any way. Successive writes on one node must keep their order.
+The store may resolve concurrent writes in any way. Successive writes on one node must keep their order. If it
+claims linearizable writes, so must those on different nodes.
 """
 
 import itertools
@@ -37,7 +38,6 @@ REPLACED_SHARE = 0.5
 TIE_S = 1.0
 """Writes that are this close may have the same timestamp, so either may win."""
 NOT_READ = "because the final reads stalled at another key or node"
-Spans = Sequence[tuple[float, float]]
 
 
 def _generator(client: int, rng: Random, deletes: float = 0) -> OpGenerator:
@@ -66,17 +66,17 @@ def _unread(evidence: Evidence, nodes: Collection[str], since_s: float) -> list[
 
     Then each node reads it once more, because retries alone would wait for a node that agrees by chance.
     """
-    skews = _skews(evidence)
+    order = _write_order(evidence)
     ties_until_s = after_awake(evidence.timeline, since_s, settling_s(evidence.settings) / 2)  # A tie is no outage.
     members = Roster.of(evidence).members
 
     def have_agreed(history: KeyHistory, reads: Sequence[Operation]) -> bool:
         if any(read.value != reads[0].value for read in reads) or _is_lost(history, reads):
             return False
-        overwrite = _overwrite(history, reads[0].value, skews)
+        overwrite = _overwrite(history, reads[0].value, order)
         if overwrite is None:
             return True
-        return overwrite.gap_s <= TIE_S and reads[0].invoked_s > ties_until_s
+        return overwrite.gap_s <= order.tie_s and reads[0].invoked_s > ties_until_s
 
     def is_read(history: KeyHistory) -> bool:
         quiet_s = max([since_s, *(effect.write.completed_s for effect in history.acknowledged)])
@@ -108,13 +108,24 @@ def _is_lost(history: KeyHistory, reads: Sequence[Operation]) -> bool:
     return bool(history.acknowledged) and not _writes_of(history, None) and all(read.value is None for read in reads)
 
 
-def _skews(evidence: Evidence) -> Spans:
-    """Return the times at which a clock was wrong. A hybrid clock stays ahead until the true time catches up."""
-    return [
+class _WriteOrder(NamedTuple):
+    """The conditions under which the later of two writes must win."""
+
+    across_nodes: bool
+    tie_s: float
+    skews: Sequence[tuple[float, float]]
+    """The times at which a clock was wrong. A hybrid clock stays ahead until the true time catches up."""
+
+
+def _write_order(evidence: Evidence) -> _WriteOrder:
+    if evidence.guarantees.get("consistency") == "linearizable-writes":
+        return _WriteOrder(across_nodes=True, tie_s=0, skews=())
+    skews = [
         (period.since_s, period.until_s + max(0, period.fault.offset_s))
         for period in cluster_fault_periods(evidence)
         if isinstance(period.fault, ClockJump)
     ]
+    return _WriteOrder(across_nodes=False, tie_s=TIE_S, skews=skews)
 
 
 class _Overwrite(NamedTuple):
@@ -128,13 +139,13 @@ class _Overwrite(NamedTuple):
         return self.new.invoked_s - self.old.completed_s
 
 
-def _overwrite(history: KeyHistory, value: str | None, skews: Spans) -> _Overwrite | None:
+def _overwrite(history: KeyHistory, value: str | None, order: _WriteOrder) -> _Overwrite | None:
     """If every write of the value was replaced, return the overwrite with the shortest gap. Otherwise return None."""
     old_writes = _writes_of(history, value)
 
     def is_ordered(write: Operation) -> bool:
         """Return whether the write was acknowledged while all clocks were right."""
-        is_skewed = any(since_s <= write.completed_s and write.invoked_s <= until_s for since_s, until_s in skews)
+        is_skewed = any(since_s <= write.completed_s and write.invoked_s <= until_s for since_s, until_s in order.skews)
         return write.ok and not is_skewed
 
     def replaces(new: Operation, old: Operation) -> bool:
@@ -142,7 +153,8 @@ def _overwrite(history: KeyHistory, value: str | None, skews: Spans) -> _Overwri
         sightings = [old]
         if isinstance(new.request, Delete) and len(old_writes) == 1:
             sightings += [op for op, read, _ in history.reads if read == value and op.completed_s > old.completed_s]
-        return is_ordered(new) and any(op.node == new.node and op.completed_s < new.invoked_s for op in sightings)
+        earlier = (op for op in sightings if op.completed_s < new.invoked_s)
+        return is_ordered(new) and any(order.across_nodes or op.node == new.node for op in earlier)
 
     overwrites = []
     for old in old_writes:
@@ -236,23 +248,26 @@ def writes_survive_eventually(evidence: Evidence) -> Finding:
 
 
 def newer_writes_win(evidence: Evidence) -> Finding:
-    """Check that no key ends in a state that a later write on the same node had replaced, while clocks were true."""
+    """Check that no key ends in a state that a later write had replaced.
+
+    Unless the system claims linearizable writes, both writes must have gone to one node while clocks were true.
+    """
     check = "newer_writes_win"
-    skews = _skews(evidence)
+    order = _write_order(evidence)
     doubts = []
     count = 0
     for history, reads, _, is_overdue in _final_states(evidence):
-        if reads and any(_overwrite(history, value, skews) for value in history.effects):
+        if reads and any(_overwrite(history, value, order) for value in history.effects):
             count += 1
         if len({read.value for read in reads}) != 1:
             continue
-        overwrite = _overwrite(history, reads[0].value, skews)
+        overwrite = _overwrite(history, reads[0].value, order)
         if overwrite is None:
             continue
         old, new = overwrite
         reason = f"{new.node} acknowledged {new.request.describe()}, sent {overwrite.gap_s:.4f} s after "
         reason += f"{old.request.describe()}, but the older write won on {listed([read.node for read in reads])}"
-        if overwrite.gap_s <= TIE_S:
+        if overwrite.gap_s <= order.tie_s:
             tie = f"their timestamps may be equal, so make those finer or write over {TIE_S:g} s apart"
             doubts.append(f"{reason}; {tie}")
         elif not is_overdue:

@@ -74,6 +74,7 @@ These fields are available in commands, `files`, `env` and actions:
 | field | value |
 |---|---|
 | `{node}`, `{n}` | The node's name and its number, such as `n1` and `1`. |
+| `{ordinal}` | The node's number if you count from 0: `0` for `n1`. |
 | `{role}` | The name of the node's role. |
 | `{folder}` | The node's own folder. |
 | `{data}` | The folder `data` in `{folder}`. Faults of disks act only on this one. |
@@ -91,7 +92,7 @@ These fields are available in commands, `files`, `env` and actions:
 | `{bootstrap}` | `true` on the first member unless its data was wiped, and `false` otherwise. |
 | `{settings.heartbeat_timeout_ms}`, `{settings.snapshot_threshold}` | Any field of the run's [settings](api.md#settings) or [node settings](api.md#nodesettings), for a program that should follow `--profile` and the search. |
 | `{python}` | The Python interpreter that runs the bench. |
-| `{release}` | The folder of the [version](../guides/your-database.md#versions-and-options) under test. |
+| `{release}` | The folder of the [version](../guides/your-database.md#versions-and-options) under test. By default, it is the description's folder. |
 
 Requests have only these fields:
 

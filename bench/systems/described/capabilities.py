@@ -106,15 +106,21 @@ REQUIREMENTS = (
     ),
     Requirement(
         'no `consistency = "eventual"`',
-        ("strong_consistency",),
+        ("linearizable_writes", "strong_consistency"),
         'the description has consistency = "eventual"',
         lambda definition: definition.guarantees.get("consistency") != "eventual",
     ),
     Requirement(
-        '`consistency = "eventual"`',
+        'no `consistency = "linearizable-writes"`',
+        ("strong_consistency",),
+        'the description has consistency = "linearizable-writes"',
+        lambda definition: definition.guarantees.get("consistency") != "linearizable-writes",
+    ),
+    Requirement(
+        '`consistency = "eventual"` or `"linearizable-writes"`',
         ("eventual_consistency",),
         'the description lacks consistency = "eventual"',
-        lambda definition: definition.guarantees.get("consistency") == "eventual",
+        lambda definition: definition.guarantees.get("consistency") in ("eventual", "linearizable-writes"),
     ),
     Requirement(
         '`leaders = "one-at-a-time"`',

@@ -56,6 +56,7 @@ class Definition(SystemDefinition):
         self.log_patterns = description.log
         self.expected = description.expected
         self.forgets_after_s = description.forgets_after
+        self.max_value_bytes = description.max_value_bytes
         self.nodes = len(self.roles) or description.nodes
         self.http_scheme = "" if description.put is None else description.scheme
         self.http_api = HttpApi(_put_template(description), _template(description.leave), _template(description.stop))

@@ -48,8 +48,9 @@ Fields = Mapping[str, str]
 
 def node_fields(node: NodePlan, peers: Mapping[str, NodePlan]) -> dict[str, str]:
     """Return the template fields that differ between nodes."""
-    number = list(peers).index(node.name) + 1
-    fields = {"node": node.name, "n": str(number), "data": str(node.data), "folder": str(node.folder)}
+    ordinal = list(peers).index(node.name)
+    fields = {"node": node.name, "n": str(ordinal + 1), "ordinal": str(ordinal)}
+    fields |= {"data": str(node.data), "folder": str(node.folder)}
     addresses = {"client": node.listen, **node.ports, **node.helper_ports, "public": node.proxy}
     addresses |= {f"{name}.public": address for name, address in node.proxies.items()}
     for name, address in addresses.items():
@@ -130,7 +131,7 @@ class PrepareError(UserError):
 
 
 class DescribedNode(ProgramProcess):
-    """One incarnation of a node, whose programs run in `folder`. Raises UserError.
+    """One incarnation of a node, whose description is in `folder`. Raises UserError.
 
     Each command of the description's `prepare` may take `prepare_timeout_s`.
     """
@@ -188,7 +189,7 @@ class DescribedNode(ProgramProcess):
             interceptor=plan.interceptor(plan.dial, logs),
             stream=stream,
             env=with_hooks(self._env, plan.folder / "hooks") if hooks_requested() else self._env,
-            folder=folder,
+            folder=folder / fill(description.working_folder, fields),
             on_line=self._scan_line,
             log_files=logs,
         )

@@ -37,7 +37,9 @@ T = TypeVar("T", bound="Description | Role")
 
 MAX_FILE_BYTES = 1024 * 1024
 """Far more than any description has. A larger file was named by mistake, and is not read to its end."""
-FIELDS = ("node", "n", "role", "size", "data", "folder", "shared", "release", "python", "bootstrap")
+MIN_VALUE_BYTES = 32
+"""The smallest limit on values. It leaves room for the numbers that make each value unique."""
+FIELDS = ("node", "n", "ordinal", "role", "size", "data", "folder", "shared", "release", "python", "bootstrap")
 """A node's template fields, besides its addresses and the options. docs/reference/description.md has them."""
 LISTS = ("nodes", "peers", "members", "peers...", "members...")
 """The template fields that list several nodes."""
@@ -49,7 +51,7 @@ GUARANTEES = {
     "delivery": ("at-least-once", "at-most-once", "exactly-once"),
     "served_by": ("all", "leader"),
     "member_lists": ("all", "leader"),
-    "consistency": ("linearizable", "eventual"),
+    "consistency": ("linearizable", "linearizable-writes", "eventual"),
     "deletes": ("idempotent", "strict"),
     "monotonic_reads": ("none", "stale", "all"),
     "leaders": ("one-per-term", "one-at-a-time"),
@@ -242,8 +244,11 @@ class Description(_Table, frozen=True, kw_only=True):
     """A shipped description, as in `"redis"`, whose keys this one takes over. Tables are merged key by key, and any
     other value here replaces the shipped one."""
     command: CommandLine = ""
-    """The command that runs one node in the foreground, in the description's folder. It is split into arguments as a
-    shell would, but no shell runs it. A list starts several programs, which form one node."""
+    """The command that runs one node in the foreground. It is split into arguments as a shell would, but no shell runs
+    it. A list starts several programs, which form one node."""
+    working_folder: Literal["", "{data}", "{folder}"] = ""
+    """The folder in which `command` runs. Without this key, it is the description's folder. A program such as `./mydb`
+    is always found from the description's folder."""
     arguments: str = ""
     """Further arguments for the first `command` of each node that has clients. They go to its end, or replace the field
     `{arguments...}`. `--node-arguments` adds more."""
@@ -297,6 +302,9 @@ class Description(_Table, frozen=True, kw_only=True):
     """The HTTP request that writes a key only if the key has a given version (compare-and-set)."""
     client: str = ""
     """The client file: a Python file with a function for each request or action that has no table."""
+    max_value_bytes: Annotated[int, msgspec.Meta(ge=MIN_VALUE_BYTES)] | None = None
+    """The size of the largest value that the system accepts. The bench shortens its own values to that. Without this
+    key, they have up to 10 KB."""
     tls: TlsTable | None = None
     """Set this if the port for clients speaks HTTPS. An empty table is enough for a self-signed certificate."""
 
@@ -340,8 +348,8 @@ class Description(_Table, frozen=True, kw_only=True):
     # Claims
 
     consistency: str = ""
-    """Set this to `"eventual"` if the replicas promise only to agree in the end. Without this key, reads and writes of
-    keys must be linearizable."""
+    """Set this to `"linearizable-writes"` if writes are linearizable but reads may be stale, or to `"eventual"` if the
+    replicas promise only to agree in the end. Without this key, reads and writes of keys must be linearizable."""
     deletes: str = ""
     """Set this to `"strict"` if the system refuses to delete a missing key. Without this key, it may also acknowledge
     such a request."""

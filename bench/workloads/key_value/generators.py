@@ -4,6 +4,8 @@ import itertools
 from collections.abc import Callable, Sequence
 from random import Random
 
+from msgspec.structs import replace
+
 from bench.core.operations import Outcome
 from bench.core.workload import OpGenerator
 from bench.workloads.key_value.requests import (
@@ -40,6 +42,19 @@ SET = "work_set"
 def _unique_value(client: int, count: int, rng: Random) -> str:
     padding = "." * rng.choice(PADDING_BYTES)
     return f"{client}.{count}{padding}"
+
+
+def shortened(generator: OpGenerator, max_bytes: int) -> OpGenerator:
+    """Cut the values of an endless generator to `max_bytes`. The history has the shortened values."""
+    request = next(generator)
+    while True:
+        if isinstance(request, Put | Cas):
+            request = replace(request, value=request.value[:max_bytes])
+        elif isinstance(request, SetAll):
+            items = (replace(item, value=item.value and item.value[:max_bytes]) for item in request.items)
+            request = replace(request, items=tuple(items))
+        operation = yield request
+        request = generator.send(operation)
 
 
 def register(client: int, rng: Random) -> OpGenerator:
