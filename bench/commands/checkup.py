@@ -11,9 +11,12 @@ from bench import PROGRAM
 from bench.commands.options import runs_folder
 from bench.commands.output import console, print_lines, write_report
 from bench.commands.prerequisites import fetch_programs
+from bench.core.verdict import Verdict
+from bench.report import terminal
 from bench.runs import store
 from bench.runs.checkup.results import StepResult
-from bench.runs.checkup.steps import check_up
+from bench.runs.checkup.steps import REPLAY_TRIES, check_up
+from bench.runs.runner import Run
 from bench.search.changes import description_changes
 from bench.systems.spec import SystemSpec
 from faults.errors import printable
@@ -32,7 +35,6 @@ def print_checkup(system: SystemSpec, patience: float | None) -> bool:
     """Try the description of `system`, print the steps, and return whether none has failed. Raises UserError."""
     fetch_programs(system)
     out = console()
-    out.print()
     with out.status("starts") as spinner:
         checkup = check_up(
             system,
@@ -47,6 +49,8 @@ def print_checkup(system: SystemSpec, patience: float | None) -> bool:
         write_report(checkup.folder)
         print_lines(out, f"the report is {_relative(str(store.read(checkup.folder).report))}")
         print_lines(out, f"the whole log is {_relative(str(checkup.folder / store.LOG))}")
+        if checkup.replay:
+            _print_replay(out, checkup.replay)
         return False
     print_lines(out, NOT_TESTED_WITHOUT_DATA if system.definition.why_unsupported("workload") else NOT_TESTED)
     print_lines(out, "the description works; search for bugs with")
@@ -64,6 +68,21 @@ def _print_step(out: Console, result: StepResult) -> None:
         details.append(f"to fix: {_relative(result.advice)}")
     for line in details:
         print_lines(out, INDENT + line)
+
+
+def _print_replay(out: Console, run: Run) -> None:
+    write_report(run.folder)
+    stored = run.stored
+    case = stored.case()
+    assert case is not None
+    out.print()
+    if run.verdict is Verdict.INVALID:
+        lines = ["a case of these steps shows it on a new cluster too:", f"{run.verdict} {run.decisive.reason}"]
+        lines += terminal.as_test_lines(stored, case)
+    else:
+        lines = [f"a case of these steps did not show it in {REPLAY_TRIES} tries; the last was {run.verdict}"]
+    for line in (*lines, f"to replay: {_relative(terminal.repeat_command(stored))}"):
+        print_lines(out, line)
 
 
 def _relative(text: str) -> str:

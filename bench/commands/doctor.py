@@ -23,6 +23,9 @@ from faults.install.go_build import UnavailableError
 from faults.network.borrowed import why_no_packet_drops
 from faults.processes import syscall_probe, wall_clock
 
+PROMETHEUS = "Prometheus"
+"""The only item whose absence does not affect the tests of a description."""
+
 
 class Prerequisite(NamedTuple):
     """The result of checking one prerequisite."""
@@ -40,12 +43,16 @@ def doctor_command(system: SystemSpec | None, no_start: bool, patience: float | 
     """Check the prerequisites and show how to get missing ones.
 
     With --system, also try its description on a cluster, step by step, and name the addition that would test most.
+    Only missing prerequisites are then listed.
     The exit status is 2 if a prerequisite is missing, and 1 if a step fails.
     """
     starts_cluster = system is not None and system.is_third_party and not no_start
     if not starts_cluster:
         refuse("has no effect, because no description is tried", "--patience")
     required, optional = _rows(system)
+    if starts_cluster:
+        required = [row for row in required if not row.ok]
+        optional = [row for row in optional if not row.ok and row.item != PROMETHEUS]
 
     table = Table(box=None, pad_edge=False)
     for heading in ("item", "", "detail"):
@@ -55,7 +62,8 @@ def doctor_command(system: SystemSpec | None, no_start: bool, patience: float | 
     for row in optional:
         detail = row.detail if row.ok else f"optional: {row.detail}"
         table.add_row(*_cells(row._replace(detail=detail), missing_colour="dim"))
-    console().print(table)
+    if table.rows:
+        console().print(table)
     if not all(row.ok for row in required):
         sys.exit(2)
     if system and starts_cluster:
@@ -74,7 +82,7 @@ def _rows(system: SystemSpec | None) -> tuple[list[Prerequisite], list[Prerequis
         required += [_system(version) for version in system.versions]
     else:
         optional += [_system(SystemSpec(name)) for name in NAMES]
-    optional += [_probe("Prometheus", find_prometheus), *_kernel_features()]
+    optional += [_probe(PROMETHEUS, find_prometheus), *_kernel_features()]
     return required, optional
 
 

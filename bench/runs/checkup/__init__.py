@@ -1,6 +1,7 @@
 """The checkup of a description, for `doctor --system`: one cluster, on which each part is tried in turn.
 
-A mistake in a description would otherwise show much later, as an outage or as lost data.
+A mistake in a description would otherwise show much later, as an outage or as lost data. A failed step gives advice
+only if its evidence points to a cause.
 
 * `steps`: the steps, and the run around them.
 * `keys`: the requests by which they try a key-value store.

@@ -5,6 +5,7 @@ They bypass the history, so that the checkup may roll the store back without mis
 
 import secrets
 from base64 import b64encode
+from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, suppress
 from typing import NamedTuple
@@ -12,15 +13,18 @@ from typing import NamedTuple
 import msgspec
 
 from bench.core.errors import DidNotStartError, WaitTimeoutError
-from bench.core.operations import Access, Outcome, Request, Response
+from bench.core.operations import Access, Invoke, Outcome, Request, Response
+from bench.core.steps import Send, Step
 from bench.live.backend import LiveCluster
-from bench.runs.checkup.results import StepError
+from bench.runs.checkup.results import StepError, StepViolationError
 from bench.systems.described.http import DescribedConnection, templates_of
+from bench.systems.described.schema import MIN_VALUE_BYTES
 from bench.systems.described.system import DescribedSystem
 from bench.text.phrases import short
 from bench.workloads.key_value.requests import Cas, Freshness, Get, Put
 from faults.phrases import listed
 
+SMALL_VALUE = "hello"
 LARGE_VALUE_BYTES = 10_000
 """The size of the largest values that a search writes."""
 SERVING_TIMEOUT_S = 5.0
@@ -29,12 +33,20 @@ LOOK_AGAIN_S = 2.0
 LATE_VALUE = (
     "the description addresses the right key, and the read was stale. If the store promises linearizable reads, "
     "that is its bug: it acknowledges a write before applying it, or reads an old copy. Otherwise make `get` ask "
-    'for a fresh read, or set consistency = "eventual"'
+    'for a fresh read, or set consistency = "linearizable-writes" or "eventual"'
 )
-NOT_FORMED = (
-    "see in the response and the log what the nodes wait for. If a node needs a command after each start, "
-    "as to reconnect to its peers, make that a `started` action. If the cluster is only slow, raise `patience`"
-)
+NOT_REPLICATED = "another node has the value, and it did not reach this one; check that the nodes form one cluster"
+NOT_FLUSHED = "the store does not flush each write before it acknowledges it; unless a setting does, that is its bug"
+WRONG_PARTS = {
+    400: "path or body",
+    401: "headers",
+    404: "path",
+    405: "method",
+    415: "headers",
+    422: "body",
+    501: "method",
+}
+"""The part of a request that an HTTP status rejects. Other statuses may only report the state of the cluster."""
 
 
 class Exchange(NamedTuple):
@@ -46,53 +58,54 @@ class Exchange(NamedTuple):
     """The request and the response as they were sent, for the user."""
     body: bytes
     """The body of a successful HTTP response."""
+    status: int | None
 
     @property
     def ok(self) -> bool:
         return self.response.outcome is Outcome.OK
 
 
-Advice = Callable[[Sequence[Exchange], Exchange], str]
-"""Returns what to change, given the responses of all nodes and one that has a wrong value."""
-
-
 class KeyProbe:
     """Writes and reads one key. Each public method returns a summary, or raises StepError.
 
-    `on_wait` is called with the reason each time that a request must be repeated.
+    `on_wait` is called with the reason each time that a request must be repeated. `played` gets the requests that
+    a case needs to repeat a lost write.
     """
 
-    def __init__(self, cluster: LiveCluster, system: DescribedSystem, on_wait: Callable[[str], None]) -> None:
+    def __init__(
+        self, cluster: LiveCluster, system: DescribedSystem, on_wait: Callable[[str], None], played: list[Step]
+    ) -> None:
         self._cluster = cluster
         self._system = system
         self._definition = system.definition
         self._on_wait = on_wait
+        self._played = played
+        self._served_functions: set[str] = set()
+        self._values: list[str] = []
         self._nodes = cluster.backend.with_clients(cluster.nodes)
         self.key = f"doctor-{secrets.token_hex(2)}"
         """It is new even in a store whose data outlives its cluster."""
-        self.value = ""
+
+    @property
+    def value(self) -> str:
         """The key's newest value."""
+        return self._values[-1]
 
     # Steps
 
-    def write(self, value: str, on: Sequence[str] = (), advice: str = "") -> str:
+    def write(self, value: str = SMALL_VALUE, on: Sequence[str] = (), advice: str = "") -> str:
         """Set the key on the first node that acknowledges, of all nodes or of those named by `on`."""
-        if not advice and self._is_http("put"):
-            advice = self._at("put", "correct the path, method or body of [put]; for another status, set ok_statuses")
-        advice = advice or self._at("put", "make `connect` and `put` succeed on at least one node")
-        problem = f"no node acknowledged a write of {len(value)} bytes"
-        if on:
-            problem = f"{listed(on)} did not acknowledge a write"
+        problem = f"{listed(on)} did not acknowledge a write" if on else "no node acknowledged a write"
         *_, write = self._until_served(Put(self.key, value), problem, advice, nodes=on)
-        self.value = value
+        self._note_written(write.node, value)
         return f"{write.node} acknowledged {self.key} = {short(value)}"
 
     def try_reads(self) -> str:
         """Read the key on every node, then a missing key, and then a large value that has replaced the first."""
-        readers = self._expect(self._read(self.key), self.value, self._why_misread)
-        self._expect(self._read(f"{self.key}-missing"), None, self._why_not_missing, SERVING_TIMEOUT_S)
-        self.write(secrets.token_hex(LARGE_VALUE_BYTES // 2))
-        self._expect(self._read(self.key), self.value, self._why_not_replaced)
+        readers = self._expect(self.value, self._misread)
+        self._read_missing_key()
+        self._write_large_value()
+        self._expect(self.value, self._misread)
         summary = f"{listed(readers)} returned the value"
         if refusing := [node for node in self._nodes if node not in readers]:
             summary += f", and {listed(refusing)} refused"
@@ -100,7 +113,7 @@ class KeyProbe:
 
     def try_compare_and_set(self) -> str:
         """Write with the key's version, which must succeed, and then with the same version again, which must not."""
-        exchanges = self._until_served(self._read(self.key), "no node served a read", self._read_advice())
+        exchanges = self._until_served(self._read(self.key), "no node served a read")
         read = next(exchange for exchange in exchanges if exchange.ok)
         version = read.response.modify_index
         if version is None:
@@ -113,23 +126,87 @@ class KeyProbe:
             advice = "make `cas` write only if the key's version is `expected`, and return None otherwise"
         advice = self._at("cas", advice)
         problem = "no node served a compare-and-set"
-        *_, current = self._until_served(Cas(self.key, "compared", version), problem, advice, SERVING_TIMEOUT_S)
+        *_, current = self._until_served(Cas(self.key, "compared", version), problem, timeout_s=SERVING_TIMEOUT_S)
         if not current.ok:
             raise _failure("a compare-and-set with the key's current version was refused", advice, [read, current])
-        self.value = "compared"
+        self._note_written(current.node, "compared")
         problem = "no node reported the mismatch of an outdated version"
         *_, outdated = self._until_served(Cas(self.key, "outdated", version), problem, advice, SERVING_TIMEOUT_S)
         if outdated.ok:
             raise _failure("a compare-and-set with an outdated version was acknowledged", advice, [current, outdated])
         return "the current version is accepted, and an outdated one is refused"
 
-    def expect_after_restart(self, value: str, advice: str) -> None:
-        """Wait until the nodes serve again. Raise StepError with `advice` if they return another value or none."""
-        read = self._read(self.key)
-        exchanges = self._repeat(read, self._nodes, _has_success, timeout_s=None)
+    def expect_after_kill(self, advice_without_value: str) -> None:
+        """Raise StepViolationError if the restarted nodes have lost the newest value."""
+        if self._cluster.supports("strong_consistency"):  # Otherwise only the ending's reads prove a loss.
+            self._note_played(self._nodes[0], self._read(self.key))
+
+        def lost(problem: str, wrong: Exchange) -> StepError:
+            advice = ""
+            if wrong.response.result is None:
+                problem = f"every acknowledged write of the key was lost in a kill: {problem}"
+                advice = advice_without_value
+            elif wrong.response.result in self._values:
+                problem = f"an acknowledged write was lost in a kill, and an older one was not: {problem}"
+                advice = NOT_FLUSHED
+            return StepViolationError(problem, advice, wrong.lines, wrong.node)
+
+        advice = ""
+        if "init" in self._definition.actions:
+            advice = "`init` runs only at the first start; if a node needs it after each, add a `started` action"
+        self._until_served(self._read(self.key), "the cluster did not form again: no node served a read", advice)
+        self._expect(self.value, lost)
+
+    def expect_after_rollback(self, value: str, advice_for_newest: str) -> None:
+        """Raise StepError unless the nodes return this older value."""
+
+        def not_rolled_back(problem: str, wrong: Exchange) -> StepError:
+            return _failure(problem, advice_for_newest if wrong.response.result == self.value else "", [wrong])
+
+        self._expect(value, not_rolled_back)
+
+    def _read_missing_key(self) -> None:
+        exchanges = self._repeat(self._read(f"{self.key}-missing"), self._nodes, _has_success, SERVING_TIMEOUT_S)
+        advice = "make `get` return None for a missing key, and not raise"
+        if self._is_http("get"):
+            advice = "set `absent` in [get] to a status that only a missing key gets, or `value` to a JSON path"
         if not _has_success(exchanges):
-            raise _failure("the cluster did not form again: no node served a read", NOT_FORMED, exchanges)
-        self._expect(read, value, lambda *_: advice)
+            raise _failure("the read of a missing key fails", self._at("get", advice), exchanges)
+        for read in exchanges:
+            if read.response.result == self.value:
+                advice = "that is the value of another key; make both put and get use the key"
+            if read.ok and read.response.result is not None:
+                problem = f"{read.node} returned {_shown(read.response.result)} for a missing key"
+                raise _failure(problem, self._at("get", advice), [read])
+
+    def _write_large_value(self) -> None:
+        """Write the largest value of a search. If that fails, raise a StepError with the largest size that works."""
+        size = min(LARGE_VALUE_BYTES, self._definition.max_value_bytes or LARGE_VALUE_BYTES)
+        write = self._try_size(size)
+        if write.ok:
+            self._note_written(write.node, "x" * size)
+            return
+        limit = bisect_left(range(1, size), True, key=lambda smaller: not self._try_size(smaller).ok)
+        problem = f"a write of {size} bytes failed, and the largest value that was accepted has {limit} bytes"
+        raise _failure(problem, _limit_advice(limit), [write])
+
+    def _try_size(self, size: int) -> Exchange:
+        """Write a value on a node that has just accepted a small one. A second attempt rules out an election."""
+        problem = f"no node acknowledges even a small write, in the test of values of {size} bytes"
+        for _ in range(2):
+            small = self._until_served(Put(self.key, SMALL_VALUE), problem)[-1]
+            write = self._send(small.node, Put(self.key, "x" * size))
+            if write.ok:
+                break
+        return write
+
+    def _note_written(self, node: str, value: str) -> None:
+        self._values.append(value)
+        self._note_played(node, Put(self.key, value))
+
+    def _note_played(self, node: str, request: Request) -> None:
+        stored = Invoke(request.function, request.arguments, request.access)
+        self._played.append(Send(node, stored, was_served=True, how="until a leader serves it"))
 
     # Requests
 
@@ -137,8 +214,12 @@ class KeyProbe:
         is_strong = self._cluster.supports("strong_consistency")
         return Get(key, Freshness.LINEARIZABLE if is_strong else Freshness.STALE)
 
-    def _expect(self, read: Get, value: str | None, advise: Advice, timeout_s: float | None = None) -> list[str]:
-        """Send the read to every node until some serve it, and return those. Each of them must return `value`."""
+    def _expect(self, value: str, explain: Callable[[str, Exchange], StepError]) -> list[str]:
+        """Read the key on every node until some serve it, and return those. Each of them must return `value`.
+
+        If no node has that value, `explain` gives the error for the problem and a wrong read.
+        """
+        read = self._read(self.key)
 
         def wrong(exchanges: Sequence[Exchange]) -> list[Exchange]:
             return [exchange for exchange in exchanges if exchange.ok and exchange.response.result != value]
@@ -147,19 +228,18 @@ class KeyProbe:
             may_change = read.freshness is Freshness.STALE and bool(wrong(exchanges))
             return _has_success(exchanges) and not may_change
 
-        exchanges = self._repeat(read, self._nodes, is_decided, timeout_s)
+        exchanges = self._repeat(read, self._nodes, is_decided, timeout_s=None)
         if mistakes := wrong(exchanges):
             first = mistakes[0]
             problem = f"{first.node} returned {_shown(first.response.result)} instead of {_shown(value)}"
-            if value is not None and (later := self._look_again(read, first.node, value)):
+            if later := self._look_again(read, first.node, value):
                 raise _failure(f"{problem}, and the right value a moment later", LATE_VALUE, [first, later])
-            raise _failure(problem, advise(exchanges, first), [first])
-        readers = [exchange.node for exchange in exchanges if exchange.ok]
-        if readers:
-            return readers
-        if value is None:
-            raise _failure("the read of a missing key fails", self._missing_key_advice(), exchanges)
-        raise _failure("no node served a read", self._read_advice(), exchanges)
+            if any(exchange.response.result == value for exchange in exchanges):
+                raise _failure(problem, NOT_REPLICATED, [first, *exchanges])
+            raise explain(problem, first)
+        if not _has_success(exchanges):
+            raise _failure("no node served a read", self._why_not_served("get", exchanges), exchanges)
+        return [exchange.node for exchange in exchanges if exchange.ok]
 
     def _look_again(self, read: Get, node: str, value: str) -> Exchange | None:
         """Return a later read that has the value, if there is one. The description then addresses the right key."""
@@ -171,7 +251,12 @@ class KeyProbe:
         return exchanges[0] if has_value(exchanges) else None
 
     def _until_served(
-        self, request: Request, problem: str, advice: str, timeout_s: float | None = None, nodes: Sequence[str] = ()
+        self,
+        request: Request,
+        problem: str,
+        advice: str = "",
+        timeout_s: float | None = None,
+        nodes: Sequence[str] = (),
     ) -> list[Exchange]:
         """Return the responses of the first attempt in which a node accepts the request or refuses it for good."""
 
@@ -180,7 +265,7 @@ class KeyProbe:
 
         exchanges = self._repeat(request, nodes or self._nodes, is_served, timeout_s)
         if not is_served(exchanges):
-            raise _failure(problem, advice, exchanges)
+            raise _failure(problem, advice or self._why_not_served(request.function, exchanges), exchanges)
         return exchanges
 
     def _repeat(
@@ -219,8 +304,10 @@ class KeyProbe:
             assert isinstance(connection, DescribedConnection)
             response = connection.call(request)
             sent, received = connection.describe_last(request, response)
+        if response.outcome is Outcome.OK:
+            self._served_functions.add(request.function)
         lines = (f"request to {node}: {sent}", f"response of {node}: {received}")
-        return Exchange(node, response, lines, connection.last_body)
+        return Exchange(node, response, lines, connection.last_body, connection.last_status)
 
     # Advice
 
@@ -230,45 +317,41 @@ class KeyProbe:
     def _at(self, function: str, advice: str) -> str:
         return self._definition.at_action(function, advice)
 
-    def _read_advice(self) -> str:
-        if self._is_http("get"):
-            return self._at("get", "correct the path, method or body of [get]; set `value` only for a JSON response")
-        return self._at("get", "make `get` succeed on at least one node")
+    def _why_not_served(self, function: str, exchanges: Sequence[Exchange]) -> str:
+        """Return the mistake in the description that these failures show, or ""."""
+        if function in self._served_functions:
+            return ""
+        for exchange in exchanges:
+            if exchange.status in WRONG_PARTS:
+                part = WRONG_PARTS[exchange.status]
+                return self._at(function, f"status {exchange.status} points to the {part} of [{function}]")
+            if exchange.response.is_client_error:
+                return self._at(function, f"`{function}` cannot handle the response: {exchange.response.reason}")
+        return ""
 
-    def _missing_key_advice(self) -> str:
-        if self._is_http("get"):
-            return self._at("get", "add the status of this response to `absent` in [get]")
-        return self._at("get", "make `get` return None for a missing key, and not raise")
-
-    def _why_misread(self, exchanges: Sequence[Exchange], wrong: Exchange) -> str:
+    def _misread(self, problem: str, wrong: Exchange) -> StepError:
+        result = wrong.response.result
+        is_overwrite = len(self._values) > 1
         if keys := _keys_that_find(self.value, wrong.body):
-            return self._at("get", f"the response has the value, so set {keys} in [get]")
-        if any(exchange.response.result == self.value for exchange in exchanges):
-            return self._at("get", f"another node has the value. {self._why_nodes_differ()}")
-        if wrong.response.result is None:
-            return self._at("get", "make put and get address the same key; if they do, the store has lost the write")
-        return self._at("get", "make get return exactly the string that put was given")
+            advice = self._at("get", f"the response has the value, so set {keys} in [get]")
+        elif result in self._values:
+            advice = self._at("put", "make put replace an existing value; if it does, the store has lost the write")
+        elif is_overwrite and result and self.value.startswith(result):
+            problem = f"{wrong.node} returned only {len(result)} of a value's {len(self.value)} bytes"
+            advice = _limit_advice(len(result))
+        elif is_overwrite:  # The same requests have worked for the first value.
+            return StepViolationError(problem, "", wrong.lines, wrong.node)
+        elif result is None:
+            advice = self._at("get", "make put and get address the same key; if they do, the store has lost the write")
+        else:
+            advice = self._at("get", "make get return exactly the string that put was given")
+        return _failure(problem, advice, [wrong])
 
-    def _why_not_missing(self, _: Sequence[Exchange], wrong: Exchange) -> str:
-        if wrong.response.result == self.value:
-            return self._at("get", "that is the value of another key; make both put and get use the key")
-        if self._is_http("get"):
-            return self._at("get", "set `absent` to the status of a missing key, or `value` to a JSON path")
-        return self._missing_key_advice()
 
-    def _why_not_replaced(self, exchanges: Sequence[Exchange], _: Exchange) -> str:
-        if any(exchange.response.result == self.value for exchange in exchanges):
-            return self._at("get", f"another node has the new value. {self._why_nodes_differ()}")
-        return self._at("put", f"make put replace an existing value, and keep all of its {LARGE_VALUE_BYTES} bytes")
-
-    def _why_nodes_differ(self) -> str:
-        advice = "Check that `command` gives each node its peers, so that they form one cluster"
-        if self._cluster.supports("strong_consistency"):
-            advice += (
-                ". If so, and the store promises linearizable reads on every node, this is its bug. Otherwise "
-                'make this read linearizable, or let followers refuse it, or set consistency = "eventual"'
-            )
-        return advice
+def _limit_advice(limit: int) -> str:
+    if limit < MIN_VALUE_BYTES:
+        return f"raise the store's limit, because the bench needs values of {MIN_VALUE_BYTES} bytes"
+    return f"if that limit is by design, set max_value_bytes = {limit} in the description"
 
 
 def _has_success(exchanges: Sequence[Exchange]) -> bool:

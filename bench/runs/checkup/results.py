@@ -14,14 +14,20 @@ class StepResult(NamedTuple):
     evidence: Sequence[str] = ()
     """The requests, the responses and a node's last log lines, if the step has failed."""
     advice: str = ""
-    """The change that may fix a failed step."""
+    """The change that the evidence of a failed step points to, if any."""
+    is_violation: bool = False
+    """Whether the system has lost a write, or has broken another rule of the contract."""
 
 
 class StepError(UserError):
     """A step has failed. `node` is the one whose log is most likely to say why, if that is known."""
 
-    def __init__(self, problem: str, advice: str, evidence: Sequence[str] = (), node: str = "") -> None:
+    def __init__(self, problem: str, advice: str = "", evidence: Sequence[str] = (), node: str = "") -> None:
         super().__init__(problem)
         self.advice = advice
         self.evidence = evidence
         self.node = node
+
+
+class StepViolationError(StepError):
+    """A step has shown a violation, which a case of the checkup's writes and restarts should repeat."""

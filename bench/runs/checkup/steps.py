@@ -2,22 +2,27 @@
 
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
+from bench.core.case import Case
 from bench.core.errors import DidNotStartError, UnsupportedError, WaitTimeoutError
 from bench.core.operations import Access
+from bench.core.status import NodeStatus, leader_among
+from bench.core.steps import Restart, StartClients, Step, Steps, StopClients, Wait
 from bench.core.timeline import NotFollowed, Record, Remark, select
 from bench.core.verdict import Verdict, by_precedence
 from bench.ending.ending import Ending, EndingMode
 from bench.live.backend import LiveCluster
 from bench.live.log import LAST_LINES
-from bench.runs import checking
+from bench.runs import checking, store
 from bench.runs.check_table import AnyCheck
 from bench.runs.checkup.keys import KeyProbe
-from bench.runs.checkup.results import StepError, StepResult
+from bench.runs.checkup.results import StepError, StepResult, StepViolationError
 from bench.runs.manifest import RunKind
-from bench.runs.runner import open_run
+from bench.runs.recurrence import kept_violation, retry, with_rate
+from bench.runs.runner import Run, open_run, run_case
 from bench.runs.specs import Requirements, spec_of
 from bench.systems.described.system import DescribedSystem, Stage
 from bench.systems.spec import SystemSpec
@@ -31,11 +36,9 @@ REQUIRED = Requirements(name="doctor", nodes=3)
 LOAD_WRITES = 30
 """Enough for the load to send each kind of request several times."""
 MAX_LOG_CHARS = 200
-KEEP_DATA = "make `command` keep all of a node's data in {data}"
-START_IN_ORDER = (
-    "if the node exited while joining, start the nodes in order: give them roles with `after`, and set `ready` to the "
-    "log text of a node that others can join; see docs/guides/clusters.md#roles"
-)
+KEEP_DATA = 'make `command` keep all data of a node in {data}, if necessary with working_folder = "{data}"'
+JOIN = "add an `init` action that joins them, or give each node its peers in `command`"
+REPLAY_TRIES = 3
 
 
 class Checkup(NamedTuple):
@@ -44,6 +47,8 @@ class Checkup(NamedTuple):
     """The stored run, which has the nodes' whole log."""
     notes: list[str]
     """Each system call or kind of write that the nodes used and that escapes some faults, with the consequence."""
+    replay: Run | None
+    """If a step has shown a violation, the last run of the case that repeats the checkup's writes and restarts."""
 
 
 def check_up(
@@ -65,14 +70,40 @@ def check_up(
     failure = None
     with open_run(spec, runs) as session:
         cluster = session.live_cluster()
-        for result in _Steps(cluster, spec.checks, on_progress).results():
+        steps = _Steps(cluster, spec.checks, on_progress)
+        for result in steps.results():
             on_result(result)
             if result.state == "failed":
                 failure = UserError(f"{result.step}: {result.summary}")
                 break
         outcome = session.end_test(failure)
     notes = [f"{record.interface}: {record.effect}" for record in select(cluster.timeline, NotFollowed)]
-    return Checkup(outcome.verdict is Verdict.VALID, session.folder, notes)
+    replay = None
+    if result.is_violation:
+        on_progress("repeating that as a case")
+        body = Steps(nodes=len(cluster.nodes), steps=tuple(steps.played))
+        case = Case(system=str(system), workload=spec.manifest.workload, settings=cluster.plan.settings, body=body)
+        replay = _store_finding(case, runs)
+    return Checkup(outcome.verdict is Verdict.VALID, session.folder, notes, replay)
+
+
+def _store_finding(case: Case, runs: Path) -> Run:
+    """Run the case until it is INVALID, and store its violation and rate with it. Return the last run."""
+    play = partial(run_case, case, runs=runs, world="live", name=REQUIRED.name, ending=EndingMode.QUICK)
+    tries = list(retry(play, REPLAY_TRIES, until=lambda run: run.verdict is Verdict.INVALID))
+    last = tries[-1]
+    if last.verdict is Verdict.INVALID:
+        kept = case.kept_for(kept_violation(last.decisive, last.coverage))
+        store.write_atomically(last.folder / store.CASE, with_rate(kept, tries).to_json())
+    return last
+
+
+def _view(status: NodeStatus) -> str:
+    leader = status.leader or status.unknown_leader or "no node"
+    view = f"{status.name} names {leader} as the leader"
+    if "addresses" in status.inferred:
+        return view
+    return f"{view}, and lists {', '.join(status.members) or 'no member'}"
 
 
 class _Steps:
@@ -88,7 +119,9 @@ class _Steps:
         self._checks = checks
         self._on_progress = on_progress
         self._step = ""
-        self._keys = KeyProbe(cluster, system, self._on_wait)
+        self.played: list[Step] = []
+        """The writes and restarts so far, as the steps of a case."""
+        self._keys = KeyProbe(cluster, system, self._on_wait, self.played)
         self._has_keys = cluster.supports("put", "get") and "put" in default_workload(system.definition).needs
         self._copied_value: str | None = None
         """The key's value in the copies of the disks, once there are any."""
@@ -105,7 +138,7 @@ class _Steps:
             yield self._perform("restarts", self._restart_without_data)
             return
         if self._has_keys:
-            yield self._perform("writes", lambda: self._keys.write("hello"))
+            yield self._perform("writes", self._keys.write)
             yield self._perform("reads", self._read_keys)
             if self._cluster.supports("cas"):
                 yield self._perform("compares and sets", self._keys.try_compare_and_set)
@@ -134,12 +167,9 @@ class _Steps:
         except UnsupportedError as error:
             return StepResult(step, "skipped", str(error))
         except StepError as error:
-            log = self._log_of(error.node)
-            return StepResult(step, "failed", str(error), [*error.evidence, *log], error.advice)
-        except DidNotStartError as error:  # Its message has the log of a node that has exited, or else the advice.
-            has_exited = not all(map(self._backend.processes.exists, self._cluster.nodes))
-            return StepResult(step, "failed", str(error), self._log_of(), START_IN_ORDER if has_exited else "")
-        except UserError as error:  # Its message has the advice.
+            evidence = [*error.evidence, *self._log_of(error.node)]
+            return StepResult(step, "failed", str(error), evidence, error.advice, isinstance(error, StepViolationError))
+        except UserError as error:  # Its message has the advice, or the log of a node that has exited.
             return StepResult(step, "failed", str(error), self._log_of())
 
     def _on_wait(self, reason: str) -> None:
@@ -162,7 +192,7 @@ class _Steps:
             return []
         return [f"last lines of {node}'s log:", *(f"  {without_middle(line, MAX_LOG_CHARS)}" for line in lines)]
 
-    def _await_stage(self, stage: Stage, advice: str) -> None:
+    def _await_stage(self, stage: Stage) -> None:
         """Wait for a part of the cluster's first start, but only as long as for any other state."""
         reasons = self._system.form_cluster([stage])
         reason = ""
@@ -179,14 +209,14 @@ class _Steps:
         except DidNotStartError:
             raise
         except WaitTimeoutError:
-            raise StepError(reason, advice) from None
+            raise StepError(reason) from None
 
     # The steps of every system
 
     def _start(self) -> str:
         backend = self._backend
         system = self._system
-        advice = "correct `command`, so that each node stays in the foreground and listens at the ports in [ports]"
+        advice = "correct the cause of this exit; `command` must keep running in the foreground"
         for node in backend.nodes:
             backend.processes.start(node)
         try:
@@ -201,43 +231,93 @@ class _Steps:
         """Wait for the probe that every run sends to a new cluster."""
         if reason := self._system.definition.why_nothing_to_check():
             raise StepError("the description has no writes and reads, so nothing can be checked", reason)
-        self._await_stage("service", "correct that request or function")
+        self._await_stage("service")
         return "a node serves the client"
 
     def _find_leader(self) -> str:
         self._backend.require("leader")
-        definition = self._system.definition
-        action = "status" if "status" in definition.actions else "leader"
-        advice = f"make `{action}` give the leader's name, address or ID on every node, or whether that node leads"
-        advice = definition.at_action(action, advice)
-        self._await_stage("leader", advice)
         try:
+            self._await_stage("leader")
             leader = self._cluster.wait_for_leader(key=self._keys.key)
+            self._cluster.wait_until(lambda: not self._without_leader(), "every node names a leader")
+        except DidNotStartError:
+            raise
+        except StepError as error:
+            raise self._not_joined() or self._no_common_leader(str(error)) from None
         except WaitTimeoutError:
-            statuses = [f"{node}: {status}" for node, status in self._backend.statuses(self._keys.key).items()]
-            raise StepError("no majority reports the same leader", advice, statuses) from None
+            raise self._not_joined() or self._no_common_leader("the nodes do not name the same leader") from None
         if self._has_keys:
-            self._keys.write("led", on=[leader], advice=advice)
-        return f"a majority follows {leader}"
+            self._keys.write("led", on=[leader])
+        reporting = [
+            status.name for status in self._statuses() if status.leader == leader and "leader" not in status.inferred
+        ]
+        return f"{leader} leads, according to {listed(reporting or [leader])}"
 
     def _list_members(self) -> str:
         self._backend.require("members")
-        advice = 'make `members` give the names or addresses of all members; or add member_lists = "leader"'
-        self._await_stage("members", advice)
+        try:
+            self._await_stage("members")
+        except StepError as error:
+            leader = leader_among(self._statuses())
+            advice = ""
+            if leader and set(leader.members).issuperset(self._backend.with_clients(self._cluster.nodes)):
+                advice = 'the leader lists all nodes; if followers keep no list by design, add member_lists = "leader"'
+            elif not any(status.members for status in self._statuses()):
+                advice = "no list has a node's name or address; make `members` give those"
+            raise StepError(str(error), advice) from None
         return "the nodes list each other"
+
+    def _statuses(self) -> list[NodeStatus]:
+        return [status for status in self._backend.statuses(self._keys.key).values() if status]
+
+    def _without_leader(self) -> list[str]:
+        """Return the nodes that name no leader, although all should. A node need not report other shards."""
+        if not self._cluster.supports("one_leader"):
+            return []
+        return [status.name for status in self._statuses() if not status.leader]
+
+    def _not_joined(self) -> StepError | None:
+        """Return the error for the nodes that the leader does not list, and that do not follow it, if there are any."""
+        statuses = self._statuses()
+        leader = leader_among(statuses)
+        if leader is None or leader.name not in leader.members or not self._cluster.supports("one_leader"):
+            return None
+        unlisted = [status for status in statuses if status.name not in leader.members]
+        outside = [status.name for status in unlisted if status.leader != leader.name]
+        if not outside:
+            return None
+        problem = f"{listed(outside)} {'has' if len(outside) == 1 else 'have'} not joined"
+        advice = "make `init` join every node" if "init" in self._system.definition.actions else JOIN
+        return StepError(problem, advice, [_view(status) for status in statuses], outside[0])
+
+    def _no_common_leader(self, problem: str) -> StepError:
+        definition = self._system.definition
+        statuses = self._statuses()
+        advice = ""
+        if leader_among(statuses):
+            if nodes := self._without_leader():
+                advice = f"see in the log whether {listed(nodes)} joined; if not, {JOIN}"
+        elif self._has_keys or any(status.unknown_leader for status in statuses):  # There is a leader to report.
+            action = "status" if "status" in definition.actions else "leader"
+            advice = f"make `{action}` give the leader's name, address or ID on every node, or whether that node leads"
+            advice = definition.at_action(action, advice)
+        return StepError(problem, advice, [_view(status) for status in statuses])
 
     def _restart_all(self, *, copy_disks: bool = False) -> None:
         cluster = self._cluster
         self._backend.await_started()
         cluster.begin(Crash(cluster.nodes))
+        self.played.append(Restart(tuple(cluster.nodes)))
         if copy_disks:
             for node in cluster.nodes:
                 cluster.copy_disk(node)
         try:
             cluster.start(cluster.nodes)
         except WaitTimeoutError as error:
-            advice = "make the same `command` work for a node that has data; move one-time work to `prepare` or `init`"
-            raise StepError(error.problem, self._at("command", advice)) from None
+            advice = "if the log blames one-time work, such as a bootstrap, move that to `prepare` or `init`"
+            raise StepError(
+                f"`command` worked at the first start, but not after a kill: {error.problem}", advice
+            ) from None
 
     def _load(self) -> str:
         """Run the workload that has the most kinds of requests, among those that the run's checks understand."""
@@ -245,12 +325,14 @@ class _Steps:
         checks = default_workload(self._system.definition).checks
         workload = [other for other in supported_workloads(self._system.definition) if other.checks == checks][-1]
         files = self._files()
+        self.played += [StartClients(workload.name, clients=3, rate_per_s=LOAD_WRITES), Wait(1), StopClients()]
         try:
             with self._cluster.run_clients(workload.name):
                 self._cluster.wait_for_writes(LOAD_WRITES)
         except WaitTimeoutError:
             problem = f"the nodes did not acknowledge {LOAD_WRITES} writes of the workload {workload.name}"
-            advice = "correct the client's functions; if the system is only slow, raise `patience`"
+            is_only_slow = all(op.is_final for op in self._cluster.history)
+            advice = "no request has failed, so raise `patience`" if is_only_slow else ""
             raise StepError(problem, advice, self._failed_requests()) from None
         self._has_load_changed_files |= self._files() != files
         return f"the nodes acknowledged {LOAD_WRITES} writes of the workload {workload.name}"
@@ -264,7 +346,8 @@ class _Steps:
         if finding.verdict.exit_status:
             advice = "compare the description with docs/reference/contract.md; if it is right, this is the system's bug"
             evidence = [*finding.notes, *finding.advice, *self._failed_requests()]
-            raise StepError(f"{finding.verdict}: {finding.reason}", advice, evidence)
+            kind = StepViolationError if finding.verdict is Verdict.INVALID else StepError
+            raise kind(f"{finding.verdict}: {finding.reason}", advice, evidence)
         return "every acknowledged write was read back, and all checks pass"
 
     def _failed_requests(self) -> list[str]:
@@ -300,9 +383,12 @@ class _Steps:
     def _restart_with_keys(self) -> str:
         self._backend.require("restart")
         can_copy = self._cluster.supports("older_disk")
+        advice = "the nodes have files in {data}; unless a setting turns on persistence, this is the store's bug"
+        if not any(self._files()):
+            advice = f"{{data}} is empty; {KEEP_DATA}, and turn on its persistence. "
+            advice = self._at("command", advice + 'A system without a disk sets unsupported = ["restart"]')
         self._restart_all(copy_disks=can_copy)
-        advice = f'{KEEP_DATA}, and turn on its persistence. A system without a disk sets unsupported = ["restart"]'
-        self._keys.expect_after_restart(self._keys.value, self._at("command", advice))
+        self._keys.expect_after_kill(advice)
         if can_copy:
             self._copied_value = self._keys.value
         return "the value is still there after all nodes were killed"
@@ -323,11 +409,11 @@ class _Steps:
         preface = "every node got an older copy of its {data}, but"
         try:
             cluster.start(cluster.nodes)
-            self._keys.expect_after_restart(copied_value, advice)
+            self._keys.expect_after_rollback(copied_value, advice)
         except StepError as error:
-            raise StepError(f"{preface} {error}", advice, error.evidence, error.node) from None
+            raise StepError(f"{preface} {error}", error.advice, error.evidence, error.node) from None
         except UserError as error:
-            advice += '. If it must keep some elsewhere, set unsupported = ["older_disk"]'
+            advice = 'if a node must keep some of its state outside {data}, set unsupported = ["older_disk"]'
             raise StepError(f"{preface} {error}", advice) from None
         return "an older copy of that folder brings back the older value"
 

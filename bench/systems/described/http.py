@@ -167,6 +167,11 @@ class DescribedConnection(HttpConnection):
         """Whether the last HTTP response stated its length, so that a missing body would have been noticed."""
 
     @property
+    def last_status(self) -> int | None:
+        """The status of the HTTP response to the last request, if there was one."""
+        return None if self._last_response is None else self._last_response.status_code
+
+    @property
     def last_body(self) -> bytes:
         """The body of the HTTP response to the last request, if that was successful."""
         response = self._last_response
