@@ -15,7 +15,7 @@ from tests.docs import PAGES, ROOT, commands, missing_lines
 from tests.forked import run_python
 from tests.live.clusters import TOYS
 from tests.live.terminal import wait_until_unused
-from tests.marks import needs_program
+from tests.marks import needs_program, require_tool
 
 pytestmark = pytest.mark.usefixtures("interceptor")
 needs_etcd = needs_program("etcd")
@@ -41,6 +41,16 @@ RAFT_CLIENT = {
     'raise NotImplementedError("TODO: return the key\'s value, or None")': 'return raft_client.call(db, "get", key)',
     "# Optional,": 'def leader(db):\n    return raft_client.call(db, "status")["leader"]\n# Optional,',
 }
+ON_ONE_NODE = """
+import pytest
+
+@pytest.mark.cluster(system="./db/etcd.toml", nodes=1)
+def test_db(cluster):
+    cluster.put("greeting", "hello")
+    assert cluster.read_newest("greeting") == "hello"
+    assert cluster.read_newest("missing") is None
+    assert (cluster.backend.processes.plans["n1"].data / "node0.etcd").is_dir()
+"""
 
 
 class Project:
@@ -95,6 +105,7 @@ def test_the_http_template_works_once_it_is_filled_in(project: Project) -> None:
     (_, shown), *_ = commands("docs/guides/your-database.md", "checkup")
     assert steps_in(output) == steps_in("\n".join(shown))
     assert missing_lines(shown[-5:], output) == []
+    assert "runs folder" not in output
     assert "note: O_SYNC: such writes are never lost" in output
     assert "next, add [leader]" in output
     assert "1 passed" in project.run("pytest -p bench.pytest_plugin test_mydb.py")
@@ -111,7 +122,7 @@ def test_the_cluster_log_has_no_colours(project: Project) -> None:
 
 
 @pytest.mark.long
-def test_a_node_that_exits_after_opening_its_port_gets_advice_and_its_log(project: Project) -> None:
+def test_a_node_that_exits_after_opening_its_port_gets_its_log_and_no_guess(project: Project) -> None:
     project.run("bench init")
     project.edit("mydb.toml", QUORUMDB | {"# [leader]": '[leader]\npath = "/leader"\nname = "who"'})
     exiting = """def do_GET(self):
@@ -121,7 +132,7 @@ def test_a_node_that_exits_after_opening_its_port_gets_advice_and_its_log(projec
     project.edit("quorumdb.py", {"def do_GET(self):": exiting})
     output = project.run("bench doctor --system mydb.toml", status=1)
     assert "cannot join" in output
-    assert "to fix: if the node exited while joining" in output
+    assert "to fix" not in output
 
 
 def test_the_guide_shows_the_edits_that_work() -> None:
@@ -150,7 +161,7 @@ def mistake(name: str, old: str, new: str, step: str, *shown: str, is_long: bool
     ("old", "new", "step", "shown"),
     [
         mistake("exits", "{client.port} {data}", "{client} {data}", "starts", "ValueError", "mydb.toml:14: correct"),
-        mistake("write_method", '"PUT"', '"PATCH"', "writes", "PATCH /doctor-", "501", "ok_statuses"),
+        mistake("write_method", '"PUT"', '"PATCH"', "writes", "PATCH /doctor-", "501", "the method of [put]"),
         mistake(
             "value_path",
             'value = "value"',
@@ -203,7 +214,68 @@ def test_a_store_that_forgets_its_data_fails_at_the_restart(project: Project) ->
     project.edit("quorumdb.py", {'open("ab")': 'open("wb")'})
     output = project.run("bench doctor --system mydb.toml", status=1)
     assert steps_in(output)[-1] == ("FAILED", "restarts"), output
-    assert "turn on its persistence" in output
+    assert "every acknowledged write of the key was lost" in output
+    assert "the nodes have files in {data}" in output
+
+
+def test_an_unflushed_write_is_a_finding_with_a_case(project: Project) -> None:
+    project.run("bench init")
+    project.edit("mydb.toml", QUORUMDB)
+    project.edit("quorumdb.py", {"self.log.flush()": "self.records or self.log.flush()", '"ab"': '"ab", 2**20'})
+    output = project.run("bench doctor --system mydb.toml", status=1)
+    assert "lost in a kill, and an older one was not" in output
+    assert "the store does not flush" in output
+    assert "INVALID lost write" in output
+    assert 'cluster.restart(["n1", "n2", "n3"])' in project.run("bench show last --as-test")
+
+
+def test_a_limit_on_values_is_measured(project: Project) -> None:
+    project.run("bench init")
+    project.edit("mydb.toml", QUORUMDB)
+    write = "merge_on_majority(self.path, [newest"
+    project.edit("quorumdb.py", {write: f"if len(value) > 4096: return self.respond(400, {{}})\n        {write}"})
+    assert "set max_value_bytes = 4096" in project.run("bench doctor --system mydb.toml", status=1)
+
+
+@pytest.mark.long
+def test_nodes_that_have_not_joined_are_named(project: Project) -> None:
+    project.run("bench init")
+    status = '[status]\npath = "/status/{ordinal}"\nleader = "leader"\nmembers = "members"'
+    project.edit("mydb.toml", QUORUMDB | {"# [leader]": status})
+    only_n1 = """def do_GET(self):
+        if self.path.startswith("/status"):
+            leader = "n1" if self.path == "/status/0" else ""
+            return self.respond(200, {"leader": leader, "members": [leader]})"""
+    project.edit("quorumdb.py", {"def do_GET(self):": only_n1})
+    output = project.run("bench doctor --system mydb.toml", status=1)
+    assert "finds the leader: n2 and n3 have not joined" in output
+    assert "to fix: add an `init` action" in output
+
+
+@needs_etcd
+def test_the_grpc_example_serves_a_test(project: Project) -> None:
+    require_tool("grpc_tools")
+    shutil.copytree(ROOT / "examples/grpc_store", project.folder / "db")
+    (project.folder / "test_db.py").write_text(ON_ONE_NODE)
+    assert "1 passed" in project.run("pytest -p bench.pytest_plugin test_db.py")
+
+
+@pytest.mark.long
+@needs_etcd
+def test_the_grpc_example_passes(project: Project) -> None:
+    require_tool("grpc_tools")
+    shutil.copytree(ROOT / "examples/grpc_store", project.folder / "db")
+    steps = steps_in(project.run("bench doctor --system db/etcd.toml"))
+    assert ("ok", "finds the leader") in steps
+    assert ("ok", "keeps its data in {data}") in steps
+
+
+@pytest.mark.long
+@needs_etcd
+@needs_program("etcdctl")
+def test_the_command_line_example_passes(project: Project) -> None:
+    shutil.copytree(ROOT / "examples/cli_store", project.folder / "db")
+    project.run("bench doctor --system db/etcd.toml")
 
 
 @pytest.mark.long
@@ -218,8 +290,7 @@ def test_errors_after_the_restart_are_not_blamed_on_persistence(project: Project
     project.edit("quorumdb.py", edits)
     output = project.run("bench doctor --system mydb.toml", status=1)
     assert "restarts: the cluster did not form again" in output
-    assert "`started` action" in output
-    assert "persistence" not in output
+    assert "to fix" not in output
 
 
 @pytest.mark.long

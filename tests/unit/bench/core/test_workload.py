@@ -6,6 +6,7 @@ import math
 import random
 from collections import Counter
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
 import msgspec
@@ -24,9 +25,10 @@ from bench.core.operations import (
     Transfer,
     Try,
 )
-from bench.core.workload import ClientState, OpGenerator, Rate, retrying, until_done
+from bench.core.workload import ClientState, OpGenerator, Rate, Workload, retrying, until_done
 from bench.simulated.backend import SimulatedCluster
-from bench.workloads import WORKLOADS, make_generator
+from bench.systems.spec import SystemSpec
+from bench.workloads import WORKLOADS, find_workload, make_generator
 from bench.workloads.key_value import KEY_VALUE
 from bench.workloads.key_value.generators import COUNTER, LIST
 from bench.workloads.key_value.requests import Cas, Delete, Get, Item, Put, SetAll, split_by_key
@@ -217,9 +219,9 @@ def test_retried_batch_is_one_write() -> None:
 # Named workloads
 
 
-def written(name: str, client: int) -> Iterator[tuple[str, str]]:
+def written(workload: Workload, client: int) -> Iterator[tuple[str, str]]:
     """Yield the keys and values that a client writes if every request succeeds."""
-    generator = make_generator(WORKLOADS[name], client, random.Random(client))
+    generator = make_generator(workload, client, random.Random(client))
     request = next(generator)
     for index in range(1, 300):
         for part in split_by_key(completed(request, DONE)):
@@ -231,9 +233,15 @@ def written(name: str, client: int) -> Iterator[tuple[str, str]]:
 @pytest.mark.parametrize("name", sorted({workload.name for workload in KEY_VALUE} - {"counter"}))
 def test_written_values_are_unique_per_key(name: str) -> None:
     """Unique values let a checker match each read to its write."""
-    counted = Counter((*written(name, 1), *written(name, 2)))
+    counted = Counter((*written(WORKLOADS[name], 1), *written(WORKLOADS[name], 2)))
     assert len(counted) > 20
     assert max(counted.values()) == 1
+
+
+def test_values_end_at_the_limit_of_the_description(tmp_path: Path) -> None:
+    (tmp_path / "system.toml").write_text('command = "db"\nmax_value_bytes = 32')
+    workload = find_workload("mixed", SystemSpec.parse(str(tmp_path)).definition)
+    assert max(len(value) for _, value in written(workload, 1)) == 32
 
 
 @pytest.mark.parametrize("name", sorted({workload.name for workload in KEY_VALUE} - {"counter"}))
@@ -267,7 +275,7 @@ def test_client_reads_current_value_after_cas_mismatch() -> None:
 
 def test_lists_and_counters_move_to_new_keys() -> None:
     for name, kind in (("append", LIST), ("counter", COUNTER)):
-        keys = dict.fromkeys(key for key, _ in written(name, 1))
+        keys = dict.fromkeys(key for key, _ in written(WORKLOADS[name], 1))
         assert len(keys) > 4
         assert all(key.startswith(kind) for key in keys)
 

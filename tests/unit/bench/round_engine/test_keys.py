@@ -18,6 +18,7 @@ from bench.workloads.key_value.requests import MISMATCH, Cas, Delete, Freshness,
 from tests.unit.bench.operations import as_evidence, operation, violation_in
 
 REQUESTS = 400
+MAX_VALUE_BYTES = 32
 WITH_AND_WITHOUT_CAS = pytest.mark.parametrize("functions", [("delete", "cas"), ("delete",)])
 
 
@@ -50,8 +51,13 @@ class Store:
 def play(functions: Collection[str], *, loses: int = 0, repeats: int = 0) -> Evidence:
     """Return the evidence of one writer, and of a final write and the final reads."""
     supported = {"one_leader", *functions}
-    backend = SimpleNamespace(supports=supported.__contains__, timeline=SimpleNamespace(listeners=[]), now_s=0.0)
-    writer = Keys(cast("Backend", backend), WORKLOADS["plain"], random.Random(0), large_bytes=0).writer()
+    backend = SimpleNamespace(
+        supports=supported.__contains__,
+        timeline=SimpleNamespace(listeners=[]),
+        now_s=0.0,
+        max_value_bytes=MAX_VALUE_BYTES,
+    )
+    writer = Keys(cast("Backend", backend), WORKLOADS["plain"], random.Random(0), large_bytes=600).writer()
     store = Store(has_indexes="cas" in functions, loses=loses, repeats=repeats)
     history: list[Operation] = []
 
@@ -66,6 +72,10 @@ def play(functions: Collection[str], *, loses: int = 0, repeats: int = 0) -> Evi
     for key in dict.fromkeys(op.request.objects[0] for op in list(history)):
         send(Get(key, Freshness.LINEARIZABLE))
     return as_evidence(history)
+
+
+def test_large_values_end_at_the_limit_of_the_system() -> None:
+    assert max(len(op.request.value) for op in play(()).history if isinstance(op.request, Put)) == MAX_VALUE_BYTES
 
 
 @WITH_AND_WITHOUT_CAS

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from dataclasses import replace
 from random import Random
 
 import pytest
@@ -82,14 +83,16 @@ def test_early_or_missing_reads_decide_nothing(history: list[Operation]) -> None
     assert "the final reads stalled" in " ".join(problems(history, Verdict.UNKNOWN).values())
 
 
-@pytest.mark.parametrize("is_eventual", [False, True])
-def test_an_eventual_store_gets_nothing_that_needs_strong_consistency(is_eventual: bool) -> None:
-    system = "etcd@consistency=eventual" if is_eventual else "etcd"
+@pytest.mark.parametrize("consistency", ["linearizable", "linearizable-writes", "eventual"])
+def test_a_store_gets_nothing_that_needs_more_consistency_than_it_claims(consistency: str) -> None:
+    system = f"etcd@consistency={consistency}"
     workloads = {workload.name for workload in supported_workloads(SystemSpec.parse(system).definition)}
-    assert workloads & {"keys", "mixed", "eventual"} == ({"eventual"} if is_eventual else {"keys", "mixed"})
+    assert workloads & {"keys", "mixed", "eventual"} == (
+        {"keys", "mixed"} if consistency == "linearizable" else {"eventual"}
+    )
     without = unsupported_here(SystemSpec.parse(system))
     assert without.isdisjoint(marker_of(test_basics.test_kill_leader)["needs"])
-    assert without.isdisjoint(marker_of(test_basics.test_split_brain)["needs"]) is not is_eventual
+    assert without.isdisjoint(marker_of(test_basics.test_split_brain)["needs"]) is (consistency != "eventual")
 
 
 def test_the_final_reads_repeat_until_all_nodes_have_the_write_and_once_more() -> None:
@@ -124,6 +127,22 @@ ENDINGS = {
 def test_a_write_must_not_lose_to_an_earlier_one_of_its_node(name: str) -> None:
     history, value, verdict = ENDINGS[name]
     assert newer_writes_win(as_evidence([*history, *reads(30, value, value)])).verdict == verdict
+
+
+@pytest.mark.parametrize(
+    ("name", "verdict"),
+    [
+        ("another node's write", "INVALID"),
+        ("possible tie", "INVALID"),
+        ("newer write", "VALID"),
+        ("overlapping writes", "SKIPPED"),
+        ("write that timed out", "SKIPPED"),
+    ],
+)
+def test_a_linearizable_write_must_not_lose_to_any_earlier_one(name: str, verdict: str) -> None:
+    history, value, _ = ENDINGS[name]
+    evidence = as_evidence([*history, *reads(30, value, value)])
+    assert newer_writes_win(replace(evidence, guarantees={"consistency": "linearizable-writes"})).verdict == verdict
 
 
 def test_an_overwrite_gets_time_to_spread() -> None:
