@@ -344,10 +344,12 @@ class _Steps:
         findings = checking.check_all(self._checks, self._backend.evidence())
         finding = by_precedence(findings)[0]
         if finding.verdict.exit_status:
-            advice = "compare the description with docs/reference/contract.md; if it is right, this is the system's bug"
+            problem = f"{finding.verdict}: {finding.reason}"
             evidence = [*finding.notes, *finding.advice, *self._failed_requests()]
-            kind = StepViolationError if finding.verdict is Verdict.INVALID else StepError
-            raise kind(f"{finding.verdict}: {finding.reason}", advice, evidence)
+            if finding.verdict is not Verdict.INVALID:
+                raise StepError(problem, evidence=evidence)
+            advice = "compare the description with docs/reference/contract.md; if it is right, this is the system's bug"
+            raise StepViolationError(problem, advice, evidence)
         return "every acknowledged write was read back, and all checks pass"
 
     def _failed_requests(self) -> list[str]:
