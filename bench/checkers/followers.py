@@ -24,7 +24,9 @@ def followers_serve(refused: Operation, evidence: Evidence, healed_s: float) -> 
     if served_by := evidence.guarantees.get("served_by"):
         return served_by == "all"
     request = refused.request
-    if request.access is Access.STALE_READ and request.objects:  # A read of the node's own copy.
+    is_local_read = request.access is Access.STALE_READ and bool(request.objects)
+    # A store with linearizable writes and stale reads often serves those only from its leader's copy.
+    if is_local_read and evidence.guarantees.get("consistency") != "linearizable-writes":
         return True
     roles = {start.node: start.role for start in evidence.records(Started)}
     same_role = (op for op in evidence.history if op.ok and roles.get(op.node) == roles.get(refused.node))

@@ -3,10 +3,11 @@
 import pytest
 
 from bench.checkers.followers import followers_serve
+from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome, Response
 from bench.core.timeline import EndingFinished, Killed, Status
-from bench.workloads.key_value.requests import Put
-from tests.unit.bench.operations import as_evidence
+from bench.workloads.key_value.requests import Get, Put
+from tests.unit.bench.operations import LOST, as_evidence, operation
 
 HEALED_S = 30
 FAULTS = (Killed(5, "n3"), EndingFinished(20, 15, None, None), Killed(21, "n3"))
@@ -29,3 +30,9 @@ def test_without_a_reported_leader_a_failover_is_not_taken_for_two_servers(secon
     evidence = as_evidence([write("n1", 31), write("n2", second_s)], FAULTS)
 
     assert followers_serve(REFUSED, evidence, HEALED_S) == counts
+
+
+@pytest.mark.parametrize(("consistency", "must_serve"), [("eventual", True), ("linearizable-writes", False)])
+def test_followers_may_refuse_stale_reads_only_with_linearizable_writes(consistency: str, must_serve: bool) -> None:
+    evidence = Evidence((), {}, (), guarantees={"consistency": consistency})
+    assert followers_serve(operation(1, Get("x"), LOST), evidence, HEALED_S) == must_serve
