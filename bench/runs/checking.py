@@ -27,7 +27,7 @@ from bench.core.workload import Workload
 from bench.runs.check_table import BUILT_IN_CHECKS, OF_WORKLOADS, AnyCheck, Use, table
 from bench.runs.manifest import RunKind
 from bench.runs.store import Findings, RunState, StoredRun
-from bench.user_code.timeouts import TimeLimitError, time_limit
+from bench.user_code.timeouts import Limit, TimeLimitError, time_limit, time_limits
 from bench.user_code.tracebacks import line_of, user_traceback
 from bench.workloads import WORKLOADS, Provider, default_workload, supported_workloads
 from bench.workloads.key_value import CLIENTS
@@ -87,7 +87,9 @@ def workload_of(own: Collection[Check], system: Provider) -> Workload | None:
 
 def check_all(checks: Iterable[AnyCheck], evidence: Evidence, run: RunCheck | None = None) -> tuple[Finding, ...]:
     """Return the findings of the checks with their notes, and what was not tested. `run` replaces `run_check`."""
-    run = run or run_check
+    if run is None:
+        with time_limits(LIMIT_S) as limit:
+            return check_all(checks, evidence, partial(run_check, limit=limit))
     checks = tuple(checks)
     without_data = [NO_DATA] if is_without_data(evidence) else []
     if without_data:
@@ -116,9 +118,11 @@ def check_last_test(checks: Iterable[AnyCheck], evidence: Evidence, since_s: flo
     own = replace(evidence, timeline=tuple(timeline), history=tuple(history))
 
     def run(check: AnyCheck, whole: Evidence) -> list[Finding]:
-        return run_check(check, own if check in (faults_hit, some_fault_hit, enough_operations_succeed) else whole)
+        examined = own if check in (faults_hit, some_fault_hit, enough_operations_succeed) else whole
+        return run_check(check, examined, limit)
 
-    return check_all(checks, evidence, run)
+    with time_limits(LIMIT_S) as limit:
+        return check_all(checks, evidence, run)
 
 
 def is_suspicious_since(checks: Iterable[AnyCheck], evidence: Evidence, since_s: float) -> bool:
@@ -200,11 +204,11 @@ def _other_workloads(evidence: Evidence, checks: Collection[AnyCheck]) -> Iterat
             yield Finding("workload_is_checked", Verdict.UNKNOWN, f"{reason}; pick it with --workload {workload.name}")
 
 
-def run_check(check: AnyCheck, evidence: Evidence) -> list[Finding]:
+def run_check(check: AnyCheck, evidence: Evidence, limit: Limit = lambda: time_limit(LIMIT_S)) -> list[Finding]:
     """Run the check. Its finding is ERROR if it raises or times out."""
     name = name_of(check).removeprefix(USER_PREFIX)
     try:
-        with time_limit(LIMIT_S):
+        with limit():
             return run_unguarded(check, evidence)
     except TimeLimitError:
         return [Finding(name, Verdict.ERROR, f"the check did not end within {LIMIT_S:g} s")]
@@ -265,7 +269,7 @@ def check_run(
     kind: RunKind, checks: Iterable[AnyCheck], evidence: Evidence, *, is_running: bool = False
 ) -> tuple[Finding, ...]:
     """Return `check_all` for a run of this kind, allowing for a run by hand to have no ending."""
-    run_one = partial(_run_without_ending, is_running=is_running) if kind is RunKind.UP else run_check
+    run_one = partial(_run_without_ending, is_running=is_running) if kind is RunKind.UP else None
     return check_all(checks, evidence, run_one)
 
 

@@ -9,7 +9,7 @@ Some C code, such as `os.system`, cannot be interrupted. The error is then raise
 import contextlib
 import signal
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 
 from faults import stalls
 from faults.keep_on_failure import handled_errors
@@ -21,6 +21,8 @@ SIGNAL_INTERVAL_S = 1.0
 """Interval between signals once the limit is reached."""
 GRACE_S = 30.0
 """Time allowed for cleanup after the limit."""
+
+Limit = Callable[[], contextlib.AbstractContextManager[None]]
 
 
 class TimeLimitError(BaseException):
@@ -41,61 +43,87 @@ def time_limit(seconds: float) -> Iterator[None]:
     A block that swallows the error is interrupted again every second, and the error is raised again when it ends. Does
     nothing outside the main thread, since signals are handled only there.
     """
-    if threading.current_thread() is not threading.main_thread():
+    with time_limits(seconds) as limit, limit():
         yield
+
+
+@contextlib.contextmanager
+def time_limits(seconds: float) -> Iterator[Limit]:
+    """Yield a `time_limit` for consecutive blocks. They share one thread, whose start costs more than a short block."""
+    if threading.current_thread() is not threading.main_thread():
+        yield contextlib.nullcontext
         return
-    reached = threading.Event()
-    ended = threading.Event()
-    grace_ends_s = stalls.awake_s() + seconds + GRACE_S
-
-    def on_signal(*_: object) -> None:
-        is_unwinding = any(isinstance(error, TimeLimitError) for error in handled_errors())
-        may_interrupt = not is_unwinding or stalls.awake_s() > grace_ends_s
-        if reached.is_set() and not ended.is_set() and may_interrupt:
-            raise TimeLimitError(seconds)
-
-    watchdog = threading.Thread(target=_watch, args=(seconds, reached, ended), name="time limit", daemon=True)
-    previous_handler = signal.signal(SIGNAL, on_signal)
+    interrupter = _Interrupter(seconds)
+    watchdog = threading.Thread(target=interrupter.watch, name="time limit", daemon=True)
+    previous_handler = signal.signal(SIGNAL, interrupter.on_signal)
     try:
-        try:
-            watchdog.start()
-            yield
-        finally:
-            # If a signal interrupts this line, the outer `finally` sets the event instead.
-            ended.set()
-    except (Exception, SystemExit) as error:
-        if reached.is_set():
-            raise TimeLimitError(seconds).with_traceback(error.__traceback__) from error
-        raise
+        watchdog.start()
+        yield interrupter.limit
     finally:
-        ended.set()
+        interrupter.block = None
+        interrupter.ended.set()
         if watchdog.is_alive():  # Ctrl-C may have interrupted its start.
             watchdog.join()
         signal.signal(SIGNAL, previous_handler)
-    if reached.is_set():
-        raise TimeLimitError(seconds)
 
 
-def _ends_within(seconds: float, ended: threading.Event) -> bool:
-    """Wait for `ended`. Code that holds the GIL for long looks like a stall, so its CPU time counts too."""
-    began_s = time.monotonic()
-    began_awake_s = stalls.awake_s()
-    began_cpu_s = time.process_time()
-    spent_s = 0.0
-    while spent_s < seconds:
-        if stalls.wait(ended, min(seconds - spent_s, 2 * stalls.TICK_S)):
-            return True
-        busy_s = min(time.process_time() - began_cpu_s, time.monotonic() - began_s)
-        spent_s = max(stalls.awake_s() - began_awake_s, busy_s)
-    return False
+class _TimedBlock:
+    """The clocks of one block."""
+
+    def __init__(self) -> None:
+        self._began_s = time.monotonic()
+        self._began_awake_s = stalls.awake_s()
+        self._began_cpu_s = time.process_time()
+        self.is_late = False
+
+    def spent_s(self) -> float:
+        """Return its time so far. Code that holds the GIL for long looks like a stall, so its CPU time counts too."""
+        busy_s = min(time.process_time() - self._began_cpu_s, time.monotonic() - self._began_s)
+        return max(stalls.awake_s() - self._began_awake_s, busy_s)
 
 
-def _watch(seconds: float, reached: threading.Event, ended: threading.Event) -> None:
-    """Set `reached` after `seconds`, and signal the main thread from then on. Returns once `ended` is set."""
-    if _ends_within(seconds, ended):
-        return
-    reached.set()
-    main_thread_id = threading.main_thread().ident or 0
-    while not ended.is_set():
-        signal.pthread_kill(main_thread_id, SIGNAL)
-        stalls.wait(ended, SIGNAL_INTERVAL_S)
+class _Interrupter:
+    """The state that the main thread, its signal handler and the watchdog share."""
+
+    def __init__(self, seconds: float) -> None:
+        self._seconds = seconds
+        self.block: _TimedBlock | None = None
+        self.ended = threading.Event()
+
+    @contextlib.contextmanager
+    def limit(self) -> Iterator[None]:
+        block = _TimedBlock()
+        try:
+            try:
+                self.block = block
+                yield
+            finally:
+                # If a signal interrupts this line, the outer `finally` ends the block instead.
+                self.block = None
+        except (Exception, SystemExit) as error:
+            if block.is_late:
+                raise TimeLimitError(self._seconds).with_traceback(error.__traceback__) from error
+            raise
+        finally:
+            self.block = None
+        if block.is_late:
+            raise TimeLimitError(self._seconds)
+
+    def on_signal(self, *_: object) -> None:
+        if self.block is None or not self.block.is_late:
+            return
+        is_unwinding = any(isinstance(error, TimeLimitError) for error in handled_errors())
+        if not is_unwinding or self.block.spent_s() > self._seconds + GRACE_S:
+            raise TimeLimitError(self._seconds)
+
+    def watch(self) -> None:
+        """Signal the main thread while its block is late. Returns once `ended` is set."""
+        while not self.ended.is_set():
+            block = self.block
+            left_s = self._seconds - block.spent_s() if block else self._seconds
+            if block and left_s <= 0:
+                block.is_late = True
+                signal.pthread_kill(threading.main_thread().ident or 0, SIGNAL)
+                stalls.wait(self.ended, SIGNAL_INTERVAL_S)
+            else:
+                stalls.wait(self.ended, min(left_s, 2 * stalls.TICK_S))

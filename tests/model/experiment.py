@@ -169,8 +169,9 @@ def _model_in_plugin(experiment: Experiment, config: pytest.Config, folder: Path
         patch.setattr(runs, "fetch", lambda *_: None)
         patch.setattr(runs, "report_or_discard", lambda _, run: finished.append(run))
         patch.setattr(reporting, "attach", lambda *_, **__: None)
-        for module in checking, runner:  # A thread for the limit of each check and phase took a tenth of the time.
-            patch.setattr(module, "time_limit", contextlib.nullcontext)
+        # One limit for the whole run saves the threads of its phases and checks.
+        patch.setattr(runner, "time_limit", contextlib.nullcontext)
+        patch.setattr(checking, "time_limits", lambda _: contextlib.nullcontext(contextlib.nullcontext))
         with time_limit(LIMIT_S):
             yield finished
 

@@ -440,7 +440,9 @@ def hangs(_: Evidence) -> Finding:
 )
 def test_broken_check_is_an_error(check: Check, message: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(checking, "LIMIT_S", 0.2)
-    (finding,) = checking.run_check(check, Evidence((), {}, ()))
+    passed = Finding("next", Verdict.VALID, "")
+    finding, following = checking.check_all([check, lambda _: passed], Evidence((), {}, ()))
+    assert following == passed
     assert finding.check == check.__name__
     assert finding.verdict == Verdict.ERROR
     assert message in finding.reason

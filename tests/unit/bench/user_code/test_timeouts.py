@@ -11,7 +11,7 @@ from types import FrameType
 
 import pytest
 
-from bench.user_code.timeouts import SIGNAL, TimeLimitError, time_limit
+from bench.user_code.timeouts import SIGNAL, TimeLimitError, time_limit, time_limits
 
 SHORT_S = 0.05
 LONG_S = 600.0
@@ -75,6 +75,14 @@ def test_endless_block_is_interrupted(block: Callable[[], None]) -> None:
 def test_fast_block_is_not_interrupted() -> None:
     with time_limit(LONG_S):
         pass
+
+
+def test_each_of_several_blocks_has_its_own_limit() -> None:
+    with time_limits(SHORT_S) as limit:
+        for _ in range(2):
+            with pytest.raises(TimeLimitError), limit():
+                sleeps()
+            signal.raise_signal(SIGNAL)  # One that comes after its block has no effect.
 
 
 def test_exception_within_limit_propagates() -> None:
