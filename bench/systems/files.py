@@ -12,13 +12,16 @@ SOURCES = (".toml", ".py", ".sh")
 
 def with_mentioned(first: Path) -> list[Path]:
     """Return the file, the files below its folder that it mentions, and those that they mention. Raises OSError."""
+    folder = first.parent
     files = [first]
     for source in files:  # The list grows during the loop.
         if source.suffix in SOURCES:
-            mentioned = {first.parent / name for name in _possible_file_names(source)}
+            # Few words name a file, and a Path for each would be slow. Path.is_file also raises for a long name.
+            paths = (f"{folder}/{name}" for name in _possible_file_names(source))
+            mentioned = set(map(Path, filter(os.path.isfile, paths)))
             if source.name == "__init__.py":
-                mentioned.update(source.parent.rglob("*.py"))
-            files += sorted(filter(os.path.isfile, mentioned - set(files)))  # Path.is_file raises for a long name.
+                mentioned.update(filter(os.path.isfile, source.parent.rglob("*.py")))
+            files += sorted(mentioned - set(files))
     return files
 
 
