@@ -7,12 +7,14 @@ from collections.abc import Callable, Collection, Generator, Iterator
 from concurrent.futures import FIRST_COMPLETED, BrokenExecutor, Future, wait
 from contextlib import AbstractContextManager
 from dataclasses import replace
+from functools import cached_property
 
 from bench.analysis.periods import likely_round
 from bench.core.case import Case
 from bench.core.verdict import Verdict
 from bench.round_engine.search_context import CaseEvent, SearchContext
-from bench.runs import case_file
+from bench.rounds import Round
+from bench.runs import case_file, round_files
 from bench.runs.manifest import code_digest
 from bench.search.attempts import CaseAttempt
 from bench.search.case_result import CaseResult, RunCase
@@ -90,6 +92,11 @@ class Search:
     @property
     def space(self) -> SearchSpace:
         return self.result.space
+
+    @cached_property
+    def known_rounds(self) -> dict[str, Round]:
+        """The built-in rounds and the user's own, chosen or not. Raises UserError and UserCodeError."""
+        return round_files.known_rounds(self.runner.round_file)
 
     @property
     def has_stopped(self) -> bool:

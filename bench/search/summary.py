@@ -11,7 +11,6 @@ from bench.core.coverage import Coverage, never_reached
 from bench.core.verdict import Finding, Verdict
 from bench.rounds.random_faults import random_schedule
 from bench.runs import case_file
-from bench.runs.round_files import known_rounds
 from bench.scenarios.known_bugs import THIRD_PARTY_BUGS
 from bench.search.case_result import CaseResult
 from bench.search.cases import SIZES, SearchSpace
@@ -89,7 +88,7 @@ def round_rows(search: Search) -> list[RoundRow]:
     failures = (*search.totals.failed, *search.result.failures.values())
     found = {(_only_round(failure), failure.finding.verdict) for failure in failures}
     rows = []
-    for name, known in known_rounds(search.runner.round_file).items():
+    for name, known in search.known_rounds.items():
         played = [ended for ended in coverage.rounds if ended.round.name == name]
         if not played:
             continue
@@ -134,7 +133,7 @@ def where_it_showed(failure: CaseResult) -> str:
 def not_tested(search: Search) -> dict[str, str]:
     """Return each gap of the search, with its reason. Gaps that have the same reason are joined."""
     chosen = {spec.name for spec in search.space.rounds}
-    are_most_chosen = 2 * len(chosen) > len(known_rounds(search.runner.round_file))
+    are_most_chosen = 2 * len(chosen) > len(search.known_rounds)
     by_reason: dict[str, list[str]] = {}
     for gap in _gaps(search):
         is_one_of_many = gap.kind == "round" and gap.reason == NOT_CHOSEN and not are_most_chosen
@@ -191,7 +190,7 @@ def _untested_faults(search: Search) -> Iterator[Gap]:
     settled = search.result.rounds_reached - {random_schedule.__name__}
     chosen = faults_of(spec for spec in space.rounds if spec.name not in settled)
     misses = _decided_coverage(search).misses
-    for fault in faults_of(known_rounds(search.runner.round_file).values()):
+    for fault in faults_of(search.known_rounds.values()):
         if fault in search.result.faults_hit:
             continue
         if gap := impossible_fault(space.system, fault, space.left_out):
@@ -214,7 +213,7 @@ def _untested_rounds(search: Search) -> Iterator[Gap]:
     chosen = {spec.name: spec for spec in space.rounds}
     missed = never_reached(_decided_coverage(search).results)
     largest_size = len(space.system.definition.roles) or max(SIZES)
-    for name, known in known_rounds(search.runner.round_file).items():
+    for name, known in search.known_rounds.items():
         if name in search.result.rounds_reached:
             continue
         if name in missed:

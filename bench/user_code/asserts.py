@@ -8,7 +8,7 @@ from functools import lru_cache
 from types import CodeType
 
 
-@lru_cache(maxsize=16)  # A search loads its file of rounds for each case, and for each part of its summary.
+@lru_cache(maxsize=16)  # A search loads its file of rounds for each case.
 def compile_with_asserts(source: bytes, path: str) -> CodeType:
     """Compile source with rewritten assertions. Raises SyntaxError, and ValueError for a null byte.
 
