@@ -225,7 +225,7 @@ def test_text_in_a_run_does_not_become_markup(invalid_run: Path) -> None:
 
 
 @pytest.fixture
-def explore(monkeypatch: pytest.MonkeyPatch, few_reads: None) -> list[str]:
+def explore(monkeypatch: pytest.MonkeyPatch, light_load: None) -> list[str]:
     """The arguments of a search that has stored a violation without shrinking it."""
     simulate_clusters(monkeypatch)
     monkeypatch.setattr("bench.search.shrink.LOAD_ALONE", (PlannedRound("short"),))  # The real one is slow.

@@ -24,7 +24,7 @@ SHRINK = f"shrink last --rounds {SHORT_ROUND_FILE}"
         (f"{EXPLORE} --keep-going", signal.SIGINT, 130),
     ],
 )
-@pytest.mark.usefixtures("few_reads")
+@pytest.mark.usefixtures("light_load")
 def test_signal_while_shrinking_keeps_the_case_and_sets_the_status(
     command: str, number: int, status: int, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -17,7 +17,7 @@ from node.raft.errors import TransferError
 from tests.round_cases import FAILING, case_of, write_rounds
 from tests.round_orders import as_listed
 
-pytestmark = pytest.mark.usefixtures("few_reads")
+pytestmark = pytest.mark.usefixtures("light_load")
 
 NAME = "no leader after cut"
 CRASH = "crash (panic: no log)"

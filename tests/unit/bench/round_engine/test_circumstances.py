@@ -44,6 +44,7 @@ def test_the_correct_node_passes(pair: str, tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize(("nodes", "stays_away"), [(3, False), (5, True)])
+@pytest.mark.usefixtures("few_reads")
 def test_a_node_stays_away_only_while_the_others_have_a_majority(nodes: int, stays_away: bool, tmp_path: Path) -> None:
     run = play_correct("old_leader_reads[cut] + node_away", nodes, tmp_path)
     evidence = run.stored.evidence()
@@ -56,6 +57,7 @@ def test_a_node_stays_away_only_while_the_others_have_a_majority(nodes: int, sta
 
 
 @pytest.mark.parametrize("pair", ["idle + after_restart", "idle + then_restart"])
+@pytest.mark.usefixtures("few_reads")
 def test_a_circumstance_shows_a_bug_that_its_round_alone_misses(pair: str, tmp_path: Path) -> None:
     control = Control("applied_index_split", settings=COMPACTING)
 
@@ -65,6 +67,7 @@ def test_a_circumstance_shows_a_bug_that_its_round_alone_misses(pair: str, tmp_p
     assert any(fails(pair, seed) and not fails(planned_round(pair).name, seed) for seed in range(10))
 
 
+@pytest.mark.usefixtures("few_reads")
 def test_a_case_keeps_its_circumstance_and_replays_it(tmp_path: Path) -> None:
     case = case_of("harmless").with_body(rounds=(planned_round("harmless + then_lead"),))
     first, second = (simulate(Case.from_json(case.to_json()), tmp_path) for _ in range(2))

@@ -13,7 +13,7 @@ from faults.errors import UserError
 from tests.forked import run_pytest
 from tests.runs import ROUND_SETTINGS
 
-pytestmark = pytest.mark.usefixtures("few_reads")
+pytestmark = pytest.mark.usefixtures("light_load")
 
 TESTS = """
 import pytest

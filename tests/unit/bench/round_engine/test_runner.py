@@ -31,7 +31,7 @@ from tests.marks import long_except
 from tests.round_cases import FAILING, case_of, simulate, write_rounds
 from tests.round_orders import as_listed
 
-pytestmark = pytest.mark.usefixtures("few_reads")
+pytestmark = pytest.mark.usefixtures("light_load")
 
 
 @pytest.mark.parametrize(

@@ -20,7 +20,7 @@ from tests.round_cases import FAILING, case_of, write_rounds
 from tests.unit.bench.cases import rounds_of
 from tests.unit.bench.searches import FAILING_SEARCH, bench, simulate_clusters
 
-pytestmark = pytest.mark.usefixtures("few_reads")
+pytestmark = pytest.mark.usefixtures("light_load")
 
 EXPLORE = "explore --black-box --nodes 3 --no-shrink --json"
 

@@ -18,7 +18,7 @@ from bench.simulated.backend import SimulatedBackend
 from bench.workloads import default_workload
 from tests.plans import plan
 
-pytestmark = pytest.mark.usefixtures("few_reads")
+pytestmark = pytest.mark.usefixtures("light_load")
 
 
 def completes(cluster: Cluster, name: str) -> bool:

@@ -29,7 +29,7 @@ from tests import forked
 from tests.unit.bench.cases import PASSED
 from tests.unit.bench.searches import FAILING_SEARCH, SHORT_SEARCH, bench, simulate_clusters
 
-pytestmark = pytest.mark.usefixtures("few_reads")
+pytestmark = pytest.mark.usefixtures("light_load")
 
 EXPLORE = f"{SHORT_SEARCH} --no-shrink --json"
 SAVING_AT_ONCE = """
