@@ -13,7 +13,13 @@ MIN_SECRET_CHARS = 8
 """Shorter values stay, because replacing one such as "true" would garble the text."""
 SECRET = "(?i:token|password|passwd|secret|api[_-]?key|unseal key)"
 QUOTE = r"""(?:\\?["']|&#3[49];)?"""
-LABELLED_SECRET = rf"({SECRET}{QUOTE}(?:=|: ?| = ){QUOTE}|--[\w-]*{SECRET} |Bearer )[\w.+/=~-]{{{MIN_SECRET_CHARS},}}"
+LABEL = rf"{SECRET}{QUOTE}(?:=|: ?| = ){QUOTE}|--[\w-]*{SECRET} |Bearer "
+VALUE_CHAR = r"""(?:(?!&#3[49];)[^\s"'\\<])"""
+"""Any character that does not end a value in plain text, JSON or HTML."""
+LABELLED_SECRET = rf"({LABEL}){VALUE_CHAR}{{{MIN_SECRET_CHARS},}}(?<![,;)\]}}])"
+BASIC_CREDENTIALS = r"(?i)(authorization.{1,16}?basic )[\w+/=]+"
+URL_PASSWORD = rf"(://[^\s/:]*:)(?!\d+[,;])(?:(?!/){VALUE_CHAR})+(?=@)"
+"""Not a port in a list of peers, such as ``n1@http://host:7001,n2@...``."""
 PATH_START = r"(?:(?<![\w.~}])|(?<=\\[nt]))"
 """Not within a URL or a relative path, but after an escaped line break."""
 
@@ -32,8 +38,10 @@ def redact_source(text: str, folders: Mapping[Path, str]) -> str:
 
 
 def redact(text: str, folders: Mapping[Path, str]) -> str:
-    """Do what `redact_source` does, cut other absolute paths to their last part, and remove labelled secrets."""
+    """Do what `redact_source` does, cut other absolute paths to their last part, and remove credentials."""
     roots = "|".join(re.escape(folder.name) for folder in Path("/").iterdir())
     text = redact_source(text, folders)
     text = re.sub(rf"{PATH_START}/(?:Users|{roots})/(?:[\w.@+-]+/)*", ".../", text)
-    return re.sub(LABELLED_SECRET, r"\1REDACTED", text)
+    for secret in (URL_PASSWORD, BASIC_CREDENTIALS, LABELLED_SECRET):
+        text = re.sub(secret, r"\1REDACTED", text)
+    return text
