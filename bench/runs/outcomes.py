@@ -27,6 +27,7 @@ from bench.user_code.tracebacks import (
     headline,
     is_raised_by_user,
     line_of,
+    type_and_message,
     user_traceback,
     without_pytest,
 )
@@ -120,8 +121,9 @@ def _error(cluster: Cluster, error: BaseException) -> Finding:
     is_own_assertion = isinstance(error, AssertionError) and not is_raised_by_user(error)
     is_bug_of_bench = is_own_assertion or not location
     text = "".join(traceback.format_exception(error)) if is_bug_of_bench else user_traceback(error)
-    *frames, last = text.splitlines()
-    reason = f"{location} {last}".strip()
+    summary = type_and_message(error)
+    frames = text.rstrip().removesuffix(summary).splitlines()
+    reason = f"{location} {summary}".strip()
     if is_own_assertion:
         reason = f"an assertion of the bench failed: {reason}; please report this bug"
     return Finding(OUTCOME, Verdict.ERROR, reason, at_s=cluster.now_s, details=tuple(frames), rule=CRASHED)

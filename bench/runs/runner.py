@@ -40,6 +40,7 @@ from bench.runs.specs import LIMIT_S, RunSpec, Test, prepare_case
 from bench.runs.store import Findings, Recording, StoredRun
 from bench.text import event_listing
 from bench.user_code.timeouts import TimeLimitError, time_limit
+from bench.user_code.tracebacks import is_raised_by_user
 from bench.workloads import default_workload
 from bench.workloads.key_value.durability import acknowledged_writes_survive, count_verified
 from faults.errors import DISK_FULL_ERRNOS, UserError
@@ -395,7 +396,8 @@ def _is_set_aside(timeline: Iterable[Record]) -> bool:
 
 
 def _is_disk_full(error: BaseException) -> bool:
-    return isinstance(error, OSError) and error.errno in DISK_FULL_ERRNOS
+    """Return whether a write of the bench has found no space. A test's own write may have gone to another disk."""
+    return isinstance(error, OSError) and error.errno in DISK_FULL_ERRNOS and not is_raised_by_user(error)
 
 
 def _collect(cluster: SimulatedCluster, recording: Recording) -> str:

@@ -48,6 +48,12 @@ def headline(error: BaseException) -> str:
     return f"{line_of(error)} {lines[0]}".strip()
 
 
+def type_and_message(error: BaseException) -> str:
+    """Return the line of a traceback that has the error's type and the beginning of its message."""
+    lines = _escape_surrogates("".join(traceback.format_exception_only(error))).splitlines()
+    return next(line for line in lines if not line.startswith(" "))  # A SyntaxError begins with its source.
+
+
 def error_details(error: BaseException) -> tuple[str, ...]:
     """Return the failing source and the rest of the message, such as both values of a failed assertion."""
     source = [f">   {line}" for line in _source_lines(error)]

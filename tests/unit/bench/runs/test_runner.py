@@ -6,10 +6,11 @@ import errno
 import re
 import sys
 import threading
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any, Self
+from unittest.mock import Mock
 
 import msgspec
 import pytest
@@ -24,7 +25,6 @@ from bench.core.evidence import Evidence
 from bench.core.operations import Access, Outcome
 from bench.core.schedule import AnyAction, Clients, Schedule
 from bench.core.verdict import Check, Finding, Verdict, Visibility
-from bench.core.workload import FULL_SPEED, ClientGenerator, Rate
 from bench.report.page import page
 from bench.report.run_view import view_of
 from bench.report.terminal import explain
@@ -180,22 +180,23 @@ def test_omitted_faults_are_listed_and_a_case_without_any_is_unknown(
     assert stored.case() == NOISY.with_body(faults=NOISY.schedule.without({"message_faults"}).faults)
 
 
-class FullDiskWorkers(SimulatedClientGroup):
-    """Workers that cannot write the history."""
+@pytest.mark.parametrize(
+    ("error", "headline"),
+    [
+        (ValueError("malformed reply\nsee the manual"), "ValueError: malformed reply"),
+        (OSError(errno.ENOSPC, "no space"), "OSError: [Errno 28] no space"),
+    ],
+)
+def test_an_error_of_the_test_is_named_by_type_and_first_line(tmp_path: Path, error: Exception, headline: str) -> None:
+    def fail(cluster: Cluster) -> None:
+        raise error
 
-    def start(self, *, at_once: bool = False) -> None:
-        raise OSError(errno.ENOSPC, "no space left for a history")
-
-
-class FullDiskBackend(SimulatedBackend):
-    def client_group(
-        self, generators: Iterable[ClientGenerator], nodes: Sequence[str], rate: Rate = FULL_SPEED, timeout_s: float = 0
-    ) -> SimulatedClientGroup:
-        return FullDiskWorkers(self.world.engine, self.world.call, [], rate=rate, resolve=self.resolve)
+    assert run(fail, tmp_path).decisive.reason.endswith(headline)
 
 
 def test_full_bench_disk_aborts_without_verdict(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(simulated, "SimulatedBackend", FullDiskBackend)
+    error = OSError(errno.ENOSPC, "no space left for a history")
+    monkeypatch.setattr(SimulatedClientGroup, "start", Mock(side_effect=error))
     with pytest.raises(OSError, match="no space left for a history"):
         run_case(case(), runs=tmp_path, world="simulated")
     (stored,) = store.runs_in(tmp_path).runs
