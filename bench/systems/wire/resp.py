@@ -14,7 +14,7 @@ from bench.systems.wire.decoder import Complete, Incoming, Parser, Report, Write
 BEGINNING = re.compile(rb"\*\d|[A-Za-z]+( [ -~]*)?\r\n")
 """An array, or an inline command."""
 _READS = """
-    ASKING AUTH COMMAND DBSIZE DISCARD ECHO EXEC HELLO INFO LASTSAVE MULTI PING QUIT READONLY READWRITE ROLE SELECT
+    ASKING AUTH COMMAND DBSIZE DISCARD ECHO EXEC HELLO INFO LASTSAVE MULTI PING QUIT READONLY READWRITE ROLE
     TIME UNWATCH WAIT WAITAOF WATCH PUBLISH PUBSUB SPUBLISH DUMP EXISTS EXPIRETIME KEYS MEMORY OBJECT PEXPIRETIME PTTL
     RANDOMKEY SCAN TOUCH TTL TYPE BITCOUNT BITPOS GET GETBIT GETRANGE MGET STRLEN HEXISTS HGET HGETALL HKEYS HLEN
     HMGET HRANDFIELD HSCAN HSTRLEN HVALS LINDEX LLEN LPOS LRANGE SCARD SDIFF SINTER SISMEMBER SMEMBERS SMISMEMBER
@@ -81,6 +81,8 @@ class _Pending(NamedTuple):
     complete: Complete = ignore
     is_conditional: bool = False
     is_discard: bool = False
+    previous_database: str | None = None
+    """For a SELECT, the database that stays if the server refuses it."""
 
 
 class RespDecoder:
@@ -99,7 +101,10 @@ class RespDecoder:
             command = as_key(words[0]).upper() if words else ""
             if not command or SUBSCRIPTION.fullmatch(command):
                 continue
-            if write := self._write_of(command, words[1:]):
+            if command == "SELECT":
+                self._pending.append(_Pending(previous_database=self._database))
+                self._database = as_key(words[1])
+            elif write := self._write_of(command, words[1:]):
                 self._pending.append(_Pending(self._report(write), write.is_conditional))
             else:
                 self._pending.append(_Pending(is_conditional=command == "EXEC", is_discard=command == "DISCARD"))
@@ -112,6 +117,10 @@ class RespDecoder:
                 self._on_reply(self._pending.popleft(), head)
 
     def _on_reply(self, pending: _Pending, head: bytes) -> None:
+        if pending.previous_database is not None and head != b"+OK":
+            if self._pending or head == b"+QUEUED":
+                raise ValueError("the database of the commands after this SELECT is uncertain")
+            self._database = pending.previous_database
         if head == b"+QUEUED":
             self._queued.append(pending.complete)
             return
@@ -123,8 +132,6 @@ class RespDecoder:
         self._queued.clear()
 
     def _write_of(self, command: str, arguments: list[bytes]) -> Write | None:
-        if command == "SELECT":
-            self._database = as_key(arguments[0])
         if command == "SCRIPT" and arguments[0].upper() == b"LOAD" and _only_reads(arguments[1]):
             _reading_scripts.add(hashlib.sha1(arguments[1], usedforsecurity=False).hexdigest().encode())
         if _is_read(command, arguments):

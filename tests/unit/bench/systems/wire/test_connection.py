@@ -258,3 +258,11 @@ def test_no_bytes_break_the_connection(beginning: bytes, request: bytes, respons
     tap = Tap(beginning, request)
     tap.connection.on_response(response)
     tap.connection.on_request(request)
+
+
+@pytest.mark.parametrize(("pipelined", "reach"), [((), "b="), (("SET a 1",), "99/a= ? ?")])
+def test_a_refused_select_keeps_the_database(pipelined: tuple[str, ...], reach: str) -> None:
+    tap = Tap(resp("SELECT 99", *pipelined))
+    tap.connection.on_response(b"-ERR DB index is out of range\r\n")
+    tap.connection.on_request(resp("SET b 1"))
+    assert tap.reach == reach
