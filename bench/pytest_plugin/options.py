@@ -10,7 +10,7 @@ import pytest
 from bench.commands.options import runs_path
 from bench.core.case import PROFILES
 from bench.scenarios.known_bugs import BUGS
-from bench.search.seeds import parse_seeds
+from bench.search.seeds import select_seeds
 from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
 from faults.errors import UserError, require_known
 
@@ -62,7 +62,7 @@ def read(config: pytest.Config) -> Options:
             flaw=require_known("flaw", flaw, (*BUGS, NO_FLAW)) if flaw else None,
             profile=require_known("profile", profile, PROFILES) if profile else None,
             world=require_known("world", world, ("live", "simulated")) if world else None,
-            seeds=parse_seeds(seeds) if seeds else (),
+            seeds=select_seeds(seeds) if seeds else (),
             patience=_parse_patience(patience) if patience else None,
             runs=folder_of("runs") / runs if runs else config.invocation_params.dir / runs_path(),
             stores_valid_runs=bool(runs),

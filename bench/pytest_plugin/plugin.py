@@ -39,7 +39,7 @@ HELP = {
     "flaw": "seed this bug into the bundled node, or none; replaces the marker's",
     "profile": "the nodes' timeouts, such as high-latency; replaces the marker's",
     "world": "live (the default), or simulated for the bundled node in virtual time",
-    "seeds": "run each test once per seed, such as 0-99 or 0,5,7-9",
+    "seeds": "run each test once per seed: how many (100), or which (0-99 or 0,5,7-9)",
     "patience": "multiply every deadline for the cluster by this",
     "runs": "store all runs in this folder (default: ./runs, and only those that are not VALID)",
 }

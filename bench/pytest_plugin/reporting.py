@@ -27,7 +27,7 @@ def replay_command(owner: pytest.Item | pytest.Module, seed: int) -> str:
     _, separator, name = owner.nodeid.partition("::")
     options = ("system", "workload", "flaw", "profile", "world", "patience")
     values = {option: owner.config.getoption(f"cluster_{option}") for option in options}
-    values["seeds"] = str(seed) if owner.config.stash[OPTIONS].seeds else None
+    values["seeds"] = f"{seed}-{seed}" if owner.config.stash[OPTIONS].seeds else None
     arguments = (f"--cluster-{option}={value}" for option, value in values.items() if value)
     file = os.path.relpath(owner.path, owner.config.invocation_params.dir)
     return shlex.join(["pytest", f"{file}{separator}{name}", *arguments])

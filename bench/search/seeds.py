@@ -26,12 +26,12 @@ def parse_seeds(text: str) -> Sequence[int]:
 
 
 def select_seeds(text: str) -> Sequence[int]:
-    """Return the seeds that `--seeds` selects: a lone number is a count, from seed 0. Raises UserError."""
+    """Return the seeds that an option selects: a lone number is a count, from seed 0. Raises UserError."""
     seeds = parse_seeds(text)
     if text.strip().isdigit():
         seeds = range(seeds[0])
     if not seeds:
-        raise UserError("--seeds 0 selects nothing; give a count such as 1000, or seeds such as 0-999 or 0,5,7-9")
+        raise UserError("0 selects no seeds; give a count such as 1000, or seeds such as 0-999 or 0,5,7-9")
     return seeds
 
 

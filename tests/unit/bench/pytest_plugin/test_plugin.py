@@ -69,7 +69,7 @@ def test_next({fixture}):
 
 
 def test_a_violation_fails_the_test_with_evidence_and_a_command_that_repeats_it(pytester: pytest.Pytester) -> None:
-    result = run(pytester, "def test_it(cluster): cluster.put('bad', '1')", "--cluster-seeds=7")
+    result = run(pytester, "def test_it(cluster): cluster.put('bad', '1')", "--cluster-seeds=7-7")
     result.assert_outcomes(failed=1)
     result.stdout.fnmatch_lines(["INVALID no_bad_key*", "report: *", "replay: *"])
     assert sum(line.startswith("INVALID") for line in result.outlines) == 1
@@ -106,7 +106,7 @@ def test_it(cluster):
     cluster.network.isolate(old_leader)
     cluster.wait_for_leader(other_than=old_leader)
 """
-    seeds = "--cluster-seeds=0-4"
+    seeds = "--cluster-seeds=5"
     with_bug = run(pytester, tests, seeds)
     with_bug.assert_outcomes(failed=5)
     with_bug.stdout.fnmatch_lines(["INVALID one_leader_at_a_time: two leaders at once*"])

@@ -310,7 +310,7 @@ def test_a_crash_or_an_outage_is_shrunk_and_replayed(
         (["forget_vote", "--nodes", "3"], "--nodes is for a search"),
         (["gone.json"], "No such file"),
         (["--nodes", "1"], "2<=x<=9"),
-        (["--seeds", "0"], "--seeds 0 selects nothing"),
+        (["--seeds", "0"], "0 selects no seeds"),
         (["--seeds", "9-0"], "invalid seed '9-0'"),
         (["--seeds", "9" * 30], "invalid seed"),
     ],
