@@ -4,12 +4,15 @@ A run opens a cluster, executes a pytest test or a case (rounds or a fault sched
 and checks the evidence. `bench.core.verdict.Verdict` lists the results.
 
 * `api`: everything that your tests import.
-* `core`: operations, cases, evidence, verdicts, and the protocol of a backend. Start reading here.
-* `cluster`: the interface of tests, and the ending of every run. `workloads`: what clients send.
+* `core`: operations, cases, evidence, and verdicts. Start reading here.
+* `cluster`: the interface of tests. `ending`: heals and reads back after every run. `workloads`: what clients send.
+* `backend`: the protocol that both kinds of clusters implement, and the injection of faults.
 * `live`, `simulated`: clusters of real processes, and clusters in virtual time.
 * `systems`: adapters for the systems under test, and the shipped descriptions.
-* `scenarios`, `rounds`: the built-in tests. `by_hand`: a test from the commands on a running cluster.
-* `checkers`: pure functions from evidence to findings.
+* `scenarios`, `rounds`: the built-in tests. `round_engine`: plays rounds under load.
+* `by_hand`: a test from the commands on a running cluster.
+* `checkers`: pure functions from evidence to findings. `analysis`: the facts that they derive from evidence.
+* `text`: events in words. `user_code`: loads the user's files, limits their time, and formats their errors.
 * `runs`: executes, checks and stores a run.
 * `search`: generates random cases and shrinks the failing ones.
 * `report`, `control`: a run in words and as HTML, and the API and live page of a running cluster.
