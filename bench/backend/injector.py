@@ -8,13 +8,13 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
 from functools import partial
-from typing import cast
+from typing import TypeVar, cast
 
 import msgspec
 
 from bench.analysis.roster import Standing
 from bench.backend.protocol import Backend, Watch, with_same_role
-from bench.core.errors import WaitTimeoutError
+from bench.core.errors import NoSuchNodeError, WaitTimeoutError
 from bench.core.status import members_of
 from bench.core.timeline import FaultArmed, FaultBegan, FaultEnded, ScenarioEnded, ScenarioFailed
 from faults.disk.file_calls import FileCall
@@ -43,6 +43,7 @@ from faults.phrases import counted, listed
 MAX_CALLS_SHOWN = 12
 """The kinds of file calls that the message of a missed trigger lists. More would not fit a line."""
 
+F = TypeVar("F", bound=Fault)
 Resolve = Callable[[str], str]
 OnError = Callable[[BaseException], bool]
 """Returns whether the faults stay active, although this exception ends their blocks."""
@@ -84,6 +85,26 @@ class Injector:
         """Return the party that a name means now: a node, an application or `CLIENT`. Raises NoSuchNodeError."""
         is_outside = name == CLIENT or name in self._backend.processes.applications
         return name if is_outside else self._backend.resolve(name)
+
+    def name_followers(self, names: Collection[str], key: str = "") -> tuple[str, ...]:
+        """Return the names with a different node for each "follower", if there are several. Raises NoSuchNodeError."""
+        wanted = list(names).count("follower")
+        if wanted < 2:
+            return tuple(names)
+        statuses = filter(None, self._backend.statuses(key).values())
+        followers = [status.name for status in statuses if status.role == "Follower"]
+        if len(followers) < wanted:
+            found = ", ".join(followers) or "none"
+            raise NoSuchNodeError(f"cannot choose {wanted} followers: there are fewer ({found}); name the nodes")
+        return tuple(followers.pop(0) if name == "follower" else name for name in names)
+
+    def with_named_followers(self, fault: F) -> F:
+        """Return the fault with `name_followers` applied to each of its lists of nodes."""
+        for field in fault.NAMES:
+            names = getattr(fault, field)
+            if isinstance(names, tuple):
+                fault = msgspec.structs.replace(fault, **{field: self.name_followers(names)})
+        return fault
 
     def active(self, target: Target | None = None) -> list[Injection]:
         """Return the faults that are active on a node or link, or anywhere, oldest first."""
@@ -247,6 +268,8 @@ class Injector:
         backend.require(*fault.all_needs)
         if fault.kind in backend.left_out:  # Shrinking plays a round without a fault that it needs.
             return Injection(next(self._numbers), fault, (), Handle(lambda _: None, lambda _: None))
+        if resolve == self.resolve:  # A schedule chooses its followers by itself.
+            fault = self.with_named_followers(fault)
         if fault.on:
             return self._arm(fault, fault.on, resolve)
         number = next(self._numbers)

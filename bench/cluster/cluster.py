@@ -22,7 +22,7 @@ from bench.cluster.restarts import await_restarted
 from bench.core.capabilities import CAPABILITIES
 from bench.core.errors import NoSuchNodeError, WaitTimeoutError
 from bench.core.operations import Access, Invoke, Operation, Request
-from bench.core.status import NodeStatus, elected_leader
+from bench.core.status import NodeStatus, elected_leader, leader_among
 from bench.core.timeline import KeysShared, RecordingBegan, Remark
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate
 from bench.ending.attempt import Attempt, new_ending
@@ -88,6 +88,7 @@ class Cluster:
     * A node is a name such as ``"n1"``, or ``"leader"`` or ``"follower"``, resolved at the time of the call. A name
       that matches nothing raises NoSuchNodeError. One name can stand for a list of nodes. Faults also take the name
       of an application from `spawn`, and faults of links take ``"client"``.
+    * ``["follower", "follower"]`` means two different nodes.
     * In a sharded system, each key has its own leader. ``"leader"`` is that of the key ``x``, and
       ``wait_for_leader(key=...)`` returns that of another.
     * An argument is converted to its type, such as ``"hold"`` to `Mode.HOLD`, or refused with a UserError.
@@ -171,7 +172,7 @@ class Cluster:
 
     def others(self, *nodes: str) -> list[str]:
         """Return all nodes except `nodes`, in the order of their names."""
-        excluded = set(map(self.injector.resolve, nodes))
+        excluded = set(map(self.injector.resolve, self.injector.name_followers(nodes)))
         return [node for node in self.nodes if node not in excluded]
 
     def members(self) -> tuple[str, ...]:
@@ -420,7 +421,7 @@ class Cluster:
         return self.injector.resolve(name)
 
     def _resolve_programs(self, nodes: Sequence[str]) -> tuple[str, ...]:
-        names = [nodes] if isinstance(nodes, str) else nodes
+        names = [nodes] if isinstance(nodes, str) else self.injector.name_followers(nodes)
         return tuple(dict.fromkeys(map(self._resolve_program, names)))
 
     def _resolve_alive(self, nodes: Sequence[str]) -> tuple[str, ...]:
@@ -429,7 +430,7 @@ class Cluster:
             raise UserError("the list of nodes is empty; name at least one")
         for name in names:
             if not self.backend.processes.exists(name):
-                raise NoSuchNodeError(f"{name} is down; start it with: restart {name}")
+                raise NoSuchNodeError(f'{name} is down; start it with cluster.start("{name}")')
         return names
 
     def _begin_on(self, nodes: Nodes, kind: type[Crash | Shutdown | PowerLoss | Pause]) -> Nodes:
@@ -489,7 +490,7 @@ class Cluster:
         self, send: Callable[[Client], Operation], what: str, among: Sequence[str] | None = None, key: str = ""
     ) -> Operation:
         """Call `send` with a client of the current leader until its operation is final, and return that operation."""
-        any_node = itertools.cycle(self.backend.with_clients(among or self.nodes))
+        any_node = itertools.cycle(self.backend.with_clients(self._resolve_among(among, key)))
 
         def attempt() -> Operation | None:
             node = self.wait_for_leader(among=among, key=key) if self.supports("leader") else next(any_node)
@@ -497,6 +498,13 @@ class Cluster:
             return operation if operation.is_final else None
 
         return self.wait_until(attempt, what)
+
+    def _resolve_among(self, among: Sequence[str] | None, key: str) -> Sequence[str]:
+        if among is None:
+            return self.nodes
+        if not among:
+            raise UserError("among is empty; name at least one node, or leave it out for all nodes")
+        return [self.resolve(node, key) for node in self.injector.name_followers(among, key)]
 
     # Clients
 
@@ -577,7 +585,8 @@ class Cluster:
         else:
             generators = list(workload)
         # The clients resolve "leader" and "follower" for each request.
-        targets = [node if node in ROLES else self.resolve(node) for node in nodes or self.nodes]
+        names = self.injector.name_followers(nodes or self.nodes)
+        targets = [node if node in ROLES else self.resolve(node) for node in names]
         group = self.backend.client_group(generators, targets, rate)
         group.start()
         self.background_clients.append(group)
@@ -778,14 +787,14 @@ class Cluster:
         self.backend.require("leader")
         if other_than is not None:
             other_than = self.resolve(other_than, key)
-        candidates = [self.resolve(node, key) for node in among or ()]
+        candidates = self._resolve_among(among, key)
 
         def elected() -> str | None:
             leader = elected_leader(self.backend.statuses(key).values())
-            return leader if leader != other_than and leader in (candidates or self.nodes) else None
+            return leader if leader != other_than and leader in candidates else None
 
         what = "a leader that a majority follows"
-        if candidates:
+        if among:
             what += f", among {', '.join(candidates)}"
         elif other_than:
             what += f", other than {other_than}"
@@ -803,14 +812,16 @@ class Cluster:
     def wait_until_deposed(self, leader: str, timeout_s: Seconds | None = None, *, key: str = "") -> None:
         """Wait until `leader` steps down or another node replaces it.
 
-        A leader that was replaced may still report that it leads. Raises WaitTimeoutError after `timeout_s`. In a
-        sharded system, `key` selects the shard.
+        A leader that was replaced may still report that it leads. A leader that does not respond is deposed only once
+        it has a successor. Raises WaitTimeoutError after `timeout_s`. In a sharded system, `key` selects the shard.
         """
         leader = self.resolve(leader, key)
 
         def is_deposed() -> bool:
-            current = self.backend.leader(key)
-            return current is None or current.name != leader
+            statuses = self.backend.statuses(key)
+            if current := leader_among(statuses.values()):
+                return current.name != leader
+            return statuses.get(leader) is not None
 
         self._wait_for_election(is_deposed, f"{leader} steps down or is replaced", timeout_s)
 
@@ -847,7 +858,8 @@ class Cluster:
         self.backend.require("members")
         node = self.resolve(node)
         running = filter(self.is_running, self.backend.roster().with_clients)
-        observers = [self.resolve(other) for other in by] if by else [other for other in running if other != node]
+        named = [self.resolve(other) for other in self.injector.name_followers(by or ())]
+        observers = named or [other for other in running if other != node]
 
         def holds() -> bool:
             views = [view for view in self.backend.views.poll().views if view.node in observers]
@@ -911,7 +923,7 @@ class Cluster:
 
         The condition re-raises the exception that has ended a background client.
         """
-        nodes = [self.resolve(node) for node in on or self.nodes]
+        nodes = [self.resolve(node) for node in self.injector.name_followers(on or self.nodes)]
         since_s = self.now_s
         first = len(self.history.writes)
 

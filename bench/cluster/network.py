@@ -56,7 +56,8 @@ class Network:
         """Cut the groups off from one another until the block ends. A group may have applications and `CLIENT`."""
         if sum(map(bool, groups)) < 2:
             raise UserError("a partition needs two groups of nodes; write it as partitioned(['n1'], ['n2', 'n3'])")
-        resolved = [[self._injector.resolve(node) for node in group] for group in groups]
+        names = iter(self._injector.name_followers([name for group in groups for name in group]))
+        resolved = [[self._injector.resolve(next(names)) for _ in group] for group in groups]
         return self.cutting(cuts.split(*resolved), mode, port=port)
 
     def delayed(self, links: Collection[Link], latency_ms: int, jitter_ms: int = 0) -> AbstractContextManager[object]:
@@ -93,7 +94,7 @@ class Network:
         if not clients:
             self._injector.begin(Cut(sources=tuple(nodes), mode=mode, port=port))
             return
-        group = [self._injector.resolve(node) for node in nodes]
+        group = [self._injector.resolve(node) for node in self._injector.name_followers(nodes)]
         others = [party for party in self._parties(clients) if party not in group]
         self.cut(cuts.split(group, others), mode, port=port)
 

@@ -440,7 +440,8 @@ def _names(group: str) -> list[str]:
 def _resolved(cluster: str, groups: Sequence[str]) -> list[str]:
     """Return the nodes that the words mean now, before a fault changes the leader. Raises UserError."""
     nodes: list[str] = []
-    for name in (name for group in groups for name in _names(group)):
+    names = [name for group in groups for name in _names(group)]
+    for name in send_command(cluster, "name-followers", names=names)["names"]:
         if name == ALL:
             nodes += send_command(cluster, "nodes")["all"]
         elif name in (ANY, CLIENT):

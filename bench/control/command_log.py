@@ -57,7 +57,7 @@ def _state(cluster: Cluster) -> Commanded:
         at_s=cluster.now_s,
         since_s=cluster.now_s,
         leader=leader,
-        claimants=tuple(status.name for status in responding if status.role == "Leader"),
+        claimants=tuple(node for node, status in statuses.items() if status is None or status.role == "Leader"),
         followers=tuple(followers),
         has_converged=leader is not None and have_converged(statuses),
     )

@@ -47,7 +47,7 @@ from faults.links import CLIENT, UP, Link
 from faults.phrases import listed
 
 NAMES = (
-    *("status", "resolve", "nodes", "get", "put", "delete", "workload", "member", "down"),
+    *("status", "resolve", "name-followers", "nodes", "get", "put", "delete", "workload", "member", "down"),
     *("inject", "heal", "restart", "resume", "copy-disk", "spawn", "output", "stacks"),
 )
 """The commands. Each is a method of `Commands`, with "_" for "-"."""
@@ -241,10 +241,18 @@ class Commands:
     def resolve(self, node: str) -> dict[str, Any]:
         return {"node": self._cluster.injector.resolve(node)}
 
+    def name_followers(self, names: tuple[str, ...]) -> dict[str, Any]:
+        return {"names": self._cluster.injector.name_followers(names)}
+
     def _resolve_program(self, name: str) -> str:
         if name == CLIENT:
             raise ValueError(f"{CLIENT} has links, but no process; start your program with: spawn NAME -- COMMAND")
         return self._cluster.injector.resolve(name)
+
+    def _require_up(self, names: Iterable[str]) -> None:
+        for node in map(self._resolve_program, names):
+            if not self._backend.processes.exists(node):
+                raise ValueError(f"{node} is down; start it with: restart {node}")
 
     def _programs(self) -> list[str]:
         return [*self._cluster.nodes, *self._backend.processes.applications]
@@ -259,12 +267,10 @@ class Commands:
         cluster = self._cluster
         began_s = cluster.now_s
         if isinstance(fault, NodeFault) and not (fault.on or fault.OUTLASTS_RESTART or isinstance(fault, DamagedFile)):
-            for node in map(self._resolve_program, fault.named()):
-                if not self._backend.processes.exists(node):
-                    raise ValueError(f"{node} is down; start it with: restart {node}")
+            self._require_up(fault.named())
         with recording_commands(cluster) as commands:
             if fault.on:
-                fault = fault.renamed(cluster.injector.resolve)
+                fault = cluster.injector.with_named_followers(fault).renamed(cluster.injector.resolve)
             targets = cluster.begin(fault)
             commands.append(steps.Inject(_on_targets(fault, targets)))
         records = cluster.timeline.since(began_s)
@@ -279,6 +285,7 @@ class Commands:
         """End the pause of these nodes and applications, or of all. Return those that were paused."""
         paused = [name for name in self._programs() if self._backend.processes.faults.states[name].paused]
         nodes = nodes or tuple(filter(self._backend.processes.exists, paused))
+        self._require_up(nodes)
         resumed: list[str] = []
         if nodes:
             with recording_commands(self._cluster) as commands:

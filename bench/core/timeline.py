@@ -620,7 +620,7 @@ class Commanded(Record, frozen=True):
     leader: str | None = None
     """The leader that a majority follows."""
     claimants: tuple[str, ...] = ()
-    """The nodes that report themselves leader."""
+    """The running nodes that report themselves leader, or do not respond."""
     followers: tuple[str, ...] = ()
     has_converged: bool = False
 

@@ -18,6 +18,7 @@ from bench.core.schedule import AnyAction, Clients, Schedule
 from bench.core.timeline import FaultEnded, select
 from bench.simulated.backend import SimulatedBackend, SimulatedCluster
 from faults import cuts
+from faults.errors import UserError
 from faults.kinds import (
     AnyFault,
     Bandwidth,
@@ -389,10 +390,31 @@ def cluster() -> Iterator[SimulatedCluster]:
         yield started
 
 
+def test_two_followers_are_two_nodes(cluster: SimulatedCluster) -> None:
+    cluster.wait_until_converged()
+    followers = cluster.others("leader")
+    with pytest.raises(NoSuchNodeError, match="cannot choose 3 followers"):
+        cluster.kill(["follower"] * 3)
+    with cluster.inject(Pause(("follower", "follower"))) as paused:
+        assert list(paused) == followers
+    assert cluster.kill(["follower", "follower"]) == followers
+
+
+def test_an_empty_side_is_not_all_nodes(cluster: SimulatedCluster) -> None:
+    with pytest.raises(UserError, match="among is empty"):
+        cluster.put("price", "10", among=[])
+
+
+def test_a_paused_leader_is_deposed_only_by_a_successor(cluster: SimulatedCluster) -> None:
+    old = cluster.pause(cluster.wait_for_leader())
+    cluster.wait_until_deposed(old)
+    assert any(map(cluster.leads, cluster.others(old)))
+
+
 def test_a_resume_does_not_undo_a_crash(cluster: SimulatedCluster) -> None:
     cluster.pause("n3")
     cluster.kill("n3")
-    with pytest.raises(NoSuchNodeError, match="n3 is down; start it with: restart n3"):
+    with pytest.raises(NoSuchNodeError, match=r"n3 is down; start it with cluster\.start"):
         cluster.resume("n3")
     assert not cluster.is_running("n3")
     cluster.restart("n3")
