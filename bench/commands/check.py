@@ -45,7 +45,7 @@ MODEL_NAMES = ", ".join([*MODELS, LIST_APPEND])
 
 
 def _default_run(name: str) -> str:
-    if name != DEFAULT_NAME:
+    if name != DEFAULT_NAME or name in registry.starting():
         return find(name).folder
     running = registry.look_up(name)
     if running:

@@ -32,7 +32,7 @@ def down_command(stop_all: bool, name: str) -> None:
         _stop(name, name_suffix(name))
         return
     refuse("conflicts with --all; use one of them", "--name")
-    names = registry.running()
+    names = [*registry.running(), *registry.starting()]
     failed = []
     for cluster in names:
         try:

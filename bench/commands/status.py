@@ -45,4 +45,5 @@ def status_command(view: str | None, list_all: bool, name: str) -> None:
 
 def _list_clusters() -> None:
     lines = [f"{name}  {entry.pid}  {entry.folder}" for name, entry in registry.running().items()]
+    lines += [f"{name}  is starting" for name in registry.starting()]
     click.echo("\n".join(lines) or f"no cluster is running; start one with: {PROGRAM} up 3")

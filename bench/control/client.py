@@ -22,6 +22,8 @@ def find(cluster: str) -> RegistryEntry:
     """Return the registry entry of a running cluster. Raises UserError."""
     entry = registry.look_up(cluster)
     if entry is None:
+        if cluster in registry.starting():
+            raise UserError(f"the cluster {cluster} is starting; try again when `up` shows its nodes")
         others = ", ".join(registry.running())
         hint = f"running: {others}; choose with --name" if others else f"start one with: {PROGRAM} up 3"
         raise UserError(f"no cluster named {cluster} is running ({hint})")

@@ -44,6 +44,16 @@ def state_folder() -> Path:
 
 
 @contextlib.contextmanager
+def announced(name: str) -> Iterator[None]:
+    """List the cluster as `starting` until any process registers it, or the block ends."""
+    file = _starting_file(name)
+    file.parent.mkdir(parents=True, exist_ok=True)
+    with file.open("w+b") as lock:
+        fcntl.flock(lock, fcntl.LOCK_SH)  # Both processes of `up --detach` hold it.
+        yield
+
+
+@contextlib.contextmanager
 def reserved(name: str) -> Iterator[None]:
     """Lock the cluster name for the duration of the block. Raises UserError if another process holds it."""
     import filelock  # Slow to import.
@@ -66,6 +76,7 @@ def register(name: str, entry: RegistryEntry) -> None:
     descriptor = os.open(_file(name), os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
     with os.fdopen(descriptor, "wb") as stream:
         stream.write(msgspec.json.encode(entry))
+    _starting_file(name).unlink(missing_ok=True)
 
 
 def check_free(name: str) -> None:
@@ -94,9 +105,19 @@ def look_up(name: str) -> RegistryEntry | None:
 
 def is_taken(name: str) -> bool:
     """Return whether a process holds the lock for this name."""
-    with contextlib.suppress(OSError), _lock_file(name).open("rb") as lock:
+    return _would_block(_lock_file(name), fcntl.LOCK_SH)
+
+
+def starting() -> list[str]:
+    """Return the names of the clusters that do not take commands yet, sorted."""
+    files = (state_folder() / "clusters").glob("*.starting")
+    return sorted(file.stem for file in files if _would_block(file, fcntl.LOCK_EX))
+
+
+def _would_block(file: Path, operation: int) -> bool:
+    with contextlib.suppress(OSError), file.open("rb") as lock:
         try:
-            fcntl.flock(lock, fcntl.LOCK_SH | fcntl.LOCK_NB)
+            fcntl.flock(lock, operation | fcntl.LOCK_NB)
         except BlockingIOError:
             return True
     return False
@@ -119,3 +140,7 @@ def _file(name: str) -> Path:
 
 def _lock_file(name: str) -> Path:
     return _file(name).with_suffix(".lock")
+
+
+def _starting_file(name: str) -> Path:
+    return _file(name).with_suffix(".starting")

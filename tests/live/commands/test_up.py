@@ -20,6 +20,7 @@ from bench.live.ports import Ports
 from bench.live.waiting import wait_until
 from bench.runs.store import RunState
 from bench.workloads.key_value.requests import Put
+from faults.errors import UserError
 from tests.docs import ROOT
 from tests.live.terminal import Terminal, final_output
 
@@ -191,6 +192,19 @@ def test_clusters_with_different_names_run_together(terminal: Terminal) -> None:
         "other is down; ended: n1, Toxiproxy",
     ]
     assert "no cluster is running" in terminal.run("status", "--all").stdout
+
+
+@pytest.mark.parametrize("command", ["status", "status --all", "down --all", "check", "logs"])
+def test_a_cluster_is_starting_while_up_installs(
+    terminal: Terminal, monkeypatch: pytest.MonkeyPatch, command: str
+) -> None:
+    def install(system: object) -> None:
+        meanwhile = terminal.run(*command.split())
+        raise UserError(meanwhile.stdout + meanwhile.stderr)
+
+    monkeypatch.setattr("bench.commands.up.fetch_programs", install)
+    assert "is starting" in terminal.run("up", "3").stderr
+    assert "no cluster named default" in terminal.run("status").stderr
 
 
 def test_only_one_concurrent_up_gets_a_name(terminal: Terminal) -> None:
