@@ -93,7 +93,8 @@ class Cluster:
       ``wait_for_leader(key=...)`` returns that of another.
     * An argument is converted to its type, such as ``"hold"`` to `Mode.HOLD`, or refused with a UserError.
     * A method that waits raises `WaitTimeoutError` after `timeout_s` seconds, which ``--patience`` multiplies. The
-      default is 20 s, and in a round long enough to prove an outage. No wait counts a stall of the machine.
+      default is 20 s or ten election timeouts, whichever is longer, and in a round long enough to prove an outage.
+      No wait counts a stall of the machine.
     * Faults can overlap, and end independently. The end of the test or round heals all that are left.
     * A capability that the cluster lacks raises UnsupportedError, which skips the test.
     * All these errors are subclasses of `UserError`.
@@ -113,7 +114,7 @@ class Cluster:
     """
 
     def __init__(
-        self, backend: Backend, injector: Injector | None = None, default_timeout_s: float = DEFAULT_TIMEOUT_S
+        self, backend: Backend, injector: Injector | None = None, default_timeout_s: float | None = None
     ) -> None:
         self.backend = backend
         self.plan = backend.plan
@@ -124,7 +125,8 @@ class Cluster:
         """The bench's actions and observations, in order."""
         self.injector = injector or Injector(backend)
         self.network = Network(backend, self.injector)
-        self.default_timeout_s: Final = default_timeout_s
+        ten_elections_s = 10 * self.plan.settings.node.election_timeout_s
+        self.default_timeout_s: Final = default_timeout_s or max(DEFAULT_TIMEOUT_S, ten_elections_s)
         self.background_clients: list[ClientGroup] = []
         """The results of `start_clients`."""
         self._exits = contextlib.ExitStack()

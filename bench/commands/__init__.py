@@ -16,5 +16,5 @@ A command on a running cluster runs in another process than the cluster. It call
 which a method of `bench.control.commands.Commands` serves; list a new method in `NAMES` there.
 
 Shared helpers: `options` (arguments), `output` and `progress` (terminal output), `ci_output` (JSON and JUnit), `errors`
-(messages and exit statuses), `prerequisites` (fetching programs).
+(messages and exit statuses), `prerequisites` (fetching programs), `timeouts` (the variables of `up`).
 """

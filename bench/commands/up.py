@@ -35,9 +35,11 @@ from bench.commands.options import (
 )
 from bench.commands.output import cluster_table, console, print_last, print_lines, watch, write_report
 from bench.commands.prerequisites import fetch_programs
+from bench.commands.timeouts import ignored_variables, settings_from_environment
 from bench.control import registry
 from bench.control.client import send_command
 from bench.control.command_log import record_last_state
+from bench.core.case import format_duration
 from bench.core.errors import WaitTimeoutError
 from bench.core.timeline import Bypassed, NoPacketDrops, select
 from bench.live.backend import LiveCluster
@@ -146,6 +148,8 @@ def up_command(
 
     Ctrl-C and SIGTERM are the normal end of a running cluster, so the exit status is then 0. The run is checked,
     and `show last --as-test` writes your commands as a test.
+
+    KONSUL_RAFT_HEARTBEAT_TIMEOUT and the node's other timeout variables override the profile.
     """
     if command is not None:
         if system is not None:
@@ -166,9 +170,16 @@ def up_command(
     if flaw:
         _require(system, "flaws", "--flaw is for the bundled node")
     required = Requirements(name=f"up-{name}", nodes=nodes, spare=spare, needs=("full_disk",) if full_disk else ())
+    settings = settings_from_environment(system.definition, profile)
+    if settings:
+        required = replace(required, settings=settings)
     if detach:
         _detach(name, system)
         return
+    if ignored := ignored_variables(system.definition):
+        click.echo(
+            f"bench: warning: ignoring {', '.join(ignored)}: `up` takes only timeouts that the system uses", err=True
+        )
     fetch_s = _fetch(system)
     with registry.reserved(name), _listen(listen) if listen else contextlib.nullcontext() as listener:
         spec = spec_of(
@@ -176,7 +187,7 @@ def up_command(
             RunKind.UP,
             system=system,
             nodes=nodes,
-            profile=profile,
+            profile=None if settings else profile,
             flaw=flaw,
             patience=patience,
             disk=disk,
@@ -311,12 +322,25 @@ def _setup_problems(cluster: LiveCluster, writer: str) -> Iterator[str]:
 def _print_instructions(cluster: LiveCluster, name: str, leader: str, seconds: float, out: Console) -> None:
     milestone = "first write acknowledged" if cluster.supports("put") else "all of them ready"
     out.print(f"[bold]{len(cluster.nodes)} nodes, {milestone} after {seconds:.2f} s[/]")
-    for example in cluster.backend.system.examples(cluster.backend.processes[leader].plan):
+    plan = cluster.backend.processes[leader].plan
+    for example in cluster.backend.system.examples(plan):
         out.print(f"  {example}", soft_wrap=True)
     target = "leader" if cluster.supports("leader") else leader
     print_lines(out, "from another terminal (also: split, cut, delay, heal, spawn, member, status --open, check, down)")
     print_lines(out, f"  {PROGRAM} kill {target}{name_suffix(name)}")
+    _print_configuration(cluster.backend.recording.folder, str(plan.external), out)
     out.print(f"logs and data: {cluster.backend.recording.folder}", soft_wrap=True)
+
+
+def _print_configuration(run_folder: Path, address: str, out: Console) -> None:
+    """Print the timeouts of the bundled node or of the environment, and where the node at `address` has its metrics."""
+    manifest = store.read(run_folder).manifest
+    if not manifest.system.is_third_party or not manifest.profile:
+        node = manifest.plan.settings.node
+        heartbeat, election, lease, commit = map(format_duration, (*node.timings, node.commit_timeout_s))
+        print_lines(out, f"timeouts: heartbeat {heartbeat}, election {election}, leader lease {lease}, commit {commit}")
+    if manifest.system.definition.why_unsupported("prometheus") is None:
+        print_lines(out, f"metrics: http://{address}/metrics (at each node's address, not on port 8080)")
 
 
 def _announce_exits(cluster: LiveCluster, out: Console) -> None:
@@ -358,7 +382,9 @@ def _detach(name: str, system: SystemSpec) -> None:
     if text:
         click.echo(text, err=True)
     out = console()
-    out.print(cluster_table(send_command(name, "status")), soft_wrap=True)
+    state = send_command(name, "status")
+    out.print(cluster_table(state), soft_wrap=True)
+    _print_configuration(folder, state["nodes"][0]["address"], out)
     out.print(f"running in the background (pid {child.pid}); end it with: {PROGRAM} down{name_suffix(name)}")
     out.print(f"its output goes to {folder / store.OUTPUT}", soft_wrap=True)
 

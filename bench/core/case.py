@@ -59,10 +59,10 @@ class Timings(NamedTuple):
         return max(10 * self.election_timeout_s, 5.0)
 
     def __str__(self) -> str:
-        return "/".join(map(_duration, self))
+        return "/".join(map(format_duration, self))
 
 
-def _duration(seconds: float) -> str:
+def format_duration(seconds: float) -> str:
     return f"{seconds:g}s" if seconds >= 1 else f"{seconds * 1000:g}ms"
 
 

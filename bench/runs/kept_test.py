@@ -84,7 +84,7 @@ def as_test(run: StoredRun) -> KeptTest:
         _statements(case.body, manifest),
         name=_test_name(violation),
         about=[*about, *warnings, CHECKED],
-        marker=_marker(case, manifest, settings if manifest.kind is RunKind.UP else case.settings),
+        marker=_marker(case, manifest, settings if manifest.kind is RunKind.UP and manifest.profile else case.settings),
     )
     return KeptTest(source, tuple(warnings))
 

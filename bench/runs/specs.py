@@ -115,7 +115,7 @@ def spec_of(
     world: str = "live",
     system: SystemSpec = DEFAULT_SYSTEM,
     nodes: int | None = None,
-    profile: str = "low-latency",
+    profile: str | None = "low-latency",
     seed: int = 0,
     flaw: str | None = None,
     patience: float | None = None,

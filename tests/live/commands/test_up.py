@@ -262,6 +262,14 @@ def test_invalid_variable_is_reported_before_start(terminal: Terminal, command: 
     assert variable in doctor.stdout
 
 
+@pytest.mark.parametrize("value", ["soon", "0s", "2s"], ids=["no duration", "zero", "above the election timeout"])
+def test_an_invalid_timeout_is_refused_by_name(terminal: Terminal, value: str) -> None:
+    terminal.environment["KONSUL_RAFT_HEARTBEAT_TIMEOUT"] = value
+    result = terminal.run("up", "1")
+    assert result.returncode == 2
+    assert "KONSUL_RAFT_HEARTBEAT_TIMEOUT" in result.stderr
+
+
 def test_missing_packages_error_points_to_the_venv() -> None:
     command = [sys.executable, "-S", "-m", "bench", "up", "3"]
     done = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, timeout=60, check=False)
