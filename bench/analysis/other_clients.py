@@ -140,7 +140,7 @@ def _names_without_prefixes(key: str) -> list[str]:
 def _relayed_writes(evidence: Evidence) -> Iterator[UnrecordedWrite]:
     responses = {response.number: response for response in evidence.records(UnrecordedResponse)}
     for request in evidence.records(UnrecordedRequest):
-        if request.effect in (RequestEffect.STOP, RequestEffect.REMOVE_MEMBER):
+        if request.effect in (RequestEffect.STOP, RequestEffect.REMOVE_MEMBER, RequestEffect.NONE):
             continue
         response = responses.get(request.number)
         if response is None or not response.is_refusal:

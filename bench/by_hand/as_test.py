@@ -23,7 +23,7 @@ from bench.core.steps import NODE_FIELD, Step
 from bench.core.violation import KeptViolation
 from bench.core.workload import Rate
 from bench.workloads import request_types
-from bench.workloads.key_value.requests import Delete, Freshness, Get, Put
+from bench.workloads.key_value.requests import Freshness, Get, WriteRequest
 from faults import cuts
 from faults.errors import printable
 from faults.kinds import Fault, NodeFault
@@ -225,11 +225,10 @@ class _Writer:
     def _add_request(self, step: steps.Send, code: str) -> None:
         request = as_declared(step.request, request_types())
         comment = f"by hand: {step.seen}" if step.seen else ""
-        if isinstance(request, Put | Delete):
-            write = _Write(request.items[0].value, step, self._add(code))
-            self._writes[request.key].append(write)
-            if not write.is_certain:
-                write.statement.comment = comment
+        if isinstance(request, WriteRequest):
+            statement = self._add(code, comment="" if step.how == "until a leader serves it" else comment)
+            for item in request.items:
+                self._writes[item.key].append(_Write(item.value, step, statement))
         elif due := self._due_write(step, request):
             self._add_assertion(step, code, due, comment)
         else:

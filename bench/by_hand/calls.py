@@ -10,7 +10,7 @@ from bench.core.history import as_declared
 from bench.core.steps import Step
 from bench.core.workload import Rate
 from bench.workloads import request_types
-from bench.workloads.key_value.requests import Delete, Freshness, Get, Put
+from bench.workloads.key_value.requests import Cas, Delete, DeleteAll, Freshness, Get, GetAll, Put, SetAll, WriteRequest
 from faults.kinds import FAULT_CLASSES, AnyFault, Crash, Cut, Pause, PowerLoss, Shutdown
 from faults.links import Mode
 
@@ -56,7 +56,7 @@ def call_of(step: Step, resolve: Resolve) -> MethodCall:
             return _call("copy_disk", resolve(node))
         case steps.Send():
             return _request(step, resolve(step.node))
-        case steps.Administer(_, request, True) if request.function in RETRIED:
+        case steps.Administer(_, request, True) if request.function in RETRIED and request.arguments[0]:
             return _call(RETRIED[request.function], resolve(request.arguments[0]))
         case steps.Administer(node, request):
             arguments = map(resolve, filter(None, request.arguments))
@@ -125,19 +125,36 @@ def _healing(step: steps.Heal, resolve: Resolve) -> MethodCall:
 def _request(step: steps.Send, node: str) -> MethodCall:
     request = as_declared(step.request, request_types())
     client = _call("client", node)
+    expected = _expected_indexes(request, was_served=step.was_served) if isinstance(request, WriteRequest) else None
     match request, step.how:
         case Put(key, value), "until a leader serves it":
             return _call("put", key, value)
         case Get(key), "until a leader serves it":
             return _call("read_newest", key)
+        case Cas(key, value, index), _:
+            return client.then("cas", key, value, index) if expected else client.then("put", key, value)
+        case SetAll(items), _:
+            return client.then("set_all", {item.key: item.value for item in items}, expected=expected)
+        case DeleteAll(), _:
+            return client.then("delete_all", request.objects, expected=expected)
+        case GetAll(keys), _:
+            return client.then("get_all", keys)
         case _, "in the background":
             return _call("send", node, request)
         case Put(key, value), _:
             return client.then("put", key, value)
-        case Delete(key, None), _:
+        case Delete(key), _ if not expected:
             return client.then("delete", key)
         case Get(key, Freshness.STALE), _:
             return client.then("get", key)
         case Get(key, Freshness.LINEARIZABLE), _:
             return client.then("get", key, consistent=True)
     return client.then("call", request)
+
+
+def _expected_indexes(write: WriteRequest, *, was_served: bool) -> dict[str, int] | None:
+    """Return the write's condition. One that held is dropped if it has log indexes, which differ in the next run."""
+    expected = {item.key: item.expected_index for item in write.items if item.expected_index is not None}
+    if was_served and any(expected.values()):
+        return None
+    return expected or None

@@ -2,7 +2,7 @@
 
 import itertools
 import math
-from collections.abc import Collection, Sequence
+from collections.abc import Collection, Iterator, Sequence
 
 from msgspec.structs import replace
 
@@ -23,6 +23,7 @@ from bench.core.timeline import (
     Started,
     Status,
     Stopped,
+    UnrecordedResponse,
 )
 from faults import cuts
 from faults.kinds import Cut, Pause, Shutdown, Stop, Target
@@ -53,7 +54,7 @@ def derive_steps(
     any pause that is shorter than `typing_s`.
     """
     signals = [_as_command(signalled, evidence) for signalled in evidence.records(Signalled)]
-    records = sorted([*evidence.records(Commanded), *signals], key=lambda record: record.since_s)
+    records = sorted([*_with_responses(evidence), *signals], key=lambda record: record.since_s)
     records = [record for record in records if not _never_fired(record, evidence)]
     if not any(record.commands for record in records):
         return ()
@@ -65,6 +66,24 @@ def derive_steps(
     for record, following in itertools.zip_longest(records, records[1:]):
         derivation.add(record, following.since_s if following else math.inf)
     return derivation.finish()
+
+
+def _with_responses(evidence: Evidence) -> Iterator[Commanded]:
+    """Yield the commands, and add the outcome and its time to each request of another client."""
+    responses = {response.number: response for response in evidence.records(UnrecordedResponse)}
+    for record in evidence.records(Commanded):
+        if record.request_number is None:
+            yield record
+            continue
+        (command,) = record.commands
+        response = responses.get(record.request_number)
+        if response and not response.is_refusal:
+            command = replace(command, was_served=True)
+        elif isinstance(command, steps.Send) and response:
+            command = replace(command, seen="refused")
+        elif isinstance(command, steps.Send):
+            command = replace(command, seen="not confirmed", how="in the background")
+        yield replace(record, at_s=response.at_s if response else record.at_s, commands=(command,))
 
 
 def _as_command(signalled: Signalled, evidence: Evidence) -> Commanded:

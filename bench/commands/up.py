@@ -38,7 +38,7 @@ from bench.commands.prerequisites import fetch_programs
 from bench.commands.timeouts import ignored_variables, settings_from_environment
 from bench.control import registry
 from bench.control.client import send_command
-from bench.control.command_log import record_last_state
+from bench.control.command_log import ExternalCommands, record_last_state
 from bench.core.case import format_duration
 from bench.core.errors import WaitTimeoutError
 from bench.core.timeline import Bypassed, NoPacketDrops, select
@@ -244,6 +244,7 @@ def _run(spec: RunSpec, runs: Path, options: UpOptions, fetch_s: float) -> None:
     with starting, open_run(spec, runs) as session:
         starting.stop()
         cluster = session.live_cluster()
+        cluster.backend.external.record_command = ExternalCommands(cluster).record
         reason = _serve(cluster, options, stop_requests, out, fetch_s)
         print_last(reason)
         record_last_state(cluster)

@@ -1,6 +1,7 @@
 """The record of the commands that a person gives, from which `bench.by_hand` derives a test."""
 
 import contextlib
+import itertools
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping
@@ -8,12 +9,47 @@ from collections.abc import Iterable, Iterator, Mapping
 from msgspec.structs import replace
 
 from bench.cluster import Cluster
+from bench.core.operations import AdminRequest, Invoke, Join, Leave, Request, Transfer
 from bench.core.status import elected_leader, have_converged
-from bench.core.steps import Command
+from bench.core.steps import Administer, Command, Send
 from bench.core.timeline import Commanded
+from bench.live.backend import LiveCluster
 from bench.systems.protocol import NodePlan
 
 ADDRESS_OR_PORT = re.compile(r"(?<![\w.])(?:\d+\.\d+\.\d+\.\d+:)?\d+(?![\w.])")
+MAX_EXTERNAL_COMMANDS = 200
+"""More requests than this come from a load generator. Each one that is recorded costs a status of every node."""
+
+
+class ExternalCommands:
+    """The recorder of the requests that a person sends with another client, such as `curl`."""
+
+    def __init__(self, cluster: LiveCluster) -> None:
+        self._cluster = cluster
+        self._count = itertools.count()
+
+    def record(self, node: str, request: Request, number: int) -> bool:
+        """Record a request before `node` receives it, and return whether a test will repeat it."""
+        if next(self._count) >= MAX_EXTERNAL_COMMANDS or not self._is_repeatable(request):
+            return False
+        command: Command
+        if isinstance(request, Join):
+            command = Administer(node, Join(request.node))  # The next cluster may have other ports.
+        elif isinstance(request, AdminRequest):
+            command = Administer(node, request)
+        else:
+            command = Send(node, Invoke(request.function, request.arguments, request.access))
+        self._cluster.timeline.record(replace(_state(self._cluster), commands=(command,), request_number=number))
+        return True
+
+    def _is_repeatable(self, request: Request) -> bool:
+        """Return whether the request names only this cluster's nodes, at their own addresses."""
+        match request:
+            case Join(node, address):
+                return node in self._cluster.nodes and address == str(self._cluster.backend.processes[node].plan.peer)
+            case Leave(node) | Transfer(node):
+                return node in self._cluster.nodes or request == Transfer()
+        return True
 
 
 @contextlib.contextmanager

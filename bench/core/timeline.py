@@ -482,6 +482,8 @@ class RequestEffect(StrEnum):
     STOP = auto()
     """It shuts down the node that gets it."""
     REMOVE_MEMBER = auto()
+    NONE = auto()
+    """It changes no key, and takes no node out of service, as with a join or a snapshot."""
 
 
 def value_digest(value: bytes) -> int:
@@ -623,6 +625,8 @@ class Commanded(Record, frozen=True):
     """The running nodes that report themselves leader, or do not respond."""
     followers: tuple[str, ...] = ()
     has_converged: bool = False
+    request_number: int | None = None
+    """For another client's request, which is recorded on arrival, the number of its `UnrecordedResponse`."""
 
 
 class Bypassed(Record, frozen=True):

@@ -161,8 +161,8 @@ class LiveBackend(Backend):
         self._connections = Connections(self._connect)
         self._statuses = StatusLog(self, lambda node, index: system.digest(self._nodes[node].plan, index))
         self._membership = Membership(plan, self, joins_before_start=system.definition.joins_before_start)
-        self._external = ExternalClients(history, timeline, system.definition.http_api)
-        self.links: LiveLinks = LiveLinks(self._nodes, self._applications, system, timeline, plan.seed, self._external)
+        self.external = ExternalClients(history, timeline, system.definition.http_api)
+        self.links: LiveLinks = LiveLinks(self._nodes, self._applications, system, timeline, plan.seed, self.external)
         self.processes: LiveProcesses = LiveProcesses(
             self._nodes,
             self._applications,
@@ -191,7 +191,7 @@ class LiveBackend(Backend):
             exits.enter_context(stalls.watched())
             files.log.touch()
             plans, routes = lay_out(self.nodes, system.definition, ports, files)
-            external_routes = exits.enter_context(self._external.relayed(plans))
+            external_routes = exits.enter_context(self.external.relayed(plans))
             routes = [*external_routes, *routes]
             self._create_nodes(plans)
             api_address = partial(ports.first_free, OWN_API_BASE)
@@ -247,7 +247,7 @@ class LiveBackend(Backend):
         dial, routes = lay_out_application(application, plans, self._ports, self.system.definition.fixed_ports)
         for number, route in enumerate(routes):
             if route.port_name in plans[route.link.target].externals:  # The history lacks these requests.
-                routes[number] = self._external.via_relay(route)
+                routes[number] = self.external.via_relay(route)
         api = self._ports.first_free(OWN_API_BASE)
         server = ToxiproxyServer(self._toxiproxy_binary, api, routes, self.recording.toxiproxy_log)
         self._serve_api(application, server)

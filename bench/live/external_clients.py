@@ -9,12 +9,12 @@ import contextlib
 import itertools
 import re
 from collections import Counter
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from dataclasses import replace
 from functools import partial
 
 from bench.core.history import History
-from bench.core.operations import Invoke, Outcome, Request
+from bench.core.operations import Access, Invoke, Outcome, Request
 from bench.core.timeline import AddressDiscovered, Timeline, UnrecordedRequest, UnrecordedResponse
 from bench.systems.protocol import NodePlan
 from bench.systems.wire.connection import DecodedConnection
@@ -32,6 +32,8 @@ class ExternalClients:
         self.http_api = http_api
         self.messages = Counter[Link]()
         """The chunks that have passed each link. Unlike the kernel's counters, they outlast a close."""
+        self.record_command: Callable[[str, Request, int], bool] | None = None
+        """Takes the node, the request and its number if it is decoded in full, and returns whether it keeps them."""
         self._history = history
         self._timeline = timeline
         self._numbers = itertools.count()
@@ -73,6 +75,12 @@ class ExternalClients:
         if any(_describes(request, write) for request in blocks):
             return ignore
         number = next(self._numbers)
+        if decoded := write.request:
+            is_command = (
+                link.source == CLIENT and self.record_command and self.record_command(link.target, decoded, number)
+            )
+            if decoded.access in (Access.FRESH_READ, Access.STALE_READ):
+                return partial(self._complete, number) if is_command else ignore
         request = UnrecordedRequest(
             self._timeline.clock(),
             link.target,

@@ -8,8 +8,9 @@ from msgspec.structs import replace
 
 from bench.by_hand.as_test import write_rounds, write_steps, write_test
 from bench.core.case import PROFILES, Case, Rounds, Settings
+from bench.core.evidence import Evidence
 from bench.core.steps import Administer, Inject, Restart, Send, Spawn, Step, Steps
-from bench.core.timeline import UnrecordedRequest
+from bench.core.timeline import Commanded, UnrecordedRequest
 from bench.core.verdict import Finding, Verdict, first_violation
 from bench.core.violation import KeptViolation
 from bench.round_engine.circumstances import CIRCUMSTANCES
@@ -24,9 +25,7 @@ from faults.errors import UserError
 from faults.phrases import counted
 
 CHECKED = "When the test ends, the cluster is healed and its whole history is checked."
-INCOMPLETE = (
-    "Another client, such as curl, also sent requests. The bench did not record them, so they are missing here."
-)
+INCOMPLETE = "Another client, such as curl, also sent requests. Those that the bench did not record are missing here."
 NO_VIOLATION = (
     "No check found a violation in that run, so this test cannot notice what you saw, unless its ending does. "
     "Add an assertion for what you expected."
@@ -37,7 +36,7 @@ MAY_FAIL = (
 )
 WITH_APPLICATIONS = (
     "An application gets the environment of pytest; pass what else it needs as `env`. "
-    "Requests of clients that `spawn` did not start are missing here."
+    "Requests of clients that `spawn` did not start may be missing here."
 )
 NEEDS_NO_FAULT = "The bug needs no fault, and the requests of that ending, to keys such as end-1, may show it."
 RACE = "Plain steps did not repeat that reliably, so this test plays rounds of the search:"
@@ -77,7 +76,7 @@ def as_test(run: StoredRun) -> KeptTest:
     warnings = [] if violation else _why_it_may_pass(case.body.steps, found)
     if case.applications:
         about.append(WITH_APPLICATIONS)
-    elif any(run.evidence().records(UnrecordedRequest)):
+    elif _lacks_requests(run.evidence()):
         warnings.append(INCOMPLETE)
     settings = Settings().with_patience(manifest.patience).with_disk(case.settings.disk)
     source = write_test(
@@ -87,6 +86,11 @@ def as_test(run: StoredRun) -> KeptTest:
         marker=_marker(case, manifest, settings if manifest.kind is RunKind.UP and manifest.profile else case.settings),
     )
     return KeptTest(source, tuple(warnings))
+
+
+def _lacks_requests(evidence: Evidence) -> bool:
+    recorded = {command.request_number for command in evidence.records(Commanded)}
+    return any(request.number not in recorded for request in evidence.records(UnrecordedRequest))
 
 
 def _test_of_finding(case: Case, violation: KeptViolation, manifest: Manifest) -> KeptTest:

@@ -7,20 +7,30 @@ import json
 from collections.abc import Callable, Mapping
 from http import HTTPStatus
 from typing import Any, Literal, TypeVar
-from urllib.parse import quote, urlencode, urlsplit
+from urllib.parse import parse_qsl, quote, unquote, urlencode, urlsplit
 
 import msgspec
 from msgspec.json import Decoder
 
 from bench.core.errors import UnsupportedError
 from bench.core.operations import Join, Leave, Outcome, Request, Response, TakeSnapshot, Transfer
-from bench.core.timeline import RequestEffect, value_digest
 from bench.systems.http_request import HttpRequest
-from bench.systems.wire.decoder import Write
 from bench.systems.wire.http_api import HttpApi, HttpTemplate
 from bench.workloads import FUNCTIONS
 from bench.workloads.key_value import KEY_VALUE
-from bench.workloads.key_value.requests import Cas, Delete, DeleteAll, Freshness, Get, GetAll, Put, SetAll, WriteRequest
+from bench.workloads.key_value.requests import (
+    Cas,
+    Delete,
+    DeleteAll,
+    Freshness,
+    Get,
+    GetAll,
+    Item,
+    Put,
+    SetAll,
+    WriteRequest,
+)
+from faults.errors import UserError
 from faults.links import Address
 
 T = TypeVar("T")
@@ -215,27 +225,51 @@ def redirect_target(location: str, nodes_by_address: Mapping[str, str]) -> str:
 # The requests of other clients
 
 
-def _decode_batch_set(body: bytes) -> Write:
-    items = json.loads(body)["items"]
-    digests = tuple(value_digest(value.encode()) for value in items.values())
-    return Write(
-        "a batch set", tuple(items), is_understood=True, plain_as="put", effect=RequestEffect.SET, digests=digests
-    )
+def parse_request(method: str, target: str, body: bytes) -> Request | None:
+    """Reverse `build_request`, except for the request ID. Return None for another endpoint or a malformed request."""
+    url = urlsplit(target)
+    query = dict(parse_qsl(url.query, keep_blank_values=True))
+    try:
+        request = _request_to(method, unquote(url.path), query, json.loads(body or "{}"))
+        if request:
+            request.validate()
+    except (ValueError, LookupError, TypeError, AttributeError, UserError):
+        return None
+    return request
 
 
-def _decode_batch_delete(body: bytes) -> Write:
-    keys = tuple(map(str, json.loads(body)["keys"]))
-    return Write("a batch delete", keys, is_understood=True, plain_as="delete", effect=RequestEffect.DELETE)
+def _request_to(method: str, path: str, query: Mapping[str, str], body: Mapping[str, Any]) -> Request | None:
+    key = path.removeprefix("/kv/")
+    expected = body.get("expected_indices", {}) if path.endswith("-cas") else {}
+    match method, *path.split("/")[1:]:
+        case "GET", "kv", _, *_:
+            return Get(key, _freshness(query))
+        case "PUT", "kv", _, *_:
+            return Put(key, body["value"]) if body.get("cas") is None else Cas(key, body["value"], body["cas"])
+        case "DELETE", "kv", _, *_:
+            return Delete(key, int(query["cas"]) if "cas" in query else None)
+        case "POST", "batch", "kv", "get":
+            return GetAll(body["keys"])
+        case "POST", "batch", "kv", "set" | "set-cas":
+            values = msgspec.convert(body["items"], dict[str, str])
+            return SetAll(tuple(Item(key, value, expected.get(key)) for key, value in values.items()))
+        case "POST", "batch", "kv", "delete" | "delete-cas":
+            return DeleteAll(tuple(Item(key, None, expected.get(key)) for key in body["keys"]))
+        case "POST", "cluster", "join":
+            return Join(body["node_id"], body["address"])
+        case "DELETE", "cluster", "leave", node:
+            return Leave(node)
+        case "POST", "cluster", "transfer-leadership" if body.keys() <= {"to"}:
+            return Transfer(body.get("to") or "")
+        case "POST", "cluster", "snapshot":
+            return TakeSnapshot()
+    return None
 
 
-HTTP_API = HttpApi(
-    put=HttpTemplate("PUT", "/kv/{key}", {"value": "{value}"}),
-    leave=HttpTemplate("DELETE", "/cluster/leave/{node:target}"),
-    others={
-        "POST /batch/kv/get": lambda _: None,
-        "POST /batch/kv/set": _decode_batch_set,
-        "POST /batch/kv/set-cas": _decode_batch_set,
-        "POST /batch/kv/delete": _decode_batch_delete,
-        "POST /batch/kv/delete-cas": _decode_batch_delete,
-    },
-)
+def _freshness(query: Mapping[str, str]) -> Freshness:
+    levels = {"default": Freshness.STALE, "leader": Freshness.LEASE, "consistent": Freshness.LINEARIZABLE}
+    is_consistent = query.get("consistent", "false").lower() in ("true", "1", "")
+    return levels[query.get("consistency", "consistent" if is_consistent else "default")]
+
+
+HTTP_API = HttpApi(put=HttpTemplate("PUT", "/kv/{key}", {"value": "{value}"}), parse=parse_request)

@@ -3,7 +3,7 @@
 from collections.abc import Callable, Generator
 from typing import Literal, NamedTuple, NoReturn, Protocol, TypeVar
 
-from bench.core.operations import Outcome
+from bench.core.operations import Outcome, Request
 from bench.core.timeline import RequestEffect
 
 T = TypeVar("T")
@@ -12,7 +12,7 @@ Parser = Generator[None, None, T]
 
 
 class Write(NamedTuple):
-    """A request that is more than a read. ``Write()`` may write anything."""
+    """A request that is more than a read, or that has a `request`. ``Write()`` may write anything."""
 
     command: str = ""
     """Its name in the protocol, such as INCR."""
@@ -32,6 +32,8 @@ class Write(NamedTuple):
     """The node that it removes, if it has that node's name."""
     ttl_s: float = 0.0
     """The time to live that it sets, or 0 if it has none that the bench knows."""
+    request: Request | None = None
+    """The same request for a client of the bench, if it is decoded in full."""
 
 
 Complete = Callable[[Outcome], None]

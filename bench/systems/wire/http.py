@@ -7,16 +7,18 @@ from urllib.parse import unquote, unquote_plus
 
 import httptools
 
-from bench.core.operations import Outcome
+from bench.core.operations import Leave, Outcome, Request
 from bench.core.timeline import RequestEffect, value_digest
 from bench.systems.wire import etcd
 from bench.systems.wire.decoder import Complete, Incoming, Parser, Report, Write, ignore
 from bench.systems.wire.http_api import HttpApi, HttpTemplate
+from bench.workloads.key_value.requests import Get, WriteRequest
 
 BEGINNING = re.compile(rb"[A-Z]+ \S+ HTTP/1\.")
 SUCCESS = re.compile(rb"HTTP/1\.[01] (?!202)(2|30[123])")
 REFUSAL = re.compile(rb"HTTP/1\.[01] (30[78]|(?!408|429)4)")
 """A timeout or an exhausted quota may come after the write."""
+NOT_FOUND = re.compile(rb"HTTP/1\.[01] 404")
 RECURSIVE = re.compile(r"\?recurs(e|ive)(=|=1|=[Tt]rue)?")
 
 
@@ -29,7 +31,7 @@ class HttpDecoder:
         self._parser = httptools.HttpRequestParser(self)
         self._target = b""
         self._body = bytearray()
-        self._is_conditional = False
+        self._last = Write()
         self._complete: Complete = ignore
         """Completes the last request. Clients send the next one only after its response."""
 
@@ -42,9 +44,13 @@ class HttpDecoder:
         while True:
             chunk = yield from stream.take_some()
             if SUCCESS.match(chunk) or REFUSAL.match(chunk):
-                has_failed = REFUSAL.match(chunk) or (self._is_conditional and etcd.has_failed_in_json(chunk))
-                self._complete(Outcome.FAILED if has_failed else Outcome.OK)
+                self._complete(Outcome.FAILED if self._has_failed(chunk) else Outcome.OK)
                 self._complete = ignore
+
+    def _has_failed(self, response: bytes) -> bool:
+        if isinstance(self._last.request, Get) and NOT_FOUND.match(response):
+            return False
+        return bool(REFUSAL.match(response)) or (self._last.is_conditional and etcd.has_failed_in_json(response))
 
     # Callbacks of httptools
 
@@ -57,7 +63,7 @@ class HttpDecoder:
     def on_message_complete(self) -> None:
         write = self._write_of(self._parser.get_method().decode(), self._target.decode(), bytes(self._body))
         self._complete = self._report(write) if write else ignore
-        self._is_conditional = write is not None and write.is_conditional
+        self._last = write or Write()
         self._target = b""
         self._body.clear()
 
@@ -69,8 +75,8 @@ class HttpDecoder:
         if api.leave and (fields := api.leave.match(method, target, body)) is not None:
             member = fields.get("node:target", "")
             return Write(command, is_understood=True, effect=RequestEffect.REMOVE_MEMBER, member=member)
-        if command in api.others:
-            return api.others[command](body)
+        if api.parse and (request := api.parse(method, target, body)):
+            return _write_by_request(command, request)
         if (api.put and method in ("GET", "HEAD", "OPTIONS")) or etcd.READS.fullmatch(target):
             return None
         if found := etcd.WRITES.fullmatch(target):
@@ -79,6 +85,17 @@ class HttpDecoder:
             return etcd.REMOVAL
         write = _write_by_path(api.put, method, target, body) if api.put else Write()
         return write._replace(command=command)
+
+
+def _write_by_request(command: str, request: Request) -> Write:
+    write = Write(command, is_understood=True, effect=RequestEffect.NONE, request=request)
+    if isinstance(request, Leave):
+        return write._replace(effect=RequestEffect.REMOVE_MEMBER, member=request.node)
+    if not isinstance(request, WriteRequest):
+        return write
+    if digests := tuple(value_digest(item.value.encode()) for item in request.items if item.value is not None):
+        return write._replace(keys=request.objects, plain_as="put", effect=RequestEffect.SET, digests=digests)
+    return write._replace(keys=request.objects, plain_as="delete", effect=RequestEffect.DELETE)
 
 
 def _write_by_path(put: HttpTemplate, method: str, target: str, body: bytes) -> Write:

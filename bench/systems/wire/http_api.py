@@ -2,10 +2,10 @@
 
 import json
 import re
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from typing import Any, NamedTuple
 
-from bench.systems.wire.decoder import Write
+from bench.core.operations import Request
 
 FIELD = re.compile(r"\{([\w.:-]+)\}")
 FieldValues = dict[str, str]
@@ -46,8 +46,8 @@ class HttpApi(NamedTuple):
     """The request that writes a key. Without it, even a GET may write."""
     leave: HttpTemplate | None = None
     stop: HttpTemplate | None = None
-    others: Mapping[str, Callable[[bytes], Write | None]] = {}
-    """The decoders of further requests' bodies, by method and path, as in "POST /batch". A read gives None."""
+    parse: Callable[[str, str, bytes], Request | None] | None = None
+    """Turns a method, a target and a body into the bench's own request. If it returns None, the templates apply."""
 
 
 def _match(template: object, found: object, field: str = ".*") -> FieldValues | None:

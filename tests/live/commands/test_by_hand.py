@@ -3,12 +3,14 @@
 from __future__ import annotations
 
 import os
+import re
 import shlex
 import signal
 import subprocess
 from typing import TYPE_CHECKING
 
 import pytest
+import requests
 
 from bench.control.client import find
 from bench.live.waiting import wait_until
@@ -152,7 +154,38 @@ def test_the_curl_that_up_prints_is_not_held_against_the_node_at_ctrl_c(terminal
     up.send_signal(signal.SIGINT)
     assert "\nVALID" in final_output(up)
     assert "the reads of 'greeting' after a write of" in bench(terminal, "check last")
-    assert "such as curl, also sent requests" in bench(terminal, "show last --as-test")
+    source = bench(terminal, "show last --as-test")
+    assert 'cluster.put("greeting", "hello")' in source
+    assert "such as curl" not in source
+
+
+def test_timeout_variables_and_plain_http_requests_reach_the_generated_test(terminal: Terminal) -> None:
+    terminal.environment |= {"KONSUL_RAFT_HEARTBEAT_TIMEOUT": "800ms", "KONSUL_RAFT_NODE_ID": "node1"}
+    up = terminal.up("1")
+    assert "timeouts: heartbeat 800ms, election 1s, leader lease 400ms, commit 50ms" in up.stdout()
+    assert "ignoring KONSUL_RAFT_NODE_ID" in up.stderr()
+    (url,) = re.findall(r"metrics: (\S+)/metrics", up.stdout())
+    with requests.Session() as http:
+        http.trust_env = False
+        address = http.get(f"{url}/cluster/leader").json()["leader_addr"]
+        for node in ("n1", "stranger"):
+            http.post(f"{url}/cluster/join", json={"node_id": node, "address": address})
+        http.get(f"{url}/kv/absent?consistent=true")
+        http.put(f"{url}/kv/a", json={"value": "1"})
+        index = http.post(f"{url}/batch/kv/set", json={"items": {"a": "2"}}).json()["modify_index"]
+        http.get(f"{url}/kv/a?consistent=true")
+        for value in ("3", "4"):
+            http.put(f"{url}/kv/a", json={"value": value, "cas": index})
+    bench(terminal, "down")
+    source = bench(terminal, "show last --as-test")
+    assert "NodeSettings(heartbeat_timeout_s=0.8)" in source
+    assert "cluster.add_member(leader)" in source
+    assert "such as curl" in source, "no warning says that the stranger's join is missing"
+    assert 'cluster.read_newest("absent")' in source
+    assert '.set_all({"a": "2"})' in source
+    assert '.put("a", "3")' in source
+    assert f'.cas("a", "4", {index})  # by hand: refused' in source
+    assert "1 passed" in run_generated_test(terminal, SIMULATED)
 
 
 def test_commands_take_one_node_groups_and_all(terminal: Terminal) -> None:

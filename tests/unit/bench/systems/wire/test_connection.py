@@ -13,20 +13,22 @@ from kazoo.protocol.serialization import Connect, Create, Delete, GetData, SetDa
 from kazoo.security import OPEN_ACL_UNSAFE
 from redis import Connection
 
-from bench.core.operations import Outcome
+from bench.core.operations import Join, Leave, Outcome, Request, TakeSnapshot, Transfer
 from bench.core.timeline import value_digest
-from bench.systems.konsul_http import HTTP_API
+from bench.systems.konsul_http import HTTP_API, build_request
 from bench.systems.wire.connection import DecodedConnection
 from bench.systems.wire.decoder import Complete, Write
 from bench.systems.wire.http_api import HttpApi, HttpTemplate
+from bench.workloads.key_value import requests as kv
 
 RETURN = hashlib.sha1(b"return").hexdigest()
+DESCRIBED_API = HttpApi(HTTP_API.put, leave=HttpTemplate("DELETE", "/cluster/leave/{node:target}"))
 
 
 class Tap:
     """A connection whose requests arrive in pieces, with its writes and their outcomes."""
 
-    def __init__(self, *requests: bytes, api: HttpApi = HTTP_API) -> None:
+    def __init__(self, *requests: bytes, api: HttpApi = DESCRIBED_API) -> None:
         self.writes: list[Write] = []
         self.outcomes: dict[int, Outcome] = {}
         self.connection = DecodedConnection(self._report, api)
@@ -100,7 +102,6 @@ def zookeeper(*requests: Create | Delete | GetData | SetData | Transaction) -> b
         (resp("MSET a 1 b 2", "DEL c d", "RENAME e f", "BLPOP g 5"), "a= b= c= d= e f g"),
         (b"MSET \"a b\" 1 'c' 2\r\n", "a b= c="),
         (b'SET "\\x61" 1\r\n', "?"),
-        (http("POST /batch/kv/get", keys=["a"]) + http("POST /batch/kv/set", items={"b": "1"}), "b="),
         (resp("FLUSHALL"), ".."),
         (resp("SELECT 1", "SET a 1", "FLUSHDB"), "1/a= ?"),
         (resp("EVAL redis.call('del',KEYS[1]) 1 a b"), "a ?"),
@@ -154,8 +155,6 @@ def test_the_requests_tell_what_they_write(requests: bytes, reach: str) -> None:
         (http("PUT /kv/a", value="1", ttl=5), "unknown", []),
         (http("PUT /kv/a?ttl=5", value="1"), "unknown", []),
         (http("DELETE /kv/a"), "delete", []),
-        (http("POST /batch/kv/set", items={"a": "1"}), "set", [b"1"]),
-        (http("POST /batch/kv/delete", keys=["a"]), "delete", []),
         (http("DELETE /cluster/leave/n2"), "remove_member", []),
         (http("POST /v3/kv/put", key=b64("a"), value=b64("1")), "set", [b"1"]),
         (http("POST /v3/kv/put", key=b64("a"), lease="7", ignore_value=True), "set_or_delete", []),
@@ -265,4 +264,30 @@ def test_a_refused_select_keeps_the_database(pipelined: tuple[str, ...], reach: 
     tap = Tap(resp("SELECT 99", *pipelined))
     tap.connection.on_response(b"-ERR DB index is out of range\r\n")
     tap.connection.on_request(resp("SET b 1"))
+    assert tap.reach == reach
+
+
+@pytest.mark.parametrize(
+    ("sent", "reach", "effect"),
+    [
+        *((kv.Get("a", freshness), "", "none") for freshness in kv.Freshness),
+        (kv.GetAll(("a", "b")), "", "none"),
+        (kv.Put("a/b", "1"), "a/b=", "set"),
+        (kv.Cas("a", "1", 0), "a=", "set"),
+        (kv.Delete("a", 7), "a=", "delete"),
+        *((kv.SetAll((kv.Item("a", "1", index),)), "a=", "set") for index in (None, 7)),
+        *((kv.DeleteAll((kv.Item("a", None, index),)), "a=", "delete") for index in (None, 7)),
+        (Join("n2", "h:1"), "", "none"),
+        (Leave("n2"), "", "remove_member"),
+        (Transfer(), "", "none"),
+        (Transfer("n2"), "", "none"),
+        (TakeSnapshot(), "", "none"),
+    ],
+)
+def test_each_request_of_the_bundled_node_is_decoded_in_full(sent: Request, reach: str, effect: str) -> None:
+    built = build_request(sent, {})
+    tap = Tap(http(f"{built.method} {built.path}", **(built.body or {})), api=HTTP_API)
+    (write,) = tap.writes
+    assert write.request == sent
+    assert write.effect == effect
     assert tap.reach == reach
