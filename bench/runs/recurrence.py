@@ -218,10 +218,10 @@ class Recurrence:
 
     @property
     def exit_status(self) -> int:
-        """The status of the violation if it has shown, 0 if the tries tested it cleanly, and otherwise `SKIP`."""
+        """The status of the violation if it has shown, 0 if it is gone and no other has shown, and otherwise `SKIP`."""
         if self.failed:
             return Verdict(self._violation.verdict).exit_status
-        is_clean = self.answer is not Answer.UNTESTED and self.others.keys() <= set(self._set_aside)
+        is_clean = self.answer is Answer.GONE and self.others.keys() <= set(self._set_aside)
         return 0 if is_clean else SKIP
 
     def lines(self) -> list[str]:

@@ -99,6 +99,7 @@ def test_a_symptom_that_another_proof_explains_is_no_repeat() -> None:
 def test_without_a_rate_nothing_is_called_gone() -> None:
     unmeasured = KeptViolation(verdict="OUTAGE", situation=KEPT.situation, round="r")
     assert replayed([run()] * 9, unmeasured).answer is Answer.UNMEASURED
+    assert replayed([run()] * 9, unmeasured).exit_status == SKIP
     never_recurred = KeptViolation(verdict="OUTAGE", situation=KEPT.situation, round="r", tries=6)
     assert replayed([run()] * 9, never_recurred).exit_status == SKIP
 
