@@ -21,7 +21,7 @@ from bench.cluster.process import Process, check_name
 from bench.cluster.restarts import await_restarted
 from bench.core.capabilities import CAPABILITIES
 from bench.core.errors import NoSuchNodeError, WaitTimeoutError
-from bench.core.operations import Access, Invoke, Operation, Request
+from bench.core.operations import Access, Invoke, Operation, Request, Transfer
 from bench.core.status import NodeStatus, elected_leader, leader_among
 from bench.core.timeline import KeysShared, RecordingBegan, Remark
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate
@@ -181,10 +181,21 @@ class Cluster:
         """Wait for a leader, and return the members that it lists. These exclude spares and removed nodes."""
         return self.wait_until(lambda: self.status(self.wait_for_leader()), "a leader reports its status").members
 
-    def followers(self, leader: str) -> list[str]:
-        """Return the `members` other than `leader`. Unlike `others`, this waits for a leader."""
-        leader = self.resolve(leader)
-        return [node for node in self.members() if node != leader]
+    def followers(self, leader: str, *, key: str = "") -> list[str]:
+        """Return the `members` other than `leader`. Unlike `others`, this waits for a leader.
+
+        In a sharded system, `key` restricts them to one shard. The call then waits until that shard has a replica.
+        """
+        leader = self.resolve(leader, key)
+        nodes = self._nodes_of_shard(key) if key and not self.supports("one_leader") else self.members()
+        return [node for node in nodes if node != leader]
+
+    def _nodes_of_shard(self, key: str) -> Sequence[str]:
+        def reported() -> Sequence[str]:
+            status = self.status(self.wait_for_leader(key=key), key)
+            return sorted({status.name, *status.replicas}) if status and status.replicas else ()
+
+        return self.wait_until(reported, f"the description's `leader` returns the replicas of {key} after its leader")
 
     def status(self, node: str, key: str = "") -> NodeStatus | None:
         """Return the status of `node`, or None if it does not respond. The request bypasses the faults of links.
@@ -477,16 +488,19 @@ class Cluster:
 
         self.wait_until(has_left, f"{node} has left")
 
-    def transfer_leadership(self, to: str) -> None:
-        """Make the leader hand over to the node `to`, and retry until a majority follows that node."""
-        to = self.resolve(to)
+    def transfer_leadership(self, to: str, *, key: str = "") -> None:
+        """Make the leader hand over to the node `to`, and retry until a majority follows that node.
+
+        In a sharded system, `key` selects the shard, and `to` must be one of its `followers`.
+        """
+        to = self.resolve(to, key)
 
         def is_transferred() -> bool:
-            leader = self.wait_for_leader()
-            return leader == to or self.client(leader).transfer(to).ok
+            leader = self.wait_for_leader(key=key)
+            return leader == to or self.client(leader).call(Transfer(to, key)).ok
 
         self.wait_until(is_transferred, f"leadership goes to {to}")
-        self.wait_for_leader(among=[to])
+        self.wait_for_leader(among=[to], key=key)
 
     def _retry_on_leader(
         self, send: Callable[[Client], Operation], what: str, among: Sequence[str] | None = None, key: str = ""

@@ -199,8 +199,13 @@ class Transfer(_Admin, frozen=True, gc=False):
 
     to: str = ""
     """The target node; empty for any."""
+    key: str = ""
+    """In a sharded system, a key of the shard; empty for ``x``."""
 
     function: ClassVar[str] = "transfer"
+
+    def describe(self) -> str:
+        return f"transfer the shard of {self.key} to {self.to or 'any node'}" if self.key else super().describe()
 
 
 class TakeSnapshot(_Admin, frozen=True, gc=False):

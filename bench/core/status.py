@@ -47,6 +47,8 @@ class NodeStatus:
     """The address or ID that the node reports as its leader, if that belongs to no node. `leader` is then None."""
     advertised_leader: str | None = None
     """The node to which it directs clients, or else what it has reported. None without the action of that name."""
+    replicas: tuple[str, ...] = ()
+    """In a sharded system, the nodes that follow `leader` for the requested key, according to this node."""
 
     def __post_init__(self) -> None:
         """Treat an empty role, and a missing or negative term, as unknown."""

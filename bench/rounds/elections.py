@@ -258,7 +258,7 @@ def interrupted_handover(cluster: Cluster, context: RoundContext) -> None:
     sides = context.divide()
     old = sides.leader
     new = sides.shared[0]
-    is_transfer = context.chance(0.7, "transfer", "delay")
+    is_transfer = context.chance(0.7, "one_leader", "transfer", "delay")
     if is_transfer:
         cluster.begin(Delay(targets=(new,), both_ways=False, latency_ms=60))
         cluster.wait_for_writes()  # The successor now lags.

@@ -119,7 +119,7 @@ def replaced_member(cluster: Cluster, context: RoundContext, member: str) -> Non
 
 
 @fault_round(
-    needs=lambda target: ["transfer", "cut"] if target == "cut_off" else ["transfer"],
+    needs=lambda target: ["one_leader", "transfer", "cut"] if target == "cut_off" else ["one_leader", "transfer"],
     each={"target": ["healthy", "cut_off"]},
     sources=lambda target: "hashicorp/raft#493" if target == "cut_off" else "",
     weight=2,

@@ -136,7 +136,7 @@ REQUIREMENTS = (
     ),
     Requirement(
         "no `leader` that takes a key",
-        ("one_leader", "identical_nodes", "terms", "applied_index", "transfer", "damaged_files"),
+        ("one_leader", "identical_nodes", "terms", "applied_index", "damaged_files"),
         "the system has a leader per shard",
         lambda definition: not definition.is_sharded,
     ),

@@ -160,7 +160,8 @@ class NodeAction(_Table, frozen=True, kw_only=True):
 
 
 class LeaderAction(NodeAction, frozen=True, kw_only=True):
-    """The query by which a node reports its leader. In a sharded system, it reports the leader of `{key}`."""
+    """The query by which a node reports its leader. In a sharded system, it reports the leader of `{key}`, and
+    then the replicas of that shard."""
 
     leader: JsonPath = msgspec.field(default="", name="name")
     """The JSON path of the leader's name, address or ID, or of a flag that is true if this node leads."""
@@ -334,7 +335,8 @@ class Description(_Table, frozen=True, kw_only=True):
     leave: NodeAction | None = None
     """Removes a node from the cluster. Fields such as `{peer:target}` belong to that node."""
     transfer: NodeAction | None = None
-    """Makes another node the leader. Fields such as `{peer:target}` belong to that node."""
+    """Makes another node the leader. Fields such as `{peer:target}` belong to that node. In a sharded system,
+    `{key}` selects the shard."""
     snapshot: NodeAction | None = None
     """Makes a node take a snapshot."""
     stop: NodeAction | None = None
@@ -542,6 +544,7 @@ class Description(_Table, frozen=True, kw_only=True):
             "roles": [*own, *LISTS, "arguments..."],
             "helpers": ["shared", "release", "python", *self.options, *self._addresses(self.helper_ports)],
             "leader": [*own, *LISTS, "key"],
+            "transfer": [*own, *LISTS, "key"],
             "each": own,
             "tls": own,
             "log.files": own,

@@ -75,12 +75,14 @@ class StatusReader:
         leader = self._leader_in(reported.get("leader"), node)
         running.last_members = f"the query for the members returned {reported.get('members')!r:.100}"
         members = sorted(set(self.nodes_in(reported["members"]))) if "members" in reported else default_members
+        shard = set(self.nodes_in(reported.get("leader"))) if key else set()
         return NodeStatus(
             name=node,
             role=_role(reported, node, leader),
             leader=leader,
             unknown_leader="" if leader else _address_or_id(reported.get("leader")),
             advertised_leader=self._advertised_leader(running),
+            replicas=tuple(sorted(shard - {leader})),
             addresses={name: str(self._peers[name].peer) for name in members},
             learners=tuple(sorted(set(self.nodes_in(reported.get("learners"))))),
             inferred=self._inferred_fields(reported, node),

@@ -340,18 +340,20 @@ class DescribedSystem(System):
         name = request.function
         target = ""
         fields = None
+        key = None
         if isinstance(request, Perform):
             name = require_known("operation", request.name, self.definition.operations)
         elif not isinstance(request, TakeSnapshot):
             if isinstance(request, Transfer):
                 any_other = next((other for other in self._plan.members if other != node), node)
                 target = request.to or any_other
+                key = self._shard_key(request.key)
             else:
                 target = request.node
             require_known("node", target, self._peers)
             fields = node_fields(self._peers[target], self._peers)
         try:
-            self._nodes[node].perform(self.definition.actions[name], timeout_s, fields)
+            self._nodes[node].perform(self.definition.actions[name], timeout_s, fields, key)
         except CallError as error:
             return error.response
         return Response(Outcome.OK, result=target if isinstance(request, Transfer) else None)
@@ -374,8 +376,11 @@ class DescribedSystem(System):
     # Node status
 
     def status(self, node: NodePlan, key: str = DEFAULT_KEY) -> NodeStatus | None:
-        shard_key = key if self.definition.is_sharded else None
+        shard_key = self._shard_key(key)
         return self._statuses.read(node.name, self._plan.members, shard_key) if self.is_ready(node) else None
+
+    def _shard_key(self, key: str) -> str | None:
+        return (key or DEFAULT_KEY) if self.definition.is_sharded else None
 
     def why_status_unreadable(self, node: str) -> str:
         running = self._nodes.get(node)

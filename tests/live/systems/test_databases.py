@@ -162,7 +162,7 @@ def test_a_shipped_system_serves_while_its_leader_leaves_and_joins(system: str, 
 
 
 def leader_hands_over(cluster: Cluster) -> None:
-    successor = cluster.others(cluster.wait_for_leader())[0]
+    successor = cluster.followers(cluster.wait_for_leader(), key="x")[0]
     cluster.transfer_leadership(successor)
     assert cluster.wait_for_leader() == successor
 

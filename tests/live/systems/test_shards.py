@@ -30,14 +30,17 @@ SHARDED = """
 import socket
 values = {}
 DEFINITELY_FAILED = (KeyError,)
-def owner(key): return f"n{sum(key.encode()) % 3 + 1}"
+shards = [["n1", "n2"], ["n2", "n3"], ["n3", "n1"]]
+def shard(key): return shards[sum(key.encode()) % 3]
+def owner(key): return shard(key)[0]
+def transfer(db, target, key): shard(key).sort(key=lambda node: node != target["node"])
 def connect(host, port, timeout_s, fields): return fields["node"], socket.create_connection((host, port))
 def close(db): db[1].close()
 def put(db, key, value): {owner(key): values}[db[0]][key] = value
 def get(db, key, linearizable): return {owner(key): values}[db[0]].get(key)
 def leader(db, key):
     db[1].send(b".")
-    return owner(key)
+    return shard(key)
 """
 
 
@@ -58,6 +61,9 @@ def test_the_status_shows_all_leaders_and_a_call_gets_that_of_its_key(tmp_path: 
             assert cluster.resolve("leader") == "n1", "a write does not change what the word means"
         seen = ("n3", "Leader", "b")
         cluster.wait_until(lambda: seen in [(it.node, it.role, it.key) for it in select(cluster.timeline, Status)], "")
+        assert cluster.followers("leader", key="a") == ["n3"]
+        cluster.transfer_leadership("n3", key="a")
+        assert cluster.followers("leader", key="a") == ["n2"]
         test_basics.test_three_nodes(cluster)
 
     done = run(tmp_path, play)

@@ -1,8 +1,11 @@
 """The client of Valkey and of Redis in cluster mode. It talks to one node, and follows no redirect."""
 
+import time  # noqa: TID251
+
 from redis import Redis, ResponseError
 
 DEFINITELY_FAILED = (ResponseError,)  # MOVED and CLUSTERDOWN
+FAILOVER_S = 5.0  # A replica then abandons its failover, and reports that only in its log.
 
 
 def connect(host: str, port: int, timeout_s: float) -> Redis:
@@ -25,12 +28,25 @@ def ready(db: Redis) -> bool:
     return all(len(shard) > 3 for shard in db.cluster("SLOTS"))
 
 
-def leader(db: Redis, key: str) -> object:
+def leader(db: Redis, key: str) -> list[int]:
+    """Return the ports of the shard's primary and of its replicas."""
     slot = db.cluster("KEYSLOT", key)
-    for first, last, primary, *_ in db.cluster("SLOTS"):
+    for first, last, *nodes in db.cluster("SLOTS"):
         if first <= slot <= last:
-            return primary[1]  # Its port.
-    return None
+            return [port for _, port, *_ in nodes]
+    return []
+
+
+def transfer(db: Redis, target: dict[str, str], key: str) -> None:
+    if int(target["public.port"]) not in leader(db, key):
+        raise ResponseError(f"{target['node']} is no replica of the key {key}")
+    with connect(target["client.host"], int(target["client.port"]), FAILOVER_S) as replica:
+        failover(replica)
+        deadline_s = time.monotonic() + FAILOVER_S
+        while replica.info("replication")["role"] != "master":
+            if time.monotonic() > deadline_s:
+                raise TimeoutError(f"{target['node']} has not taken over")
+            time.sleep(0.05)
 
 
 def members(db: Redis) -> list[str]:
