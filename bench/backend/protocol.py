@@ -180,6 +180,32 @@ class Stacks:
         return []
 
 
+class DeferredStart:
+    """A first start that is left to the test, in place of `Backend.start_all`."""
+
+    def __init__(self, backend: "Backend") -> None:
+        self._backend = backend
+
+    def begin(self) -> None:
+        """Prepare an open cluster for that test."""
+        self._backend.is_forming = True
+
+    def finish(self) -> None:
+        """Complete the start, if one is under way. The faults must be healed. Raises WaitTimeoutError."""
+        backend = self._backend
+        if not backend.is_forming:
+            return
+        members = backend.roster().members
+        for node in backend.nodes:
+            if node in members or not backend.processes.starts[node]:
+                backend.processes.start(node)
+        self._wait()
+        backend.is_forming = False
+
+    def _wait(self) -> None:
+        """Give the running nodes the time to form their cluster. Raises WaitTimeoutError only if its setup fails."""
+
+
 class Backend(abc.ABC):
     """The nodes, links, clients and clock of one cluster.
 
@@ -201,6 +227,8 @@ class Backend(abc.ABC):
     forgets_after_s: float | None = None
     """The time after which a node has given up a silent peer, if the description states it."""
     lifecycle = Lifecycle.READY
+    is_forming = False
+    """Whether the test starts the nodes itself, and they are not yet known to have formed a cluster."""
     stacks = Stacks()
 
     def __init__(
@@ -220,6 +248,7 @@ class Backend(abc.ABC):
         self.clock = DeadlineClock(self._read_clock)
         self.lookout = Lookout(timeline)
         self.views = ViewLog(self)
+        self.deferred_start = DeferredStart(self)
         self.mechanisms = mechanisms
         self.processes = mechanisms.processes
         self.disks = mechanisms.disks

@@ -172,7 +172,9 @@ def _startups(evidence: Evidence) -> Iterator[Period]:
     A node is ready once it has traced its start or, without traces, once it has had its time to start.
     """
     first_s: dict[str, float] = {}
-    all_ready_s = next((ready.at_s for ready in evidence.records(Ready)), 0.0)
+    all_ready_s = 0.0
+    for ready in evidence.records(Ready):
+        all_ready_s = math.inf if ready.is_forming else ready.at_s  # A new cluster may need more than a majority.
     traced_s = {
         node: [record["at_s"] for record in trace if record["event"] == "start"]
         for node, trace in evidence.traces.items()

@@ -39,7 +39,7 @@ def views_converge(evidence: Evidence) -> list[Finding]:
 
     Only a live run has this check, because only its nodes are polled all the time.
     """
-    ready = next(evidence.records(Ready), None)
+    ready = next((ready for ready in evidence.records(Ready) if not ready.is_forming), None)
     if ready is None:
         return []
     admin = [(op.invoked_s, op.completed_s) for op in evidence.history if op.request.access is Access.ADMIN]

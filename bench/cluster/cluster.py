@@ -366,15 +366,20 @@ class Cluster:
 
         With `wait`, wait up to 60 s until they respond, and raise DidNotStartError if one exits. A node that cannot
         reach a majority, or has a damaged file, need not respond.
+
+        With ``start=False`` in the test's marker, no node runs before this call, so a fault can precede the first
+        start. The wait is then at most 10 s, and no node need respond.
         """
         names = self._resolve_programs(nodes)
         processes = self.backend.processes
+        is_restart = any(processes.starts[name] for name in names)
         processes.settle(names)
         self.injector.heal(names, _ends_at_start)
         for name in itertools.filterfalse(processes.exists, names):  # It may have exited without a fault.
             processes.start(name)
         if wait and set(names).intersection(self.nodes):
-            self.backend.require("restart")
+            if is_restart:
+                self.backend.require("restart")
             await_restarted(self.backend, names)
         return _in_form_of(nodes, names)
 

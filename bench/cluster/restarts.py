@@ -24,7 +24,7 @@ def await_restarted(backend: Backend, nodes: Sequence[str]) -> None:
     if set(nodes).intersection(roster.held_back) and roster.lacks_majority():
         raise UserError(
             f"cannot start {listed(roster.held_back)}: in this system, a majority must add a wiped node again, and none"
-            " remains; wipe only a minority at a time, or restart without wipe to start all nodes during a fault"
+            " remains; wipe only a minority at a time, or use start=False in the marker to test a first start"
         )
     started = [node for node in nodes if node in backend.nodes and backend.processes.faults.states[node].may_start]
     damaged = {damage.node for damage in select(backend.timeline, FileDamaged)}
@@ -33,7 +33,7 @@ def await_restarted(backend: Backend, nodes: Sequence[str]) -> None:
     intact = [node for node in started if node not in damaged]
     if not intact:
         return
-    may_be_silent = not all(_reaches_majority(backend, node) for node in intact)
+    may_be_silent = backend.is_forming or not all(_reaches_majority(backend, node) for node in intact)
     what = f"{', '.join(intact)} responds after it was started"
     timeout_s = MINORITY_UP_S if may_be_silent else UP_DEADLINE_S
     try:
@@ -41,7 +41,8 @@ def await_restarted(backend: Backend, nodes: Sequence[str]) -> None:
     except WaitTimeoutError as error:
         if isinstance(error, DidNotStartError) or not may_be_silent:
             raise
-        backend.timeline.record(Remark(backend.now_s, f"no majority is reachable, so the run continues before {what}"))
+        why = "the cluster has not formed yet" if backend.is_forming else "no majority is reachable"
+        backend.timeline.record(Remark(backend.now_s, f"{why}, so the run continues before {what}"))
 
 
 def _await_damaged(backend: Backend, node: str) -> None:

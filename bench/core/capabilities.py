@@ -26,6 +26,7 @@ CAPABILITIES = {
     "after_file_calls": "a fault begins right after such a call",
     "log_lines": "a fault begins at a line in a node's log",
     "bootstrap_faults": "faults begin while a new cluster is still forming",
+    "self_bootstrap": "new nodes form their cluster without an operator",
     "flaws": "a node has a seeded bug",
     "running_spares": "a node runs while it is not a member, so joining takes no restart",
     "linearizable_writes": "writes are linearizable, and only a majority acknowledges them",

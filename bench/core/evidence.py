@@ -98,7 +98,7 @@ class Evidence:
     @cached_property
     def restart_s(self) -> float:
         """The seconds that a restarted node gets before any deadline applies."""
-        return next((ready.restart_s for ready in self.records(Ready)), 0.0)
+        return max((ready.restart_s for ready in self.records(Ready)), default=0.0)
 
     @cached_property
     def end_s(self) -> float:

@@ -324,6 +324,8 @@ class Ready(Record, frozen=True):
     """False if the description has no requests for clients."""
     may_encode_values: bool = False
     """Whether a client file of the user's may send other bytes than the values in the history."""
+    is_forming: bool = False
+    """Whether it is ready only for a test that starts the nodes itself. A second record follows once it has formed."""
 
     @property
     def restart_s(self) -> float:

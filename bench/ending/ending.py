@@ -96,6 +96,7 @@ class Ending:
         self._injector.finish_applications()
         with self._processes.supervised():
             self._heal()
+            backend.deferred_start.finish()
             self._began = new_ending(backend, self._workload, precedes_restart=precedes_restart)
             backend.timeline.record(self._began)
             stall = self._work_off()

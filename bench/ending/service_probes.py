@@ -14,7 +14,7 @@ from bench.backend.protocol import Backend, ClientGroup
 from bench.backend.shards import shard_keys
 from bench.checkers.liveness import ACCESSES, liveness_deadline_s, service_periods
 from bench.core.operations import Access, Operation
-from bench.core.timeline import EndingBegan, EndingFinished, Probed, Record, ScenarioEnded
+from bench.core.timeline import EndingBegan, EndingFinished, Probed, Record, ScenarioEnded, ShardsFound
 from bench.core.workload import OpGenerator, Rate, Workload, until_done
 from bench.ending.probes import PROBES_PER_DEADLINE, probe_targets, single_write
 
@@ -40,7 +40,7 @@ class ServiceProbes:
         self._polls = 0
         self._polled_s = 0.0
         self._restart(0.0)
-        backend.timeline.listeners.append(self._pause_in_ending)
+        backend.timeline.listeners.append(self._on_record)
 
     def _restart(self, at_s: float) -> None:
         """Disregard the requests that are sent before `at_s`."""
@@ -52,11 +52,13 @@ class ServiceProbes:
         self._refused_s: dict[tuple[Access, str], float] = {}
         """The last refusal of a request of the test, by kind and node."""
 
-    def _pause_in_ending(self, record: Record) -> None:
+    def _on_record(self, record: Record) -> None:
         if isinstance(record, EndingBegan | ScenarioEnded):
             self._restart(math.inf)
         elif isinstance(record, EndingFinished):
             self._restart(record.at_s)
+        elif isinstance(record, ShardsFound):  # The test has started the nodes itself.
+            self._keys = shard_keys([record], self._workload) or [ANY_KEY]
 
     def poll(self) -> None:
         """Read the new part of the history, and send the probes that are due."""

@@ -25,7 +25,7 @@ from bench.core.case import Plan
 from bench.core.errors import ClusterStoppedError, DidNotStartError, WaitTimeoutError
 from bench.core.evidence import Evidence
 from bench.core.history import History
-from bench.core.operations import Join, Operation, Request
+from bench.core.operations import Join, Operation, Outcome, Request, Response
 from bench.core.status import DEFAULT_KEY, NodeStatus, members_of, to_record
 from bench.core.timeline import (
     BenchFailed,
@@ -62,7 +62,7 @@ from bench.live.node import LiveNode
 from bench.live.ports import Ports
 from bench.live.processes import LiveProcesses
 from bench.live.stacks import LiveStacks
-from bench.live.startup import await_healthy_nodes, form_cluster
+from bench.live.startup import LiveDeferredStart, await_healthy_nodes, form_cluster
 from bench.live.statuses import StatusLog
 from bench.live.versions import first_versions
 from bench.live.waiting import wait_until
@@ -88,6 +88,7 @@ SATURATED_SHARE = 0.95
 """Cores that are less busy starve no node. The load average lags by a minute, and bursts of short threads raise it."""
 LOAD_INTERVAL_S = 5.0
 """The least time between two such records. Linux updates the load average every 5 s."""
+SETUP_POLL_S = 0.1
 PROMETHEUS_BASE = 9090
 """The first port to try, which is Prometheus's default."""
 DECLARE_FULL_DISK = 'use up --full-disk, or needs=["full_disk"] in the marker of a test'
@@ -130,6 +131,8 @@ class LiveBackend(Backend):
         self.prometheus: Prometheus | None = None
         self._monitoring = contextlib.ExitStack()
         """Stops Prometheus with the cluster."""
+        self._setup = contextlib.ExitStack()
+        """Ends the thread of a `DeferredStart`. The nodes stop first, which ends an action that blocks."""
         self._restart_s = 0.0
         """The time that a restarted node gets before any deadline applies."""
         self._starting_until_s = 0.0
@@ -153,6 +156,7 @@ class LiveBackend(Backend):
         self._log.addFilter(self._on_log_line)
         mechanisms = self._create_parts(plan, history, timeline)
         super().__init__(plan, history, timeline, mechanisms, needs=needs, left_out=left_out)
+        self.deferred_start: LiveDeferredStart = LiveDeferredStart(self, system, self._on_deferred, self._on_ready)
 
     def _create_parts(self, plan: Plan, history: History, timeline: Timeline) -> Mechanisms:
         """Create the observers and the mechanisms. Those that get this backend must not use it yet."""
@@ -199,6 +203,7 @@ class LiveBackend(Backend):
             exits.enter_context(self.links.opened(servers))
             exited_helpers = exits.enter_context(system.running_helpers(plans[self.nodes[0]]))
             exits.callback(stop_all, self.client_groups)
+            exits.enter_context(self._setup)
             exits.callback(self.processes.close)
             exits.callback(self.links.proxies.close)
             exits.callback(self._connections.close)
@@ -417,6 +422,8 @@ class LiveBackend(Backend):
         self.lifecycle.require_open()
         node = self.resolve(node)
         number = self.history.invoked(client, node, request, self.now_s)
+        if self.is_forming and not self.processes.exists(node):  # An adapter can connect only after a first start.
+            return self.history.completed(number, Response(Outcome.FAILED, f"{node} is not running"), self.now_s)
         response = self._membership.call(request, lambda step: self._connections.call(client, node, step))
         if isinstance(request, Join) and request.node in self._nodes:
             self._nodes[request.node].watch()  # An exit that is noticed after the join would count as a member's.
@@ -456,6 +463,7 @@ class LiveBackend(Backend):
 
     def pass_time(self, until_s: float) -> None:
         time.sleep(max(0.0, until_s - self.now_s))
+        self.deferred_start.poll()
         self.processes.reap()
         self.lookout.look_in_wait()
 
@@ -467,8 +475,10 @@ class LiveBackend(Backend):
 
         def poll() -> T | None:
             self.lookout.look_in_wait()
+            self.deferred_start.poll()
             result = self.processes.poll(condition, what)
-            if not result and not self.lifecycle.has_been_ready and (mistake := self.system.why_misconfigured()):
+            is_plain_start = not (self.lifecycle.has_been_ready or self.is_forming)  # A fault resembles a mistake.
+            if not result and is_plain_start and (mistake := self.system.why_misconfigured()):
                 raise DidNotStartError(mistake)
             return result
 
@@ -489,22 +499,30 @@ class LiveBackend(Backend):
         super().start_all()
         self._on_ready()
 
+    def _on_deferred(self) -> None:
+        self._record_ready(startup_s=0.0)
+        self._setup.enter_context(self.repeating(SETUP_POLL_S, self.deferred_start.advance))
+
     def _on_ready(self) -> None:
         """Protect the files of the first start, which many systems never sync: the kernel would long have done so."""
-        if self.lifecycle.has_been_ready:
+        if self.lifecycle.has_been_ready and not self.is_forming:
             return
+        self.is_forming = False
         for node in self._nodes.values():
             node.assume_synced()
             if incarnation := node.incarnation:
                 incarnation.printed()  # Reads the lines of the start, which a fault could otherwise overtake.
         began_s = next((start.at_s for start in select(self.timeline, Started)), self.now_s)
         self._record_stalls()
-        startup_s = awake_between(self.timeline, began_s, self.now_s)
-        ready = Ready(self.now_s, startup_s, self.supports("workload"), self.system.definition.may_encode_values)
-        self.timeline.record(ready)
+        self._record_ready(awake_between(self.timeline, began_s, self.now_s))
         self.lifecycle = Lifecycle.READY
-        self._restart_s = ready.restart_s
         find_shards(self)
+
+    def _record_ready(self, startup_s: float) -> None:
+        may_encode_values = self.system.definition.may_encode_values
+        ready = Ready(self.now_s, startup_s, self.supports("workload"), may_encode_values, self.is_forming)
+        self.timeline.record(ready)
+        self._restart_s = ready.restart_s
 
     def _form_cluster(self) -> None:
         if not self.lifecycle.has_been_ready and not self.supports("bootstrap_faults"):

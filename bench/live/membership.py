@@ -38,7 +38,7 @@ class Membership:
     def note(self, status: NodeStatus) -> None:
         """Record the members that a leader has removed without a request, and their return."""
         backend = self._backend
-        if status.role == "Leader" and backend.lifecycle.has_been_ready:
+        if status.role == "Leader" and backend.lifecycle.has_been_ready and not backend.is_forming:
             listed = (status.name, *status.members)
             missing = (node for node in backend.with_clients(backend.plan.members) if node not in listed)
             previous = self._evicted

@@ -1,11 +1,16 @@
 """The waits at the first start of a live cluster."""
 
+import contextlib
 from collections.abc import Callable, Collection, Iterator
 from pathlib import Path
 
-from bench.backend.protocol import UP_DEADLINE_S, Backend
+from bench.backend.protocol import UP_DEADLINE_S, Backend, DeferredStart, Lifecycle
+from bench.checkers.liveness import recovery_deadline_s
 from bench.core.errors import DidNotStartError, WaitTimeoutError
+from bench.core.status import elected_leader
 from bench.core.timeline import Remark
+from bench.ending.convergence import differing_views
+from bench.systems.protocol import System
 from faults.nodes import HEALTHY
 
 REMARK_EVERY_S = 5.0
@@ -55,6 +60,73 @@ def form_cluster(
         if hint := backend.links.startup_hint():
             problem += f"; {hint}"
         raise WaitTimeoutError(f"{problem}; see {log}, or raise --patience") from None
+
+
+class LiveDeferredStart(DeferredStart):
+    """The setup of a cluster under any faults. `on_begin` must begin to repeat `advance`."""
+
+    def __init__(
+        self, backend: Backend, system: System, on_begin: Callable[[], None], on_formed: Callable[[], None]
+    ) -> None:
+        super().__init__(backend)
+        self._system = system
+        self._on_begin = on_begin
+        self._on_formed = on_formed
+        self._why_not_set_up = "a node does not respond, or an action has not returned"
+        self._has_responded = False
+        """Whether some node has responded, so that the description can start one."""
+
+    def begin(self) -> None:
+        super().begin()
+        self._steps = self._system.initialise()
+        self._on_begin()
+
+    def advance(self) -> None:
+        """Try the next step if all members respond. Repeat this in a thread: a step may block until a fault ends."""
+        backend = self._backend
+        if not (self._why_not_set_up and backend.lifecycle.is_open):
+            return
+        silent = [node for node in backend.plan.members if not self._responds(node)]
+        self._has_responded |= len(silent) < len(backend.plan.members)
+        if not silent:
+            self._why_not_set_up = next(self._steps, "")
+
+    def _responds(self, node: str) -> bool:
+        try:
+            return self._backend.processes.responds(node)
+        except DidNotStartError:  # The test's own thread reports the exit.
+            return False
+
+    def poll(self) -> None:
+        """Note the progress of the start. Call this whenever the test waits."""
+        backend = self._backend
+        if backend.is_forming and backend.lifecycle.is_open and self._has_responded:
+            backend.lifecycle = Lifecycle.READY  # From now on, an exit is a crash and no mistake in the description.
+            if self._has_formed():
+                self._on_formed()
+
+    def _has_formed(self) -> bool:
+        """Return whether the setup is done, and all members have the configuration and agree on a leader, if any."""
+        backend = self._backend
+        if self._why_not_set_up or backend.blockers().cut:
+            return False
+        statuses = [backend.status(node) for node in backend.plan.members]
+        has_leader = not backend.supports("leader") or elected_leader(statuses) is not None
+        return all(statuses) and has_leader and not differing_views(backend)
+
+    def _wait(self) -> None:
+        backend = self._backend
+        settings = backend.plan.settings
+        try:
+            backend.wait_until(lambda: not self._why_not_set_up, "the new cluster is set up", UP_DEADLINE_S)
+        except DidNotStartError:
+            raise
+        except WaitTimeoutError as error:
+            raise WaitTimeoutError(f"{error.problem} ({self._why_not_set_up}); check `init` and `ready`") from None
+        with contextlib.suppress(WaitTimeoutError):  # The ending shows whether this is an outage.
+            timeout_s = recovery_deadline_s(settings) / settings.wait_factor
+            backend.wait_until(self._has_formed, "the cluster has formed", timeout_s)
+        self._on_formed()
 
 
 def await_healthy_nodes(backend: Backend, held_back: Collection[str]) -> None:

@@ -103,7 +103,7 @@ class RoundPlayer:
     def _case(self, body: Rounds) -> Case:
         """Return the case that plays these rounds on the cluster that the fixture `cluster` would start."""
         marker = dict(self._marker)
-        if unusable := marker.keys() & {"spare", "checks", "needs", "skip_untested"}:
+        if unusable := marker.keys() & {"spare", "start", "checks", "needs", "skip_untested"}:
             raise UserError(f"play_rounds cannot follow {', '.join(sorted(unusable))} in the marker; remove that")
         workload = marker.pop("workload")  # As in a search, it selects the load and leaves the system as it is.
         manifest = runs.spec_of_marker(self._item, **marker).manifest

@@ -23,7 +23,7 @@ ELECTIONS_UNTIL_NEEDED = 3
 SPARES_A_NODE = ("identical_nodes", "one_leader")
 """With roles or shards, a majority of all nodes does not show that the others can serve."""
 
-Place = Literal["first", "any", "last"]
+Place = Literal["start", "first", "any", "last"]
 """Where in a case a round plays."""
 Around = Callable[[RoundCluster, RoundContext], Iterator[None]]
 

@@ -92,6 +92,7 @@ def fault_round(
         weight: Its share of a search. At 0 it plays only on request.
         nodes: The smallest cluster on which it makes sense.
         place: "first" if it needs nodes that have never restarted, "last" if it may harm the cluster for good.
+            With "start", no node has run yet, and the round calls `Cluster.start`.
         each: Values by the name of a parameter. Each combination is one round, and `needs`, `sources` and `weight` may
             be functions of these parameters.
         needs_writes: False if it also makes sense in a cluster without data, where no load runs.

@@ -82,8 +82,16 @@ class RoundRunner:
         """The time that the cluster took to start."""
         self.why_not_serving = ""
         """Why the cluster can play no further round, or ""."""
+        self._starts_nodes = self._backend.is_forming
+        """Whether the next round is one that starts the nodes."""
 
-        if cluster.supports("workload"):
+        if self._starts_nodes:
+            self._clients.restart()
+        else:
+            self._warm_up()
+
+    def _warm_up(self) -> None:
+        if self._cluster.supports("workload"):
             self._start_load()
         self._backend.stacks.dump(Occasion.HEALTH)
 
@@ -133,7 +141,8 @@ class RoundRunner:
         self._backend.timeline.record(RoundsPlanned(self._cluster.now_s, 1 if search else len(body.rounds)))
         why_stop = ""
         why_skipped = ""
-        for planned in self._within(search, body) if search else body.rounds * body.repeat:
+        repeatable = body.rounds[1:] if self._starts_nodes else body.rounds
+        for planned in self._within(search, body) if search else body.rounds + repeatable * (body.repeat - 1):
             if why_stop:
                 why_skipped = why_stop
                 break
@@ -260,6 +269,9 @@ class RoundRunner:
             self._settle(planned.name, context.began_s, is_short=bool(checks and (checks.is_set_aside or is_stuck)))
         cluster.on_long_wait = None
         self._backend.timeline.record(self._end_of(planned, context, missed))
+        if self._starts_nodes and not self.why_not_serving:
+            self._starts_nodes = False
+            self._warm_up()
         return missed
 
     def _why_missed(self, error: Exception) -> str:
@@ -305,6 +317,7 @@ class RoundRunner:
         while self._cluster.background_clients:  # Those that the round has started.
             self._cluster.background_clients.pop().stop()
         self._cluster.end_faults()
+        backend.deferred_start.finish()
         roster = backend.roster()
         members = [node for node in roster.members if not roster.was_asked_to_leave(node, backend.now_s)]
         timeout_s = SHORT_SETTLING_ELECTIONS * self._election_s if is_short else None

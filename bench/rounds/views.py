@@ -53,17 +53,18 @@ def restart_in_partition(cluster: Cluster, context: RoundContext) -> None:
     wait_for_first_contact(cluster)
 
 
-@fault_round(needs=["drops_peers", "cut", "crash"], weight=4, nodes=2, needs_writes=False)
+@fault_round(needs=["self_bootstrap", "cut"], weight=4, nodes=2, place="start", needs_writes=False)
 def start_in_partition(cluster: Cluster, context: RoundContext) -> None:
-    """Kill all nodes, and start them in a network that is already split.
+    """Start the nodes for the first time, in a network that is already split.
 
     This finds sides that each form a cluster of their own, and never merge.
     """
-    cluster.begin(Crash(cluster.nodes))
     minority = split(cluster, context)
     cluster.start(cluster.nodes, wait=False)
     wait_for_first_contact(cluster)
-    context.wait_until_given_up(minority)
+    context.observe("the new nodes run in the partition", all(map(cluster.is_running, cluster.nodes)))
+    if cluster.supports("drops_peers"):
+        context.wait_until_given_up(minority)
 
 
 def wait_for_first_contact(cluster: Cluster) -> None:

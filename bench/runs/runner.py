@@ -228,7 +228,9 @@ class Session:
             return
         self._cluster.timeline.listeners.append(self._report_slow_start)
         with self._phase(Phase.START):
-            self._running.enter_context(self._cluster if self._spec.starts_nodes else self._backend.opened())
+            self._running.enter_context(self._cluster if self._spec.start == "ready" else self._backend.opened())
+            if self._spec.start == "deferred":
+                self._backend.deferred_start.begin()
             if self._spec.ending and self._spec.probes_service and self._backend.supports("workload"):
                 workload = self._spec.workload or default_workload(self._backend)
                 probes = ServiceProbes(self._backend, workload, self._cluster.background_clients)
@@ -238,7 +240,8 @@ class Session:
                 self._backend.lookout.watch(self.violation_so_far)
 
     def _report_slow_start(self, record: Record) -> None:
-        if self._spec.on_slow_start and isinstance(record, Remark) and not self._backend.lifecycle.has_been_ready:
+        is_starting = not (self._backend.lifecycle.has_been_ready or self._backend.is_forming)
+        if self._spec.on_slow_start and isinstance(record, Remark) and is_starting:
             self._spec.on_slow_start(record.words)
 
     def started_cluster(self) -> Cluster:
@@ -298,6 +301,7 @@ class Session:
         outcome = self._outcomes[-1]
         has_failed = outcome.verdict.exit_status != 0
         has_run = backend.lifecycle.has_been_ready and (not has_failed or bool(backend.roster()))
+        has_run |= backend.is_forming and not has_failed  # The ending completes the start.
         is_broken = backend.violation is not None or outcome.rule in (TIME_LIMIT, NEVER_SERVED)
         if not has_run or is_broken or (has_failed and self._keeps_faults) or _is_set_aside(backend.timeline):
             return False

@@ -5,7 +5,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated
+from typing import TYPE_CHECKING, Annotated, Literal
 
 import msgspec
 from msgspec import Meta
@@ -63,6 +63,8 @@ class Requirements:
     nodes: ClusterSize
     spare: Annotated[int, Meta(ge=0)] = 0
     """Number of extra nodes that run outside the cluster until they join."""
+    start: bool = True
+    """False if the test starts the nodes itself, so that a fault can come first."""
     checks: tuple[Check, ...] = ()
     """Checks besides those of every run."""
     needs: tuple[str, ...] = ()
@@ -94,8 +96,8 @@ class RunSpec:
     """A finding for each check and fault that this run omits."""
     limit_s: float = LIMIT_S
     """The time limit of the test, in real seconds."""
-    starts_nodes: bool = True
-    """False if the test starts the nodes itself."""
+    start: Literal["ready", "deferred", "manual"] = "ready"
+    """The test gets a ready cluster; or it starts the nodes (`DeferredStart`); or it also sets them up."""
     ending: EndingMode | None = EndingMode.FULL
     """None if the cluster stops as the test has left it."""
     probes_service: bool = True
@@ -144,6 +146,7 @@ def spec_of(
     wanted = checking.checks_of_run(required.checks, Visibility.TRACES, workload)
     dropped = [checking.name_of(check) for check in wanted if check not in spec.checks]
     skipped = tuple(Finding(name, Verdict.SKIPPED, str(definition.why_unsupported("traces"))) for name in dropped)
+    spec = replace(spec, start="ready" if required.start else "deferred")
     return replace(spec, needs=required.needs, skipped=skipped, limit_s=LIMIT_S * settings.wait_factor)
 
 
@@ -232,9 +235,11 @@ def prepare_case(
 
 def _for_rounds(spec: RunSpec, body: Rounds, of_load: Sequence[str], known: Mapping[str, Round]) -> RunSpec:
     needs = dict.fromkeys(of_load)
-    for planned in body.rounds:
+    for number, planned in enumerate(body.rounds):
         if planned.name not in known:
             raise UserError(f"there is no round {planned.name!r}; see `list --all`, or pass its file with --rounds")
+        if known[planned.name].place == "start" and (number or planned.circumstance):
+            raise UserError(f"cannot play {planned.pair}: it starts the nodes; put it first, without a circumstance")
         needs |= dict.fromkeys(known[planned.name].needs)
         if planned.circumstance:
             require_known("circumstance", planned.circumstance, CIRCUMSTANCES)
@@ -242,6 +247,7 @@ def _for_rounds(spec: RunSpec, body: Rounds, of_load: Sequence[str], known: Mapp
     return replace(
         spec,
         needs=tuple(needs),
+        start="deferred" if known[body.rounds[0].name].place == "start" else "ready",
         probes_service=False,
         # Intercepting every write is slow and needs a restart, so only a case that asks for it fills a disk.
         left_out={"full_disk"}.difference(needs).union(body.left_out),
@@ -254,7 +260,7 @@ def _for_schedule(spec: RunSpec, schedule: Schedule, workload: Workload) -> RunS
         spec,
         needs=(*needs_of(workload, retries=schedule.retries), *schedule.needs),
         limit_s=spec.limit_s + SCHEDULE_SLACK * schedule.length_s,
-        starts_nodes=False,
+        start="manual",
         probes_service=False,
     )
 

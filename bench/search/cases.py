@@ -27,6 +27,8 @@ FULL_DISK_EVERY = 4
 
 With five nodes that reconnect in a partition, the bench has served the writes so slowly that it caused an outage.
 """
+START_ROUND_EVERY = 4
+"""Few cases begin with a round that starts the nodes. Seed 0 does not, because a plain start diagnoses mistakes."""
 WRITERS = (6, 6, 12, 32)
 """Choices for `LoadSize.writers`."""
 VALUE_BYTES = (0, 600, 5000)
@@ -139,7 +141,7 @@ class SearchSpace(NamedTuple):
                 nodes=size,
                 load=LoadSize(rng.choice(WRITERS), rng.choice(VALUE_BYTES)),
                 left_out=tuple(sorted(self.left_out)),
-                rounds=plan_rounds(seed, rounds),
+                rounds=plan_rounds(seed, _with_one_start(seed, rounds)),
             ),
         )
 
@@ -156,3 +158,13 @@ class SearchSpace(NamedTuple):
         if "heartbeat_timeout_s" in self.settings:
             drawn["heartbeat_timeout_s"] = rng.choice((0.3, 0.4, 0.5))
         return Settings(client_timeout_s=rng.choice((2.0, 4.0)), node=NodeSettings(**drawn))
+
+
+def _with_one_start(seed: int, rounds: Sequence[RoundSpec]) -> list[RoundSpec]:
+    """Return the rounds with at most one that starts the nodes. Such rounds take turns."""
+    starts = [spec for spec in rounds if spec.place == "start"]
+    others = [spec for spec in rounds if spec.place != "start"]
+    turn, position = divmod(seed, START_ROUND_EVERY)
+    if starts and (position == 1 or not others):
+        return [starts[turn % len(starts)], *others]
+    return others

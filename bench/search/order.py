@@ -10,9 +10,10 @@ import random
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
+from typing import get_args
 
 from bench.core.case import PlannedRound, Rounds
-from bench.round_engine.circumstances import CIRCUMSTANCES
+from bench.round_engine.circumstances import CIRCUMSTANCES, Place
 from bench.round_engine.search_context import Plays
 from bench.search.selection import FAULT_NAMES, RoundSpec, circumstances_of
 
@@ -35,7 +36,7 @@ def plan_rounds(seed: int, rounds: Sequence[RoundSpec]) -> tuple[PlannedRound, .
     """Return each of the rounds once, with a seed, in an order in which all of them can be played."""
     rng = random.Random(f"{seed}/rounds")
     shuffled = rng.sample(rounds, len(rounds))
-    in_order = sorted(shuffled, key=lambda spec: ("first", "any", "last").index(spec.place))
+    in_order = sorted(shuffled, key=lambda spec: get_args(Place).index(spec.place))
     return tuple(PlannedRound(spec.name, rng.randrange(10**6)) for spec in in_order)
 
 
@@ -62,6 +63,7 @@ class Order:
                 yield PlannedRound(spec.name, seeds[spec.name] + played, circumstance=circumstance)
                 played += 1
 
+        yield from play_best("start")
         yield from play_best("first")
         has_any = any(spec.place == "any" and spec.name in seeds for spec in self.rounds)
         while has_any and (not played or has_time()):

@@ -317,6 +317,10 @@ class System(abc.ABC):
         """
         return iter(())
 
+    def initialise(self) -> Iterator[str]:
+        """Run the part of `form_cluster` that sets the cluster up, while a test's faults and clients may be active."""
+        return self.form_cluster()
+
     def stop(self, node: NodePlan) -> bool:
         """Request a graceful shutdown. Return False if SIGTERM is the way to request it."""
         return False

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from bench.analysis.backoff import backoff_end_s
 from bench.backend.injector import Injector, OnError
-from bench.backend.protocol import Backend, ClientGroup, Recorder, new_history_and_timeline
+from bench.backend.protocol import Backend, ClientGroup, DeferredStart, Recorder, new_history_and_timeline
 from bench.backend.shards import find_shards
 from bench.checkers.liveness import liveness_deadline_s
 from bench.cluster import Cluster
@@ -82,6 +82,7 @@ class ModelBackend(Backend):
         self._links = _Links(plan.nodes, self.engine)
         mechanisms = Mechanisms(_Processes(plan, self), _Disks(), self._links)
         super().__init__(plan, history, timeline, mechanisms, **options)
+        self.deferred_start = _DeferredStart(self)
         self._errors = ErrorScanner(definition.log_patterns, self.expected, timeline)
         self._statuses = StatusLog(self, self._digest)
         self._membership = Membership(plan, self, joins_before_start=False)
@@ -245,6 +246,11 @@ class ModelBackend(Backend):
             return None if self._design.hangs else Response(Outcome.UNKNOWN, str(error))
         system.note_read(key, version, invoked_s)
         return Response(Outcome.OK, result=version.value)
+
+
+class _DeferredStart(DeferredStart):
+    def _wait(self) -> None:
+        self._backend.start_all()
 
 
 class _Processes(Processes):

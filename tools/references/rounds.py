@@ -32,6 +32,7 @@ A *bare majority* is the smallest possible one, such as two of three nodes. Many
 a node: they form a bare majority in which only that node has the newest writes. If the node has lost one, no other
 node can hide the loss."""
 PLACES = {
+    "start": "Plays before any node has run, in every fourth case of a search.",
     "first": "Plays only at the start of a case, before any node has restarted.",
     "last": "Plays only at the end of a case, because it may leave the cluster harmed.",
 }

@@ -66,7 +66,7 @@ def check_up(
     """
     spec = spec_of(REQUIRED, RunKind.CHECKUP, system=system, patience=patience)
     # The steps start the nodes one stage at a time, and play the ending themselves.
-    spec = replace(spec, starts_nodes=False, ending=None)
+    spec = replace(spec, start="manual", ending=None)
     failure = None
     with open_run(spec, runs) as session:
         cluster = session.live_cluster()

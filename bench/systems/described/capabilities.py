@@ -105,6 +105,12 @@ REQUIREMENTS = (
         _has_only_commands,
     ),
     Requirement(
+        "no `init` or `roles`",
+        ("self_bootstrap",),
+        "the description has `init` or roles, whose setup may need a healthy network",
+        lambda definition: definition.covered.isdisjoint(("init", "roles")),
+    ),
+    Requirement(
         'no `consistency = "eventual"`',
         ("linearizable_writes", "strong_consistency"),
         'the description has consistency = "eventual"',

@@ -252,6 +252,9 @@ class DescribedSystem(System):
             for node in list(self._nodes.values()):
                 node.is_forming = False
 
+    def initialise(self) -> Iterator[str]:
+        return self.form_cluster(["actions"])  # The unrecorded probe could take the test's message from a queue.
+
     def _form_cluster(self, stages: Collection[Stage]) -> Iterator[str]:
         members = [node for node in self._plan.members if node not in self.definition.without_clients]
         factor = self._plan.settings.wait_factor

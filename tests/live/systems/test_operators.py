@@ -67,6 +67,21 @@ def test_a_node_is_unsealed_after_each_start_and_its_helper_outlives_it(tmp_path
 
 
 @pytest.mark.usefixtures("toxiproxy")
+@pytest.mark.parametrize("started", [["n1", "n2"], []], ids=["by the test", "by the ending"])
+def test_a_cluster_is_initialised_after_a_deferred_start(started: list[str], tmp_path: Path) -> None:
+    def play(cluster: Cluster) -> None:
+        assert cluster.client("n1").put("a", "early").reason == "n1 is not running"
+        if started:
+            cluster.start(started)
+            cluster.put("a", "value")
+
+    (tmp_path / "system.toml").write_text(SEALED)
+    (tmp_path / "client.py").write_text(CLIENT)
+    done = run_test(play, tmp_path / "runs", system=str(tmp_path), nodes=2, start=False)
+    assert done.verdict is Verdict.VALID, explain(done.stored)
+
+
+@pytest.mark.usefixtures("toxiproxy")
 def test_a_helper_that_exits_is_named_with_its_line(tmp_path: Path) -> None:
     done = run(tmp_path, lambda _: None, WITH_HELPER % "false")
     assert done.verdict is Verdict.ERROR

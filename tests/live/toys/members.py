@@ -1,9 +1,9 @@
 """A cluster without data. A node lists the peers that respond, and the first of its members is the leader.
 
-Usage: members.py FLAW NAME PORT NAME=ADDRESS...
+Usage: members.py FLAW DATA NAME PORT NAME=ADDRESS...
 
 * no_rejoin: a node never contacts a peer again once it has dropped it.
-* joins_once: a node gives up a peer that it cannot reach when it starts.
+* joins_once: a node gives up a peer that it cannot reach at its first start.
 """
 
 import contextlib
@@ -13,11 +13,14 @@ import threading
 import time
 from http.client import HTTPConnection, HTTPException
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
+from pathlib import Path
 
-FLAW, NAME, PORT, *PEERS = sys.argv[1:]
+FLAW, DATA, NAME, PORT, *PEERS = sys.argv[1:]
 DROP_AFTER_S = 1.5
 INTERVAL_S = 0.1
 STARTED_S = time.monotonic()
+IS_FIRST_START = not Path(DATA, "started").exists()
+Path(DATA, "started").touch()
 members = {NAME}
 
 
@@ -40,7 +43,7 @@ def watch(peer: str, address: str) -> None:
             members.discard(peer)
             if FLAW == "no_rejoin":
                 return
-        if FLAW == "joins_once" and not heard_s and time.monotonic() > STARTED_S + 3 * DROP_AFTER_S:
+        if FLAW == "joins_once" and IS_FIRST_START and not heard_s and time.monotonic() > STARTED_S + 3 * DROP_AFTER_S:
             return
         time.sleep(INTERVAL_S)
 

@@ -379,6 +379,11 @@ def test_a_sharded_system_must_survive_the_loss_of_only_one_node(key: str, down:
     )
 
 
+@pytest.mark.parametrize(("formed", "verdict"), [([], "SKIPPED"), ([Ready(1, 1)], "OUTAGE")])
+def test_no_response_is_due_before_the_cluster_has_formed(formed: list[Ready], verdict: str) -> None:
+    assert check_history(requests(), Ready(0, 0, is_forming=True), *formed).verdict == verdict
+
+
 @pytest.mark.parametrize(("startup_s", "verdict"), [(1, "OUTAGE"), (7, "SKIPPED")])
 def test_the_time_for_a_restart_follows_the_first_start(startup_s: float, verdict: str) -> None:
     restarts = [kind(8.0, node) for kind in (Killed, Started) for node in THREE]

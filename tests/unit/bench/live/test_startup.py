@@ -2,11 +2,12 @@
 
 from collections.abc import Iterator
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
 from bench.core.errors import WaitTimeoutError
-from bench.live.startup import form_cluster
+from bench.live.startup import LiveDeferredStart, form_cluster
 from bench.simulated.backend import SimulatedCluster
 from tests.plans import plan
 
@@ -16,6 +17,16 @@ def test_a_cluster_that_never_forms_gives_its_last_reason() -> None:
         form_cluster(cluster.backend, iter(["no leader yet"]), str, Path("log"))
         with pytest.raises(WaitTimeoutError, match="not ready after 60 s: no leader; see log"):
             form_cluster(cluster.backend, iter(lambda: "no leader", ""), str, Path("log"))
+
+
+def test_a_deferred_start_whose_setup_keeps_failing_gives_the_reason() -> None:
+    system = Mock(initialise=lambda: iter(["init has failed"]))
+    with SimulatedCluster(plan(1)) as cluster:
+        start = LiveDeferredStart(cluster.backend, system, on_begin=Mock(), on_formed=Mock())
+        start.begin()
+        start.advance()
+        with pytest.raises(WaitTimeoutError, match="init has failed"):
+            start.finish()
 
 
 def test_a_cluster_whose_requests_postpone_its_election_gets_the_time_for_one() -> None:

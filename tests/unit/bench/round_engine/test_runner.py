@@ -12,7 +12,7 @@ import pytest
 
 from bench.core.case import Case, LoadSize
 from bench.core.operations import Outcome
-from bench.core.timeline import EndingFinished, Killed
+from bench.core.timeline import EndingFinished, FaultBegan, Killed, Started
 from bench.core.verdict import Verdict
 from bench.core.workload import Workload
 from bench.report.terminal import explain
@@ -40,6 +40,7 @@ pytestmark = pytest.mark.usefixtures("light_load")
         ({"rounds": []}, "body.rounds: .* length >= 1"),
         ({"rounds": [{"name": "two_votes", "sed": 1}]}, r"rounds\[0\].*sed"),
         ({"rounds": [{"name": "three_votes"}]}, "there is no round 'three_votes'"),
+        ({"rounds": [{"name": "two_votes"}, {"name": "start_in_partition"}]}, "it starts the nodes; put it first"),
         ({"repeat": 0}, "repeat"),
         ({"load": {"writers": 0}}, "load.writers"),
     ],
@@ -61,6 +62,14 @@ def test_a_passing_case_plays_every_repetition_even_after_a_missed_state(played:
     once = [("longer_log", ""), ("hopeless", "timed out after 0.1 s waiting until: two nodes lead")]
     assert [(it.round.name, it.missed) for it in played.coverage.rounds] == 2 * once
     assert recheck(played.stored).agrees
+
+
+def test_a_round_that_starts_the_nodes_plays_once_and_its_fault_comes_first(tmp_path: Path) -> None:
+    run = simulate(case_of("start_in_partition", "hopeless").repeated(2), tmp_path)
+    evidence = run.stored.evidence()
+    assert run.verdict is Verdict.VALID, explain(run.stored)
+    assert [ended.round.name for ended in run.coverage.rounds] == ["start_in_partition", "hopeless", "hopeless"]
+    assert next(evidence.records(FaultBegan)).at_s <= next(evidence.records(Started)).at_s
 
 
 def test_the_load_reaches_every_node_and_also_deletes_and_compares(tmp_path: Path) -> None:

@@ -124,8 +124,9 @@ def test_a_slow_round_is_played_less_often() -> None:
 
 
 def test_rounds_for_a_new_cluster_come_first_and_those_that_harm_it_for_good_last() -> None:
-    for case in searched(space_of(), 0):
-        assert [ROUNDS[name].place for name in case[1:]] == ["any"] * (len(case) - 2) + ["last"]
+    for seed, case in enumerate(searched(space_of(), 0)):
+        opening = ["start", "first"] if seed % 4 == 1 else ["first"]
+        assert [ROUNDS[name].place for name in case] == opening + ["any"] * (len(case) - len(opening) - 1) + ["last"]
 
 
 def test_sizes_and_loads_vary_unless_the_size_is_given() -> None:

@@ -221,7 +221,7 @@ def test_a_resumed_search_goes_on_with_other_rounds(tmp_path: Path) -> None:
         list(search.run(workers, limit_s=0))
         assert search.activities.count_begun(ROUNDS) == 4
         played += [event.activity for event in workers.events if ROUNDS[event.activity].place == "any"]
-    assert len(set(played)) == len(played) >= 9
+    assert len(set(played)) == len(played) >= 8  # The other four open their cases.
 
 
 class FirstRoundFails(CaseRunner):
