@@ -18,10 +18,10 @@ from typing import NamedTuple
 from faults.host import host
 from faults.links import LOCALHOST, Address
 from faults.processes.managed import launch
+from faults.syscalls.pidfd import PIDFD_GETFD, pidfd_open
 from faults.unpatched import time
 
-# Linux's numbers of a system call and of socket options, which Python does not name
-PIDFD_GETFD = 438
+# Linux's numbers of socket options, which Python does not name
 IP_MINTTL = 21
 SO_PEERNAME = 28
 SO_MEMINFO = 55
@@ -154,7 +154,7 @@ def _is_exiting(pid: int) -> bool:
 
 def _borrow_sockets(pid: int) -> Iterator[TcpSocket]:
     with contextlib.ExitStack() as end:
-        process = os.pidfd_open(pid)
+        process = pidfd_open(pid)
         end.callback(_LIBC.close, process)
         for name in os.listdir(f"/proc/{pid}/fd"):  # noqa: PTH208
             duplicate = _LIBC.syscall(PIDFD_GETFD, process, int(name), 0)
@@ -198,8 +198,6 @@ def why_no_packet_drops() -> str | None:
     """Return why sockets of other processes cannot be made deaf here, or None. Probes once, with a real process."""
     if reason := host.LACKS.get("packet_drops"):
         return reason
-    if "pidfd_open" not in vars(os):
-        return "pidfd_getfd is not available, because this Python was built for an old kernel; use a newer build"
     child = launch(signal.pause, (), name="probe")
     try:
         for borrowed in borrow_sockets(child.pid):

@@ -20,6 +20,7 @@ from fnmatch import fnmatchcase
 from pathlib import Path
 
 from faults.disk.tracked_file import BLOCK_BYTES, STAT_BLOCK_BYTES, round_up
+from faults.syscalls.pidfd import PIDFD_GETFD, pidfd_open
 from faults.syscalls.seccomp import Syscall
 from faults.syscalls.syscall_files import (
     AT_FDCWD,
@@ -46,8 +47,6 @@ RWF_APPEND = 0x10
 """The flag by which `pwritev2` appends."""
 FREEING_MODES = 0x02 | 0x08
 """FALLOC_FL_PUNCH_HOLE and FALLOC_FL_COLLAPSE_RANGE."""
-PIDFD_GETFD = 438
-"""The number of this system call on all architectures."""
 FIEMAP = 0xC020660B
 """The ioctl that lists a file's extents."""
 FIEMAP_HEADER = struct.Struct("=QQ4xII4x")
@@ -177,7 +176,7 @@ def _duplicate(call: Syscall, descriptor: int) -> int:
     """Return a duplicate of the caller's descriptor, or -1 if the kernel refuses one."""
     status = Path(f"/proc/{call.thread}/status").read_text()
     pid = int(status.partition("Tgid:")[2].split()[0])
-    process = os.pidfd_open(pid)
+    process = pidfd_open(pid)
     try:
         return int(ctypes.CDLL(None).syscall(PIDFD_GETFD, process, descriptor, 0))
     finally:

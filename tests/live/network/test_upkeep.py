@@ -39,7 +39,7 @@ def world(toxiproxy: Path) -> Iterator[BenchWorld]:
 
 def test_a_heal_without_descriptors_is_completed_later(world: BenchWorld) -> None:
     world.cut()
-    exhausted = mock.patch("os.pidfd_open", side_effect=NO_DESCRIPTORS)
+    exhausted = mock.patch("faults.network.borrowed.pidfd_open", side_effect=NO_DESCRIPTORS)
     with world.network.faults.lock, exhausted, pytest.raises(OSError, match="open files"):
         world.heal()
     world.a.send()
@@ -49,7 +49,7 @@ def test_a_heal_without_descriptors_is_completed_later(world: BenchWorld) -> Non
 
 def test_a_power_loss_that_fails_to_begin_leaves_no_cut(world: BenchWorld) -> None:
     pid = world.b.pid()
-    exhausted = mock.patch("os.pidfd_open", side_effect=NO_DESCRIPTORS)
+    exhausted = mock.patch("faults.network.borrowed.pidfd_open", side_effect=NO_DESCRIPTORS)
     with world.network.faults.lock, exhausted, pytest.raises(OSError, match="open files"):
         world.power_off("b")
     os.kill(pid, signal.SIGCONT)

@@ -9,8 +9,8 @@ import runpy
 import struct
 import sys
 
-from faults.network.borrowed import PIDFD_GETFD
 from faults.syscalls import seccomp
+from faults.syscalls.pidfd import PIDFD_GETFD
 
 PR_SET_SECCOMP = 22
 SECCOMP_MODE_FILTER = 2
