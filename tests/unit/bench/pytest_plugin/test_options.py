@@ -27,7 +27,7 @@ OPTIONS = {
     "flaw": "forget_term",
     "profile": "tight",
     "world": "simulated",
-    "seeds": "7",
+    "seeds": "7-7",
     "patience": "2",
     "runs": "kept",
 }

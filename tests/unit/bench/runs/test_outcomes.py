@@ -48,7 +48,7 @@ ERRORS: list[tuple[Callable[[], BaseException], Verdict | None]] = [
     (lambda: KeyError("a bug"), Verdict.ERROR),
     (lambda: SystemExit(0), Verdict.ERROR),
     (KeyboardInterrupt, Verdict.ERROR),
-    (lambda: OSError(errno.ENOSPC, "no space left"), None),
+    (lambda: OSError(errno.ENOSPC, "no space left"), Verdict.ERROR),
 ]
 """Each kind of error, with the verdict if the test itself raises it."""
 
