@@ -413,7 +413,7 @@ def heal_command(sides: tuple[str, ...], only: str | None, name: str) -> None:
     if len(sides) > 1:
         response = send_command(name, "heal", links=_links_between(name, sides), only=kind)
     else:
-        response = send_command(name, "heal", nodes=() if sides == (ALL,) else _resolved(name, sides), only=kind)
+        response = send_command(name, "heal", nodes=() if sides in ((), (ALL,)) else _resolved(name, sides), only=kind)
     lines = []
     links = [f"{link} (bypassed)" if link in response["bypassed"] else link for link in response["links"]]
     if healed := response["nodes"] + links:
