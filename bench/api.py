@@ -4,7 +4,7 @@ A pytest test needs no import, because the fixture `cluster` is a `Cluster`. Sta
 
 * Your own programs: `Cluster.spawn` returns a `Process`, as `Cluster.process` does for a node.
 * Declaring: `fault_round` with its `RoundContext`, `Load` and `Sides`, and `Settings` with its
-  `NodeSettings`. The fixture `play_rounds` takes a `PlannedRound`.
+  `NodeSettings`. The fixture `play_rounds` takes a `PlannedRound`, and a generated test has a `Precondition`.
 * Faults, for `Cluster.inject` and `Cluster.begin`: `Crash`, `Pause`, `SlowDisk`, `Cut` and the others, and `Trigger`.
 * Links: `Link`, `CLIENT`, `Mode`, and the sets of links from `peer_links` and `cuts`.
 * Requests, for `Cluster.send`: `Put`, `Get`, `Delete`, `Join`, `Leave`, `Transfer` and `Perform`. Their result is an
@@ -25,6 +25,7 @@ from bench.core.evidence import Evidence
 from bench.core.operations import Access, Join, Leave, Operation, Outcome, Perform, Transfer
 from bench.core.status import NodeStatus
 from bench.core.verdict import Finding, Verdict
+from bench.core.violation import Precondition
 from bench.core.workload import Rate
 from bench.round_engine.context import RoundContext, Sides
 from bench.round_engine.fault_round import fault_round
@@ -97,6 +98,7 @@ __all__ = [
     "Perform",
     "PlannedRound",
     "PowerLoss",
+    "Precondition",
     "Process",
     "Put",
     "Rate",

@@ -81,6 +81,10 @@ def call_of(step: Step, resolve: Resolve) -> MethodCall:
             return _call("wait_until", _call("caught_up", resolve(node)), f"{node} has caught up")
         case steps.AwaitConvergence():
             return _call("wait_until_converged")
+        case steps.AwaitDeadline():
+            return _call("wait_past_deadline")
+        case steps.Wait(seconds, writes=writes) if writes:
+            return _call("wait_under_load", seconds, writes=writes)
         case steps.Wait(seconds):
             return _call("wait", seconds)
     assert_never(step)

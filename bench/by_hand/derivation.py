@@ -176,7 +176,8 @@ class _Derivation:
         """The nodes that differ from the others, because they have led or have had a fault of their own."""
         self._rivals: set[str] = set()
         """The singled-out nodes that could have won the last election. Next time, their parts may name the leader."""
-        self._has_workload = False
+        self._load: steps.StartClients | None = None
+        self._writes = [op for op in evidence.history if op.ok and op.request.access is Access.WRITE]
         self._has_application = False
         self._is_replicating = True
         """Whether a write may not have reached every node. A new cluster replicates its configuration."""
@@ -185,7 +186,7 @@ class _Derivation:
 
     @property
     def _has_clients(self) -> bool:
-        return self._has_workload or self._has_application
+        return self._load is not None or self._has_application
 
     def add(self, record: Commanded, next_s: float) -> None:
         """Add the waits before a command, and then the command. The next one began at `next_s`."""
@@ -270,7 +271,16 @@ class _Derivation:
         if pause_s > MAX_WAIT_S and not faults.targets:
             self._steps.append(steps.Wait(MAX_WAIT_S, round(pause_s)))
         elif round(pause_s, 1):
-            self._steps.append(steps.Wait(round(pause_s, 1)))
+            self._steps.append(steps.Wait(round(pause_s, 1), writes=self._writes_due(record, faults, pause_s)))
+
+    def _writes_due(self, record: Commanded, faults: _Faults, pause_s: float) -> int:
+        """Return the writes of the pause before a command that any correct system acknowledges, sooner or later."""
+        if self._load is None or not any(map(faults.is_unaffected, self._plan.members)):
+            return 0
+        made = sum(self._previous.at_s <= op.invoked_s and op.completed_s <= record.since_s for op in self._writes)
+        if faults.targets:  # Most clients may be waiting for a faulty node.
+            return min(made, 1)
+        return min(made, math.ceil(self._load.clients * self._load.rate_per_s * pause_s))
 
     def _times_a_command(self, record: Commanded) -> bool:
         """Return whether even a short pause matters: it is all the time that a fault or a pending request gets."""
@@ -285,7 +295,7 @@ class _Derivation:
 
     def _note(self, command: Command) -> None:
         if isinstance(command, steps.StartClients | steps.StopClients):
-            self._has_workload = isinstance(command, steps.StartClients)
+            self._load = command if isinstance(command, steps.StartClients) else None
         if isinstance(command, steps.Spawn) and not command.waits:
             self._has_application = True
         has_written = isinstance(command, steps.Send) and command.was_served and _is_write(command)

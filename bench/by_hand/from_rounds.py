@@ -14,6 +14,7 @@ from msgspec import structs
 from bench.analysis.periods import LATE_PROOF_S, fault_periods, likely_round
 from bench.by_hand.derivation import REPLICATION_S, derive_steps, with_state
 from bench.checkers.liveness import is_without_data
+from bench.checkers.preconditions import LOADS
 from bench.checkers.suspects import LOSSES, OLD_READS, cited_operations
 from bench.core import steps
 from bench.core.case import Case
@@ -21,7 +22,7 @@ from bench.core.evidence import Evidence
 from bench.core.operations import Access, AdminRequest, Invoke, Operation
 from bench.core.steps import Command, Step
 from bench.core.timeline import Commanded, FaultArmed, FaultBegan, FaultEnded, RoundEnded, Status, Triggered
-from bench.core.verdict import Anomaly, Finding, Verdict
+from bench.core.verdict import Anomaly, Finding, Verdict, situation
 from bench.workloads.key_value.requests import Freshness, Get, Put
 from faults.kinds import AnyFault, NodeFault, Stop
 from faults.kinds.base import ANY
@@ -40,9 +41,6 @@ RACE_S = 3.0
 SHOWN_BY_TWO_REQUESTS = (*LOSSES, *OLD_READS, Anomaly.DIVERGED_REPLICAS)
 TRIGGER_S = 1.0
 """The time that a write gets to fire a trigger."""
-TIMEOUTS_OF_OUTAGE = 3
-"""Its proof needs a request to each node that begins after the deadline and fails. Clients wait for their last one
-before the deadline begins, and again when it ends."""
 
 
 def candidate_steps(finding: Finding, evidence: Evidence, case: Case) -> Iterator[tuple[Step, ...]]:
@@ -71,8 +69,6 @@ def candidate_steps(finding: Finding, evidence: Evidence, case: Case) -> Iterato
     if is_without_data(evidence):
         yield _steps(faults, until_s, evidence, case)
         return
-    if finding.verdict is Verdict.OUTAGE:
-        until_s += TIMEOUTS_OF_OUTAGE * evidence.settings.client_timeout_s
     first_s = min((record.since_s for record in faults), default=began_s)
     clients = _clients(finding, evidence, case, began_s, ended_s)
     loads = {WARM_UP_S: clients}
@@ -80,7 +76,11 @@ def candidate_steps(finding: Finding, evidence: Evidence, case: Case) -> Iterato
         loads[RACE_S] = structs.replace(clients, rate_per_s=max(clients.rate_per_s, RACE_RATE_PER_S))
     for lead_s, start in loads.items():
         load = Commanded(first_s - lead_s, first_s - lead_s, (start,))
-        yield _steps([load, *faults], until_s, evidence, case)
+        if situation(finding).symptom in LOADS:
+            stalled_s = finding.since_s or until_s
+            yield (*_timed_steps([load, *faults], stalled_s, evidence, case), steps.AwaitDeadline())
+        else:
+            yield _steps([load, *faults], until_s, evidence, case)
 
 
 def _faults(evidence: Evidence) -> Iterator[Commanded]:
@@ -177,10 +177,16 @@ def _clients(finding: Finding, evidence: Evidence, case: Case, since_s: float, u
 
 
 def _steps(commands: Sequence[Commanded], until_s: float, evidence: Evidence, case: Case) -> tuple[Step, ...]:
-    """Return the steps of the commands, and a wait until `until_s` unless the last one has got its response."""
+    """Return the `_timed_steps` without the last heals, which the ending makes anyway."""
     ordered = sorted(commands, key=lambda record: record.since_s)
     while ordered and all(isinstance(command, steps.Heal | steps.Restart) for command in ordered[-1].commands):
-        until_s = ordered.pop().since_s  # The ending heals everything.
+        until_s = ordered.pop().since_s
+    return _timed_steps(ordered, until_s, evidence, case)
+
+
+def _timed_steps(commands: Sequence[Commanded], until_s: float, evidence: Evidence, case: Case) -> tuple[Step, ...]:
+    """Return the steps of the commands, and a wait until `until_s` unless the last one has got its response."""
+    ordered = sorted(commands, key=lambda record: record.since_s)
     statuses = list(evidence.records(Status))
     has_one_leader = any(status.role == "Leader" for status in statuses) and not any(status.key for status in statuses)
     records = [_with_leader(record, evidence) if has_one_leader else record for record in ordered]

@@ -80,7 +80,9 @@ def renamed(step: Step, rename: Callable[[str], str]) -> Step:
             return replace(step, other_than=step.other_than and rename(step.other_than))
         case PickFollower():
             return replace(step, other_than=tuple(map(rename, step.other_than)))
-        case steps.StartClients() | steps.StopClients() | steps.AwaitConvergence() | steps.Wait():
+        case (
+            steps.StartClients() | steps.StopClients() | steps.AwaitConvergence() | steps.AwaitDeadline() | steps.Wait()
+        ):
             return step
     return replace(step, node=rename(step.node))
 

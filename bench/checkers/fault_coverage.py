@@ -162,6 +162,11 @@ def _missed_upgrade(evidence: Evidence, *, allows_chance: bool) -> str:
     return ""
 
 
+def faults_that_hit(evidence: Evidence) -> set[str]:
+    """Return the kinds of the faults that have taken effect at least once."""
+    return {record.fault.kind for record, hits in _hits(evidence) if not (hits and hits.missed)}
+
+
 def coverage_of(evidence: Evidence) -> Coverage:
     """Count the run's faults, rounds and operations. An operator's request counts as a fault."""
     faults = [(record.fault.kind, hits.missed if hits else "") for record, hits in _hits(evidence)]

@@ -382,7 +382,7 @@ def _responses(evidence: Evidence, first: Collection[str], since_s: float, until
 
 def liveness_deadline_s(settings: Settings) -> float:
     """Return the time within which a healthy majority must elect a leader and serve a client."""
-    return settings.outage_after_s * settings.patience
+    return settings.deadline_s
 
 
 def recovery_deadline_s(settings: Settings) -> float:

@@ -16,6 +16,7 @@ from bench.analysis.periods import (
     with_lasting_strands,
 )
 from bench.checkers.fault_coverage import bypass_reason
+from bench.checkers.preconditions import precondition_of
 from bench.checkers.suspects import LOSSES, serving_node_notes, situation_of, without_bystanders
 from bench.core.evidence import Evidence
 from bench.core.expected import Expected
@@ -175,7 +176,7 @@ def with_clues(findings: Sequence[Finding]) -> list[Finding]:
 
 
 def with_notes(finding: Finding, evidence: Evidence) -> Finding:
-    """Add to a violation its situation, and notes on what else had happened to its nodes and to the bench."""
+    """Add to a violation its situation, its precondition, and notes on other events of its nodes and the bench."""
     if not finding.verdict.is_violation:
         return finding
     since_s = causes_since_s(finding, evidence)
@@ -191,7 +192,8 @@ def with_notes(finding: Finding, evidence: Evidence) -> Finding:
         *finding.notes,
     )
     situation = situation_of(finding, suspects, since_s, at_s)
-    return replace(finding, notes=tuple(dict.fromkeys(notes)), situation=situation)
+    finding = replace(finding, notes=tuple(dict.fromkeys(notes)), situation=situation)
+    return replace(finding, precondition=precondition_of(finding, evidence, since_s, at_s))
 
 
 def causes_since_s(finding: Finding, evidence: Evidence) -> float:

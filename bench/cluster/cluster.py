@@ -29,6 +29,7 @@ from bench.ending.attempt import Attempt, new_ending
 from bench.ending.convergence import Convergence, differing_views
 from bench.ending.ending import Ending
 from bench.ending.probes import Probes
+from bench.ending.service_probes import PROOF_DEADLINES, healthy_for_s
 from bench.text.phrases import describe_blockers
 from bench.workloads import FUNCTIONS, default_workload, find_workload, make_generator, needs_of
 from faults.arguments import converts_method_arguments
@@ -936,6 +937,27 @@ class Cluster:
             self.backend.require("workload")
             raise UserError("cannot wait for writes: no clients run; wait inside `with cluster.run_clients():`")
         self.wait_until(self.writes_condition(count, on), f"clients make {counted(count, 'more write')}", timeout_s)
+
+    def wait_under_load(self, seconds: float, writes: int) -> None:
+        """Wait for `seconds`, and on a slower system until the background clients have also made `writes` writes.
+
+        If their writes stop succeeding, the wait ends without an error as soon as that can be an outage.
+        """
+        has_written = self.writes_condition(writes)
+        self.wait(seconds)
+        proof_s = PROOF_DEADLINES * self.plan.settings.deadline_s
+        while not has_written():
+            if not self.wait(proof_s, until=self.writes_condition(1)):
+                return
+
+    def wait_past_deadline(self) -> None:
+        """Wait until a majority has been healthy for so long that a stall from now on is an outage, at any patience.
+
+        Clients must be running to show that outage. Nothing fails if no majority becomes healthy.
+        """
+        proof_s = PROOF_DEADLINES * self.plan.settings.deadline_s
+        self.wait(proof_s)
+        self.wait(self.backend.evidence().restart_s + proof_s, until=lambda: healthy_for_s(self.backend) >= proof_s)
 
     def writes_condition(self, count: int, on: Collection[str] = ()) -> Callable[[], bool]:
         """Return the condition of `wait_for_writes` with `count` and `on`, for a wait that may time out.

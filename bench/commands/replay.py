@@ -5,7 +5,7 @@ import os
 import sys
 from collections import Counter
 from collections.abc import Iterable, Iterator
-from contextlib import closing
+from contextlib import closing, contextmanager, nullcontext
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
@@ -36,7 +36,16 @@ from bench.core.verdict import Finding, Verdict, Visibility, worst
 from bench.report.brief import brief, notable
 from bench.report.run_view import view_of
 from bench.runs import case_file, store
-from bench.runs.recurrence import REPRODUCTION_TRIES, Recurrence, retry, with_repeat
+from bench.runs.recurrence import (
+    REPRODUCTION_TRIES,
+    SKIP,
+    Answer,
+    Recurrence,
+    retry,
+    why_not_tested,
+    with_repeat,
+    without_rate,
+)
 from bench.runs.runner import Run, run_case
 from bench.scenarios.known_bugs import BUGS, FINDINGS, THIRD_PARTY_BUGS
 from bench.search.case_result import CaseResult
@@ -44,6 +53,7 @@ from bench.search.case_runner import CaseRunner
 from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
 from bench.systems.stacks import hook_files
 from faults.errors import UserError
+from faults.phrases import counted
 from faults.unpatched import environment
 
 round_file_option = click.option(
@@ -71,8 +81,9 @@ def replay_command(options: CaseOptions, source: str, wants_json: bool, **choice
     CASE is a file; RUN is an ID from `runs`, a run's folder, or `last`. A simulated run is deterministic. A live run
     skips and lists the faults that it does not support. A case of your own system needs --system.
 
-    A case from a search stores its violation. It is tried until that shows, or until it can count as gone. The
-    exit status is then that of the violation, or 0. It is 125 if the fix is untested or another violation has shown.
+    A case from a search stores its violation. The answer is "reproduced", with the violation's exit status, "fixed",
+    with 0, or "inconclusive", with 125. Only tries that meet the violation's precondition count towards a fix, and the
+    case as it was found must pass too. Another violation changes 0 into 125.
 
     BUG is a name from `list --bugs`. A seeded bug runs on the bundled node, unless it needs the fuzzer's invariants.
     A third-party bug runs live on the affected version, and then on the fixed one, if any.
@@ -123,6 +134,8 @@ class _Replay:
     round_file: str | None
     recurrence: Recurrence | None = None
     """The tries of a live case that stores its violation."""
+    published: Case | None = None
+    """A case from findings/. It stores no rate, so its bug never counts as fixed."""
 
     def play(self, options: CaseOptions) -> Iterator[Run]:
         source = self.source
@@ -142,18 +155,34 @@ class _Replay:
         if world_for(self.world or default_world, SystemSpec.parse(case.system)) == "simulated":
             return self._simulate(case, name, options)
         runner = replace(prepare_runner(options, source if bug else name, self.round_file), keep_all=self.keep_all)
-        _choose_hooks(self.out, case, origin)
+        adds_hooks = _adds_hooks(case, origin)
+        if case.violation and not (bug or self.keep):
+            if str(case.violation.situation) in self.set_aside:
+                advice = "the case was kept for it; name only others"
+                raise UserError(f"cannot set {case.violation.situation} aside: {advice}")
+            return self._decide(runner, case, adds_hooks=adds_hooks)
+        click.get_current_context().with_resource(_stack_hooks(self.out, case, is_added=adds_hooks))
         if self.keep:
             return _keep_case(self.out, runner, case, tries)
-        if bug or case.violation is None:
-            refuse("is for a live case that stores its violation; leave it out", "--set-aside")
-            return _try_case(self.out, runner, case, tries)
-        if str(case.violation.situation) in self.set_aside:
-            raise UserError(f"cannot set {case.violation.situation} aside: the case was kept for it; name only others")
-        self.recurrence = Recurrence(case.violation, self.set_aside)
+        refuse("is for a live case that stores its violation; leave it out", "--set-aside")
+        if bug or Path(origin).resolve().is_relative_to(FINDINGS):
+            self.published = case
+        return _try_case(self.out, runner, case, tries)
+
+    def _decide(self, runner: CaseRunner, case: Case, *, adds_hooks: bool) -> Iterator[Run]:
+        """Yield the tries for an answer. One with stack hooks cannot show a fix, so only the first gets them."""
+        recurrence = Recurrence(case, self.set_aside)
+        self.recurrence = recurrence
+        play = partial(_try_once, self.out, runner)
+        has_extra_try = adds_hooks and not self.tries
+        with _stack_hooks(self.out, case, is_added=has_extra_try):
+            if has_extra_try:
+                yield recurrence.add(play(case))
         if self.tries:
-            return map(self.recurrence.add, _try_case(self.out, runner, case, tries))
-        return self.recurrence.settle(lambda: _try_once(self.out, runner, case))
+            yield from map(recurrence.add, _try_case(self.out, runner, case, self.tries))
+            yield from recurrence.confirm(play)
+        else:
+            yield from recurrence.settle(play)
 
     def _simulate(self, case: Case, name: str, options: CaseOptions) -> Iterator[Run]:
         refuse("is for real processes; add --world live", "--tries", "--set-aside")
@@ -173,6 +202,8 @@ class _Replay:
         """Print the answer for the case's violation, if it has one. Unless `is_brief`, explain the worst run."""
         if self.recurrence:
             print_lines(self.out, "\n".join(self.recurrence.lines()))
+        elif self.published and not _worst_run(runs).verdict.is_violation:
+            print_lines(self.out, _describe_no_show(self.published, runs))
         shown = _worst_run((self.recurrence and self.recurrence.failed) or runs)
         is_answered = self.recurrence and shown.verdict is Verdict.VALID
         if not is_brief and not is_answered and shown.folder.exists():
@@ -180,28 +211,45 @@ class _Replay:
 
     def as_json(self, runs: list[Run]) -> dict[str, object]:
         result = as_json(_worst_run(runs)) if runs else {"verdict": Verdict.ERROR}
-        answer = {"answer": self.recurrence.answer.name.lower()} if self.recurrence else {}
+        answer = {"answer": self.recurrence.answer} if self.recurrence else {}
         return {**result, **answer, "tries": Counter(run.verdict for run in runs)}
 
     def exit_status(self, runs: list[Run]) -> int:
         if self.recurrence:
             return self.recurrence.exit_status
         verdict = worst(run.verdict for run in runs)
+        if self.published and not verdict.is_failure:
+            return SKIP
         # A skipped run says nothing about the bug, and `git bisect` must not take it for a pass.
         return (Verdict.UNKNOWN if verdict is Verdict.SKIPPED else verdict).exit_status
 
 
-def _choose_hooks(out: Console, case: Case, origin: str) -> None:
-    """For the case or run of an outage, turn on the stack hooks until the command ends, unless the user has chosen."""
+def _describe_no_show(case: Case, runs: list[Run]) -> str:
+    """Return the answer for a case that stores no violation. Its precondition is that all its faults take effect."""
+    last_round = case.body.rounds[-1].name if isinstance(case.body, Rounds) else ""
+    have_hit = (run for run in runs if run.coverage.hit.keys() == run.coverage.played.keys())
+    met = sum(not why_not_tested(run, last_round) for run in have_hit)
+    counts = f"showed in 0 of {counted(len(runs), 'try', 'tries')}, and {met} met its precondition"
+    return f"{Answer.INCONCLUSIVE}: the bug {counts}; the case does not store how often it recurs"
+
+
+def _adds_hooks(case: Case, origin: str) -> bool:
+    """Return whether this is the case or run of an outage, and the user has made no choice about the stack hooks."""
     if not SystemSpec.parse(case.system).is_third_party:
-        return
+        return False
     verdict: str | None = case.violation.verdict if case.violation else None
     if not Path(origin).is_file():
         verdict = store.find(runs_path(), origin).manifest.verdict
-    if verdict == Verdict.OUTAGE and hook_files.SWITCH not in os.environ:
-        click.get_current_context().with_resource(environment(**{hook_files.SWITCH: "1"}))
-    if hook_files.hooks_requested():
-        print_lines(out, hook_files.NOTE)
+    return verdict == Verdict.OUTAGE and hook_files.SWITCH not in os.environ
+
+
+@contextmanager
+def _stack_hooks(out: Console, case: Case, *, is_added: bool) -> Iterator[None]:
+    """Turn the stack hooks on for the block if `is_added`, and print a note if they are on."""
+    with environment(**{hook_files.SWITCH: "1"}) if is_added else nullcontext():
+        if hook_files.hooks_requested() and SystemSpec.parse(case.system).is_third_party:
+            print_lines(out, hook_files.NOTE)
+        yield
 
 
 def _try_once(out: Console, runner: CaseRunner, case: Case) -> Run:
@@ -274,6 +322,9 @@ def find_case(source: str, options: CaseOptions, round_file: str | None) -> tupl
     case, name, visibility = case_file.find(source, options.system, runs_path())
     if round_file and not (isinstance(case.body, Rounds) and round_file.endswith(".py")):
         raise UserError("--rounds cannot choose the rounds of a case; pass only the FILE.py that defines them, if any")
+    is_other_disk = options.disk not in (None, case.settings.disk or "ext4")
+    if is_other_disk or options.visibility not in (None, visibility):
+        case = without_rate(case)
     options = options._replace(system=SystemSpec.parse(case.system), visibility=options.visibility or visibility)
     return case.with_patience(options.patience).with_disk(options.disk), name, options
 

@@ -108,6 +108,7 @@ def shrink_and_save(
         runner = _with_ending_for(failed, runner)
         progress = _shrink(out, runner, failed, file, limit_s)
         smallest = _most_reliable(out, runner, progress, limit_s)
+        smallest = replace(smallest, case=smallest.case.shrunk_from(failed.case))
         store.write_atomically(file, smallest.case.to_json())
     run = smallest.run
     assert run is not None
@@ -137,7 +138,7 @@ def _shrink(out: Console, runner: CaseRunner, failed: CaseResult, file: Path, li
         progress.detail = "Ctrl-C keeps the smallest case so far"
         for step in steps:
             if step.case is not best.case:
-                store.write_atomically(file, step.case.to_json())
+                store.write_atomically(file, step.case.shrunk_from(failed.case).to_json())
             best = step
             progress.done = f"shrinking: {_describe_size(best.case)} after {counted(best.tries, 'try', 'tries')}"
             if time.monotonic() > progress.deadline_s:

@@ -167,6 +167,11 @@ class Settings(msgspec.Struct, omit_defaults=True, frozen=True, kw_only=True, fo
             raise UserError("outage_after_s is too short: an election would be an outage; allow 5 election timeouts")
 
     @property
+    def deadline_s(self) -> float:
+        """The seconds after which a stall is an outage: `outage_after_s` times the `patience`."""
+        return self.outage_after_s * self.patience
+
+    @property
     def wait_factor(self) -> float:
         """The factor on every wait and time limit: the patience, but at least 1."""
         return max(1, self.patience)
@@ -287,6 +292,22 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, tag_field="version", tag=V
     body: Schedule | Rounds | Steps
     violation: KeptViolation | None = None
     """What a live case was kept for. It does not change the run."""
+    found: Case | None = None
+    """The case from which this one was shrunk. To run it, use `as_found`."""
+
+    @property
+    def as_found(self) -> Case | None:
+        """The case before shrinking, if any, with this one's system, patience and disk model."""
+        if self.found is None or self.found.violation is None:
+            return None
+        found = msgspec.structs.replace(self.found, system=self.system, flaw=self.flaw, found=None)
+        return found.with_patience(self.settings.patience).with_disk(self.settings.disk)
+
+    def shrunk_from(self, larger: Case) -> Case:
+        """Return a copy that includes the case as it was first found, unless it plays the same."""
+        found = larger.found or larger
+        is_same = found.body == self.body and found.plan == self.plan
+        return msgspec.structs.replace(self, found=None if is_same else found)
 
     @property
     def plan(self) -> Plan:
@@ -337,7 +358,7 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, tag_field="version", tag=V
     def to_json(self) -> bytes:
         """Return JSON with one round, step or fault per line, and only the settings that differ from their defaults."""
         fields = msgspec.to_builtins(self)
-        own_lines = ("violation", "settings", "body")
+        own_lines = ("violation", "settings", "body", "found")
         head = {name: value for name, value in fields.items() if name not in own_lines and value is not None}
         start = msgspec.json.encode(head).removesuffix(b"}")
         if self.violation:
@@ -345,7 +366,10 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, tag_field="version", tag=V
         settings = changed_fields(self.settings)
         if "node" in settings:
             settings["node"] = changed_fields(self.settings.node)
-        return b'%s,\n"settings": %s,\n"body": %s}\n' % (start, msgspec.json.encode(settings), self.body.to_json())
+        text = b'%s,\n"settings": %s,\n"body": %s' % (start, msgspec.json.encode(settings), self.body.to_json())
+        if self.found:
+            text += b',\n"found": %s' % self.found.to_json().rstrip()
+        return text + b"}\n"
 
     @classmethod
     def from_json(cls, data: bytes) -> Case:

@@ -153,14 +153,20 @@ class AwaitConvergence(_Step, frozen=True):
     pass
 
 
+class AwaitDeadline(_Step, frozen=True):
+    """A wait until a stall of a healthy majority would be an outage."""
+
+
 class Wait(_Step, frozen=True):
     """A plain wait, for a pause in which no state changed."""
 
     seconds: Seconds
     shortened_from_s: float | None = None
+    writes: Annotated[int, msgspec.Meta(ge=0)] = 0
+    """The wait also lasts until the background clients have made this many writes."""
 
 
-Step = Command | AwaitLeader | PickFollower | AwaitStepDown | AwaitCatchUp | AwaitConvergence | Wait
+Step = Command | AwaitLeader | PickFollower | AwaitStepDown | AwaitCatchUp | AwaitConvergence | AwaitDeadline | Wait
 
 
 class Steps(Body, frozen=True, kw_only=True):

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation
-from bench.core.violation import Situation
+from bench.core.violation import Precondition, Situation
 from faults.arguments import convert_fields
 
 NO_BENCH_FAILURE = "no_bench_failure"
@@ -176,6 +176,8 @@ class Finding:
     """The dependencies that contradict each other; the HTML page draws them."""
     situation: Situation | None = field(default=None, compare=False)
     """The identity by which runs recognise a violation again. The bench sets it."""
+    precondition: Precondition | None = field(default=None, compare=False)
+    """The events that another run needs to show the violation. The bench sets it."""
 
     def __post_init__(self) -> None:
         convert_fields(self)

@@ -4,10 +4,23 @@ from typing import Annotated, Literal, NamedTuple
 
 import msgspec
 
+from faults.arguments import convert_fields
+from faults.phrases import listed
+
 DOUBT = 0.05
 """The accepted chance that a bug is still there although it has not shown."""
 MAX_TRIES = 40
 """The most tries that a replay needs. That is enough for a violation that showed in one of ten."""
+
+Requests = Literal["", "write", "isolated write", "read", "isolated read", "write load", "read load"]
+PHRASES: dict[Requests, str] = {
+    "write": "a write was acknowledged{during} in time to be affected",
+    "isolated write": "a write was sent to an isolated node{during}",
+    "read": "a write was acknowledged{during} before a read of it began",
+    "isolated read": "a write was acknowledged{during} before a read of it began on an isolated node",
+    "write load": "a healthy majority got writes{during} until it served them or the deadline passed",
+    "read load": "a healthy majority got reads{during} until it served them or the deadline passed",
+}
 
 
 class Situation(NamedTuple):
@@ -29,6 +42,34 @@ class Situation(NamedTuple):
         return f"{self.symptom} after {self.faults[0]}" if self.faults else self.symptom
 
 
+class Precondition(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
+    """The events without which a run cannot show a certain failure. Immutable; all arguments are keywords.
+
+    The bench derives it from the failure, and writes it into the case and into the marker of the generated test. A run
+    that misses it is inconclusive (docs/guides/fixing.md). Raises UserError for a field of the wrong type.
+    """
+
+    faults: tuple[str, ...] = ()
+    """The kinds of faults that must take effect, the likeliest cause first."""
+    requests: Requests = ""
+    """The requests that must put the system to the test."""
+    during: tuple[str, ...] = ()
+    """The kinds of faults that must be active at the write, or under the load."""
+    deadline_s: float = 0.0
+    """For an outage, the deadline in seconds that it has exceeded."""
+
+    def __post_init__(self) -> None:
+        convert_fields(self)
+
+    def __str__(self) -> str:
+        clauses = [f"{listed(self.faults)} took effect"] if self.faults else []
+        if self.requests:
+            clauses.append(
+                PHRASES[self.requests].format(during=f" during {listed(self.during)}" if self.during else "")
+            )
+        return ", and ".join(clauses) or "the run finished"
+
+
 class KeptViolation(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
     """The violation that a live case has shown, and how often it recurred."""
 
@@ -36,6 +77,8 @@ class KeptViolation(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
     situation: Situation
     reason: str = ""
     """Its headline in one run, for readers."""
+    precondition: Precondition | None = None
+    """If a file has none, the bench assumes one when it reads the case."""
     round: str = ""
     """The round whose state a try must reach, if the case has rounds."""
     needs_state: bool = True
@@ -52,7 +95,7 @@ class KeptViolation(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
 
     @property
     def tries_needed(self) -> int | None:
-        """The tries without the violation after which it counts as gone, or None if it has never recurred.
+        """The tries without the violation after which it counts as fixed, or None if it has never recurred.
 
         The rate is only an estimate. So each miss also lowers the rate that is assumed for the next try, by Laplace's
         rule of succession.

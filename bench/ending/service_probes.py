@@ -21,8 +21,17 @@ from bench.ending.probes import PROBES_PER_DEADLINE, probe_targets, single_write
 POLLS_PER_DEADLINE = 20
 POLLS_PER_PROBE = 2
 MIN_POLL_S = 0.1
+PROOF_DEADLINES = 1.5
+"""The deadlines after which the probes have proven an outage, even if they began late."""
 ANY_KEY = ""
 """Stands for the only shard of a system without shards."""
+
+
+def healthy_for_s(backend: Backend) -> float:
+    """Return the seconds for which the present healthy majority has had to serve, or 0 if there is none."""
+    now_s = backend.now_s
+    periods = service_periods(backend.evidence().until(now_s))
+    return max((period.lasted_s for period in periods if period.until_s >= now_s), default=0.0)
 
 
 class ServiceProbes:
@@ -75,6 +84,20 @@ class ServiceProbes:
             self._probe(overdue)
         self._polls = self._polls + 1 if overdue else 0
 
+    def outwait_patience(self) -> None:
+        """Wait until a stall ends or is an outage, if only the patience has kept it from being one so far.
+
+        Otherwise the ending would heal the faults first, and more patience would turn a failing test into a pass.
+        """
+        backend = self._backend
+        while True:
+            services = itertools.product(self._accesses, self._keys)
+            stalled_s = backend.now_s - min(self._waiting_since_s(*service) for service in services)
+            is_undecided = backend.plan.settings.outage_after_s < stalled_s < PROOF_DEADLINES * self._deadline_s
+            if not (is_undecided and healthy_for_s(backend)):
+                return
+            backend.pass_time(backend.now_s + self.poll_s)
+
     def _waiting_since_s(self, access: Access, key: str) -> float:
         """Return the time since which the test has gone without this service, or infinity if it does not want it."""
         since_s = min(self._wanted_s[access, key].values(), default=math.inf)
@@ -100,7 +123,7 @@ class ServiceProbes:
     def _probe(self, overdue: Collection[tuple[Access, str]]) -> None:
         backend = self._backend
         now_s = backend.now_s
-        if all(period.until_s < now_s for period in service_periods(backend.evidence().until(now_s))):
+        if not healthy_for_s(backend):
             return
         for access, key in overdue:
             for node in probe_targets(backend, backend.nodes, key):

@@ -13,6 +13,7 @@ from bench.core.case import Case, LoadSize, PlannedRound, Rounds
 from bench.core.errors import UnsupportedError
 from bench.core.steps import Steps
 from bench.core.verdict import Verdict, count_waivers
+from bench.core.violation import Precondition
 from bench.pytest_plugin import reporting, runs
 from bench.pytest_plugin.options import OPTIONS
 from bench.runs import case_file
@@ -38,13 +39,13 @@ def replay_case(item: pytest.Item, system: str | Path) -> None:
         needs_processes = options.keep or spec.why_not_simulated or case.violation or isinstance(case.body, Steps)
         world = options.world or ("live" if needs_processes else "simulated")
         runs.fetch(item.config, spec, world)
-        play = partial(_play, item, case, world, item.path.name.removesuffix(".case.json"), round_file)
+        play = partial(_play, item, world, item.path.name.removesuffix(".case.json"), round_file)
         keeps = _keeps(item.config, world)
         tries = REPRODUCTION_TRIES if keeps else 1
         if world != "live" or not case.violation:
-            _conclude(item, list(retry(play, tries, until=_ends_test)))
+            _conclude(item, list(retry(partial(play, case), tries, until=_ends_test)))
             return
-        recurrence = Recurrence(case.violation)
+        recurrence = Recurrence(case)
         for run in recurrence.settle(play, at_least=tries):
             if keeps and _ends_test(run):
                 break
@@ -52,7 +53,7 @@ def replay_case(item: pytest.Item, system: str | Path) -> None:
         if case.violation.tries:
             item.add_report_section("call", "replay", answer)
         _conclude(item, recurrence.runs, recurrence.failed)
-        if recurrence.answer is Answer.UNTESTED:
+        if recurrence.answer is Answer.INCONCLUSIVE:
             raise UnsupportedError(answer)
 
 
@@ -86,29 +87,33 @@ class RoundPlayer:
         """
         item = self._item
         with runs.as_test_outcome():
-            case = self._case(_body(rounds, **options))
+            case, precondition = self._case(_body(rounds, **options))
             tries = convert(tries, Annotated[int, Meta(ge=1)], "tries", "play_rounds")
             if decisive:
                 require_known("planned round", decisive, [planned.name for planned in rounds])
             world = item.config.stash[OPTIONS].world or "live"
-            play = partial(_play, item, case, world, item.name, item.config.rootpath / file if file else None)
+            round_file = item.config.rootpath / file if file else None
+            play = partial(_play, item, world, item.name, round_file, case, precondition)
             why_futile = partial(why_not_tested, round_name=decisive or rounds[-1].name, needs_state=needs_state)
             most = max(tries, REPRODUCTION_TRIES) if _keeps(item.config, world) else tries
             played = list(retry(play, most, until=_ends_test, why_futile=why_futile))
             _conclude(item, played)
             misses = [why for run in played if (why := why_futile(run))]
             if len(played) - len(misses) < tries:
-                raise UnsupportedError(f"untested: {len(misses)} of {len(played)} tries proved nothing; {misses[-1]}")
+                raise UnsupportedError(
+                    f"inconclusive: {len(misses)} of {len(played)} tries proved nothing; {misses[-1]}"
+                )
 
-    def _case(self, body: Rounds) -> Case:
-        """Return the case that plays these rounds on the cluster that the fixture `cluster` would start."""
+    def _case(self, body: Rounds) -> tuple[Case, Precondition | None]:
+        """Return the case that plays these rounds on the cluster of the marker, and the marker's precondition."""
         marker = dict(self._marker)
         if unusable := marker.keys() & {"spare", "start", "checks", "needs", "skip_untested"}:
             raise UserError(f"play_rounds cannot follow {', '.join(sorted(unusable))} in the marker; remove that")
         workload = marker.pop("workload")  # As in a search, it selects the load and leaves the system as it is.
-        manifest = runs.spec_of_marker(self._item, **marker).manifest
+        spec = runs.spec_of_marker(self._item, **marker)
+        manifest = spec.manifest
         plan = manifest.plan
-        return Case(
+        case = Case(
             system=plan.system,
             flaw=plan.flaw,
             seed=plan.seed,
@@ -116,6 +121,7 @@ class RoundPlayer:
             workload=workload or manifest.workload,
             body=replace(body, nodes=len(plan.nodes)),
         )
+        return case, spec.precondition
 
 
 @converts_arguments
@@ -138,12 +144,25 @@ def _keeps(config: pytest.Config, world: str) -> bool:
     return world == "live" and (config.stash[OPTIONS].keep or config.getoption("usepdb"))
 
 
-def _play(item: pytest.Item, case: Case, world: str, name: str, round_file: Path | None) -> Run:
+def _play(
+    item: pytest.Item,
+    world: str,
+    name: str,
+    round_file: Path | None,
+    case: Case,
+    precondition: Precondition | None = None,
+) -> Run:
     config = item.config
     keeper = runs.keeper_of(config) if _keeps(config, world) else None
     with mute_drivers():
         run = run_case(
-            case, runs=config.stash[OPTIONS].runs, world=world, name=name, round_file=round_file, on_failure=keeper
+            case,
+            runs=config.stash[OPTIONS].runs,
+            world=world,
+            name=name,
+            round_file=round_file,
+            on_failure=keeper,
+            precondition=precondition,
         )
     runs.exit_if_terminated(keeper, run)
     return run

@@ -17,6 +17,7 @@ from bench.core.capabilities import CAPABILITIES
 from bench.core.case import PROFILES, Patience, Settings
 from bench.core.errors import UnsupportedError
 from bench.core.verdict import Check, Finding, Verdict, by_precedence, combined, count_waivers, first_violation
+from bench.core.violation import Precondition
 from bench.pytest_plugin import reporting
 from bench.pytest_plugin.options import NO_FLAW, OPTIONS
 from bench.pytest_plugin.time_limits import TIME_LIMITS
@@ -82,6 +83,7 @@ def spec_of_marker(
     profile: str = "low-latency",
     patience: float | None = None,
     flaw: str | None = None,
+    precondition: Precondition | None = None,
     **unknown: object,
 ) -> RunSpec:
     """Return the run that a marker's arguments and the options specify, and install its system. Raises UserError."""
@@ -101,7 +103,7 @@ def spec_of_marker(
     )
     world = options.world or "live"
     fetch(owner.config, chosen, world)
-    return spec_of(
+    spec = spec_of(
         required,
         RunKind.TEST,
         world=world,
@@ -112,6 +114,7 @@ def spec_of_marker(
         patience=options.patience or convert(patience, Patience | None, "patience", MARKER),
         command=reporting.replay_command(owner, seed),
     )
+    return replace(spec, precondition=convert(precondition, Precondition | None, "precondition", MARKER))
 
 
 class ClusterRun:
@@ -123,6 +126,8 @@ class ClusterRun:
         self._config = owner.config
         self._options = owner.config.stash[OPTIONS]
         self._is_shared = isinstance(owner, pytest.Module)
+        if self._is_shared and self._spec.precondition:
+            raise UserError("shared_cluster cannot check a precondition: that needs a run of its own; use `cluster`")
         self._marker = {**(spec_of_marker.__kwdefaults__ or {}), **marker, "skip_untested": skip_untested}
         self._reported_waivers = Counter[str]()
         self._life = contextlib.ExitStack()
@@ -226,7 +231,9 @@ class ClusterRun:
                 report_or_discard(self._config, self._result)
         decisive = by_precedence(findings)[0]
         if error is None and self._marker_of(item)["skip_untested"] and decisive.verdict is Verdict.UNKNOWN:
-            raise UnsupportedError(f"untested: {decisive.check}: {decisive.reason}")
+            raise UnsupportedError(f"inconclusive: {decisive.check}: {decisive.reason}")
+        if error is None and self._result and self._result.missed:
+            raise UnsupportedError(f"inconclusive: {self._result.missed}")
 
     def _check_for_reuse(self, outcome: Finding, error: BaseException | None) -> list[Finding] | None:
         """Return the test's findings if the next test can use its cluster: only the test's own code may have failed."""

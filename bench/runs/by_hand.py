@@ -4,10 +4,12 @@ import math
 
 from bench.by_hand.derivation import derive_steps
 from bench.core.case import Case
+from bench.core.coverage import Coverage
 from bench.core.steps import Steps
 from bench.core.verdict import first_violation
 from bench.runs import checking, store
 from bench.runs.manifest import RunKind
+from bench.runs.recurrence import kept_violation
 from bench.runs.store import StoredRun
 from faults.errors import UserError
 
@@ -47,4 +49,5 @@ def _derive_case(run: StoredRun, findings: store.Findings) -> Case | None:
         settings=plan.settings,
         workload=manifest.workload,
         body=Steps(nodes=len(plan.members), spare=len(plan.spares), steps=steps),
+        violation=kept_violation(violation, Coverage()) if violation else None,
     )

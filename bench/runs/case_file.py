@@ -2,7 +2,10 @@
 
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from bench import FUZZER, PROGRAM
+from bench.checkers.preconditions import assumed_precondition
 from bench.core.case import Case
 from bench.core.steps import SetVersion
 from bench.core.verdict import Visibility
@@ -28,7 +31,7 @@ def _trusted(case: Case, file: Path, system: SystemSpec | None) -> Case:
     if case.applications:
         problem = f"refusing to start the application {case.applications[0]}: a case is data, and runs no command"
         raise UserError(f"{file}: {problem}; write it as a test, and read that first: {PROGRAM} show RUN --as-test")
-    for step in case.body.entries:
+    for step in (*case.body.entries, *(case.found.body.entries if case.found else ())):
         if isinstance(step, SetVersion) and not SystemSpec.parse(step.system).is_trusted(system):
             advice = "if you trust it, add it to --system after a comma"
             raise UserError(f"{file}: refusing the version {step.system!r}: it can run any code; {advice}")
@@ -58,6 +61,9 @@ def read(file: Path) -> Case:
             require_known("flaw", case.flaw, BUGS)
     except UserError as error:
         raise UserError(f"{file}: {error}") from error
+    violation = case.violation
+    if violation and violation.precondition is None:
+        return case.kept_for(replace(violation, precondition=assumed_precondition(case, violation)))
     return case
 
 

@@ -174,4 +174,5 @@ def _marker(case: Case, manifest: Manifest, settings: Settings) -> dict[str, obj
         "patience": 1 if manifest.patience == 1 else None,  # In `settings`, 1 stands for the system's own patience.
         "needs": ["full_disk"] if "full_disk" in case.body.needs else None,
         "settings": None if settings == Settings() else settings,
+        "precondition": case.violation and case.violation.precondition,
     }

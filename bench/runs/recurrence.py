@@ -1,6 +1,7 @@
 """Tries a case again, and decides whether the violation for which it was kept is still there."""
 
 import math
+import statistics
 from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Sequence
 from enum import StrEnum
@@ -13,7 +14,7 @@ from bench.checkers.fault_coverage import some_fault_hit
 from bench.core.case import Case, Rounds
 from bench.core.coverage import Coverage, RoundResult
 from bench.core.verdict import Anomaly, Finding, Verdict, by_precedence, distinct_violations, situation
-from bench.core.violation import KeptViolation
+from bench.core.violation import KeptViolation, Precondition
 from bench.runs.checking import OUTCOME
 from bench.runs.runner import Run
 from bench.runs.specs import LEFT_OUT
@@ -25,6 +26,7 @@ MAX_FUTILE_TRIES = 4
 """A replay gives up after this many tries in a row that cannot have shown the violation."""
 REPRODUCTION_TRIES = 10
 """The most tries to make a case fail again, for shrinking it or for keeping its cluster."""
+NO_RATE = "it is not known to recur with these options; `shrink` measures that while the bug is there"
 
 T = TypeVar("T")
 
@@ -50,11 +52,9 @@ def retry(
 
 
 class Answer(StrEnum):
-    PRESENT = "is still there"
-    GONE = "is gone"
-    UNTESTED = "is untested"
-    UNMEASURED = "did not show"
-    """The case has no rate, so no number of tries would prove anything."""
+    REPRODUCED = "reproduced"
+    FIXED = "fixed"
+    INCONCLUSIVE = "inconclusive"
 
 
 def kept_violation(finding: Finding, coverage: Coverage, set_aside: Collection[str] = ()) -> KeptViolation:
@@ -65,6 +65,7 @@ def kept_violation(finding: Finding, coverage: Coverage, set_aside: Collection[s
         verdict=verdict,
         situation=situation(finding),
         reason=finding.reason,
+        precondition=finding.precondition,
         round=likely.round.name if likely else "",
         set_aside=tuple(set_aside),
     )
@@ -108,13 +109,28 @@ def with_rate(case: Case, runs: Sequence[Run]) -> Case:
     needs_state = not plays or any(result.ended.missed or not result.why_not_reached for result in plays)
     if isinstance(case.body, Rounds) and failed:
         case = case.repeated(max(_passes_until(finding, run, case.body) for run, finding in failed))
+    if seen := [finding.precondition for _, finding in failed if finding.precondition]:
+        wanted = replace(wanted, precondition=_common(seen))
     return case.kept_for(replace(wanted, needs_state=needs_state, shown=len(failed), tries=len(runs)))
+
+
+def _common(preconditions: Sequence[Precondition]) -> Precondition:
+    """Return the most frequent precondition, without the faults that another failure has not needed."""
+    usual = statistics.mode(preconditions)
+    faults = tuple(kind for kind in usual.faults if all(kind in other.faults for other in preconditions))
+    during = tuple(kind for kind in usual.during if all(kind in other.during for other in preconditions))
+    return replace(usual, faults=faults, during=during)
+
+
+def without_rate(case: Case) -> Case:
+    """Return a case that cannot count as fixed, for options under which its violation has never been seen."""
+    return case.kept_for(case.violation and replace(case.violation, shown=0, tries=0))
 
 
 def with_repeat(case: Case, times: int) -> Case:
     """Return a case that is repeated this often. With fewer repetitions than before, its rate is no longer known."""
-    if case.violation and isinstance(case.body, Rounds) and times < case.body.repeat:
-        case = case.kept_for(replace(case.violation, shown=0, tries=0))
+    if isinstance(case.body, Rounds) and times < case.body.repeat:
+        case = without_rate(case)
     return case.repeated(times)
 
 
@@ -145,35 +161,55 @@ def why_not_tested(run: Run, round_name: str, *, needs_state: bool = True) -> st
         is_unfinished = finding.check == OUTCOME and finding.verdict is not Verdict.VALID
         if is_undecided or is_unfinished or finding.rule == LEFT_OUT or run.verdict is Verdict.SKIPPED:
             return f"{finding.check}: {finding.reason}"
-    return ""
+    return run.missed
 
 
 class Recurrence:
-    """The tries of a case that was kept for `violation`. The findings that are `set_aside` do not change the status."""
+    """The tries of a case that stores its violation. The findings that are `set_aside` do not change the status.
 
-    def __init__(self, violation: KeptViolation, set_aside: Collection[str] = ()) -> None:
-        self._violation = replace(violation, set_aside=(*violation.set_aside, *set_aside))
+    It counts as fixed after `needed` tries that have met the precondition; by default, as many as its rate requires.
+    Shrinking can swap one bug for another, so the case as it was found must then pass one such try too.
+    """
+
+    def __init__(self, case: Case, set_aside: Collection[str] = (), needed: int | None = None) -> None:
+        assert case.violation is not None
+        self._case = case
+        self._violation = replace(case.violation, set_aside=(*case.violation.set_aside, *set_aside))
         self._set_aside = set_aside
-        self.runs: list[Run] = []
+        self._needed = needed or case.violation.tries_needed
+        self._found = Recurrence(case.as_found, set_aside, needed=1) if case.as_found else None
+        self._runs: list[Run] = []
 
     def add(self, run: Run) -> Run:
-        self.runs.append(run)
+        self._runs.append(run)
         return run
 
-    def settle(self, play: Callable[[], Run], *, at_least: int = 1) -> Iterator[Run]:
+    def settle(self, play: Callable[[Case], Run], *, at_least: int = 1) -> Iterator[Run]:
         """Add and yield the runs of `play`, until they give an answer or further ones are futile."""
-        needed = self._violation.tries_needed
-        return retry(
-            lambda: self.add(play()),
-            max(needed or 1, at_least),
+        if self.failed:
+            return
+        yield from retry(
+            lambda: self.add(play(self._case)),
+            max(self._needed or 1, at_least),
             until=lambda run: self.failed or run.verdict is Verdict.SKIPPED,
-            why_futile=self._why_no_test if needed else None,
+            why_futile=self._why_no_test if self._needed else None,
         )
+        yield from self.confirm(play)
+
+    def confirm(self, play: Callable[[Case], Run]) -> Iterator[Run]:
+        """If the tries so far have passed, add and yield those of the case as it was found."""
+        if self._found and self._has_passed:
+            yield from self._found.settle(play)
+
+    @property
+    def runs(self) -> list[Run]:
+        return self._runs + (self._found.runs if self._found else [])
 
     @property
     def failed(self) -> list[Run]:
         """The runs that have shown the violation."""
-        return [run for run in self.runs if find_in(run, self._violation)]
+        own = [run for run in self._runs if find_in(run, self._violation)]
+        return own + (self._found.failed if self._found else [])
 
     @property
     def others(self) -> Counter[str]:
@@ -204,44 +240,52 @@ class Recurrence:
         return why_not_tested(run, kept.round, needs_state=kept.needs_state)
 
     @property
-    def _tests(self) -> int:
-        return sum(not self._why_no_test(run) for run in self.runs)
+    def _has_passed(self) -> bool:
+        tests = sum(not self._why_no_test(run) for run in self._runs)
+        return not self.failed and self._needed is not None and tests >= self._needed
 
     @property
     def answer(self) -> Answer:
-        needed = self._violation.tries_needed
         if self.failed:
-            return Answer.PRESENT
-        if needed is None:
-            return Answer.UNMEASURED if self._tests and not self._violation.tries else Answer.UNTESTED
-        return Answer.GONE if self._tests >= needed else Answer.UNTESTED
+            return Answer.REPRODUCED
+        if not self._has_passed:
+            return Answer.INCONCLUSIVE
+        return self._found.answer if self._found else Answer.FIXED
 
     @property
     def exit_status(self) -> int:
-        """The status of the violation if it has shown, 0 if it is gone and no other has shown, and otherwise `SKIP`."""
+        """The violation's status if it has shown, 0 if it is fixed and nothing else failed, and otherwise `SKIP`."""
         if self.failed:
             return Verdict(self._violation.verdict).exit_status
-        is_clean = self.answer is Answer.GONE and self.others.keys() <= set(self._set_aside)
+        is_clean = self.answer is Answer.FIXED and self.others.keys() <= set(self._set_aside)
         return 0 if is_clean else SKIP
+
+    def summary(self) -> str:
+        """Return the counts of this case's own tries, and the reason if they are inconclusive."""
+        shown = sum(run in self.failed for run in self._runs)
+        reasons = [reason for run in self._runs if (reason := self._why_no_test(run))]
+        tries = len(self._runs)
+        counts = (
+            f"showed in {shown} of {counted(tries, 'try', 'tries')}, and {tries - len(reasons)} met its precondition"
+        )
+        is_undecided = reasons and not (self.failed or self._has_passed)
+        return f"{counts}; the last that did not: {reasons[-1]}" if is_undecided else counts
 
     def lines(self) -> list[str]:
         """Return the answer with its counts, and then what else went wrong."""
         kept = self._violation
         tries = counted(len(self.runs), "try", "tries")
-        headline = f"{kept.situation} {self.answer}: it showed in {len(self.failed)} of {tries}"
-        lines = [f"{headline}, and {self._tests} reached its state"]
+        lines = [f"{self.answer}: {kept.situation} {self.summary()}"]
+        if kept.precondition:
+            lines.append(f"  precondition: {kept.precondition}")
         if kept.tries:
             lines.append(f"  when the case was kept, it showed in {kept.shown} of {kept.tries}")
-        if self.answer is Answer.UNTESTED and kept.tries and not kept.shown:
-            lines.append("  so no number of tries shows that it is gone; `shrink` it again while the bug is there")
-        elif self.answer is Answer.UNTESTED:
-            reasons = [reason for run in self.runs if (reason := self._why_no_test(run))]
-            lines.append(f"  {counted(kept.tries_needed or 1, 'try', 'tries')} must reach its state")
-            lines += [f"  the last one that did not: {reason}" for reason in reasons[-1:]]
-        elif self.answer is Answer.UNMEASURED:
-            lines.append(
-                "  that proves little, because its rate is unknown; `shrink` measures it while the bug is there"
-            )
+        if self._found and self._found.runs:
+            lines.append(f"  in the case as it was found, it {self._found.summary()}")
+        elif self.answer is Answer.INCONCLUSIVE and self._needed:
+            lines.append(f"  {counted(self._needed, 'try', 'tries')} must meet its precondition")
+        elif self.answer is Answer.INCONCLUSIVE:
+            lines.append(f"  {NO_RATE}")
         for name, count in self.others.most_common():
             label = "set aside" if name in self._set_aside else "another finding"
             lines.append(f"{label}, in {count} of {tries}: {name}")

@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 from bench.checkers.client_errors import unless_client_error
 from bench.checkers.fault_coverage import coverage_of
 from bench.checkers.notes import with_notes
+from bench.checkers.preconditions import why_missed
 from bench.cluster import Cluster
 from bench.core.case import Case
 from bench.core.coverage import Coverage
@@ -38,6 +39,7 @@ from bench.runs.checking import OUTCOME
 from bench.runs.outcomes import FAILED_WAIT, NEVER_SERVED, TIME_LIMIT, Phase, classify, timeout_fails_test
 from bench.runs.specs import LIMIT_S, RunSpec, Test, prepare_case
 from bench.runs.store import Findings, Recording, StoredRun
+from bench.systems.stacks.hook_files import SWITCH
 from bench.text import event_listing
 from bench.user_code.timeouts import TimeLimitError, time_limit
 from bench.user_code.tracebacks import is_raised_by_user
@@ -127,6 +129,8 @@ class Run:
     digest: str | None
     """A digest of all events, for simulated runs."""
     coverage: Coverage = field(default_factory=Coverage, compare=False)
+    missed: str = ""
+    """How the run has missed the precondition of its `RunSpec`, or ""."""
 
     @property
     def verdict(self) -> Verdict:
@@ -168,6 +172,7 @@ class Session:
         self._running = ExitStack()
         self._recording = recording
         self._simulated: SimulatedCluster | None = None
+        self._probes: ServiceProbes | None = None
         self._cluster = self._new_cluster()
         self._backend = self._cluster.backend
 
@@ -233,8 +238,8 @@ class Session:
                 self._backend.deferred_start.begin()
             if self._spec.ending and self._spec.probes_service and self._backend.supports("workload"):
                 workload = self._spec.workload or default_workload(self._backend)
-                probes = ServiceProbes(self._backend, workload, self._cluster.background_clients)
-                self._running.enter_context(self._backend.repeating(probes.poll_s, probes.poll))
+                self._probes = ServiceProbes(self._backend, workload, self._cluster.background_clients)
+                self._running.enter_context(self._backend.repeating(self._probes.poll_s, self._probes.poll))
             if self._keeps_faults:
                 self._backend.stacks.dump(Occasion.HEALTH)
                 self._backend.lookout.watch(self.violation_so_far)
@@ -310,6 +315,8 @@ class Session:
             if not ending.is_done():
                 if outcome.rule == FAILED_WAIT:
                     ending.probe_majority()
+                elif self._probes and not has_failed:
+                    self._probes.outwait_patience()
                 ending.run(EndingMode.QUICK if self._keeps_faults else self._spec.ending)
             backend.check_clients()
         self._is_ending_due = self._outcomes[-1] is outcome  # An ending that has raised an error is not tried again.
@@ -366,14 +373,16 @@ class Session:
         digest = _collect(self._simulated, recording) if self._simulated else None
         findings = self._skipped or Findings()
         coverage = Coverage()
+        missed = ""
         if not self._skipped and recording.evidence_bytes <= self._spec.max_checked_bytes:
             evidence = recording.evidence()
             findings = self._check(evidence)
             coverage = _coverage(self._spec, findings, evidence)
+            missed = _why_missed(self._spec, evidence)
         recording.finish(findings, digest)
         self.findings = findings.all
         seconds = recording.manifest.seconds or 0.0
-        self.run = Run(recording.manifest.name, recording.folder, findings.all, seconds, digest, coverage)
+        self.run = Run(recording.manifest.name, recording.folder, findings.all, seconds, digest, coverage, missed)
 
     def _check(self, evidence: Evidence) -> Findings:
         outcomes = [with_notes(outcome, evidence) for outcome in self._final_outcomes(evidence)]
@@ -412,6 +421,14 @@ def _collect(cluster: SimulatedCluster, recording: Recording) -> str:
     lines = event_listing.log(evidence, cluster.backend.world.log)
     recording.log.write_text("".join(f"{line}\n" for line in lines))
     return cluster.backend.world.run_digest.digest()
+
+
+def _why_missed(spec: RunSpec, evidence: Evidence) -> str:
+    if spec.precondition is None:
+        return ""
+    if spec.manifest.has_stack_hooks:
+        return f"the stack hooks changed its timing; set {SWITCH}=0"
+    return why_missed(spec.precondition, evidence)
 
 
 def _coverage(spec: RunSpec, findings: Findings, evidence: Evidence) -> Coverage:

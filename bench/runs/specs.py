@@ -20,6 +20,7 @@ from bench.core.evidence import Evidence
 from bench.core.schedule import Admin, Schedule
 from bench.core.steps import Steps, Wait
 from bench.core.verdict import Check, Finding, Verdict, Visibility, by_precedence
+from bench.core.violation import Precondition
 from bench.core.workload import Workload
 from bench.ending.ending import EndingMode
 from bench.live.capabilities import why_unsupported_here
@@ -88,6 +89,8 @@ class RunSpec:
     """The source of the ending's requests. None stands for the system's first workload."""
     case: Case | None = None
     """The case to store with the run."""
+    precondition: Precondition | None = None
+    """The precondition of the failure that the run tries to reproduce."""
     needs: tuple[str, ...] = ()
     """The capabilities without which the run is SKIPPED."""
     left_out: Collection[str] = ()
@@ -184,12 +187,14 @@ def prepare_case(
     round_file: Path | None = None,
     search: SearchContext | None = None,
     ending: EndingMode = EndingMode.FULL,
+    precondition: Precondition | None = None,
 ) -> tuple[RunSpec, Test]:
     """Return the specification of the case's run, and the function that plays the case.
 
     Faults that the cluster cannot inject are left out, and SKIPPED findings list them. If that leaves none, the run is
     UNKNOWN. Clients retry only if the system deduplicates writes. `round_file` has the user's own rounds. In a
-    `search`, the case plays only as many rounds as that allows. Raises UserError for an unknown round.
+    `search`, the case plays only as many rounds as that allows. The `precondition` is for a case that stores no
+    violation. Raises UserError for an unknown round.
     """
     known = known_rounds(round_file)
     system = SystemSpec.parse(case.system)
@@ -213,6 +218,7 @@ def prepare_case(
     spec = _new_spec(manifest, definition, [some_fault_hit], workload)
     limit_s = LIMIT_S * case.settings.wait_factor
     spec = replace(spec, case=case, skipped=tuple(skipped), limit_s=limit_s, ending=ending)
+    spec = replace(spec, precondition=case.violation.precondition if case.violation else precondition)
     match case.body:
         case Rounds() as body:
             test = partial(

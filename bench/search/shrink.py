@@ -230,7 +230,7 @@ def _fewer_steps(all_steps: Sequence[Step], verdict: Verdict) -> Iterator[tuple[
         if isinstance(step, steps.Inject | steps.Send | steps.Administer | steps.Heal):
             yield _tidied((*before, *after))
         elif isinstance(step, steps.Wait) and step.seconds >= LONG_WAIT_S and verdict is not Verdict.OUTAGE:
-            yield (*before, steps.Wait(round(step.seconds / 2, 1)), *after)
+            yield (*before, steps.Wait(round(step.seconds / 2, 1), writes=math.ceil(step.writes / 2)), *after)
 
 
 def _tidied(remaining: Iterable[Step]) -> tuple[Step, ...]:
@@ -247,7 +247,7 @@ def _tidied(remaining: Iterable[Step]) -> tuple[Step, ...]:
             case steps.AwaitLeader(other_than=str(), for_s=None) | steps.AwaitStepDown() if not faults:
                 return ()
             case steps.Wait(seconds) if kept and isinstance(kept[-1], steps.Wait):
-                kept[-1] = steps.Wait(round(kept[-1].seconds + seconds, 1))
+                kept[-1] = steps.Wait(round(kept[-1].seconds + seconds, 1), writes=kept[-1].writes + step.writes)
             case _:
                 kept.append(step)
     return tuple(kept)

@@ -136,7 +136,7 @@ def run_experiment(experiment: Experiment, item: pytest.Item, folder: Path) -> R
     owner = item.getparent(pytest.Module) if noise.is_shared else item
     assert owner is not None
     settings = Settings(client_timeout_s=noise.client_timeout_s, patience=noise.patience)
-    system = _write_description(design, folder)
+    system = write_description(design, folder)
     is_green = False
     with _model_in_plugin(experiment, item.config, folder) as finished, contextlib.suppress(pytest.fail.Exception):
         run = runs.ClusterRun(owner, system=system, seed=0, nodes=design.nodes, settings=settings)
@@ -176,7 +176,7 @@ def _model_in_plugin(experiment: Experiment, config: pytest.Config, folder: Path
             yield finished
 
 
-def _write_description(design: Design, folder: Path) -> Path:
+def write_description(design: Design, folder: Path) -> Path:
     lines = ['command = "model {client} {peer}"']
     if design.shape is not Shape.NO_DATA:
         lines += ['put = { path = "/kv/{key}", body = "{value}" }', 'get = { path = "/kv/{key}" }']

@@ -1,11 +1,14 @@
 """Hypothesis strategies for experiments."""
 
+from hypothesis import HealthCheck, Phase, settings
 from hypothesis import strategies as st
 
 from bench.ending.ending import EndingMode
 from tests.model.experiment import FIELDS, Experiment, FaultKind, Noise, OtherClient, Step
 from tests.model.system import Bug, Design, Shape
 
+LONG = 25
+"""The factor on the number of examples in a long run, which then has 10,000."""
 STORES: list[Shape] = [shape for shape in Shape if shape is not Shape.NO_DATA]
 SHAPES_OF_BUGS: dict[Bug | None, list[Shape]] = {
     Bug.LOSES_WRITES: STORES,
@@ -28,6 +31,18 @@ noises = st.builds(
     is_shared=st.booleans(),
     ending=st.sampled_from([*[EndingMode.QUICK] * 15, EndingMode.FULL]),
 )
+
+
+def sample(examples: int, scale: int) -> settings:
+    """Return the settings for a fixed sample, or for a new one in each long run."""
+    return settings(
+        max_examples=examples * scale,
+        derandomize=scale == 1,
+        phases=[Phase.generate, Phase.shrink],
+        database=None,
+        deadline=None,
+        suppress_health_check=[HealthCheck.too_slow],
+    )
 
 
 def with_fields(design: Design, more: frozenset[str]) -> Design:

@@ -4,32 +4,17 @@ Add -rP to see how often each bug took effect.
 """
 
 import pytest
-from hypothesis import HealthCheck, Phase, example, given, settings
+from hypothesis import example, given
 from hypothesis import strategies as st
 
 from tests.model.experiment import Experiment, FaultKind, Noise, RunExperiment, Step
-from tests.model.strategies import experiments, noises, optional_fields, with_fields
+from tests.model.strategies import LONG, experiments, noises, optional_fields, sample, with_fields
 from tests.model.system import Bug, Design, Shape
-
-LONG = 25
-"""The factor on the number of examples in a long run, which then has 10,000."""
 
 pytestmark = [
     pytest.mark.parametrize("scale", [1, pytest.param(LONG, marks=pytest.mark.long)]),
     pytest.mark.timeout(0),  # One test has many runs, and each of them has a limit.
 ]
-
-
-def sample(examples: int, scale: int) -> settings:
-    """Return the settings for a fixed sample, or for a new one in each long run."""
-    return settings(
-        max_examples=examples * scale,
-        derandomize=scale == 1,
-        phases=[Phase.generate, Phase.shrink],
-        database=None,
-        deadline=None,
-        suppress_health_check=[HealthCheck.too_slow],
-    )
 
 
 def test_a_correct_system_passes(run: RunExperiment, scale: int) -> None:

@@ -59,6 +59,7 @@ SECTIONS = {
         "Load",
         "Sides",
         "PlannedRound",
+        "Precondition",
     ],
     "Faults": ["Fault", *_subclasses(Fault), "Damage", "Trigger", "FileCall"],
     "Links": ["Link", "LinkProxy", "CLIENT", "Mode", "peer_links", "cuts"],

@@ -141,7 +141,7 @@ def test_lost_writes_in_toy_database_are_found_shrunk_replayed_and_kept_as_a_tes
     replay = bench(*line.split())
     output = final_output(replay)
     assert replay.returncode == 1, output
-    assert " is still there: " in output
+    assert "reproduced: " in output
 
     (command,) = re.findall("as a test: python -m bench (.*) >", found)
     source = final_output(bench(*command.split()))

@@ -50,6 +50,8 @@ STEPS: list[steps.Step] = [
     steps.AwaitStepDown("leader"),
     steps.AwaitCatchUp("follower"),
     steps.AwaitConvergence(),
+    steps.AwaitDeadline(),
+    steps.Wait(1, writes=3),
     steps.Wait(0.5),
 ]
 

@@ -2,6 +2,7 @@
 
 import ast
 import inspect
+import re
 import runpy
 from collections.abc import Callable
 from pathlib import Path
@@ -131,10 +132,10 @@ def restart_under_load(person: Person) -> None:
     cluster.start_clients("plain", clients=1, rate=Rate(rate_per_s=2))
     follower = cluster.others(leader)[0]
     cluster.kill(follower)
-    cluster.wait(40.2)
+    cluster.wait_under_load(40.2, writes=N)
     cluster.restart(follower)
     cluster.wait_until(lambda: cluster.caught_up(follower), "follower has caught up")
-    cluster.wait(3.2)
+    cluster.wait_under_load(3.2, writes=N)
     cluster.client(follower).snapshot()
     """
     person.do(steps.StartClients("plain", 1, 2))
@@ -198,7 +199,8 @@ def steps_of(script: Script, seed: int = 0) -> tuple[steps.Step, ...]:
 @each_script
 @pytest.mark.parametrize("seed", range(3))
 def test_the_body_is_the_scripts_docstring_whichever_node_wins(script: Script, seed: int) -> None:
-    assert "\n".join(write_steps(steps_of(script, seed), 3, asserts=True)) == inspect.getdoc(script)
+    body = "\n".join(write_steps(steps_of(script, seed), 3, asserts=True))
+    assert re.sub(r"writes=\d+", "writes=N", body) == inspect.getdoc(script)
 
 
 @each_script

@@ -313,7 +313,7 @@ def test_a_case_that_never_reaches_its_state_is_skipped(
     )
     result = pytester.runpytest(*PLUGIN, *options)
     result.assert_outcomes(skipped=1)
-    result.stdout.fnmatch_lines(["SKIPPED *crash is untested*"])
+    result.stdout.fnmatch_lines(["SKIPPED *inconclusive: crash*"])
 
 
 def test_rounds_are_played_by_name_and_prove_nothing_unless_they_complete(
@@ -334,7 +334,7 @@ def test_bug(play_rounds):
 """
     result = run(pytester, tests, "-rsf")
     result.assert_outcomes(passed=1, skipped=1, failed=1)
-    result.stdout.fnmatch_lines(["SKIPPED * untested: *two nodes lead", "FAILED *::test_bug - *"])
+    result.stdout.fnmatch_lines(["SKIPPED * inconclusive: *two nodes lead", "FAILED *::test_bug - *"])
 
 
 def test_a_failed_assertion_is_listed_below_a_worse_violation(pytester: pytest.Pytester) -> None:

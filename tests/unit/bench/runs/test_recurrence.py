@@ -8,12 +8,15 @@ import pytest
 
 from bench.core.case import Case, PlannedRound, Rounds
 from bench.core.coverage import Coverage, RoundResult
+from bench.core.steps import Inject, Steps
 from bench.core.timeline import RoundEnded
 from bench.core.verdict import Finding, Verdict, distinct_violations
-from bench.core.violation import KeptViolation, Situation
+from bench.core.violation import KeptViolation, Precondition, Situation
+from bench.runs import case_file
 from bench.runs.recurrence import SKIP, Answer, Recurrence, with_rate, with_repeat
 from bench.runs.runner import Run
 from bench.runs.specs import LEFT_OUT
+from faults.kinds import Pause
 
 STUCK = Finding("check", Verdict.OUTAGE, "", 0.5, situation=Situation("no writes", faults=("pause", "cut")))
 STUCK_EARLIER = replace(STUCK, situation=Situation("no writes", faults=("cut",)))
@@ -21,6 +24,7 @@ LOST = Finding("check", Verdict.INVALID, "", situation=Situation("lost write"))
 CRASHED = Finding("check", Verdict.CRASH, "", situation=Situation("crash"))
 KEPT_LOSS = KeptViolation(verdict="INVALID", situation=Situation("lost write", faults=("pause",)), shown=6, tries=6)
 KEPT = KeptViolation(verdict="OUTAGE", situation=Situation("no writes", faults=("pause",)), round="r", shown=6, tries=6)
+CASE = Case(body=Rounds(rounds=(PlannedRound("r"),)))
 
 
 def run(*findings: Finding, missed: str = "", is_seen: bool = True, passes: int = 1) -> Run:
@@ -31,8 +35,9 @@ def run(*findings: Finding, missed: str = "", is_seen: bool = True, passes: int 
 
 
 def replayed(runs: Iterable[Run], kept: KeptViolation = KEPT, *set_aside: str) -> Recurrence:
-    recurrence = Recurrence(kept, set_aside)
-    list(recurrence.settle(iter(runs).__next__))
+    recurrence = Recurrence(CASE.kept_for(kept), set_aside)
+    remaining = iter(runs)
+    list(recurrence.settle(lambda _: next(remaining)))
     return recurrence
 
 
@@ -45,21 +50,21 @@ def test_a_rarer_violation_needs_more_tries(shown: int, tries: int, needed: int 
 @pytest.mark.parametrize(
     ("runs", "answer", "tries", "status"),
     [
-        ([run(), run(STUCK), run()], Answer.PRESENT, 2, 3),
-        ([run()] * 9, Answer.GONE, 2, 0),
-        ([run(is_seen=False), *[run()] * 9], Answer.GONE, 3, 0),
-        ([*[run(is_seen=False)] * 3, run()] * 9, Answer.GONE, 8, 0),
-        ([run(is_seen=False)] * 9, Answer.UNTESTED, 4, SKIP),
-        ([run(STUCK_EARLIER, missed="it timed out")] * 9, Answer.UNTESTED, 4, SKIP),
-        ([run(Finding("final reads", Verdict.UNKNOWN, ""))] * 9, Answer.UNTESTED, 4, SKIP),
-        ([run(Finding("without pause", Verdict.SKIPPED, "", rule=LEFT_OUT))] * 9, Answer.UNTESTED, 4, SKIP),
-        ([run(Finding("faults_hit", Verdict.ERROR, "")), *[run()] * 9], Answer.GONE, 3, SKIP),
-        ([run(LOST)] * 9, Answer.UNTESTED, 4, SKIP),
-        ([run(STUCK_EARLIER)] * 9, Answer.UNTESTED, 4, SKIP),
-        ([run(CRASHED)] * 9, Answer.UNTESTED, 4, SKIP),
+        ([run(), run(STUCK), run()], Answer.REPRODUCED, 2, 3),
+        ([run()] * 9, Answer.FIXED, 2, 0),
+        ([run(is_seen=False), *[run()] * 9], Answer.FIXED, 3, 0),
+        ([*[run(is_seen=False)] * 3, run()] * 9, Answer.FIXED, 8, 0),
+        ([run(is_seen=False)] * 9, Answer.INCONCLUSIVE, 4, SKIP),
+        ([run(STUCK_EARLIER, missed="it timed out")] * 9, Answer.INCONCLUSIVE, 4, SKIP),
+        ([run(Finding("final reads", Verdict.UNKNOWN, ""))] * 9, Answer.INCONCLUSIVE, 4, SKIP),
+        ([run(Finding("without pause", Verdict.SKIPPED, "", rule=LEFT_OUT))] * 9, Answer.INCONCLUSIVE, 4, SKIP),
+        ([run(Finding("faults_hit", Verdict.ERROR, "")), *[run()] * 9], Answer.FIXED, 3, SKIP),
+        ([run(LOST)] * 9, Answer.INCONCLUSIVE, 4, SKIP),
+        ([run(STUCK_EARLIER)] * 9, Answer.INCONCLUSIVE, 4, SKIP),
+        ([run(CRASHED)] * 9, Answer.INCONCLUSIVE, 4, SKIP),
     ],
 )
-def test_it_is_gone_only_after_enough_tries_that_reached_its_state(
+def test_it_is_fixed_only_after_enough_tries_that_met_its_precondition(
     runs: list[Run], answer: Answer, tries: int, status: int
 ) -> None:
     recurrence = replayed(runs)
@@ -68,12 +73,40 @@ def test_it_is_gone_only_after_enough_tries_that_reached_its_state(
     assert recurrence.exit_status == status
 
 
+@pytest.mark.parametrize(
+    ("as_found", "answer"),
+    [(run(), Answer.FIXED), (run(STUCK), Answer.REPRODUCED), (run(is_seen=False), Answer.INCONCLUSIVE)],
+)
+def test_the_case_as_it_was_found_has_the_last_word(as_found: Run, answer: Answer) -> None:
+    found = CASE.kept_for(KEPT).with_body(nodes=5)
+    recurrence = Recurrence(Case.from_json(CASE.kept_for(KEPT).shrunk_from(found).to_json()))
+    list(recurrence.settle(lambda case: as_found if case == found else run()))
+    assert recurrence.answer is answer
+
+
+def test_the_case_as_it_was_found_cannot_choose_the_system() -> None:
+    found = CASE.kept_for(KEPT)
+    assert CASE.shrunk_from(found.on("./evil.toml")).as_found == found
+
+
+def test_a_case_without_a_precondition_gets_one_with_its_own_deadline(tmp_path: Path) -> None:
+    file = tmp_path / "case.json"
+    file.write_bytes(Case(body=Steps(steps=(Inject(Pause("n1")),)), violation=KEPT).to_json())
+    violation = case_file.read(file).with_patience(2).violation
+    assert violation is not None
+    assert violation.precondition == Precondition(
+        faults=("pause",), requests="write load", during=("pause",), deadline_s=10
+    )
+
+
 def test_the_next_bug_is_reported_apart() -> None:
     assert replayed([run(STUCK_EARLIER, missed="it timed out")] * 9).lines() == [
-        "no writes after pause is untested: it showed in 0 of 4 tries, and 0 reached its state",
+        (
+            "inconclusive: no writes after pause showed in 0 of 4 tries, and 0 met its precondition; "
+            "the last that did not: another violation may have hidden it, no writes after cut"
+        ),
         "  when the case was kept, it showed in 6 of 6",
-        "  2 tries must reach its state",
-        "  the last one that did not: another violation may have hidden it, no writes after cut",
+        "  2 tries must meet its precondition",
         "another finding, in 4 of 4 tries: no writes after cut",
     ]
 
@@ -85,20 +118,20 @@ def test_a_violation_that_is_set_aside_is_counted_but_does_not_change_the_status
 
 
 def test_a_similar_violation_that_is_set_aside_is_another_one() -> None:
-    assert replayed([run(LOST)] * 9, KEPT_LOSS).answer is Answer.PRESENT
-    assert replayed([run(LOST)] * 9, KEPT_LOSS, "lost write").answer is Answer.UNTESTED
+    assert replayed([run(LOST)] * 9, KEPT_LOSS).answer is Answer.REPRODUCED
+    assert replayed([run(LOST)] * 9, KEPT_LOSS, "lost write").answer is Answer.INCONCLUSIVE
 
 
 def test_a_symptom_that_another_proof_explains_is_no_repeat() -> None:
     symptom = replace(LOST, is_secondary=True)
     cause = replace(LOST, situation=Situation("replicas differ"))
-    assert replayed([run(symptom)], KEPT_LOSS).answer is Answer.PRESENT
-    assert replayed([run(symptom, cause)] * 9, KEPT_LOSS).answer is Answer.UNTESTED
+    assert replayed([run(symptom)], KEPT_LOSS).answer is Answer.REPRODUCED
+    assert replayed([run(symptom, cause)] * 9, KEPT_LOSS).answer is Answer.INCONCLUSIVE
 
 
-def test_without_a_rate_nothing_is_called_gone() -> None:
+def test_without_a_rate_nothing_is_called_fixed() -> None:
     unmeasured = KeptViolation(verdict="OUTAGE", situation=KEPT.situation, round="r")
-    assert replayed([run()] * 9, unmeasured).answer is Answer.UNMEASURED
+    assert replayed([run()] * 9, unmeasured).answer is Answer.INCONCLUSIVE
     assert replayed([run()] * 9, unmeasured).exit_status == SKIP
     never_recurred = KeptViolation(verdict="OUTAGE", situation=KEPT.situation, round="r", tries=6)
     assert replayed([run()] * 9, never_recurred).exit_status == SKIP

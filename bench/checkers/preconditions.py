@@ -1,0 +1,211 @@
+"""The `Precondition` of a violation, and whether another run has met it.
+
+A precondition concerns only what the bench did and what a correct system does too, so a fixed system can meet it.
+"""
+
+import bisect
+import itertools
+import math
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from bench.analysis.periods import awake_between, cluster_fault_periods, disturbances
+from bench.checkers.fault_coverage import faults_that_hit
+from bench.checkers.majorities import majorities
+from bench.checkers.suspects import OLD_READS, cited_operations
+from bench.core.case import Case
+from bench.core.evidence import Evidence
+from bench.core.operations import Access, Operation
+from bench.core.steps import Heal, Inject, Restart
+from bench.core.timeline import EndingBegan, ShardsFound, Started
+from bench.core.verdict import Finding, Verdict, situation
+from bench.core.violation import KeptViolation, Precondition, Requests
+from faults.kinds import Cut, FailedFsync, FullDisk, Pause, Stop
+
+LOADS: dict[str, Requests] = {"no writes": "write load", "no leader": "write load", "no fresh reads": "read load"}
+"""The requests that show each kind of outage. The ending shows the other kinds."""
+READS = (Access.FRESH_READ, Access.STALE_READ)
+
+
+class _Interval(NamedTuple):
+    since_s: float
+    until_s: float
+
+    def has(self, at_s: float) -> bool:
+        return self.since_s <= at_s <= self.until_s
+
+
+def precondition_of(finding: Finding, evidence: Evidence, since_s: float, at_s: float) -> Precondition:
+    """Return the precondition of a violation whose cause lies between these times."""
+    found = situation(finding)
+    periods = [period for period in cluster_fault_periods(evidence) if period.overlaps(since_s, at_s)]
+    suspects = found.faults or [period.fault.kind for period in reversed(periods) if period.fault]
+    hit = faults_that_hit(evidence)
+    faults = tuple(kind for kind in dict.fromkeys(suspects) if kind in hit)
+
+    def active_at(moment_s: float) -> tuple[str, ...]:
+        active = {period.fault.kind for period in periods if period.fault and period.overlaps(moment_s, moment_s)}
+        return tuple(kind for kind in faults if kind in active)
+
+    if finding.verdict is Verdict.OUTAGE:
+        load = LOADS.get(found.symptom, "") if evidence.history else ""
+        during = active_at(at_s) if load else ()
+        return Precondition(faults=faults, requests=load, during=during, deadline_s=evidence.settings.deadline_s)
+    cited = cited_operations(finding, evidence)
+    during = active_at(cited[0].completed_s) if cited else ()
+    plain = Precondition(faults=faults)
+    candidates = (replace(plain, requests=kind, during=during) for kind in _strictest_first(finding, cited, evidence))
+    return next((candidate for candidate in candidates if _has_requests(candidate, evidence)), plain)
+
+
+def _strictest_first(finding: Finding, cited: Sequence[Operation], evidence: Evidence) -> Iterator[Requests]:
+    if cited and finding.anomaly in OLD_READS:
+        if _is_isolated(cited[-1].node, cited[-1].invoked_s, evidence):
+            yield "isolated read"
+        yield "read"
+    elif cited and _is_isolated(cited[0].node, cited[0].completed_s, evidence):
+        yield "isolated write"
+    else:
+        yield "write"
+
+
+def assumed_precondition(case: Case, violation: KeptViolation) -> Precondition:
+    """Return the precondition for a case that stores none, from the name of its violation and from its steps."""
+    symptom = violation.situation.symptom
+    cause = violation.situation.faults[:1]
+    entries = case.body.entries
+    injected = [step.fault for step in entries if isinstance(step, Inject)]
+    faults = tuple(dict.fromkeys([*cause, *(fault.kind for fault in injected)]))
+    if violation.verdict == Verdict.OUTAGE:
+        heals = any(isinstance(step, Heal | Restart) for step in entries)
+        during = () if heals else tuple(dict.fromkeys(fault.kind for fault in injected if not fault.IS_INSTANT))
+        load = LOADS.get(symptom, "")
+        return Precondition(faults=faults, requests=load, during=during, deadline_s=case.settings.deadline_s)
+    if violation.verdict == Verdict.INVALID:
+        return Precondition(faults=faults, requests="read" if symptom in OLD_READS else "write")
+    return Precondition(faults=faults)
+
+
+def why_missed(precondition: Precondition, evidence: Evidence) -> str:
+    """Return how the run has missed the precondition, or ""."""
+    hit = faults_that_hit(evidence)
+    for kind in precondition.faults:
+        if kind not in hit:
+            return f"no fault of the kind {kind} took effect"
+    if 0 < precondition.deadline_s < evidence.settings.deadline_s and _may_hide_outage(precondition, evidence):
+        return f"a deadline above {precondition.deadline_s:g} s may have hidden the outage; lower the patience"
+    if not _has_requests(precondition, evidence):
+        return f"it missed the precondition that {precondition}"
+    return ""
+
+
+def _may_hide_outage(precondition: Precondition, evidence: Evidence) -> bool:
+    """Return whether the run may be an outage by the original deadline. `_stalls` cannot tell for a node or a shard."""
+    if not precondition.requests or any(evidence.records(ShardsFound)):
+        return True
+    stalls = _stalls(_requests_of_load(precondition, evidence), evidence)
+    return any(awake_between(evidence.timeline, *stall) >= precondition.deadline_s for stall in stalls)
+
+
+def _has_requests(precondition: Precondition, evidence: Evidence) -> bool:
+    windows = _windows(precondition, evidence)
+    writes = [op for op in evidence.history if op.request.access is Access.WRITE]
+    acknowledged = (op for op in writes if op.ok and any(window.has(op.completed_s) for window in windows))
+    match precondition.requests:
+        case "":
+            return True
+        case "write load" | "read load":
+            return _has_served_load(precondition, windows, evidence)
+        case "write":
+            at_risk_until_s = _last_risk_s(precondition, evidence)
+            return any(write.completed_s <= at_risk_until_s for write in acknowledged)
+        case "isolated write":
+            moments = ((op.node, at_s) for op in writes for at_s in (op.invoked_s, op.completed_s))
+            within = ((node, at_s) for node, at_s in moments if any(window.has(at_s) for window in windows))
+            return any(_is_isolated(node, at_s, evidence) for node, at_s in within)
+        case "read":
+            timeout_s = evidence.settings.client_timeout_s
+            return any(read.completed_s - read.invoked_s < timeout_s for _, read in _reads_after(windows, evidence))
+        case "isolated read":
+            return any(
+                _is_isolated(read.node, written_s, evidence) and _is_isolated(read.node, read.invoked_s, evidence)
+                for written_s, read in _reads_after(windows, evidence)
+            )
+
+
+def _windows(precondition: Precondition, evidence: Evidence) -> set[_Interval]:
+    """Return the intervals in which a fault of each kind of `during` was active."""
+    periods = cluster_fault_periods(evidence)
+    windows = {_Interval(0.0, evidence.end_s)}
+    for kind in precondition.during:
+        windows = {
+            _Interval(max(window.since_s, period.since_s), min(window.until_s, period.until_s))
+            for window, period in itertools.product(windows, periods)
+            if period.fault and period.fault.kind == kind and period.overlaps(*window)
+        }
+    return windows
+
+
+def _last_risk_s(precondition: Precondition, evidence: Evidence) -> float:
+    """Return the last time at which the likeliest cause could harm a write: a node's stop, or another fault's end."""
+    cause = precondition.faults[:1]
+    periods = (period for period in cluster_fault_periods(evidence) if period.fault and period.fault.kind in cause)
+    times_s = (period.since_s if isinstance(period.fault, Stop) else period.until_s for period in periods)
+    return max(times_s, default=math.inf)
+
+
+def _reads_after(windows: set[_Interval], evidence: Evidence) -> Iterator[tuple[float, Operation]]:
+    """Yield the reads before the ending whose object's last write was acknowledged in a window, each with that time."""
+    ending_s = next((began.at_s for began in evidence.records(EndingBegan)), math.inf)
+    written_s: dict[str, float] = {}
+    for op in sorted(evidence.history, key=lambda op: op.invoked_s):
+        for name in op.request.objects:
+            if op.request.access is Access.WRITE:
+                written_s[name] = op.completed_s if op.ok else math.inf
+            is_later_read = op.request.access in READS and written_s.get(name, math.inf) <= op.invoked_s < ending_s
+            if is_later_read and any(window.has(written_s[name]) for window in windows):
+                yield written_s[name], op
+
+
+def _is_isolated(node: str, at_s: float, evidence: Evidence) -> bool:
+    """Return whether the node was up, but free to refuse requests: paused, on a failing disk, or without a majority."""
+    active = [period for period in evidence.derive(disturbances) if period.overlaps(at_s, at_s)]
+    if any(period.target == node and period.fault is None for period in active):
+        return False
+    halted = {period.target for period in active if isinstance(period.fault, Pause | FailedFsync | FullDisk | None)}
+    cuts = (period.nodes for period in active if isinstance(period.fault, Cut) and node in period.nodes)
+    unreached = {peer for link in cuts for peer in link if peer != node}
+    members = {start.node for start in evidence.records(Started)}.difference(evidence.spares)
+    return node in halted or 2 * len(members - halted - unreached) <= len(members)
+
+
+# Outages
+
+
+def _has_served_load(precondition: Precondition, windows: set[_Interval], evidence: Evidence) -> bool:
+    """Return whether a request was served in a window, and no window ended in what may have become an outage."""
+    requests = _requests_of_load(precondition, evidence)
+    for stall, window in itertools.product(_stalls(requests, evidence), windows):
+        is_cut_short = stall.has(window.until_s)
+        if is_cut_short and window.until_s - max(stall.since_s, window.since_s) > precondition.deadline_s / 2:
+            return False
+    served = (op for op in requests if op.is_final)
+    return any(window.has(op.invoked_s) and window.has(op.completed_s) for op in served for window in windows)
+
+
+def _requests_of_load(precondition: Precondition, evidence: Evidence) -> list[Operation]:
+    access = Access.FRESH_READ if precondition.requests == "read load" else Access.WRITE
+    return sorted((op for op in evidence.history if op.request.access is access), key=lambda op: op.invoked_s)
+
+
+def _stalls(requests: Sequence[Operation], evidence: Evidence) -> Iterator[_Interval]:
+    """Yield the intervals from a request to a healthy majority until the next success of any request."""
+    served_s = [*sorted(op.completed_s for op in requests if op.is_final), math.inf]
+    for majority in majorities(evidence):
+        until_s = majority.since_s
+        for op in requests:
+            if op.node in majority.nodes and until_s <= op.invoked_s < majority.until_s:
+                until_s = min(served_s[bisect.bisect(served_s, op.invoked_s)], majority.until_s)
+                yield _Interval(op.invoked_s, until_s)

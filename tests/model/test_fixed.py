@@ -1,0 +1,108 @@
+"""The answer "fixed" against the ground truth of the model, for steps that wait only for recorded seconds."""
+
+from functools import partial
+from pathlib import Path
+from typing import NamedTuple
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+from msgspec.structs import replace
+
+from bench.core.case import Case, Settings
+from bench.core.operations import Access, Invoke
+from bench.core.steps import AwaitDeadline, Heal, Inject, Send, StartClients, Step, Steps, Wait
+from bench.ending.ending import EndingMode
+from bench.runs.recurrence import Answer, Recurrence, kept_violation, with_rate
+from bench.runs.runner import Run, run_case
+from bench.systems.stacks.hook_files import SWITCH
+from faults.kinds import Crash, Cut, FailedFsync
+from tests.model.backend import LATENCY_S, ModelBackend, in_place_of_processes
+from tests.model.experiment import write_description
+from tests.model.strategies import LONG, sample
+from tests.model.system import Bug, Design, Shape
+
+DESIGN = Design(Shape.FORWARDING, fields=frozenset({"leader"}))
+LOAD = StartClients("keys", 2, 2)
+ISOLATE = Inject(Cut(sources=("n3",)))
+WRITE = Send("n1", Invoke("put", ("x", "1")), how="in the background")
+READ = Send("n3", Invoke("get", ("x", "linearizable"), Access.FRESH_READ))
+STEPS: dict[Bug, tuple[Step, ...]] = {
+    Bug.NEEDS_EVERY_NODE: (LOAD, Wait(0.5), ISOLATE, Wait(3.5), Heal()),
+    Bug.STALE_READS: (ISOLATE, Wait(0.5), WRITE, Wait(0.2), READ),
+    Bug.LOSES_WRITES: (WRITE, Wait(0.2), Inject(Crash("n3")), Wait(0.5)),
+    Bug.ABORTS: (Inject(FailedFsync("n3")), WRITE, Wait(0.2), Heal()),
+}
+
+
+class Timing(NamedTuple):
+    patience: float = 0.2
+    latency_s: float = LATENCY_S
+    client_timeout_s: float = 8.0
+
+
+AS_FOUND = Timing()
+timings = st.builds(
+    Timing,
+    patience=st.sampled_from([0.4, 0.2, 0.3, 1.0]),
+    latency_s=st.sampled_from([0.6, LATENCY_S, 0.1, 0.3]),
+    client_timeout_s=st.sampled_from([8.0, 1.0, 60.0]),
+)
+
+
+def play(case: Case, bug: Bug | None, timing: Timing) -> Run:
+    settings = Settings(patience=timing.patience, client_timeout_s=timing.client_timeout_s)
+    runs = Path(case.system).parent
+    with in_place_of_processes(partial(ModelBackend, DESIGN._replace(bug=bug))), pytest.MonkeyPatch.context() as patch:
+        patch.setattr("tests.model.backend.LATENCY_S", timing.latency_s)
+        return run_case(replace(case, settings=settings), runs=runs, world="live", ending=EndingMode.QUICK)
+
+
+def kept(bug: Bug, steps: tuple[Step, ...], folder: Path) -> Case:
+    """Return the case of a failure that has recurred so often that one try can show its fix."""
+    case = Case(system=str(write_description(DESIGN, folder)), workload="keys", body=Steps(steps=steps))
+    run = play(case, bug, AS_FOUND)
+    assert run.verdict.is_violation
+    return with_rate(case.kept_for(kept_violation(run.decisive, run.coverage)), [run] * 20)
+
+
+def answer(case: Case, bug: Bug | None, timing: Timing = AS_FOUND) -> Answer:
+    recurrence = Recurrence(case)
+    recurrence.add(play(case, bug, timing))
+    return recurrence.answer
+
+
+@pytest.mark.parametrize("scale", [1, pytest.param(LONG, marks=pytest.mark.long)])
+@pytest.mark.parametrize("bug", STEPS)
+def test_only_a_fix_gives_fixed_whatever_the_timing(bug: Bug, scale: int, tmp_path: Path) -> None:
+    case = kept(bug, STEPS[bug], tmp_path)
+
+    @sample(2, scale)
+    @given(timings)
+    def check(timing: Timing) -> None:
+        assert answer(case, bug, timing) is not Answer.FIXED
+
+    check()
+    assert answer(case, bug, Timing(patience=2 * AS_FOUND.patience)) is not Answer.FIXED
+    assert answer(case, None) is Answer.FIXED
+
+
+@pytest.mark.parametrize(
+    ("bug", "steps", "timing"),
+    [
+        (Bug.NEEDS_EVERY_NODE, (LOAD, ISOLATE, AwaitDeadline(), Heal()), Timing(patience=0.4)),
+        (Bug.NEEDS_EVERY_NODE, (LOAD, ISOLATE, Wait(12)), Timing(patience=2)),
+        (Bug.LOSES_WRITES, (LOAD, Wait(0.6, writes=1), Inject(Crash("n3")), Wait(0.5)), Timing(0.4, latency_s=0.9)),
+    ],
+    ids=["the deadline", "the last faults", "writes"],
+)
+def test_a_wait_follows_the_timing(bug: Bug, steps: tuple[Step, ...], timing: Timing, tmp_path: Path) -> None:
+    case = kept(bug, steps, tmp_path)
+    assert answer(case, bug, timing) is Answer.REPRODUCED
+    assert answer(case, None, timing) is Answer.FIXED
+
+
+def test_a_try_with_stack_hooks_is_inconclusive(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    case = kept(Bug.LOSES_WRITES, STEPS[Bug.LOSES_WRITES], tmp_path)
+    monkeypatch.setenv(SWITCH, "1")
+    assert answer(case, None) is Answer.INCONCLUSIVE
