@@ -48,7 +48,7 @@ from bench.core.timeline import (
 )
 from bench.core.verdict import Finding, Verdict, cite, passed
 from bench.core.violation import Situation
-from faults.kinds import KINDS, Bandwidth, Delay, LinkFault, SlowDisk, Toxic
+from faults.kinds import KINDS, Bandwidth, Delay, SlowDisk, Toxic
 from faults.links import CLIENT
 from faults.phrases import counted, in_term, listed
 
@@ -336,11 +336,7 @@ def _explained(outage: Outage, evidence: Evidence) -> Finding:
     finding = replace(outage.finding, details=details)
     ended_s = since_s + outage.lasted_s
     if math.isinf(ended_s) or _needed_restart(since_s, ended_s, evidence):
-        # No design explains why a cluster stays down once its links are healed. The entry would hide real bugs.
-        kinds = [
-            fault.kind for fault, period in causes if math.isinf(period.until_s) or not isinstance(fault, LinkFault)
-        ]
-        return with_suggestion(finding, evidence, Expected(outage="any", fault=kinds[0])) if kinds else finding
+        return finding  # An entry for an outage without an end would hide real bugs.
     if healed := [cause for cause in causes if due_s <= cause.period.until_s <= ended_s]:
         causes = healed  # More patience would only wait for the heal.
         finding = replace(finding, notes=("it ended only after a fault was healed",))

@@ -191,7 +191,7 @@ def with_notes(finding: Finding, evidence: Evidence) -> Finding:
         *_bench_notes(finding, evidence, at_s),
         *finding.notes,
     )
-    situation = situation_of(finding, suspects, since_s, at_s)
+    situation = situation_of(finding, evidence, since_s, at_s)
     finding = replace(finding, notes=tuple(dict.fromkeys(notes)), situation=situation)
     return replace(finding, precondition=precondition_of(finding, evidence, since_s, at_s))
 

@@ -1,6 +1,7 @@
 """The suspects for a violation: what its nodes had just done, and the faults that can have touched it.
 
-Both make up its `Situation`, which tells apart two bugs with one symptom.
+The faults make up its `Situation`, which tells apart two bugs with one symptom. Roles appear only in notes, because a
+poll may or may not have seen a change of role in time.
 """
 
 import itertools
@@ -10,12 +11,19 @@ from typing import NamedTuple
 
 from msgspec import structs
 
-from bench.analysis.periods import LATE_PROOF_S, Period, cluster_fault_periods, fault_periods, with_lasting_strands
+from bench.analysis.periods import (
+    LATE_PROOF_S,
+    Period,
+    cluster_fault_periods,
+    fault_periods,
+    likely_round,
+    with_lasting_strands,
+)
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation
-from bench.core.timeline import FaultBegan, FaultEnded, Record, Started, Status, Triggered, UnsyncedDataLost
+from bench.core.timeline import FaultBegan, FaultEnded, Record, RoundEnded, Started, Status, Triggered, UnsyncedDataLost
 from bench.core.verdict import Anomaly, Finding, Verdict, situation
-from bench.core.violation import Situation
+from bench.core.violation import CONNECTED, ISOLATED, Situation
 from faults.kinds import (
     ClockJump,
     Cut,
@@ -36,7 +44,9 @@ from faults.phrases import in_term
 LOSSES = (Anomaly.LOST_WRITE, Anomaly.LOST_OR_STALE, Anomaly.LOST_MESSAGE)
 OLD_READS = (Anomaly.STALE_READ, Anomaly.NON_MONOTONIC_READ)
 """The anomalies in which the cluster has the data, so that the cause is on the way of one read."""
-GRAVEST_FIRST = (DiskLoss, DamagedFile, FailedFsync, FullDisk, PowerLoss, Stop, Strand, Pause, SlowDisk, Cut, Fault)
+DISK_DAMAGE = (DiskLoss, DamagedFile, FailedFsync, FullDisk)
+GRAVER_THAN_A_CUT = (*DISK_DAMAGE, PowerLoss, Stop, Strand, Pause, SlowDisk, ClockJump)
+GRAVEST_FIRST = (*GRAVER_THAN_A_CUT, Cut, Fault)
 """The classes of faults, in the order in which they are suspected."""
 JUST_S = 3.0
 """A node has just done something if that was within this time of an operation."""
@@ -69,7 +79,7 @@ def _is_write(op: Operation) -> bool:
 
 def _notes_on(op: Operation, evidence: Evidence, noun: str) -> Iterator[str]:
     """Yield the changes of the operation's node around that time, and its role unless it has just won that."""
-    if _lacked_majority(op, evidence):
+    if _lacked_majority(op.node, op.invoked_s, op.completed_s, evidence):
         yield f"{op.node} was cut off from a majority throughout {noun}"
     changes = _changes_at(op, evidence)
     for change in changes[-2:]:
@@ -84,12 +94,12 @@ def _notes_on(op: Operation, evidence: Evidence, noun: str) -> Iterator[str]:
     yield note
 
 
-def _lacked_majority(op: Operation, evidence: Evidence) -> bool:
+def _lacked_majority(node: str, since_s: float, until_s: float, evidence: Evidence) -> bool:
     nodes = {start.node for start in evidence.records(Started)}.difference(evidence.spares)
     periods = fault_periods(evidence.timeline)
-    lasting = (period for period in periods if period.since_s <= op.invoked_s and op.completed_s <= period.until_s)
+    lasting = (period for period in periods if period.since_s <= since_s and until_s <= period.until_s)
     cuts = (period for period in lasting if isinstance(period.fault, Cut) and not period.fault.port)
-    unreached = {node for period in cuts if op.node in period.nodes for node in period.nodes} - {op.node}
+    unreached = {peer for period in cuts if node in period.nodes for peer in period.nodes} - {node}
     return bool(nodes) and 2 * len(nodes - unreached) <= len(nodes)
 
 
@@ -150,40 +160,45 @@ def situation_of(finding: Finding, evidence: Evidence, since_s: float, at_s: flo
     if finding.verdict is Verdict.FAILED:
         return known
     cited = cited_operations(finding, evidence) if finding.anomaly in OLD_READS else []
-    place = _place_of(cited[-1], evidence) if cited else known.place
-    periods = with_lasting_strands(cluster_fault_periods(evidence))
+    place = _place_of(cited[0], cited[-1], evidence) if cited else known.place
+    is_outage = finding.verdict is Verdict.OUTAGE
+    own = _own_faults(finding, evidence) if is_outage else []
+    suspects = without_bystanders(finding, evidence) if is_outage else evidence
+    periods = with_lasting_strands(cluster_fault_periods(suspects))
     around = [(period.fault, period) for period in periods if period.fault and period.overlaps(since_s, at_s)]
 
-    def unlikeliness(pair: tuple[Fault, Period]) -> tuple[bool, int]:
+    def unlikeliness(pair: tuple[Fault, Period]) -> tuple[bool, bool, int]:
         fault, period = pair
-        has_lasted = finding.verdict is Verdict.OUTAGE and period.until_s >= at_s
-        return not has_lasted, next(rank for rank, kind in enumerate(GRAVEST_FIRST) if isinstance(fault, kind))
+        has_lasted = is_outage and period.until_s >= at_s
+        rank = next(rank for rank, kind in enumerate(GRAVEST_FIRST) if isinstance(fault, kind))
+        return fault not in own, fault not in own and not has_lasted, rank
 
     kinds = dict.fromkeys(fault.kind for fault, _ in sorted(around, key=unlikeliness))
     return Situation(known.symptom, place, tuple(kinds))
 
 
-def _place_of(read: Operation, evidence: Evidence) -> str:
-    """Return the state of the node that served a read, or "" if the system reports no leader."""
-    own = _last_status(read.node, evidence, read.invoked_s)
-    leader = _leader_of(read, evidence)
-    if own is None or leader is None:
-        return ""
-    recent = (status for status in evidence.records(Status) if read.invoked_s - JUST_S <= status.at_s <= read.invoked_s)
-    has_led = any(status.node == read.node and status.role == "Leader" for status in (own, *recent))
-    if leader.node != read.node and has_led:
-        return "on a deposed leader"
-    if leader.node != read.node:
-        return "on a follower"
-    earlier = _last_status(read.node, evidence, read.invoked_s - JUST_S)
-    first = next(status for status in evidence.records(Status) if status.node == read.node)
-    before = earlier or first
-    has_just_won = (before.role, before.term) != (leader.role, leader.term)
-    return "on a new leader" if has_just_won else "on the leader"
+def _place_of(missed: Operation, read: Operation, evidence: Evidence) -> str:
+    """Return whether the bench had isolated the node of a read, then or at the operation that the read has missed."""
+    moments_s = (missed.completed_s, read.invoked_s)
+    return ISOLATED if any(_lacked_majority(read.node, at_s, at_s, evidence) for at_s in moments_s) else CONNECTED
+
+
+def _own_faults(outage: Finding, evidence: Evidence) -> list[Fault]:
+    """Return the faults that the round of an outage is about. Without rounds, return those of disks and clocks.
+
+    The cluster often serves after such a fault, until a cut makes the majority depend on the harmed node.
+    """
+    played = likely_round(outage, evidence.records(RoundEnded))
+    since_s = played.since_s if played else 0.0
+    periods = cluster_fault_periods(evidence)
+    faults = [period.fault for period in periods if period.overlaps(since_s, outage.at_s or evidence.end_s)]
+    if played and played.needs:
+        return [fault for fault in faults if isinstance(fault, GRAVER_THAN_A_CUT) and fault.kind in played.needs]
+    return [fault for fault in faults if isinstance(fault, (*DISK_DAMAGE, ClockJump))]
 
 
 def without_bystanders(finding: Finding, evidence: Evidence) -> Evidence:
-    """Return the evidence without the faults that cannot have touched the violation. It is only for explanations."""
+    """Return the evidence without the faults that cannot have touched the violation."""
     is_suspect = _suspicion(finding, evidence)
     periods = fault_periods(evidence.timeline)
     cleared = [period for period in periods if is_suspect and not is_suspect(period)]
@@ -195,7 +210,7 @@ def without_bystanders(finding: Finding, evidence: Evidence) -> Evidence:
 def _suspicion(finding: Finding, evidence: Evidence) -> Callable[[Period], bool] | None:
     """Return the test for a fault that can have touched the violation, or None if any fault can have."""
     if finding.verdict is Verdict.OUTAGE and finding.since_s is not None:
-        return _suspicion_of_outage(finding.nodes, finding.since_s, evidence)
+        return _suspicion_of_outage(finding, finding.since_s, evidence)
     cited = cited_operations(finding, evidence) if finding.anomaly in OLD_READS else []
     if not cited:
         return None
@@ -216,13 +231,16 @@ def _suspicion(finding: Finding, evidence: Evidence) -> Callable[[Period], bool]
     return is_suspect
 
 
-def _suspicion_of_outage(nodes: tuple[str, ...], since_s: float, evidence: Evidence) -> Callable[[Period], bool] | None:
+def _suspicion_of_outage(outage: Finding, since_s: float, evidence: Evidence) -> Callable[[Period], bool] | None:
     """Clear the faults after which each of the nodes has served, if there is a later one to suspect."""
     served_s = {op.node: op.invoked_s for op in evidence.history if op.ok and op.invoked_s < since_s}
-    all_served_s = min((served_s.get(node, 0.0) for node in nodes), default=0.0)
+    all_served_s = min((served_s.get(node, 0.0) for node in outage.nodes), default=0.0)
     if not any(period.overlaps(all_served_s, since_s) for period in fault_periods(evidence.timeline)):
         return None
-    return lambda period: period.until_s >= all_served_s or bool(period.fault and period.fault.IS_INSTANT)
+    own = _own_faults(outage, evidence)
+    return lambda period: (
+        period.until_s >= all_served_s or period.fault in own or bool(period.fault and period.fault.IS_INSTANT)
+    )
 
 
 def _without(cleared: list[Period], evidence: Evidence) -> Iterator[Record]:

@@ -12,6 +12,10 @@ DOUBT = 0.05
 MAX_TRIES = 40
 """The most tries that a replay needs. That is enough for a violation that showed in one of ten."""
 
+ISOLATED = "on an isolated node"
+CONNECTED = "on a connected node"
+"""The two places of a stale read."""
+
 Requests = Literal["", "write", "isolated write", "read", "isolated read", "write load", "read load"]
 PHRASES: dict[Requests, str] = {
     "write": "a write was acknowledged{during} in time to be affected",
@@ -26,7 +30,7 @@ PHRASES: dict[Requests, str] = {
 class Situation(NamedTuple):
     """A violation's symptom and circumstances, without nodes and times. Its text is the name that users see.
 
-    Two bugs can have one symptom, so "stale read on a follower" and "stale read on a new leader" are two findings.
+    Two bugs can have one symptom, so "lost write after crash" and "lost write after power_loss" are two findings.
     """
 
     symptom: str

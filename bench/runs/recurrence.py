@@ -14,7 +14,7 @@ from bench.checkers.fault_coverage import some_fault_hit
 from bench.core.case import Case, Rounds
 from bench.core.coverage import Coverage, RoundResult
 from bench.core.verdict import Anomaly, Finding, Verdict, by_precedence, distinct_violations, situation
-from bench.core.violation import KeptViolation, Precondition
+from bench.core.violation import CONNECTED, ISOLATED, KeptViolation, Precondition, Situation
 from bench.runs.checking import OUTCOME
 from bench.runs.runner import Run
 from bench.runs.specs import LEFT_OUT
@@ -71,8 +71,8 @@ def kept_violation(finding: Finding, coverage: Coverage, set_aside: Collection[s
     )
 
 
-def similar_findings(run: Run, wanted: KeptViolation) -> list[Finding]:
-    """Return the run's violations with the wanted one's verdict, symptom and place, those of its name first.
+def find_in(run: Run, wanted: KeptViolation) -> Finding | None:
+    """Return the run's finding with the wanted violation's verdict, symptom and cause, preferably one of its name.
 
     A secondary one counts only if no better one of its verdict explains it.
     """
@@ -80,24 +80,29 @@ def similar_findings(run: Run, wanted: KeptViolation) -> list[Finding]:
     violations = [finding for finding in by_precedence(run.findings) if finding.verdict == wanted.verdict]
     primary = [finding for finding in violations if not finding.is_secondary] or violations
     other_names = set(wanted.set_aside) - {name}
-    similar = [found for found in primary if _is_like(found, wanted) and str(situation(found)) not in other_names]
-    return sorted(similar, key=lambda finding: str(situation(finding)) != name)
+    alike = (
+        found for found in primary if _has_symptom(found, wanted.situation) and _has_cause(found, wanted.situation)
+    )
+    repeats = (found for found in alike if str(situation(found)) not in other_names)
+    return min(repeats, key=lambda finding: str(situation(finding)) != name, default=None)
 
 
-def _is_like(finding: Finding, wanted: KeptViolation) -> bool:
-    if wanted.situation.symptom == Anomaly.LOST_OR_STALE:
+def _has_symptom(finding: Finding, wanted: Situation) -> bool:
+    if wanted.symptom == Anomaly.LOST_OR_STALE:
         return finding.anomaly in (Anomaly.LOST_OR_STALE, Anomaly.LOST_WRITE, Anomaly.STALE_READ)
+    return situation(finding).symptom == wanted.symptom
+
+
+def _has_cause(finding: Finding, wanted: Situation) -> bool:
+    """Return whether the bench did the same before both: each one's likeliest cause is among the other's faults."""
     found = situation(finding)
-    return (found.symptom, found.place) == (wanted.situation.symptom, wanted.situation.place)
-
-
-def find_in(run: Run, wanted: KeptViolation) -> Finding | None:
-    """Return the run's finding that repeats a violation. An outage before the fault that had caused it is another."""
-    for finding in similar_findings(run, wanted):
-        has_cause = set(wanted.situation.faults[:1]) <= set(situation(finding).faults)
-        if has_cause or finding.verdict is not Verdict.OUTAGE:
-            return finding
-    return None
+    if wanted.place in (ISOLATED, CONNECTED):
+        return found.place == wanted.place
+    if not wanted.faults:
+        return True
+    if not found.faults:  # A wrong response may need no fault. An outage before its fault is another one.
+        return finding.verdict is not Verdict.OUTAGE
+    return wanted.faults[0] in found.faults and found.faults[0] in wanted.faults
 
 
 def with_rate(case: Case, runs: Sequence[Run]) -> Case:

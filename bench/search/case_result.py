@@ -12,7 +12,7 @@ from bench.core.coverage import Coverage
 from bench.core.verdict import Finding, Verdict, distinct_violations, situation
 from bench.core.violation import KeptViolation
 from bench.round_engine.search_context import CaseEvent
-from bench.runs.recurrence import kept_violation, similar_findings
+from bench.runs.recurrence import find_in, kept_violation
 from bench.runs.runner import Run
 from bench.runs.store import StoredRun
 from faults.errors import UserError
@@ -111,12 +111,8 @@ class CaseResult:
         """
         if wanted is None:
             return next(iter(self.by_kind()), None)
-        for finding in similar_findings(self.run, wanted) if self.run else ():
-            is_other_cause = not set(situation(finding).faults[:1]) <= set(wanted.situation.faults)
-            if not (finding.verdict is Verdict.OUTAGE and is_other_cause):
-                (repeat,) = replace(self, finding=finding, other_violations=(), set_aside=wanted.set_aside).by_kind()
-                return repeat
-        return None
+        finding = find_in(self.run, wanted) if self.run else None
+        return replace(self, set_aside=wanted.set_aside)._only(finding) if finding else None
 
     @property
     def wanted(self) -> KeptViolation:

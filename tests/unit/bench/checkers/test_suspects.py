@@ -3,13 +3,14 @@
 import pytest
 
 from bench.checkers.notes import with_clues, with_notes
+from bench.core.case import PlannedRound
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome, Response
-from bench.core.timeline import Record, Started, Status, Triggered
+from bench.core.timeline import Record, RoundEnded, Started, Status, Triggered
 from bench.core.verdict import Anomaly, Finding, Verdict
 from bench.report.causes import black_box_causes
 from bench.workloads.key_value.requests import Freshness, Get, Put
-from faults.kinds import ClockJump, Cut, FailedFsync, FullDisk, Pause, PowerLoss, Trigger
+from faults.kinds import AnyFault, ClockJump, Cut, FailedFsync, FullDisk, Pause, PowerLoss, Trigger
 from tests.unit.bench.records import NODES, active, in_order, links
 
 WRITE = Operation(0, "n1", Put("x", "2"), Response(Outcome.OK), 18.0, 18.1)
@@ -27,6 +28,7 @@ def status(at_s: float, node: str, role: str, term: int) -> Status:
 
 FIRST_TERM = (status(1, "n1", "Leader", 2), status(1, "n3", "Follower", 2))
 N3_LEADS = (*FIRST_TERM, status(19.9, "n3", "Leader", 3))
+N3_ISOLATED = (*(Started(0, node) for node in NODES), *active(Cut(sources=("n3",)), 17))
 
 
 def proof(anomaly: Anomaly, at_s: float = 20.0) -> Finding:
@@ -110,26 +112,31 @@ def test_a_loss_names_every_earlier_fault_of_its_nodes_disks() -> None:
 @pytest.mark.parametrize(
     ("anomaly", "timeline", "name"),
     [
-        (Anomaly.STALE_READ, N3_LEADS, "stale read on a new leader"),
-        (Anomaly.STALE_READ, FIRST_TERM, "stale read on a follower"),
-        (Anomaly.STALE_READ, (status(1, "n3", "Leader", 2),), "stale read on the leader"),
-        (
-            Anomaly.STALE_READ,
-            (status(1, "n3", "Leader", 2), status(17, "n1", "Leader", 3)),
-            "stale read on a deposed leader",
-        ),
-        (
-            Anomaly.STALE_READ,
-            (status(1, "n3", "Leader", 2), status(25, "n3", "Follower", 3)),
-            "stale read on the leader",
-        ),
-        (Anomaly.STALE_READ, (*FIRST_TERM, status(2, "n1", "Follower", 3)), "stale read"),
-        (Anomaly.STALE_READ, active(Pause("n3"), 19), "stale read after pause"),
+        (Anomaly.STALE_READ, N3_LEADS, "stale read on a connected node"),
+        (Anomaly.STALE_READ, FIRST_TERM, "stale read on a connected node"),
+        (Anomaly.STALE_READ, (*N3_LEADS, *N3_ISOLATED), "stale read on an isolated node"),
+        (Anomaly.STALE_READ, (*FIRST_TERM, *N3_ISOLATED), "stale read on an isolated node"),
         (Anomaly.LOST_WRITE, (*BYSTANDERS[-1:], *active(PowerLoss(("n1",)), 18.5, 19)), "lost write after power_loss"),
     ],
 )
 def test_a_finding_is_named_by_its_situation(anomaly: Anomaly, timeline: tuple[Record, ...], name: str) -> None:
     assert str(with_notes(proof(anomaly), Evidence((WRITE, READ), {}, in_order(*timeline))).situation) == name
+
+
+@pytest.mark.parametrize(
+    ("fault", "needs", "cause"),
+    [
+        (FailedFsync("n3"), (), "failed_fsync"),
+        (ClockJump("n3", 60), ("clock_jump", "cut"), "clock_jump"),
+        (Pause("n3"), ("pause", "cut"), "pause"),
+        (Pause("n3"), ("cut",), "cut"),
+    ],
+)
+def test_an_outage_is_named_after_its_rounds_own_fault(fault: AnyFault, needs: tuple[str, ...], cause: str) -> None:
+    outage = Finding("no writes", Verdict.OUTAGE, "", 31.0, since_s=21.0, nodes=("n3",))
+    probe = active(Cut(sources=("n2",)), 20.5)
+    timeline = in_order(*active(fault, 17, 18), *probe, RoundEnded(32, 16, PlannedRound("round"), needs=needs))
+    assert str(with_notes(outage, Evidence((READ,), {}, timeline)).situation) == f"no writes after {cause}"
 
 
 def test_a_later_proof_that_shows_a_mechanism_is_a_note_on_the_first() -> None:

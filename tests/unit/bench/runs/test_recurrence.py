@@ -138,10 +138,10 @@ def test_without_a_rate_nothing_is_called_fixed() -> None:
 
 
 def test_a_proof_that_is_set_aside_hides_no_other() -> None:
-    stale = Finding("check", Verdict.INVALID, "", 0.1, situation=Situation("stale read", "on a follower"))
+    stale = Finding("check", Verdict.INVALID, "", 0.1, situation=Situation("stale read", "on a connected node"))
     findings = [stale, LOST, STUCK, STUCK_EARLIER]
     assert distinct_violations(findings) == [stale, STUCK, STUCK_EARLIER]
-    assert distinct_violations(findings, ["stale read on a follower"]) == findings
+    assert distinct_violations(findings, ["stale read on a connected node"]) == findings
 
 
 def test_a_case_keeps_its_rate_and_only_the_repetitions_that_it_needs() -> None:

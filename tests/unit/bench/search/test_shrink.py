@@ -144,20 +144,22 @@ def finding(verdict: Verdict, symptom: str, place: str = "", *faults: str) -> Fi
 
 
 LOST = finding(Verdict.INVALID, Anomaly.LOST_WRITE, "", "power_loss")
-STALE = finding(Verdict.INVALID, Anomaly.STALE_READ, "on a follower")
+STALE = finding(Verdict.INVALID, Anomaly.STALE_READ, "on a connected node")
 STUCK = finding(Verdict.OUTAGE, "no writes", "", "pause", "cut")
 
 
 @pytest.mark.parametrize(
     ("found", "shrunk", "repeats"),
     [
-        (LOST, replace(finding(Verdict.INVALID, Anomaly.LOST_WRITE, "", "crash"), check="another"), True),
+        (LOST, replace(LOST, check="another"), True),
+        (LOST, finding(Verdict.INVALID, Anomaly.LOST_WRITE, "", "crash"), False),
         (LOST, STALE, False),
         (LOST, finding(Verdict.INVALID, Anomaly.LOST_OR_STALE), False),
         (finding(Verdict.INVALID, Anomaly.LOST_OR_STALE), LOST, True),
-        (STALE, finding(Verdict.INVALID, Anomaly.STALE_READ, "on a new leader"), False),
+        (STALE, finding(Verdict.INVALID, Anomaly.STALE_READ, "on an isolated node"), False),
         (STALE, STUCK, False),
-        (STUCK, finding(Verdict.OUTAGE, "no writes", "", "cut"), True),
+        (STUCK, finding(Verdict.OUTAGE, "no writes", "", "cut"), False),
+        (STUCK, finding(Verdict.OUTAGE, "no writes", "", "pause"), True),
         (STUCK, finding(Verdict.OUTAGE, "no writes", "", "full_disk"), False),
         (STUCK, finding(Verdict.OUTAGE, "no leader", "", "pause"), False),
     ],
