@@ -78,7 +78,7 @@ def _print_replay(out: Console, run: Run) -> None:
     out.print()
     if run.verdict is Verdict.INVALID:
         lines = ["a case of these steps shows it on a new cluster too:", f"{run.verdict} {run.decisive.reason}"]
-        lines += terminal.as_test_lines(stored, case)
+        lines.append(terminal.as_test_line(stored.id))
     else:
         lines = [f"a case of these steps did not show it in {REPLAY_TRIES} tries; the last was {run.verdict}"]
     for line in (*lines, f"to replay: {_relative(terminal.repeat_command(stored))}"):

@@ -33,7 +33,7 @@ from bench.commands.replay import (
     print_case_result,
     set_aside_option,
 )
-from bench.commands.shrink import shrink_and_save
+from bench.commands.shrink import QUICK_S, SHRINK_S, offer_test, shrink_and_save
 from bench.commands.summary import result_text, summary_as_json, write_summary_page
 from bench.core.case import Settings
 from bench.core.verdict import Verdict, Visibility
@@ -45,6 +45,7 @@ from bench.search.case_result import CaseResult
 from bench.search.case_runner import CaseRunner
 from bench.search.cases import SearchSpace
 from bench.search.explore import Search
+from bench.search.pool import TimeUpError
 from bench.search.seeds import count, ranges_of, select_seeds
 from bench.search.selection import CHECKSUM_ROUNDS, faults_left_out, select_rounds
 from bench.search.shrink import size
@@ -180,7 +181,8 @@ def _run(
         _explore(out, search, dask, math.inf if limit_ms is None else limit_ms / 1000, verbose=verbose)
         ended_s = time.monotonic()
         for kind in sorted(search.result.kinds, key=lambda kind: size(search.result.failures[kind].case)):
-            _shrink(out, search, kind, shrinks=shrinks)
+            left_s = ended_s + SHRINK_S - time.monotonic()
+            _shrink(out, search, kind, ended_s + SHRINK_S, shrinks=shrinks and left_s > QUICK_S)
     finally:
         _print_result(out, search, (ended_s or time.monotonic()) - began_s, verbose=verbose, wants_json=wants_json)
         if ended_s is None and search.result.done:
@@ -253,10 +255,10 @@ def _where_to_look(search: Search, kind: str) -> str:
     run = search.result.failures[kind].run
     assert run is not None
     label = f"report of {kind}" if search.proven else "report"
-    return f"{label}: {terminal.relative_path(run.stored.report)}"
+    return f"{label}: {terminal.relative_path(run.stored.report)}\n{offer_test(search.result.failures[kind])}"
 
 
-def _shrink(out: Console, search: Search, kind: str, *, shrinks: bool) -> None:
+def _shrink(out: Console, search: Search, kind: str, deadline_s: float, *, shrinks: bool) -> None:
     """Shrink a stored run with this kind of violation. Without such a run, replay its case first."""
     if search.result.failures[kind].is_shrunk:
         return
@@ -265,7 +267,8 @@ def _shrink(out: Console, search: Search, kind: str, *, shrinks: bool) -> None:
             return
         if search.has_stopped and kind in search.proven:  # Another case's INVALID has interrupted this one.
             return
-        list(follow(out, search.replay(kind)))
+        with suppress(TimeUpError):
+            list(follow(out, search.replay(kind, lambda: time.monotonic() > deadline_s)))
     failure = search.stored_failure(kind)
     if failure is None:
         print_lines(out, f"not shrinking {kind}: it did not recur under that name in a replay")
@@ -273,7 +276,7 @@ def _shrink(out: Console, search: Search, kind: str, *, shrinks: bool) -> None:
     if shrinks and len(search.result.kinds) > 1:
         print_lines(out, f"shrinking {kind}")
     with preserving_interrupt():  # Ctrl-C saves the smallest case so far, and then ends the command.
-        smallest, replay = shrink_and_save(out, search.runner, failure, None if shrinks else 0)
+        smallest, replay = shrink_and_save(out, search.runner, failure, deadline_s - time.monotonic() if shrinks else 0)
         search.keep_smallest(kind, replace(smallest, is_shrunk=shrinks), replay)
 
 

@@ -10,16 +10,13 @@ from rich.markup import escape
 from rich.table import Table
 
 from bench import PROGRAM
-from bench.commands.options import CaseOptions, refuse, runs_path
+from bench.commands.options import refuse, runs_path
 from bench.commands.output import VERDICT_COLOURS, console, print_lines
-from bench.commands.shrink import shrink_source
-from bench.core.case import Rounds
 from bench.report import drawing, page, terminal, writer
 from bench.report.export import export
 from bench.runs import kept_test, store
-from bench.runs.manifest import RunKind
 from bench.runs.store import RunState, StoredRun
-from faults.errors import UserError, printable
+from faults.errors import printable
 from faults.phrases import counted
 
 UNIT_SECONDS = {"d": 86_400, "h": 3_600, "min": 60, "s": 1}
@@ -62,18 +59,18 @@ def runs_command(keep: int | None) -> None:
     type=click.Path(path_type=Path, file_okay=False),
     help="Write a bug report for a maintainer into this folder.",
 )
-@click.option("--as-test", is_flag=True, help="Print a finding of a search, or a run of `up`, as a pytest file.")
+@click.option("--as-test", is_flag=True, help="Print a failure of a search or `doctor`, or a run of `up`, as a test.")
 def show_command(name: str, in_browser: bool, svg: Path | None, folder: Path | None, as_test: bool) -> None:
     """Show a run's findings, its timeline and the end of its log.
 
-    RUN is an ID from `runs`, a run's folder, or `last`.
+    RUN is an ID from `runs`, a run's folder, or `last`. --as-test also takes a case in a run's folder.
     """
     out = console()
-    run = store.find(runs_path(), name)
     if as_test:
         refuse("conflicts with --as-test; use one of them", "--open", "--svg", "--export")
-        _print_test(_newest_with_steps(run) if name == "last" else run)
+        _print_test(name)
         return
+    run = store.find(runs_path(), name)
     if folder is not None:
         refuse("conflicts with --export; use one of them", "--open", "--svg")
         files = export(run, folder)
@@ -93,27 +90,19 @@ def show_command(name: str, in_browser: bool, svg: Path | None, folder: Path | N
         print_lines(out, "no browser was found; open that file in one")
 
 
-def _newest_with_steps(newest: StoredRun) -> StoredRun:
-    """Return the newest run by hand or finding. The test of an earlier attempt may have left a newer run."""
-    runs = store.runs_in(runs_path()).runs
-    return next((run for run in runs if run.manifest.kind is RunKind.UP or kept_test.tried_case(run)), newest)
-
-
-def _print_test(run: StoredRun) -> None:
-    """Print a run's test. Shrink and try the finding of a search first, if that has not been done."""
-    errors = console(stderr=True)
-    case = run.case()
-    is_found = case and isinstance(case.body, Rounds) and run.manifest.verdict and run.manifest.verdict.is_violation
-    if is_found and not kept_test.tried_case(run):
-        if shrink := terminal.own_shrink_command(run):
-            raise UserError(f"the case of {run.id} has not been tried yet; if you trust it, first run: {shrink}")
-        options = CaseOptions(*[None] * len(CaseOptions._fields))
-        shrink_source(errors, options, str(run.folder))
-    with errors.status("reading"):
-        test = kept_test.as_test(run)
+def _print_test(name: str) -> None:
+    file = Path(name) if Path(name).is_file() else None
+    run = store.find(runs_path(), str(file.absolute().parent) if file else name)
+    if name == "last":  # A try of shrinking, or the test of an earlier attempt, may have left a newer run.
+        run = kept_test.last_kept(store.runs_in(runs_path()).runs) or run
+    file = file or kept_test.best_file(run)
+    with console(stderr=True).status("reading"):
+        test = kept_test.as_test(run, file)
     click.echo(test.source, nl=False)
     for warning in test.warnings:
         click.echo(f"bench: warning: {printable(warning)}", err=True)
+    if kept_test.NO_RATE in test.warnings:
+        click.echo(printable(f"to shrink and measure it: {terminal.shrink_command_for(file, run.manifest)}"), err=True)
 
 
 def _prune(folder: Path, keep: int) -> None:

@@ -1,6 +1,7 @@
 """The `shrink` command: reduces a failing case."""
 
 import time
+from collections.abc import Callable, Generator
 from contextlib import closing, suppress
 from dataclasses import replace
 from pathlib import Path
@@ -23,45 +24,41 @@ from bench.runs import store
 from bench.runs.recurrence import find_in, with_rate
 from bench.search.case_result import CaseResult
 from bench.search.case_runner import CaseRunner
-from bench.search.shrink import ShrinkProgress, fallbacks
+from bench.search.pool import TimeUpError
+from bench.search.shrink import ShrinkProgress, fallbacks, has_several_rounds
 from bench.systems.spec import SystemSpec
 from faults.errors import UserError
 from faults.phrases import counted, listed
 
-SHRINK_S = 180.0
-"""The default time limit for shrinking."""
+SHRINK_S = 240.0
+"""The default time limit. At most half of a limit is for reducing a case, and the rest for measuring its rate."""
+QUICK_S = 50.0
+"""By default, reducing ends after this time if the case is down to one round, or to steps."""
 RATE_TRIES = 6
 """The replays that measure how often a case fails."""
+CERTAIN_TRIES = 4
+"""If this many replays all fail, the remaining ones would not shorten the test."""
 RELIABLE = 0.5
 """The share of its replays in which a smaller case must fail."""
+
+Save = Callable[[CaseResult], None]
 
 
 @click.command("shrink", epilog=f"Example: {PROGRAM} shrink last --for 5m")
 @click.argument("source", metavar="CASE|RUN")
 @case_options
 @round_file_option
-@click.option("--for", "limit_ms", type=GoDuration(), help="Time limit, and again for the replays; by default 3m.")
+@click.option("--for", "limit_ms", type=GoDuration(), help="Time limit, with the replays; by default 1m to 4m.")
 def shrink_command(options: CaseOptions, source: str, round_file: str | None, limit_ms: int | None) -> None:
     """Reduce a failing case to the faults that cause the failure, on real processes.
 
     Rounds, steps, faults, nodes, clients and settings are removed while the case fails in the same way. A round becomes
-    plain steps if those fail too. Each smaller case is saved at once, and Ctrl-C ends the search with the smallest so
-    far. The case is then replayed, and stores how often it failed.
+    plain steps if those fail too. The case is then replayed, and stores how often it failed. Ctrl-C keeps the smallest
+    case so far, and exits.
 
     CASE is a file; RUN is an ID from `runs`, a run's folder, or `last`.
     """
     out = console()
-    smallest, replay = shrink_source(out, options, source, round_file, limit_ms)
-    assert smallest.run is not None
-    print_run(out, smallest.run, replay, smallest.finding)
-    for line in terminal.as_test_lines(smallest.run.stored, smallest.case):
-        print_lines(out, line)
-
-
-def shrink_source(
-    out: Console, options: CaseOptions, source: str, round_file: str | None = None, limit_ms: int | None = None
-) -> tuple[CaseResult, str]:
-    """Do what `shrink_and_save` does for a case's file or a run. Raises UserError if that does not fail."""
     case, name, options = find_case(source, options, round_file)
     if isinstance(case.body, Schedule):
         advice = f"remove faults from its file by hand, or for the bundled node use: {FUZZER} CASE --shrink"
@@ -75,7 +72,32 @@ def shrink_source(
         if failed is None:
             problem = f"{kept.situation} did not recur" if kept else f"the case is {last.finding.verdict}"
             raise UserError(f"nothing to shrink: {problem}; see: {PROGRAM} replay")
-    return shrink_and_save(out, runner, failed, limit_ms)
+    limit_s = SHRINK_S if limit_ms is None else limit_ms / 1000
+    smallest, replay = shrink_and_save(out, runner, failed, limit_s, is_quick=limit_ms is None)
+    assert smallest.run is not None
+    print_run(out, smallest.run, replay, smallest.finding)
+    print_lines(out, offer_test(smallest))
+
+
+def offer_test(failed: CaseResult) -> str:
+    """Return the line with the command for a failure's test. Save its case if the run's ID stands for another one."""
+    assert failed.run is not None
+    stored = failed.run.stored
+    if failed.finding == failed.run.decisive:
+        return terminal.as_test_line(stored.id)
+    file = _file_of(failed)
+    store.write_atomically(file, failed.case.to_json())
+    return terminal.as_test_line(str(terminal.relative_path(file)))
+
+
+def _file_of(failed: CaseResult) -> Path:
+    """Return the path for the smallest case of a failure. A run can have several kinds of violation."""
+    run = failed.run
+    assert run is not None
+    file = run.folder / store.SMALLEST
+    return (
+        file if failed.finding == run.decisive else file.with_stem(f"{file.stem}-{run.findings.index(failed.finding)}")
+    )
 
 
 def _stored_failure(source: str, case: Case) -> CaseResult | None:
@@ -90,26 +112,29 @@ def _stored_failure(source: str, case: Case) -> CaseResult | None:
 
 
 def shrink_and_save(
-    out: Console, runner: CaseRunner, failed: CaseResult, limit_ms: int | None
+    out: Console, runner: CaseRunner, failed: CaseResult, limit_s: float, *, is_quick: bool = True
 ) -> tuple[CaseResult, str]:
-    """Shrink the case of a stored run for `limit_ms` or `SHRINK_S`, and save the smallest beside that run.
+    """Shrink the case of a stored run until `limit_s` or Ctrl-C, and save each better case beside that run.
 
-    Return the result of the smallest case with a stored run, and the command that replays it.
+    Return the result of the best case with a stored run, and the command that replays it.
     """
     assert failed.run is not None
     stored = failed.run.stored
-    file = stored.folder / store.SMALLEST
-    if failed.finding != failed.run.decisive:  # A run can have several kinds of violation.
-        file = file.with_stem(f"{file.stem}-{failed.run.findings.index(failed.finding)}")
-    limit_s = SHRINK_S if limit_ms is None else limit_ms / 1000
-    store.write_atomically(file, failed.case.to_json())
+    file = _file_of(failed)
     smallest = failed
-    if limit_s:
-        runner = _with_ending_for(failed, runner)
-        progress = _shrink(out, runner, failed, file, limit_s)
-        smallest = _most_reliable(out, runner, progress, limit_s)
-        smallest = replace(smallest, case=smallest.case.shrunk_from(failed.case))
+
+    def save(better: CaseResult) -> None:
+        nonlocal smallest
+        smallest = replace(better, case=better.case.shrunk_from(failed.case))
         store.write_atomically(file, smallest.case.to_json())
+
+    save(failed)
+    if limit_s > 0:
+        deadline_s = time.monotonic() + limit_s
+        runner = _with_ending_for(failed, runner)
+        with suppress(KeyboardInterrupt):
+            progress = _reduce(out, runner, failed, save, limit_s / 2, is_quick=is_quick)
+            _save_most_reliable(out, runner, fallbacks(progress), save, deadline_s)
     run = smallest.run
     assert run is not None
     if smallest.case.violation and run is not failed.run:  # So that the ID of that run stands for the smallest case.
@@ -126,47 +151,57 @@ def _with_ending_for(failed: CaseResult, runner: CaseRunner) -> CaseRunner:
     return runner if limits_outages(expected) else replace(runner, ending=EndingMode.QUICK)
 
 
-def _shrink(out: Console, runner: CaseRunner, failed: CaseResult, file: Path, limit_s: float) -> ShrinkProgress:
-    """Shrink until the time limit or Ctrl-C, and write each smaller case to the file."""
-    found = _describe_size(failed.case)
+def _reduce(
+    out: Console, runner: CaseRunner, failed: CaseResult, save: Save, limit_s: float, *, is_quick: bool
+) -> ShrinkProgress:
+    """Save ever smaller cases until the time limit."""
     best = ShrinkProgress(failed)
-    with (
-        suppress(KeyboardInterrupt),
-        closing(runner.shrink(failed)) as steps,
-        showing(out, f"shrinking: {found}", limit_s) as progress,
-    ):
-        progress.detail = "Ctrl-C keeps the smallest case so far"
-        for step in steps:
-            if step.case is not best.case:
-                store.write_atomically(file, step.case.shrunk_from(failed.case).to_json())
-            best = step
-            progress.done = f"shrinking: {_describe_size(best.case)} after {counted(best.tries, 'try', 'tries')}"
-            if time.monotonic() > progress.deadline_s:
-                break
-    end = "nothing more can be removed" if best.minimal else "`shrink` may reduce it further"
-    tries = counted(best.tries, "try", "tries")
-    print_lines(out, f"shrunk to {_describe_size(best.case)}, from {failed.case.body.size} in {tries}; {end}")
+    began_s = time.monotonic()
+
+    def is_time_up() -> bool:
+        spent_s = time.monotonic() - began_s
+        return spent_s > limit_s or (is_quick and spent_s > QUICK_S and not has_several_rounds(best.case))
+
+    try:
+        with (
+            suppress(TimeUpError),
+            closing(runner.shrink(failed, is_time_up)) as steps,
+            showing(out, f"shrinking: {_describe_size(failed.case)}", limit_s) as progress,
+        ):
+            progress.detail = "Ctrl-C keeps the smallest case so far"
+            for best in steps:
+                save(best.smallest)
+                progress.done = f"shrinking: {_describe_size(best.case)} after {counted(best.tries, 'try', 'tries')}"
+    finally:
+        end = "nothing more can be removed" if best.minimal else "`shrink --for 10m` may reduce it further"
+        tries = counted(best.tries, "try", "tries")
+        print_lines(out, f"shrunk to {_describe_size(best.case)}, from {failed.case.body.size} in {tries}; {end}")
     return best
 
 
-def _most_reliable(out: Console, runner: CaseRunner, progress: ShrinkProgress, limit_s: float) -> CaseResult:
-    """Return the smallest case that fails in half of its replays, or else the one that fails most, with its rate."""
-    measured: list[CaseResult] = []
-    with suppress(KeyboardInterrupt):
-        candidates = fallbacks(progress)
+def _save_most_reliable(
+    out: Console, runner: CaseRunner, candidates: list[CaseResult], save: Save, deadline_s: float
+) -> None:
+    """Save the first case that fails in half of its replays, or else the one that fails most, with its rate."""
+    measured: dict[Case, CaseResult] = {}
+    best = None
+    with suppress(TimeUpError):
         for candidate in candidates:
             is_last = candidate is candidates[-1]
-            measured.append(_measured(out, runner, candidate, limit_s, may_give_up=not is_last))
-            if is_last or _rate(measured[-1]) >= RELIABLE:
+            with closing(_measure(out, runner, candidate, deadline_s, may_give_up=not is_last)) as results:
+                for result in results:
+                    measured[candidate.case] = result
+                    best = max(reversed(measured.values()), key=_rate)
+                    save(best)
+            if is_last or _rate(result) >= RELIABLE:
                 break
-            print_lines(out, f"the case of {_describe_rate(measured[-1])}; going back to a larger one")
-    if not measured:
-        return progress.smallest
-    best = max(reversed(measured), key=_rate)
+            print_lines(out, f"the case of {_describe_rate(result)}; going back to a larger one")
+    if best is None:
+        print_lines(out, "no replay ended in time, so the case has no rate; `shrink --for 10m` measures it")
+        return
     faults = best.wanted.situation.faults
     needs = f"; its faults: {listed(faults)}" if faults else ""
     print_lines(out, f"the smallest case, of {_describe_rate(best)}{needs}")
-    return best
 
 
 def _rate(measured: CaseResult) -> float:
@@ -181,16 +216,17 @@ def _describe_rate(measured: CaseResult) -> str:
     return f"{measured.case.body.size}, failed again in {violation.shown} of {counted(violation.tries, 'replay')}"
 
 
-def _measured(out: Console, runner: CaseRunner, failed: CaseResult, limit_s: float, *, may_give_up: bool) -> CaseResult:
-    """Replay a case for up to about `limit_s`, and return one of its failures with the rate in its case."""
+def _measure(
+    out: Console, runner: CaseRunner, failed: CaseResult, deadline_s: float, *, may_give_up: bool
+) -> Generator[CaseResult, None, None]:
+    """Replay a case. After each replay, yield one of its failures with the rate so far. Raises TimeUpError."""
     wanted = failed.wanted
     case = failed.case.kept_for(wanted)
     runs = []
     shown = 0
-    with (
-        closing(runner.run_all([case] * RATE_TRIES)) as results,
-        showing(out, "replaying the smallest case", limit_s) as progress,
-    ):
+    # In order, because a replay that fails ends sooner, so the first results would overstate the rate.
+    results = runner.run_all([case] * RATE_TRIES, in_order=True, is_time_up=lambda: time.monotonic() > deadline_s)
+    with closing(results), showing(out, "replaying the smallest case", deadline_s - time.monotonic()) as progress:
         for result in results:
             assert result.run is not None
             runs.append(result.run)
@@ -199,10 +235,10 @@ def _measured(out: Console, runner: CaseRunner, failed: CaseResult, limit_s: flo
                 shown += 1
             progress.done = f"replaying the smallest case: {shown} of {len(runs)} failed"
             progress.share = len(runs) / RATE_TRIES
+            yield replace(failed, case=with_rate(case, runs))
             is_hopeless = may_give_up and len(runs) - shown > (1 - RELIABLE) * RATE_TRIES
-            if is_hopeless or time.monotonic() > progress.deadline_s:
-                break
-    return replace(failed, case=with_rate(case, runs))
+            if is_hopeless or shown == len(runs) == CERTAIN_TRIES:
+                return
 
 
 def _describe_size(case: Case) -> str:

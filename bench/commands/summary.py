@@ -16,6 +16,7 @@ from pathlib import Path
 
 from bench.checkers.fault_coverage import REAL_PARTITIONS
 from bench.commands.overview import replay_command
+from bench.commands.shrink import offer_test
 from bench.core.coverage import Coverage
 from bench.core.verdict import Finding, Verdict
 from bench.report import terminal
@@ -169,7 +170,7 @@ def _describe_violation(search: Search, kind: str, rows: float) -> list[str]:
     """Return the violation with evidence for `rows`. With 0, or without a run, return only its notes and commands."""
     run = search.result.failures[kind].run
     replay = _replay_command(search, kind)
-    commands = terminal.as_test_lines(run.stored, search.result.failures[kind].case) if run else []
+    commands = [offer_test(search.result.failures[kind])] if run else []
     commands.append(f"set aside: --set-aside {shlex.quote(kind)}")
     has_report = run is not None and run.stored.report.exists()  # A run without one cannot be explained either.
     if run and has_report and rows:

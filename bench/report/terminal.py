@@ -288,24 +288,9 @@ def command(name: str, file: Path, *options: str) -> str:
     return shlex.join([*PROGRAM.split(), name, str(relative_path(file)), *options])
 
 
-def as_test_lines(run: StoredRun, case: Case) -> list[str]:
-    """Return the command for the test of a case, unless its run stands for another of its violations."""
-    own = run.case()
-    if isinstance(case.body, Schedule) or own is None:
-        return []
-    if case.violation and own.violation and case.violation.situation != own.violation.situation:
-        return []
-    is_tried = case.violation is not None and case.violation.tries > 0
-    if not is_tried and (shrink := own_shrink_command(run)):
-        return [f"as a test: {shrink}"]
-    return [f"as a test: {PROGRAM} show {run.id} --as-test > test_finding.py"]
-
-
-def own_shrink_command(run: StoredRun) -> str:
-    """Return the command that shrinks a run with the user's own code, or "". A run must not choose the code itself."""
-    if not run.manifest.file and run.manifest.system.is_shipped:
-        return ""
-    return shrink_command_for(run.folder / CASE, run.manifest)
+def as_test_line(source: str) -> str:
+    """Return the line with the command that writes the test of a run's ID, or of a case in a run's folder."""
+    return f"as a test: {PROGRAM} show {shlex.quote(source)} --as-test > test_finding.py"
 
 
 def relative_path(path: Path) -> Path:

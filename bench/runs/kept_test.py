@@ -7,6 +7,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from bench.by_hand.as_test import write_rounds, write_steps, write_test
+from bench.checkers.fault_coverage import coverage_of
 from bench.core.case import PROFILES, Case, Rounds, Settings
 from bench.core.evidence import Evidence
 from bench.core.steps import Administer, Inject, Restart, Send, Spawn, Step, Steps
@@ -17,6 +18,7 @@ from bench.round_engine.circumstances import CIRCUMSTANCES
 from bench.rounds import ROUNDS
 from bench.runs import by_hand, case_file, checking, store
 from bench.runs.manifest import Manifest, RunKind
+from bench.runs.recurrence import kept_violation
 from bench.runs.store import StoredRun
 from bench.systems.spec import DEFAULT_SYSTEM
 from bench.workloads.key_value.linearizability import linearizable
@@ -39,9 +41,12 @@ WITH_APPLICATIONS = (
     "Requests of clients that `spawn` did not start may be missing here."
 )
 NEEDS_NO_FAULT = "The bug needs no fault, and the requests of that ending, to keys such as end-1, may show it."
-RACE = "Plain steps did not repeat that reliably, so this test plays rounds of the search:"
-UNTRIED_TRIES = 10
-"""The tries in the test of a case that has never failed again."""
+PLAYS_ROUNDS = "This test plays rounds of the search:"
+NO_RATE = "The failure was seen once, and no replay has repeated it yet, so this test may pass with the bug."
+UNTRIED_TRIES = 3
+"""The tries in the test of a case that was never replayed."""
+RARE_TRIES = 10
+"""The tries in the test of a case that has passed all its replays."""
 
 
 class KeptTest(NamedTuple):
@@ -52,23 +57,40 @@ class KeptTest(NamedTuple):
     """Why the test may pass although the user saw something wrong. Its docstring has them too."""
 
 
-def tried_case(run: StoredRun) -> Case | None:
-    """Return the smallest case of a run, or else its own, if the bench has measured how often it fails."""
-    files = (run.folder / name for name in (store.SMALLEST, store.CASE))
-    cases = (case_file.read(file) for file in files if file.exists())
-    return next((case for case in cases if case.violation and case.violation.tries), None)
+def best_file(run: StoredRun) -> Path:
+    """Return the path of a run's smallest case, or else of its own, which need not exist."""
+    smallest = run.folder / store.SMALLEST
+    return smallest if smallest.exists() else run.folder / store.CASE
 
 
-def as_test(run: StoredRun) -> KeptTest:
-    """Return the test of a run's `tried_case`, or else of the steps of a run by hand. Raises UserError."""
-    case = tried_case(run)
-    if case and case.violation:
-        return _test_of_finding(case, case.violation, run.manifest)
-    case = by_hand.case_of(run)
+def last_kept(runs: Sequence[StoredRun]) -> StoredRun | None:
+    """Return the run by hand, or the run with the case of a failure, that was saved last."""
+
+    def saved_at(run: StoredRun) -> float:
+        file = best_file(run)
+        return file.stat().st_mtime if file.exists() else run.manifest.began.timestamp()
+
+    def is_kept(run: StoredRun) -> bool:
+        file = best_file(run)
+        return run.manifest.kind is RunKind.UP or (file.exists() and case_file.read(file).violation is not None)
+
+    return next(filter(is_kept, sorted(runs, key=saved_at, reverse=True)), None)
+
+
+def as_test(run: StoredRun, file: Path | None = None) -> KeptTest:
+    """Return the test of the failure in a run's case `file`, or else of the run's steps by hand. Raises UserError."""
     manifest = run.manifest
+    file = file or best_file(run)
+    case = case_file.read(file) if file.exists() else None
+    if case and case.violation and (case.violation.tries or manifest.kind is not RunKind.UP):
+        return _test_of_finding(case, case.violation, manifest)
     findings = run.findings() if manifest.verdict else checking.recheck(run).findings
     found = findings.all if findings else ()
     violation = first_violation(found)
+    if case and violation and isinstance(case.body, Rounds):
+        kept = kept_violation(violation, coverage_of(run.evidence()))
+        return _test_of_finding(case.kept_for(kept), kept, manifest)
+    case = by_hand.case_of(run)
     about = [f"Recorded by hand on {_system(manifest)}, on {manifest.began:%Y-%m-%d}."]
     if violation:
         about.append(f"That run's result was {violation.verdict}: {violation.reason}.")
@@ -95,10 +117,12 @@ def _lacks_requests(evidence: Evidence) -> bool:
 
 def _test_of_finding(case: Case, violation: KeptViolation, manifest: Manifest) -> KeptTest:
     body = case.body
-    tries = violation.tries_needed or UNTRIED_TRIES
+    tries = violation.tries_needed or (RARE_TRIES if violation.tries else UNTRIED_TRIES)
     found = f"On {manifest.began:%Y-%m-%d}, {_system(manifest)} was {violation.verdict}: {violation.reason}."
     rate = f"With that bug, {violation.shown} of {violation.tries} tries failed, so the test makes {tries}."
-    warnings = () if violation.shown else ("The violation has never recurred, so this test may not notice it.",)
+    if not violation.tries:
+        rate = f"The test makes {tries} tries."
+    warnings = () if violation.shown else (NO_RATE,)
     name = f"against {violation.situation}"
     marker = _marker(case, manifest, case.settings)
     if isinstance(body, Steps):
@@ -117,7 +141,7 @@ def _test_of_finding(case: Case, violation: KeptViolation, manifest: Manifest) -
     played += [f"{name}: {CIRCUMSTANCES[name].description}" for name in circumstances if name in CIRCUMSTANCES]
     statements = write_rounds(body, violation, tries, manifest.file and str(_relative(Path(manifest.file))))
     marker["workload"] = None if case.workload == OWN else case.workload
-    about = [found, RACE, *played, rate, *warnings]
+    about = [found, PLAYS_ROUNDS, *played, rate, *warnings]
     return KeptTest(write_test(statements, name=name, about=about, marker=marker, fixture="play_rounds"), warnings)
 
 

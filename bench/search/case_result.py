@@ -112,7 +112,10 @@ class CaseResult:
         if wanted is None:
             return next(iter(self.by_kind()), None)
         finding = find_in(self.run, wanted) if self.run else None
-        return replace(self, set_aside=wanted.set_aside)._only(finding) if finding else None
+        if finding is None:
+            return None
+        (repeat,) = replace(self, finding=finding, other_violations=(), set_aside=wanted.set_aside).by_kind()
+        return repeat
 
     @property
     def wanted(self) -> KeptViolation:

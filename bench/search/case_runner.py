@@ -3,7 +3,7 @@
 import signal
 import threading
 import time
-from collections.abc import Generator, Iterable, Iterator
+from collections.abc import Callable, Generator, Iterable, Iterator
 from contextlib import closing, contextmanager
 from dataclasses import dataclass, replace
 from functools import partial
@@ -83,26 +83,29 @@ class CaseRunner:
         with shared_events() as events, processes(jobs, _start_worker, capacity) as pool:
             yield replace(pool, events=events)
 
-    def run_all(self, cases: Iterable[Case]) -> Generator[CaseResult, None, None]:
-        """Run the cases on workers, and yield each result as its case ends. Closing the generator stops the others."""
+    def run_all(
+        self, cases: Iterable[Case], *, in_order: bool = False, is_time_up: Callable[[], bool] | None = None
+    ) -> Generator[CaseResult, None, None]:
+        """Run the cases on new workers, as `WorkerPool.map` does. Closing the generator stops those that still run."""
         with self.workers() as workers:
-            yield from workers.map(self.run, cases)
+            yield from workers.map(self.run, cases, in_order=in_order, is_time_up=is_time_up)
 
-    def reproduce(self, case: Case) -> Iterator[CaseResult]:
+    def reproduce(self, case: Case, is_time_up: Callable[[], bool] | None = None) -> Iterator[CaseResult]:
         """Yield stored runs of the case, until one shows its violation, or any if it has none, or they are futile."""
         cases = [case] * REPRODUCTION_TRIES
         if isinstance(case.body, Rounds):
             times = max(2 * case.body.repeat, ROUNDS_PER_TRY // len(case.body.rounds))
             cases[TRIES_AS_FOUND:] = [case.repeated(min(times, MAX_REPEAT))] * (REPRODUCTION_TRIES - TRIES_AS_FOUND)
-        with closing(self.run_all(cases)) as results:
+        with closing(self.run_all(cases, is_time_up=is_time_up)) as results:
             yield from retry(
                 partial(next, results), len(cases), until=lambda result: result.find_repeat_of(case.violation)
             )
 
-    def shrink(self, failed: CaseResult) -> Generator[ShrinkProgress, None, None]:
-        """Shrink rounds or steps that have failed, and yield the progress after each try."""
-        with self.workers() as workers:
-            yield from shrink_case(failed, partial(workers.map, self.run))
+    def shrink(
+        self, failed: CaseResult, is_time_up: Callable[[], bool] | None = None
+    ) -> Generator[ShrinkProgress, None, None]:
+        """Shrink rounds or steps that have failed, and yield the progress after each try. Raises TimeUpError."""
+        yield from shrink_case(failed, partial(self.run_all, is_time_up=is_time_up))
 
 
 _terminated = threading.Event()

@@ -260,10 +260,10 @@ class Search:
         # A stored result may come from anybody, so its case is loaded like any other file, for the user's system.
         return case_file.load(self.result.case_file(self.runner.runs, kind), self.space.system)
 
-    def replay(self, kind: str) -> Iterator[CaseResult]:
+    def replay(self, kind: str, is_time_up: Callable[[], bool] | None = None) -> Iterator[CaseResult]:
         """Replay the smallest case of this kind of violation, and yield each result. Failures join the totals."""
         case = self.smallest_case(kind)
-        for tried in self.runner.reproduce(case):
+        for tried in self.runner.reproduce(case, is_time_up):
             result = tried.find_repeat_of(case.violation) or tried
             self.totals.failed += result.by_kind()
             yield result

@@ -24,6 +24,10 @@ POLL_S = 1.0
 """The longest wait for a result, after which the progress, the time limit and the capacity are looked at again."""
 
 
+class TimeUpError(Exception):
+    """The end of the time for some cases, before all their results have come."""
+
+
 @dataclass(frozen=True)
 class WorkerPool:
     """An executor for cases, on this machine or on a Dask cluster."""
@@ -36,11 +40,23 @@ class WorkerPool:
     dask_topic: str | None = None
     """The topic under which Dask's workers send their events to that queue."""
 
-    def map(self, run: Callable[[Case], T], cases: Iterable[Case], *, in_order: bool = False) -> Iterator[T]:
-        """Run the cases, at most `capacity` ahead of the consumer. Yield each result when it is ready, or in order."""
+    def map(
+        self,
+        run: Callable[[Case], T],
+        cases: Iterable[Case],
+        *,
+        in_order: bool = False,
+        is_time_up: Callable[[], bool] | None = None,
+    ) -> Iterator[T]:
+        """Run the cases, at most `capacity` ahead of the consumer. Yield each result when it is ready, or in order.
+
+        Raises TimeUpError once `is_time_up`, without waiting for the cases that run.
+        """
         submitted = (self.executor.submit(run, case) for case in cases)
         running: list[Future[T]] = []
         while True:
+            if is_time_up and is_time_up():
+                raise TimeUpError
             free = max(0, self.capacity(len(running)) - len(running))
             running += itertools.islice(submitted, free)
             if not running:

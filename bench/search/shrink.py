@@ -8,7 +8,8 @@ Tries run side by side, and each new one is derived from the smallest case so fa
 
 import dataclasses
 import math
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Generator, Iterable, Iterator, Sequence
+from contextlib import closing
 
 from msgspec.structs import replace
 
@@ -54,7 +55,7 @@ class ShrinkProgress:
 
 
 def shrink_case(
-    failed: CaseResult, run_cases: Callable[[Iterable[Case]], Iterator[CaseResult]]
+    failed: CaseResult, run_cases: Callable[[Iterable[Case]], Generator[CaseResult, None, None]]
 ) -> Iterator[ShrinkProgress]:
     """Shrink rounds or steps, and yield the progress after each try. `run_cases` must take its cases lazily."""
     wanted = failed.wanted
@@ -71,17 +72,26 @@ def shrink_case(
                 yield case
 
     while waiting:  # A late result can bring new candidates.
-        for result in run_cases(untried()):
-            repeat = result.find_repeat_of(wanted)
-            if repeat and _is_sound(repeat) and size(repeat.case) < size(progress.case):
-                progress = ShrinkProgress(repeat, progress.tries, larger=(*progress.larger, progress.smallest))
-                waiting[:] = _candidates(repeat)
-            progress = dataclasses.replace(progress, tries=progress.tries + 1)
-            yield progress
-            running.discard(result.case.kept_for(None))
-            if not waiting and all(size(case) >= size(progress.case) for case in running):
-                break  # The tries that still run can no longer win.
+        running.clear()
+        had_several_rounds = has_several_rounds(progress.case)
+        with closing(run_cases(untried())) as results:
+            for result in results:
+                repeat = result.find_repeat_of(wanted)
+                if repeat and _is_sound(repeat) and size(repeat.case) < size(progress.case):
+                    progress = ShrinkProgress(repeat, progress.tries, larger=(*progress.larger, progress.smallest))
+                    waiting[:] = _candidates(repeat)
+                progress = dataclasses.replace(progress, tries=progress.tries + 1)
+                yield progress
+                running.discard(result.case.kept_for(None))
+                if had_several_rounds and not has_several_rounds(progress.case):
+                    break  # The tries of the other rounds would hold their workers for long, and then pass.
+                if not waiting and all(size(case) >= size(progress.case) for case in running):
+                    break  # The tries that still run can no longer win.
     yield dataclasses.replace(progress, minimal=True)
+
+
+def has_several_rounds(case: Case) -> bool:
+    return isinstance(case.body, Rounds) and len(case.body.rounds) > 1
 
 
 def fallbacks(progress: ShrinkProgress) -> list[CaseResult]:
@@ -139,7 +149,9 @@ def _candidates(failed: CaseResult) -> Iterator[Case]:
     body = case.body
     if isinstance(body, Steps):
         yield replace(case, settings=_usual(case.settings))
-        yield from (case.with_body(steps=fewer) for fewer in _fewer_steps(body.steps, failed.finding.verdict) if fewer)
+        cause = failed.wanted.situation.faults[:1]
+        reduced = sorted(_fewer_steps(body.steps, failed.finding.verdict), key=lambda fewer: not _injects(fewer, cause))
+        yield from (case.with_body(steps=fewer) for fewer in reduced if fewer)
         return
     assert isinstance(body, Rounds)
     if len(body.rounds) > 1:
@@ -216,6 +228,10 @@ def _lighter_round(failed: CaseResult, case: Case) -> Iterator[Case]:
 
 
 # Steps
+
+
+def _injects(all_steps: Sequence[Step], kinds: Sequence[str]) -> bool:
+    return any(isinstance(step, steps.Inject) and step.fault.kind in kinds for step in all_steps)
 
 
 def _fewer_steps(all_steps: Sequence[Step], verdict: Verdict) -> Iterator[tuple[Step, ...]]:

@@ -1,4 +1,4 @@
-"""Ctrl-C during `shrink`, on simulated clusters."""
+"""Ctrl-C and the time limit of `shrink`, on simulated clusters."""
 
 import signal
 from collections.abc import Iterator
@@ -34,3 +34,22 @@ def test_ctrl_c_ends_shrinking_with_the_smallest_case_so_far(tmp_path: Path, mon
     assert result.exit_code == 130, result.output
     assert "may reduce it further" in result.output
     assert saved_rounds() == 1
+    assert "failed again" not in result.output
+    assert "--as-test" in result.output
+
+
+def test_without_time_to_shrink_the_test_has_the_rounds_as_found(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    simulate_clusters(monkeypatch)
+    monkeypatch.setattr("bench.commands.shrink.SHRINK_S", 1e-9)
+    monkeypatch.chdir(tmp_path)
+    Path("large.json").write_bytes(case_of("harmless", "once", flaw="commit_old_term").to_json())
+
+    assert "in 0 tries" in bench(tmp_path, f"shrink large.json --rounds {write_rounds(tmp_path).name}").output
+
+    for source in ("last", *tmp_path.rglob("smallest.json")):
+        shown = bench(tmp_path, f"show {source} --as-test")
+        assert shown.stdout.count("PlannedRound(") == 2
+        assert "seen once" in shown.stdout
+        assert "bench shrink " in shown.stderr
