@@ -11,7 +11,6 @@ from bench import PROGRAM
 from bench.commands.options import runs_folder
 from bench.commands.output import console, print_lines, write_report
 from bench.commands.prerequisites import fetch_programs
-from bench.core.verdict import Verdict
 from bench.report import terminal
 from bench.runs import store
 from bench.runs.checkup.results import StepResult
@@ -73,15 +72,12 @@ def _print_step(out: Console, result: StepResult) -> None:
 def _print_replay(out: Console, run: Run) -> None:
     write_report(run.folder)
     stored = run.stored
-    case = stored.case()
-    assert case is not None
     out.print()
-    if run.verdict is Verdict.INVALID:
+    if run.verdict.is_violation:
         lines = ["a case of these steps shows it on a new cluster too:", f"{run.verdict} {run.decisive.reason}"]
-        lines.append(terminal.as_test_line(stored.id))
     else:
         lines = [f"a case of these steps did not show it in {REPLAY_TRIES} tries; the last was {run.verdict}"]
-    for line in (*lines, f"to replay: {_relative(terminal.repeat_command(stored))}"):
+    for line in (*lines, f"to replay: {_relative(terminal.repeat_command(stored))}", terminal.as_test_line(stored.id)):
         print_lines(out, line)
 
 

@@ -12,7 +12,7 @@ from bench.core.operations import Access
 from bench.core.status import NodeStatus, leader_among
 from bench.core.steps import Restart, StartClients, Step, Steps, StopClients, Wait
 from bench.core.timeline import NotFollowed, Record, Remark, select
-from bench.core.verdict import Verdict, by_precedence
+from bench.core.verdict import Finding, Verdict, by_precedence, first_violation
 from bench.ending.ending import Ending, EndingMode
 from bench.live.backend import LiveCluster
 from bench.live.log import LAST_LINES
@@ -79,22 +79,22 @@ def check_up(
         outcome = session.end_test(failure)
     notes = [f"{record.interface}: {record.effect}" for record in select(cluster.timeline, NotFollowed)]
     replay = None
-    if result.is_violation:
+    found = first_violation(session.findings)
+    if failure and steps.played and (result.is_violation or found):
         on_progress("repeating that as a case")
         body = Steps(nodes=len(cluster.nodes), steps=tuple(steps.played))
         case = Case(system=str(system), workload=spec.manifest.workload, settings=cluster.plan.settings, body=body)
-        replay = _store_finding(case, runs)
+        replay = _store_finding(case, found or Finding(result.step, Verdict.FAILED, result.summary), runs)
     return Checkup(outcome.verdict is Verdict.VALID, session.folder, notes, replay)
 
 
-def _store_finding(case: Case, runs: Path) -> Run:
-    """Run the case until it is INVALID, and store its violation and rate with it. Return the last run."""
+def _store_finding(case: Case, found: Finding, runs: Path) -> Run:
+    """Run the case until it fails. Store its violation, or else the one `found`, with the rate. Return the last run."""
     play = partial(run_case, case, runs=runs, world="live", name=REQUIRED.name, ending=EndingMode.QUICK)
-    tries = list(retry(play, REPLAY_TRIES, until=lambda run: run.verdict is Verdict.INVALID))
+    tries = list(retry(play, REPLAY_TRIES, until=lambda run: run.verdict.is_violation))
     last = tries[-1]
-    if last.verdict is Verdict.INVALID:
-        kept = case.kept_for(kept_violation(last.decisive, last.coverage))
-        store.write_atomically(last.folder / store.CASE, with_rate(kept, tries).to_json())
+    kept = case.kept_for(kept_violation(first_violation(last.findings) or found, last.coverage))
+    store.write_atomically(last.folder / store.CASE, with_rate(kept, tries).to_json())
     return last
 
 

@@ -481,7 +481,7 @@ def test_an_outage_names_the_later_ones() -> None:
 def test_an_outage_that_never_ended_is_not_said_to_have_ended() -> None:
     finding = check_history(requests(), *active(Pause("n3"), 1, 25))
     assert finding.notes == ("it had not ended when the run did",)
-    assert suggested(finding) == (Expected(outage="any", fault="pause"),)
+    assert not finding.advice
 
 
 @pytest.mark.parametrize("fault", [Pause("alice"), Cut(sources=("alice",))])
@@ -567,13 +567,15 @@ def test_only_a_request_changes_the_members_of_which_a_majority_must_serve(
 
 def test_a_small_latency_is_not_suggested_as_the_cause() -> None:
     faults = *active(Delay(links=PAIRS, latency_ms=1), 0.5), *active(Pause("n3"), 1)
-    assert [entry.fault for entry in suggested(check_history(requests(), *faults))] == ["pause"]
+    history = requests(2, 22) + requests(22, 24, OK)
+    assert [entry.fault for entry in suggested(check_history(history, *faults))] == ["pause"]
 
 
 def test_a_reset_during_a_cut_is_not_suggested_as_the_cause() -> None:
     links = (Link("n3", "n1"),)
     faults = *active(Cut(links=links), 0.5), *active(Reset(links=links), 1, 1)
-    assert [entry.fault for entry in suggested(check_history(requests(), *faults))] == ["cut"]
+    history = requests(2, 22) + requests(22, 24, OK)
+    assert [entry.fault for entry in suggested(check_history(history, *faults))] == ["cut"]
 
 
 def hang_disk(cluster: SimulatedCluster, leader: str) -> None:
@@ -619,7 +621,7 @@ def test_the_step_that_helped_is_the_finding_and_can_be_expected(outcome: StallO
     finding = check_recovery(outcome)
     assert finding.verdict == Verdict.OUTAGE
     assert finding.reason[: len(reason)] == reason
-    declared = check_recovery(outcome, suggested(finding))
+    declared = check_recovery(outcome, (Expected(outage="any", fault="pause"),))
     assert declared.verdict.exit_status == 0
     assert len(declared.waived) == 1
 
