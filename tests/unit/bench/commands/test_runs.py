@@ -223,7 +223,8 @@ def test_the_test_of_a_finding_has_its_seed_and_the_tries_that_its_rate_needs(ru
         case = Case(seed=7, violation=kept, body=Steps(steps=(Wait(1),)))
         (recording.folder / store.CASE).write_bytes(case.to_json())
         test = bench("show", "last", "--as-test").output
-    assert 'seed=7, profile="default", skip_untested=True)' in test
+    assert "seed=7," in test
+    assert "skip_untested=True" in test
     assert "The bug needs no fault" in test
     assert "range(6))\ndef test_against_no_writes(cluster, attempt):" in test
 
