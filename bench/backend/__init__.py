@@ -3,5 +3,5 @@
 * `protocol`: `Backend`, which has the nodes, links, clients and clock of one cluster.
 * `injector`: the start and end of every fault on a backend, and their records.
 * `shards`: one key of each shard.
-* `lookout`: the checks during a test, by which `--keep` stops it at its violation.
+* `lookout`: the checks during a run, which announce a violation once it is certain, or stop the run at it.
 """

@@ -1,60 +1,131 @@
-"""The search for a violation while a test is still playing, so that `--keep` can stop with the faults active."""
+"""The checks of a run that is still playing. They announce a violation once it is certain, and can stop the run at it.
+
+The run's verdict never comes from here, but from its stored evidence.
+"""
 
 import math
 import threading
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass, replace
 
+from bench.checkers.certainty import is_certain
 from bench.core.errors import ViolationShownError
-from bench.core.timeline import FaultBegan, FaultEnded, Record, Timeline
-from bench.core.verdict import Finding
+from bench.core.evidence import Evidence
+from bench.core.timeline import FaultBegan, FaultEnded, Record, RoundEnded, Timeline
+from bench.core.verdict import Finding, Verdict
+from faults.unpatched import time
 
+POLL_S = 1.0
+"""The interval at which a live run calls `look_if_due` in the background."""
+CPU_SHARE = 0.05
+"""The share of a core for looks, unless that would make the pause between two of them longer than `LONG_PAUSE_S`."""
+LONG_PAUSE_S = 2.0
+MAX_CPU_SHARE = 0.15
 CALM_BEFORE_HEAL_S = 0.2
-CALM_IN_WAIT_S = 2.0
-"""The time since the last change of a fault after which a look is allowed. An earlier one could spoil a race."""
-TIME_SHARE = 0.2
-"""The share of a wait for looks. Each runs all checks."""
-MIN_PAUSE_S = 0.5
+"""The time since the last change of a fault after which a look may delay a heal. An earlier one could spoil a race."""
+
+
+@dataclass(frozen=True)
+class Policy:
+    """A run's checks, and its reactions to their violations."""
+
+    find: Callable[[Evidence, float], list[Finding]] = lambda *_: []
+    """Returns the violations, the worst first. It may assume that there was none before the given time."""
+    is_wanted: Callable[[Sequence[Finding]], bool] = lambda _: False
+    """Returns whether the run stops at these certain violations."""
+    announce: Callable[[Evidence, Finding], None] = lambda *_: None
+    """Gets each certain violation once, in any thread, unless the run stops at it."""
+    decides: Callable[[Finding], bool] = lambda _: True
+    """Returns whether a certain violation makes the rest of the run unnecessary, apart from its final reads."""
+    keeps_faults: bool = False
+    """Whether to look before each heal, and to take every violation as certain, because the user wants to see it."""
 
 
 class Lookout:
-    """Its looks raise ViolationShownError in the test's thread. Until `watch` is called, they do nothing."""
+    """The violations of one run so far. Until `watch` is called, it finds none."""
 
-    def __init__(self, timeline: Timeline) -> None:
+    def __init__(self, timeline: Timeline, evidence: Callable[[], Evidence]) -> None:
         self._timeline = timeline
-        self._find: Callable[[], Finding | None] | None = None
-        self._thread = threading.get_ident()
-        self._changed_s = -math.inf
-        self._next_s = 0.0
+        self._evidence = evidence
+        self._policy = Policy()
+        self._test_thread = threading.get_ident()
+        self._lock = threading.Lock()
+        self._clean_until_s = 0.0
+        self._due_s = 0.0
+        self._announced: set[str] = set()
+        self._wanted: Finding | None = None
+        self.open_round: Callable[[], RoundEnded] | None = None
+        """Returns the record with which the present round would end now. A violation's name depends on its round."""
+        self.violations: list[Finding] = []
+        """The violations at the last look, the worst first."""
+        self.certain: list[Finding] = []
+        """Those of them that no later event can refute."""
 
-    def watch(self, find: Callable[[], Finding | None]) -> None:
-        """Call `find` at each look from now on, until it returns a violation or `stop` is called."""
-        self._find = find
-        self._thread = threading.get_ident()
-        self._timeline.listeners.append(self._note_change)
+    def watch(self, policy: Policy) -> None:
+        self._policy = policy
 
     def stop(self) -> None:
-        self._find = None
+        """Wait for a look that is under way, and find nothing from now on."""
+        with self._lock:
+            self._policy = Policy()
+            self._wanted = None
 
-    def _note_change(self, record: Record) -> None:
-        if isinstance(record, FaultBegan | FaultEnded):
-            self._changed_s = record.at_s
+    @property
+    def has_failed(self) -> bool:
+        """Whether the last look has found a violation that decides the run."""
+        return any(map(self._policy.decides, self.certain))
 
-    def look_in_wait(self) -> None:
-        if self._find and self._timeline.clock() >= self._next_s:
-            self.look(CALM_IN_WAIT_S)
+    def raise_if_wanted(self) -> None:
+        """In the test's thread, raise ViolationShownError once if a look has found a violation that stops the run."""
+        wanted = self._wanted
+        if wanted and threading.get_ident() == self._test_thread:
+            self.stop()
+            raise ViolationShownError(wanted)
 
     def look_before_heal(self) -> None:
-        self.look(CALM_BEFORE_HEAL_S)
+        if not self._policy.keeps_faults:
+            return
+        changes_s = (record.at_s for record in reversed(self._timeline) if isinstance(record, FaultBegan | FaultEnded))
+        if self._timeline.clock() >= next(changes_s, -math.inf) + CALM_BEFORE_HEAL_S:
+            self.look()
 
-    def look(self, calm_s: float = 0.0) -> None:
-        """Look for a violation, unless a fault has begun or ended within the last `calm_s`."""
-        find = self._find
-        if find is None or threading.get_ident() != self._thread:
-            return
+    def look_if_due(self) -> None:
+        if self._timeline.clock() >= self._due_s and not self._lock.locked():
+            self.look()
+
+    def look(self, *pending: Record) -> None:
+        """Check the evidence, as if the timeline already had the `pending` records. Then call `raise_if_wanted`."""
+        with self._lock:
+            if self._wanted is None:
+                self._look(pending)
+        self.raise_if_wanted()
+
+    def _look(self, pending: Sequence[Record]) -> None:
+        policy = self._policy
         since_s = self._timeline.clock()
-        if since_s < self._changed_s + calm_s:
-            return
-        if violation := find():
-            self.stop()
-            raise ViolationShownError(violation)
-        self._next_s = since_s + max(MIN_PAUSE_S, (self._timeline.clock() - since_s) / TIME_SHARE)
+        cpu_s = time.thread_time()
+        open_round = self.open_round
+        evidence = self._evidence()
+        if open_round:
+            pending = (*pending, open_round())
+        evidence = replace(evidence, timeline=(*evidence.timeline, *pending))
+        found = policy.find(evidence, self._clean_until_s)
+        if not found:
+            self._clean_until_s = since_s
+        self.violations = [finding for finding in found if not finding.is_secondary] or found[:1]
+        self.certain = [finding for finding in self.violations if policy.keeps_faults or is_certain(finding, evidence)]
+        # On busy cores a look mostly waits for its turn, which costs nothing. In the simulator it takes no time.
+        spent_s = min(time.thread_time() - cpu_s, self._timeline.clock() - since_s)
+        self._due_s = since_s + min(spent_s / CPU_SHARE, max(LONG_PAUSE_S, spent_s / MAX_CPU_SHARE))
+        if self.certain and policy.is_wanted(self.certain):
+            self._wanted = self.certain[0]
+        else:
+            self._announce(evidence)
+
+    def _announce(self, evidence: Evidence) -> None:
+        for finding in self.certain:
+            name = str(finding.situation)
+            # Later reads may rename a proof, and the violations after it are likely to be its consequences.
+            if self._announced.isdisjoint((name, Verdict.INVALID)):
+                self._announced |= {name, finding.verdict}
+                self._policy.announce(evidence, finding)

@@ -227,6 +227,8 @@ class Backend(abc.ABC):
     forgets_after_s: float | None = None
     """The time after which a node has given up a silent peer, if the description states it."""
     lifecycle = Lifecycle.READY
+    diagnoses = False
+    """Whether an ending that stalls waits longer and restarts all nodes, to find out what ends the outage."""
     is_forming = False
     """Whether the test starts the nodes itself, and they are not yet known to have formed a cluster."""
     stacks = Stacks()
@@ -246,7 +248,7 @@ class Backend(abc.ABC):
         self.history = history
         self.timeline = timeline
         self.clock = DeadlineClock(self._read_clock)
-        self.lookout = Lookout(timeline)
+        self.lookout = Lookout(timeline, self.evidence)
         self.views = ViewLog(self)
         self.deferred_start = DeferredStart(self)
         self.mechanisms = mechanisms

@@ -15,6 +15,7 @@ incomplete is UNKNOWN.
 * `followers`: whether a member that refuses a request does so by design.
 * `crashes`, `logs`: CRASH, if a node exits by itself, hangs at a stop, or logs a panic.
 * `symptoms`, `waivers`: what checks report as data, and the one table of the reasons for which that may pass.
+* `certainty`: whether a violation in an unfinished run stands, whatever happens next.
 * `notes`: the other events around a finding, for its notes and for the description's `expected`.
 * `availability`, `fault_coverage`: UNKNOWN, if too few operations succeeded or the faults missed. ERROR, if the
   bench failed.

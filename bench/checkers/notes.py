@@ -32,11 +32,12 @@ from bench.core.timeline import (
     Overloaded,
     PortTaken,
     RoundEnded,
+    StallOutcome,
     Started,
     Triggered,
     UnsyncedDataLost,
 )
-from bench.core.verdict import Anomaly, Finding, Verdict, by_precedence, distinct_violations
+from bench.core.verdict import Anomaly, Finding, Verdict, by_precedence, distinct_violations, first_violation
 from faults.kinds import Cut, DamagedFile, DiskLoss, FailedFsync, Fault, FullDisk, PowerLoss, Stop, Target
 from faults.links import Link, Mode
 from faults.phrases import describe_links, listed
@@ -63,6 +64,8 @@ MECHANISMS = (
     Anomaly.DIVERGED_REPLICAS,
 )
 """The anomalies that show how a system went wrong. The others show only the effect on its clients."""
+EARLY_OUTCOMES = (StallOutcome.CUT_SHORT, StallOutcome.GAVE_UP_WITHOUT_RESTART)
+DIAGNOSE = "to see whether a longer wait or a restart helps, use `replay --diagnose` or `pytest --cluster-diagnose`"
 DISK_FAULTS = (PowerLoss, FailedFsync, FullDisk)
 INTERRUPTED = re.compile(r"\bEINTR\b|[Ii]nterrupted system call")
 
@@ -161,6 +164,19 @@ def _cause_of_stall(stall: Finding, findings: Sequence[Finding], evidence: Evide
         elif violation is not stall and (violation.at_s or 0) >= last_round_s:
             return violation
     return None
+
+
+def with_unread_data(findings: Sequence[Finding], evidence: Evidence) -> list[Finding]:
+    """Add a note to the worst violation if the ending has given up, because a worse one may then have gone unseen."""
+    ended = max(evidence.records(EndingFinished), key=lambda ended: ended.at_s, default=None)
+    worst = first_violation(findings)
+    if worst is None or ended is None or ended.stall is None or ended.outcome not in EARLY_OUTCOMES:
+        return list(findings)
+    note = f"the ending gave up {ended.at_s - ended.since_s:.0f} s after the heal, and may have missed lost data"
+    if ended.outcome is StallOutcome.CUT_SHORT:
+        note += f": {ended.stall.reason}"
+    noted = replace(worst, notes=(*worst.notes, note), advice=(*worst.advice, DIAGNOSE))
+    return [noted if finding is worst else finding for finding in findings]
 
 
 def with_clues(findings: Sequence[Finding]) -> list[Finding]:

@@ -744,8 +744,8 @@ class Cluster:
     def play_ending(self) -> None:
         """Stop background clients and applications, heal, wait for convergence, and read back every acknowledged write.
 
-        Every run ends like this, so only a test that continues afterwards needs the call. If the cluster stalls, this
-        waits longer and then restarts all nodes, and the run is an OUTAGE. The load of a round continues afterwards.
+        Every run ends like this, so only a test that continues afterwards needs the call. If the cluster stalls, the
+        run is an OUTAGE. The load of a round continues afterwards.
         """
         Ending(self.backend, self.injector).run()
 

@@ -72,7 +72,7 @@ from faults.processes.signals import preserving_interrupt
     metavar="NAMES",
     help="Play only these rounds. A minus excludes one, or a circumstance. FILE.py adds your own.",
 )
-@click.option("--for", "limit_ms", type=GoDuration(), help="Begin no case or round after this time, such as 10m.")
+@click.option("--for", "limit_ms", type=GoDuration(), help="The time for searching and shrinking, such as 10m.")
 @click.option("--keep-going", is_flag=True, help="Continue past INVALID. --dask implies this.")
 @set_aside_option
 @click.option("--resume", is_flag=True, help="Continue where the same command stopped, instead of starting anew.")
@@ -177,12 +177,14 @@ def _run(
     out = console(stderr=wants_json)
     began_s = time.monotonic()
     ended_s = None
+    limit_s = math.inf if limit_ms is None else limit_ms / 1000
     try:
-        _explore(out, search, dask, math.inf if limit_ms is None else limit_ms / 1000, verbose=verbose)
+        _explore(out, search, dask, limit_s, verbose=verbose)
         ended_s = time.monotonic()
+        deadline_s = min(ended_s + SHRINK_S, began_s + limit_s)
         for kind in sorted(search.result.kinds, key=lambda kind: size(search.result.failures[kind].case)):
-            left_s = ended_s + SHRINK_S - time.monotonic()
-            _shrink(out, search, kind, ended_s + SHRINK_S, shrinks=shrinks and left_s > QUICK_S)
+            left_s = deadline_s - time.monotonic()
+            _shrink(out, search, kind, deadline_s, shrinks=shrinks and left_s > QUICK_S)
     finally:
         _print_result(out, search, (ended_s or time.monotonic()) - began_s, verbose=verbose, wants_json=wants_json)
         if ended_s is None and search.result.done:
@@ -217,6 +219,8 @@ def _explore(out: Console, search: Search, dask: str | None, limit_s: float, *, 
             for kind in sorted(search.found - announced):
                 announced.add(kind)
                 print_lines(out, _announcement(search, kind, time.monotonic() - progress.began_s))
+            while search.explanations:
+                print_lines(out, search.explanations.pop(0))
             for kind in sorted(set(search.result.kinds) - reported):
                 reported.add(kind)
                 if not search.has_stopped:  # The search may go on for long.

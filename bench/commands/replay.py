@@ -33,6 +33,7 @@ from bench.commands.progress import showing
 from bench.core.case import Case, Rounds
 from bench.core.steps import Steps
 from bench.core.verdict import Finding, Verdict, Visibility, worst
+from bench.ending.ending import EndingMode
 from bench.report.brief import brief, notable
 from bench.report.run_view import view_of
 from bench.runs import case_file, store
@@ -70,6 +71,7 @@ set_aside_option = click.option(
 @world_option
 @click.option("--tries", type=click.IntRange(1), help="Live only: run it N times and count failures.")
 @keep_option
+@click.option("--diagnose", is_flag=True, help="Play on after a failure, and see if waiting or a restart ends it.")
 @click.option("--keep-all", is_flag=True, help="Also keep the tries that pass, for comparison.")
 @click.option("--repeat", type=click.IntRange(1, 100), help="Play the rounds or the schedule up to N times in a run.")
 @set_aside_option
@@ -96,6 +98,7 @@ def replay_command(options: CaseOptions, source: str, wants_json: bool, **choice
         if replay.world == "simulated":
             raise click.UsageError("--keep is for real processes; leave out --world")
         refuse("conflicts with --keep, which is interactive; leave it out", "--jobs", "--json", "--set-aside")
+        refuse("conflicts with --keep, which stops at the failure; leave it out", "--diagnose")
     elif (replay.tries or 1) == 1:
         refuse("is for several runs; add --tries", "--jobs")
     bug = THIRD_PARTY_BUGS.get(source)
@@ -128,6 +131,7 @@ class _Replay:
     world: str | None
     tries: int | None
     keep: bool
+    diagnose: bool
     keep_all: bool
     repeat: int | None
     set_aside: tuple[str, ...]
@@ -155,6 +159,9 @@ class _Replay:
         if world_for(self.world or default_world, SystemSpec.parse(case.system)) == "simulated":
             return self._simulate(case, name, options)
         runner = replace(prepare_runner(options, source if bug else name, self.round_file), keep_all=self.keep_all)
+        runner = replace(runner, ending=self._ending)
+        if tries == 1:  # Several tries run in other processes, and each gets only a line.
+            runner = replace(runner, explain=partial(print_lines, self.out))
         adds_hooks = _adds_hooks(case, origin)
         if case.violation and not (bug or self.keep):
             if str(case.violation.situation) in self.set_aside:
@@ -184,6 +191,10 @@ class _Replay:
         else:
             yield from recurrence.settle(play)
 
+    @property
+    def _ending(self) -> EndingMode:
+        return EndingMode.FULL if self.diagnose else EndingMode.QUICK
+
     def _simulate(self, case: Case, name: str, options: CaseOptions) -> Iterator[Run]:
         refuse("is for real processes; add --world live", "--tries", "--set-aside")
         with showing(self.out, "replaying"):
@@ -191,6 +202,7 @@ class _Replay:
                 case,
                 runs=runs_folder(),
                 world="simulated",
+                ending=self._ending,
                 name=name,
                 visibility=options.visibility or Visibility.TRACES,
                 round_file=Path(self.round_file).absolute() if self.round_file else None,
@@ -292,7 +304,7 @@ def _keep_case(out: Console, runner: CaseRunner, case: Case, tries: int) -> Iter
 def _try_scenario(file: Path, options: CaseOptions, tries: int, *, keep: bool) -> Iterator[Run]:
     from bench.commands.scenario_replay import replay_scenario  # Pytest is slow to import.
 
-    unused = ("--repeat", "--jobs", "--rounds", "--black-box", "--disk", "--world", "--set-aside")
+    unused = ("--repeat", "--jobs", "--rounds", "--black-box", "--disk", "--world", "--set-aside", "--diagnose")
     refuse("is not for a scenario; leave it out", *unused)
     assert options.system is not None
     print_lines(console(stderr=True), f"running on {options.system}")

@@ -15,10 +15,7 @@ from bench.commands.output import console, print_lines, write_report
 from bench.commands.progress import showing
 from bench.commands.replay import find_case, follow, prepare_runner, print_run, round_file_option
 from bench.core.case import Case
-from bench.core.expected import limits_outages
 from bench.core.schedule import Schedule
-from bench.core.verdict import Verdict
-from bench.ending.ending import EndingMode
 from bench.report import terminal
 from bench.runs import store
 from bench.runs.recurrence import find_in, with_rate
@@ -26,7 +23,6 @@ from bench.search.case_result import CaseResult
 from bench.search.case_runner import CaseRunner
 from bench.search.pool import TimeUpError
 from bench.search.shrink import ShrinkProgress, fallbacks, has_several_rounds
-from bench.systems.spec import SystemSpec
 from faults.errors import UserError
 from faults.phrases import counted, listed
 
@@ -131,7 +127,6 @@ def shrink_and_save(
     save(failed)
     if limit_s > 0:
         deadline_s = time.monotonic() + limit_s
-        runner = _with_ending_for(failed, runner)
         with suppress(KeyboardInterrupt):
             progress = _reduce(out, runner, failed, save, limit_s / 2, is_quick=is_quick)
             _save_most_reliable(out, runner, fallbacks(progress), save, deadline_s)
@@ -141,14 +136,6 @@ def shrink_and_save(
         store.write_atomically(run.folder / store.CASE, smallest.case.to_json())
     write_report(run.folder)
     return smallest, terminal.replay_command_for(file, stored.manifest)
-
-
-def _with_ending_for(failed: CaseResult, runner: CaseRunner) -> CaseRunner:
-    """Skip the steps that only find out what ends a stall, unless an outage's length decides whether it is expected."""
-    if failed.finding.verdict not in (Verdict.OUTAGE, Verdict.CRASH):
-        return runner
-    expected = SystemSpec.parse(failed.case.system).definition.expected
-    return runner if limits_outages(expected) else replace(runner, ending=EndingMode.QUICK)
 
 
 def _reduce(

@@ -41,7 +41,7 @@ class ViolationError(Exception):
 
 
 class ViolationShownError(BaseException):
-    """A violation that has shown during a test, which `--keep` then stops. It bypasses ``except Exception``."""
+    """A violation at which a replay, or a run with `--keep`, stops. It bypasses ``except Exception``."""
 
     def __init__(self, finding: Finding) -> None:
         super().__init__(f"{finding.verdict} {finding.check}: {finding.reason}")

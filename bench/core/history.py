@@ -107,7 +107,8 @@ class History:
 
     def __iter__(self) -> Iterator[Operation]:
         """Yield completed operations in completion order, then those in flight."""
-        return merge_retries([*self._finished, *self.in_flight()])
+        pending = self._pending.values()  # A call between the two copies would let a request complete unseen.
+        return merge_retries([*self._finished, *pending])
 
     def replay(self, record: HistoryRecord, types: Sequence[type[Request]]) -> None:
         """Add a stored record. Raises ValueError if it contradicts the earlier ones."""

@@ -549,6 +549,8 @@ class EndingBegan(Record, frozen=True):
     """Whether a restart of all nodes, and another ending, are to follow."""
     functions: tuple[str, ...] = ()
     """The system's client functions for this kind of workload."""
+    is_short: bool = False
+    """Whether the run has already failed, so that this ending only reads the data back, within a shorter deadline."""
 
 
 class Probed(NodeRecord, frozen=True):
@@ -591,7 +593,9 @@ class StallOutcome(StrEnum):
     SERVED_AFTER_LONGER_WAIT = auto()
     SERVED_AFTER_RESTART = auto()
     GAVE_UP_WITHOUT_RESTART = auto()
-    """The system cannot restart its nodes, or the run was to end at its first stall."""
+    """The system cannot restart its nodes, or the user has not asked for a diagnosis."""
+    CUT_SHORT = auto()
+    """The run had already failed, so the ending had a shorter deadline. To miss that is no further outage."""
     RESTART_DID_NOT_HELP = auto()
     TIME_LIMIT = auto()
     """The run reached its time limit before the ending had tried every step."""

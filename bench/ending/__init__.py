@@ -1,6 +1,6 @@
 """The ending of every run, which heals all faults and makes each member show that it serves the right data.
 
-* `ending`: its steps. If the cluster stalls, it waits longer, and then restarts all nodes.
+* `ending`: its steps. On request, it also finds out what ends a stall.
 * `obligations`: the table of what each member must show, and the check of that table.
 * `attempt`: the requests for the open rows of that table.
 * `convergence`: the wait until all members have caught up and agree.

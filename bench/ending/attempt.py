@@ -59,7 +59,8 @@ def new_ending(backend: Backend, workload: Workload, *, precedes_restart: bool =
         lacks.append("workload")
     functions = tuple(filter(backend.supports, dict.fromkeys(str(kind.function) for kind in workload.request_types)))
     first_client = next(backend.client_numbers)
-    return EndingBegan(backend.now_s, workload.name, first_client, tuple(lacks), precedes_restart, functions)
+    is_short = backend.lookout.has_failed and not backend.diagnoses
+    return EndingBegan(backend.now_s, workload.name, first_client, tuple(lacks), precedes_restart, functions, is_short)
 
 
 class Attempt:

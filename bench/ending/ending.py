@@ -1,15 +1,16 @@
-"""The ending of every run: heal, and work off the obligations. If that stalls, wait longer, and restart all nodes.
+"""The ending of every run: heal, and work off the obligations. After a certain failure, only read the data back.
 
 The ending decides nothing. It records the outcome of a stall, and `bench.checkers.liveness` turns that into a finding.
 """
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from enum import Enum, auto
 
 from bench.backend.injector import Injector
 from bench.backend.protocol import Backend
-from bench.checkers.liveness import recovery_deadline_s
+from bench.checkers.liveness import liveness_deadline_s, recovery_deadline_s
 from bench.checkers.majorities import majorities
+from bench.core.errors import ViolationShownError
 from bench.core.timeline import (
     ApplicationStarted,
     EndingFinished,
@@ -44,23 +45,13 @@ class EndingMode(Enum):
     FULL = auto()
     """It waits longer and then restarts all nodes, to find out what ends the outage."""
     QUICK = auto()
-    """It gives up."""
+    """It gives up, unless the description may expect this outage."""
 
 
 class Ending:
-    """The ending of one cluster. `workload` supplies the requests; by default, it is the system's first.
+    """The ending of one cluster. `workload` supplies the requests; by default, it is the system's first."""
 
-    At a stall, `needs_remedies` gets the record with which a quick ending would finish, and may make it finish so.
-    """
-
-    def __init__(
-        self,
-        backend: Backend,
-        injector: Injector,
-        workload: Workload | None = None,
-        needs_remedies: Callable[[EndingFinished], bool] = lambda _: True,
-    ) -> None:
-        self._needs_remedies = needs_remedies
+    def __init__(self, backend: Backend, injector: Injector, workload: Workload | None = None) -> None:
         self._backend = backend
         self._processes = backend.processes
         self._injector = injector
@@ -84,16 +75,18 @@ class Ending:
         if is_healthy and (nodes := probe_targets(backend, backend.nodes)):
             self._await_write(nodes)
 
-    def run(self, mode: EndingMode = EndingMode.FULL, *, precedes_restart: bool = False) -> bool:
+    def run(self, *, precedes_restart: bool = False) -> bool:
         """Run the whole ending, record its result, and return whether the cluster is back in service.
 
         With `precedes_restart`, the caller restarts all nodes next.
-        Raises ViolationError for an invariant of the fuzzer.
+        Raises ViolationError for an invariant of the fuzzer, and ViolationShownError.
         """
         backend = self._backend
         for group in backend.client_groups:
             group.stop()
         self._injector.finish_applications()
+        if not backend.diagnoses:
+            backend.lookout.look()
         with self._processes.supervised():
             self._heal()
             backend.deferred_start.finish()
@@ -101,9 +94,10 @@ class Ending:
             backend.timeline.record(self._began)
             stall = self._work_off()
             try:
-                outcome = self._escalate(mode, stall) if stall else None
+                outcome = self._escalate(stall) if stall else None
             except TimeLimitError:
-                if not backend.roster().damaged:  # A damaged node may stay out. The time limit makes the run an ERROR.
+                # The time limit makes the run an ERROR. A damaged node may stay out.
+                if not (backend.roster().damaged or self._began.is_short):
                     finished = EndingFinished(backend.now_s, self._began.at_s, stall, StallOutcome.TIME_LIMIT)
                     backend.timeline.record(finished)
                 raise
@@ -129,7 +123,9 @@ class Ending:
         """Work off the obligations, and return the stall if the cluster makes no progress for `factor` deadlines."""
         backend = self._backend
         delays_s = sum(began.fault.delay_s for began in select(backend.timeline, FaultBegan))
-        timeout_s = factor * recovery_deadline_s(backend.plan.settings) + delays_s
+        # Without reads of single keys, data counts as lost only once it has been missing for a while.
+        deadline_of = liveness_deadline_s if self._began.is_short and self._workload.read else recovery_deadline_s
+        timeout_s = factor * deadline_of(backend.plan.settings) + delays_s
         self._last_attempt = Attempt(backend, self._workload, self._began, timeout_s)
         self._served_s = None
         try:
@@ -145,12 +141,15 @@ class Ending:
             self._last_attempt.read_what_is_served()
         return stall
 
-    def _escalate(self, mode: EndingMode, first_stall: Stall) -> StallOutcome:
-        """Try one step after the other against a stall, until one helps."""
+    def _escalate(self, stall: Stall) -> StallOutcome:
+        """Read what a stalled cluster serves, and take the further steps that the verdict or the user needs."""
         backend = self._backend
         if backend.roster().lacks_majority():
             self._last_attempt.read_what_is_served()
             return StallOutcome.NO_MAJORITY
+        if self._began.is_short:
+            self._last_attempt.read_what_is_served()
+            return StallOutcome.CUT_SHORT
         backend.stacks.dump(Occasion.OUTAGE)
         if damaged := sorted(filter(self._processes.is_running, backend.roster().damaged)):
             self._last_attempt.read_what_is_served()
@@ -159,23 +158,35 @@ class Ending:
                 self._injector.begin(Crash(node))
             if not self._attempt():
                 return StallOutcome.SERVED_WITHOUT_DAMAGED_NODES
-        given_up = EndingFinished(backend.now_s, self._began.at_s, first_stall, StallOutcome.GAVE_UP_WITHOUT_RESTART)
-        # This comes before the reads, which may wait long for a stalled node, because a search reports the outage here.
-        needs_remedies = mode is EndingMode.FULL and self._needs_remedies(given_up)
+        if not backend.diagnoses and self._has_lost_data():
+            self._last_attempt.read_what_is_served()
+            return StallOutcome.DATA_IS_LOST
+        given_up = EndingFinished(backend.now_s, self._began.at_s, stall, StallOutcome.GAVE_UP_WITHOUT_RESTART)
+        try:
+            backend.lookout.look(given_up)  # Before the reads, which may wait long for a stalled node.
+        except ViolationShownError:
+            backend.timeline.record(given_up)
+            raise
+        may_be_expected = any(entry.outage for entry in backend.expected) and not backend.lookout.has_failed
         self._last_attempt.read_what_is_served()
-        if not needs_remedies:
-            return StallOutcome.GAVE_UP_WITHOUT_RESTART
+        return self._diagnose() if backend.diagnoses or may_be_expected else StallOutcome.GAVE_UP_WITHOUT_RESTART
+
+    def _has_lost_data(self) -> bool:
+        """Return whether the final reads wait for data that is lost. Those of single keys accept any value."""
+        checks = () if self._workload.read else self._workload.final_checks
+        return any(check(self._backend.evidence()).verdict is Verdict.INVALID for check in checks)
+
+    def _diagnose(self) -> StallOutcome:
+        """Wait longer, and then restart all nodes, until one of these steps ends the stall."""
+        backend = self._backend
         since_s = backend.now_s
         backend.timeline.record(Remark(since_s, "waited longer, because the cluster had stalled"))
         stall = self._attempt(LONGER)
         if not stall:
             return StallOutcome.SERVED_AFTER_LONGER_WAIT
-        evidence = backend.evidence()
-        served = [op for op in evidence.history if op.ok and op.invoked_s >= since_s]
-        # The reads of single keys accept any value. Other reads wait for the acknowledged data, even if it is lost.
-        checks = () if self._workload.read else self._workload.final_checks
-        if any(check(evidence).verdict is Verdict.INVALID for check in checks):
+        if self._has_lost_data():
             return StallOutcome.DATA_IS_LOST
+        served = [op for op in backend.history if op.ok and op.invoked_s >= since_s]
         returned = {op.node for op in served} - {op.node for op in served if op.invoked_s < stall.at_s}
         if returned and not self._attempt():
             return StallOutcome.SERVED_AFTER_LONGER_WAIT  # A node has returned during the last reads.

@@ -287,6 +287,8 @@ class Obligations:
         return not serves or (was_restarted and self._workload.read is not None)
 
     def _write_on_bare_majority(self, node: str) -> Result:
+        if self._began.is_short:
+            return State.NOT_TESTED, "the run had already failed, so the ending paused no nodes; --diagnose does"
         if "pause" in self._began.lacks:
             return State.NOT_TESTED, "only a pause of other nodes shows it; the description or --faults leaves that out"
         majorities = [record for record in self._evidence.records(timeline.BareMajority) if node in record.nodes]
@@ -498,6 +500,8 @@ def obligations_are_met(evidence: Evidence) -> list[Finding]:
     untested = [row for row in rows if row.state is State.NOT_TESTED]
     if ended.stall and ended.outcome is timeline.StallOutcome.NO_MAJORITY:
         finding = Finding(CHECK, Verdict.UNKNOWN, f"{ended.stall.reason}; stop fewer nodes")
+    elif ended.stall and ended.outcome is timeline.StallOutcome.CUT_SHORT:
+        finding = Finding(CHECK, Verdict.UNKNOWN, f"the ending was cut short after a failure: {ended.stall.reason}")
     elif ended.stall and (refused or untried):
         if service_recovers(evidence).verdict is Verdict.OUTAGE:  # That finding has the row, and the outage's length.
             return list(_not_tested(untested))

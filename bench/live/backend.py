@@ -465,7 +465,7 @@ class LiveBackend(Backend):
         time.sleep(max(0.0, until_s - self.now_s))
         self.deferred_start.poll()
         self.processes.reap()
-        self.lookout.look_in_wait()
+        self.lookout.raise_if_wanted()
 
     def wait_until(self, condition: Callable[[], T | None], what: str, timeout_s: float = 20.0) -> T:
         def describe_nodes() -> str:
@@ -474,7 +474,7 @@ class LiveBackend(Backend):
             return "".join(f"\n  {name}: {state}" for name, state in states.items())
 
         def poll() -> T | None:
-            self.lookout.look_in_wait()
+            self.lookout.raise_if_wanted()
             self.deferred_start.poll()
             result = self.processes.poll(condition, what)
             is_plain_start = not (self.lifecycle.has_been_ready or self.is_forming)  # A fault resembles a mistake.

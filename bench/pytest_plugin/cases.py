@@ -17,7 +17,7 @@ from bench.core.violation import Precondition
 from bench.pytest_plugin import reporting, runs
 from bench.pytest_plugin.options import OPTIONS
 from bench.runs import case_file
-from bench.runs.recurrence import REPRODUCTION_TRIES, Answer, Recurrence, retry, why_not_tested
+from bench.runs.recurrence import REPRODUCTION_TRIES, Answer, Recurrence, find_in, retry, why_not_tested
 from bench.runs.runner import Run, run_case
 from bench.runs.specs import LEFT_OUT
 from bench.systems.described.threads import mute_drivers
@@ -154,7 +154,7 @@ def _play(
 ) -> Run:
     config = item.config
     keeper = runs.keeper_of(config) if _keeps(config, world) else None
-    with mute_drivers():
+    with mute_drivers(), runs.announcing(item, world) as announce:
         run = run_case(
             case,
             runs=config.stash[OPTIONS].runs,
@@ -163,6 +163,9 @@ def _play(
             round_file=round_file,
             on_failure=keeper,
             precondition=precondition,
+            ending=config.stash[OPTIONS].ending,
+            announce=announce,
+            until=partial(find_in, wanted=case.violation) if case.violation else None,
         )
     runs.exit_if_terminated(keeper, run)
     return run

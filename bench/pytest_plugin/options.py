@@ -9,6 +9,7 @@ import pytest
 
 from bench.commands.options import runs_path
 from bench.core.case import PROFILES
+from bench.ending.ending import EndingMode
 from bench.scenarios.known_bugs import BUGS
 from bench.search.seeds import select_seeds
 from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
@@ -29,6 +30,7 @@ class Options(NamedTuple):
     runs: Path
     stores_valid_runs: bool
     keep: bool
+    ending: EndingMode
 
 
 OPTIONS = pytest.StashKey[Options]()
@@ -67,6 +69,7 @@ def read(config: pytest.Config) -> Options:
             runs=folder_of("runs") / runs if runs else config.invocation_params.dir / runs_path(),
             stores_valid_runs=bool(runs),
             keep=keep,
+            ending=EndingMode.FULL if value_of("diagnose") else EndingMode.QUICK,
         )
     except ValueError as error:
         raise pytest.UsageError(f"raft-bench: {error}") from None

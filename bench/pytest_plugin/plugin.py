@@ -43,7 +43,10 @@ HELP = {
     "patience": "multiply every deadline for the cluster by this",
     "runs": "store all runs in this folder (default: ./runs, and only those that are not VALID)",
 }
-KEEP_HELP = "leave the cluster of a failed test running for inspection, until Ctrl-C"
+FLAGS = {
+    "keep": "leave the cluster of a failed test running for inspection, until Ctrl-C",
+    "diagnose": "play the whole ending after a failure, and see whether a longer wait or a restart ends an outage",
+}
 CASE_KEYS = (
     (b'"schedule"', b'"members"', b'"length_s"'),
     (b'"rounds"', b'"name"'),
@@ -57,8 +60,9 @@ def pytest_addoption(parser: pytest.Parser) -> None:
     for name, text in HELP.items():
         group.addoption(f"--cluster-{name}", metavar=name.upper(), help=text)
         parser.addini(f"cluster_{name}", text)
-    group.addoption("--cluster-keep", action="store_true", help=KEEP_HELP)
-    parser.addini("cluster_keep", KEEP_HELP, type="bool", default=False)
+    for name, text in FLAGS.items():
+        group.addoption(f"--cluster-{name}", action="store_true", help=text)
+        parser.addini(f"cluster_{name}", text, type="bool", default=False)
 
 
 def pytest_configure(config: pytest.Config) -> None:
@@ -85,7 +89,7 @@ def pytest_collection_finish(session: pytest.Session) -> None:
 
 
 def _has_options(config: pytest.Config) -> bool:
-    return any(config.getoption(f"cluster_{name}") or config.getini(f"cluster_{name}") for name in (*HELP, "keep"))
+    return any(config.getoption(f"cluster_{name}") or config.getini(f"cluster_{name}") for name in HELP | FLAGS)
 
 
 def _load(config: pytest.Config) -> Options:

@@ -1,6 +1,7 @@
 """The run around a pytest test, and its result as the test's own."""
 
 import contextlib
+import os
 import sys
 import warnings
 from collections import Counter
@@ -16,16 +17,18 @@ from bench.core.body import ClusterSize
 from bench.core.capabilities import CAPABILITIES
 from bench.core.case import PROFILES, Patience, Settings
 from bench.core.errors import UnsupportedError
+from bench.core.evidence import Evidence
 from bench.core.verdict import Check, Finding, Verdict, by_precedence, combined, count_waivers, first_violation
 from bench.core.violation import Precondition
 from bench.pytest_plugin import reporting
 from bench.pytest_plugin.options import NO_FLAW, OPTIONS
 from bench.pytest_plugin.time_limits import TIME_LIMITS
+from bench.report.brief import early_brief
 from bench.runs import store
 from bench.runs.checking import CRASHED, OUTCOME, check_last_test
 from bench.runs.manifest import RunKind
 from bench.runs.runner import Run, open_run
-from bench.runs.specs import Requirements, RunSpec, spec_of
+from bench.runs.specs import Announce, Requirements, RunSpec, spec_of
 from bench.scenarios.known_bugs import BUGS
 from bench.systems import forkserver
 from bench.systems.described.threads import mute_drivers
@@ -40,6 +43,7 @@ from faults.unpatched import existing_folder
 if TYPE_CHECKING:
     from bench.commands.keep import Keeper
 
+STDERR = 2
 MARKER = "the cluster marker"
 PER_TEST = ("needs", "skip_untested")
 """The arguments of the marker that may differ between the tests of a shared cluster."""
@@ -123,6 +127,7 @@ class ClusterRun:
     def __init__(self, owner: pytest.Item | pytest.Module, *, skip_untested: bool = False, **marker: Any) -> None:
         self._spec = spec_of_marker(owner, **marker)
         self.limit_s = self._spec.limit_s
+        self._owner = owner
         self._config = owner.config
         self._options = owner.config.stash[OPTIONS]
         self._is_shared = isinstance(owner, pytest.Module)
@@ -148,7 +153,9 @@ class ClusterRun:
         """Start the cluster, and stop it when the block ends at the latest. Raises UserError."""
         on_failure = (lambda *_: None) if self._is_for_pdb else self._keeper  # `after_test` keeps it for the prompt.
         with mute_drivers(), self._life:
-            self._session = self._life.enter_context(open_run(self._spec, self._options.runs, on_failure))
+            announce = self._life.enter_context(announcing(self._owner, self._spec.manifest.world))
+            spec = replace(self._spec, ending=self._options.ending, announce=announce)
+            self._session = self._life.enter_context(open_run(spec, self._options.runs, on_failure))
             try:
                 self.cluster = self._session.started_cluster()
             except Exception:
@@ -279,6 +286,26 @@ class ClusterRun:
         self._result = self._session.run
         exit_if_terminated(self._keeper, self._result)
         return self._result
+
+
+@contextlib.contextmanager
+def announcing(owner: pytest.Item | pytest.Module, world: str) -> Iterator[Announce | None]:
+    """Yield a function that explains a violation on stderr, past pytest's capture. Xdist's workers share that stream.
+
+    A simulated test ends soon enough without it, and a test that is expected to fail needs no explanation.
+    """
+    if world != "live" or owner.get_closest_marker("xfail"):
+        yield None
+        return
+    with _uncaptured(owner.config):  # Only here, because no other thread may suspend the capture.
+        descriptor = os.dup(STDERR)
+    with os.fdopen(descriptor, "w", errors="backslashreplace") as stream:
+
+        def announce(folder: Path, evidence: Evidence, found: Finding) -> None:
+            lines = ["", f"{owner.nodeid} is failing:", *early_brief(folder, evidence, found).splitlines()]
+            print("\n".join(map(printable, lines)), file=stream, flush=True)
+
+        yield announce
 
 
 def keeper_of(config: pytest.Config) -> "Keeper":

@@ -6,8 +6,10 @@ Headlines and notes are never cut, because they can weaken a verdict. The report
 import math
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
+from pathlib import Path
 
 from bench.analysis.periods import round_of, shows_in_ending
+from bench.core.evidence import Evidence
 from bench.core.timeline import RoundEnded
 from bench.core.verdict import Finding, Verdict, situation
 from bench.report import terminal
@@ -15,8 +17,10 @@ from bench.report.causes import Explanation
 from bench.report.explain import explain_stored_run
 from bench.report.link_lanes import link_clues
 from bench.report.log_excerpts import application_excerpts, node_excerpts
-from bench.report.run_view import RunView
+from bench.report.run_view import RunView, view_with
 from bench.report.stacks import MAX_STACKS, stuck_nodes
+from bench.runs import store
+from bench.runs.outcomes import STOPPED
 from bench.runs.specs import LEFT_OUT
 from bench.systems.stacks import hook_files
 from bench.text.events import EventKind
@@ -67,6 +71,14 @@ def brief(view: RunView, findings: Sequence[Finding], replay: str, rows: float =
     return [*head, *_evidence(view, findings[0], explanation, spare), *stacks, *foot]
 
 
+def early_brief(folder: Path, evidence: Evidence, finding: Finding) -> str:
+    """Return the explanation of a violation in a run that is still playing, and so has no report yet."""
+    run = store.read(folder)
+    view = view_with(run, evidence, (finding,), None)
+    lines = brief(view, [replace(finding, advice=())], "")
+    return "\n".join([*lines[:-1], f"the run goes on, in {terminal.relative_path(folder)}"])
+
+
 def _explanation(view: RunView, findings: Sequence[Finding]) -> Explanation | None:
     """Return the explanation of one of these findings, if the run has a violation."""
     if view.explanation is None:
@@ -115,6 +127,8 @@ def _paths(view: RunView, replay: str) -> list[str]:
         lines.insert(0, f"digest: {view.run.manifest.digest}")
     if view.run.manifest.has_stack_hooks:
         lines.insert(0, hook_files.NOTE)
+    if any(finding.rule == STOPPED for finding in view.findings):
+        lines.insert(0, "the run stopped at this violation, without an ending; --diagnose plays it to its end")
     if replay:
         lines.append(f"replay: {replay}")
     return lines

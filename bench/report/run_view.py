@@ -40,7 +40,11 @@ def view_of(run: StoredRun) -> RunView:
     evidence = run.evidence()
     stored = run.findings()
     findings = stored.all if stored is not None else ()
-    case = run.case()
+    return view_with(run, evidence, findings, run.case())
+
+
+def view_with(run: StoredRun, evidence: Evidence, findings: tuple[Finding, ...], case: Case | None) -> RunView:
+    """Return the view of a run with this evidence and these findings, which need not be stored yet."""
     violation = first_violation(findings)
     explanation = explain_stored_run(evidence, run.manifest, violation) if violation else None
     log = list(read_log(run))

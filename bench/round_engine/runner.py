@@ -3,7 +3,7 @@
     start the load -> for each round: play, heal, wait for service and views, compare
                    -> ending -> restart all nodes -> ending
 
-The checks also run between rounds (`bench.round_engine.checks`).
+The checks also run meanwhile (`bench.backend.lookout`).
 """
 
 import contextlib
@@ -17,20 +17,26 @@ from msgspec.structs import replace
 from bench.checkers.liveness import recovery_deadline_s
 from bench.cluster.cluster import Cluster
 from bench.core.case import LoadSize, PlannedRound, Rounds
-from bench.core.errors import NoSuchNodeError, UnknownNodeError, UnsupportedError, ViolationError, WaitTimeoutError
+from bench.core.errors import (
+    NoSuchNodeError,
+    UnknownNodeError,
+    UnsupportedError,
+    ViolationError,
+    ViolationShownError,
+    WaitTimeoutError,
+)
 from bench.core.operations import Access
-from bench.core.timeline import EndingFinished, Occasion, Overloaded, RoundEnded, RoundsPlanned, RoundsStopped, select
+from bench.core.timeline import Occasion, Overloaded, RoundEnded, RoundsPlanned, RoundsStopped, select
 from bench.core.verdict import Verdict
 from bench.core.workload import Workload
 from bench.ending.convergence import differing_views
-from bench.ending.ending import Ending, EndingMode
+from bench.ending.ending import Ending
 from bench.ending.obligations import RESTART_OF_ALL
-from bench.round_engine.checks import CaseChecks, FindViolations
 from bench.round_engine.circumstances import in_circumstance
 from bench.round_engine.cluster import RoundCluster
 from bench.round_engine.context import Experience, RoundContext, usual_election_s
 from bench.round_engine.load import BackgroundClients, Load, Mix
-from bench.round_engine.search_context import SearchContext
+from bench.round_engine.search_context import ENDING, CaseEvent, SearchContext
 from bench.user_code.tracebacks import without_pytest
 from faults.disk.file_calls import FileCall
 from faults.errors import UserError
@@ -54,6 +60,7 @@ VIEWS_MARGIN_S = 1.0
 """A wait rounds the time that nodes and links need to return, which the check does not."""
 REST_S = 5.0
 """The pause of a case on an overloaded machine, which is as long as one measurement of the load."""
+STOPPED_AT_VIOLATION = "the run stopped at its violation"
 SHORT_SETTLING_ELECTIONS = 3
 """The time that a healed cluster gets to serve, if a longer wait would prove nothing new."""
 
@@ -74,6 +81,8 @@ class RoundRunner:
 
     def __init__(self, cluster: Cluster, workload: Workload, size: LoadSize) -> None:
         self._backend = cluster.backend
+        self._lookout = cluster.backend.lookout
+        self._search: SearchContext | None = None
         self._workload = workload
         self._clients = BackgroundClients(cluster, workload, size)
         self._cluster = RoundCluster(cluster, self._clients)
@@ -128,16 +137,11 @@ class RoundRunner:
 
     # A case
 
-    def play_case(
-        self,
-        body: Rounds,
-        rounds: Mapping[str, RoundFunction],
-        find: FindViolations,
-        search: SearchContext | None,
-        mode: EndingMode,
-    ) -> None:
+    def play_case(self, body: Rounds, rounds: Mapping[str, RoundFunction], search: SearchContext | None) -> None:
         """Play the case's rounds and its ending."""
-        checks = CaseChecks(self._backend, find, search)
+        self._search = search
+        if search:
+            self._cluster.on_long_wait = self._give_up_if_set_aside
         self._backend.timeline.record(RoundsPlanned(self._cluster.now_s, 1 if search else len(body.rounds)))
         why_stop = ""
         why_skipped = ""
@@ -146,44 +150,73 @@ class RoundRunner:
             if why_stop:
                 why_skipped = why_stop
                 break
-            checks.report(planned.name, pair=planned.pair if planned.circumstance else "")
+            self._report(planned.name, pair=planned.pair if planned.circumstance else "")
             since_s = self._cluster.now_s
-            missed = self.play(planned, rounds[planned.name], checks if search else None)
+            missed = self.play(planned, rounds[planned.name])
             # The search charges a round for its finding. With the wait for an outage too, it would hardly play again.
-            has_stalled = bool(missed) and checks.verdict is Verdict.OUTAGE
-            checks.report(planned.name, 0.0 if has_stalled else self._cluster.now_s - since_s)
-            self._backend.lookout.look()
+            has_stalled = bool(missed) and self._verdict is Verdict.OUTAGE
+            self._report(planned.name, 0.0 if has_stalled else self._cluster.now_s - since_s)
             if missed or self.why_not_serving:
-                checks.run()
+                self._lookout.look()
             else:
-                checks.run_if_due()
+                self._lookout.look_if_due()
             why_stop = self.why_not_serving
             # An outage that made this round time out would do the same to the next ones.
-            is_blocked = bool(search and missed and checks.verdict is Verdict.OUTAGE)
-            is_decided = checks.verdict is Verdict.INVALID or is_blocked or checks.is_set_aside
-            if checks.verdict and (is_decided or body.repeat > 1):
-                why_stop = f"the run was already {checks.verdict}"
+            is_blocked = bool(search and missed and self._verdict is Verdict.OUTAGE)
+            is_decided = self._verdict is Verdict.INVALID or is_blocked or self._is_set_aside
+            if self._verdict and (is_decided or body.repeat > 1):
+                why_stop = f"the run was already {self._verdict}"
         if not why_stop:  # The ending reads a node's own copy only if statuses show that the node has caught up.
             with self._clients.mixed(Mix(fast=False)):  # These many reads would each queue behind the fast clients.
                 self._clients.compare_replicas(0.0, LAST_COMPARISON)
-        checks.run()
-        checks.report("the ending")
-        self._end_case(checks, why_skipped, mode)
+        self._lookout.look()
+        self._report(ENDING)
+        self._end_case(why_skipped)
 
-    def _end_case(self, checks: CaseChecks, why_skipped: str, mode: EndingMode) -> None:
+    @property
+    def _verdict(self) -> Verdict | None:
+        """The verdict of the worst violation so far, if there is one."""
+        return next((found.verdict for found in self._lookout.violations), None)
+
+    @property
+    def _is_set_aside(self) -> bool:
+        """Whether there are violations, and the search has set all of them aside."""
+        names = {str(found.situation) for found in self._lookout.violations}
+        return bool(names and self._search and names.issubset(self._search.set_aside))
+
+    def _give_up_if_set_aside(self) -> None:
+        self._lookout.look_if_due()
+        # After an outage, the cluster must get its time to return, or nothing would be read back.
+        is_final = self._lookout.certain == self._lookout.violations and self._verdict is not Verdict.OUTAGE
+        if is_final and self._is_set_aside:
+            self._cluster.on_long_wait = None
+            raise WaitTimeoutError(f"gave up a wait, because the run was already {self._verdict}")
+
+    def _report(self, activity: str, seconds: float | None = None, pair: str = "") -> None:
+        """Report to the search that an activity begins, or has taken `seconds`."""
+        search = self._search
+        if search is None:
+            return
+        event = CaseEvent(self._backend.plan.seed, activity, seconds=seconds, pair=pair)
+        counting = (found for found in self._lookout.violations if str(found.situation) not in search.set_aside)
+        if worst := next(counting, None):
+            event = event._replace(verdict=worst.verdict, is_known=search.has_found(str(worst.situation)))
+        search.report(event)
+
+    def _end_case(self, why_skipped: str) -> None:
         """Play the whole ending, or only its reads if the verdict is known and needs no explanation."""
         timeline = self._backend.timeline
-        is_proof = checks.verdict is Verdict.INVALID
-        if is_proof or checks.is_set_aside:
-            why = f"the run was already {checks.verdict}"
+        is_proof = self._verdict is Verdict.INVALID
+        if is_proof or self._is_set_aside:
+            why = f"the run was already {self._verdict}"
             timeline.record(RoundsStopped(self._cluster.now_s, why, by_proof=is_proof, is_set_aside=not is_proof))
             # The reads tell a stale read from a lost write. A diverged cluster would stall every further step.
             if is_proof or not self.why_not_serving:
-                Ending(self._backend, self._cluster.injector, self._workload).run(EndingMode.QUICK)
+                Ending(self._backend, self._cluster.injector, self._workload).run()
             return
         if why_skipped:
             timeline.record(RoundsStopped(self._cluster.now_s, why_skipped))
-        self.end(mode, checks.needs_remedies)
+        self.end()
 
     def _within(self, search: SearchContext, body: Rounds) -> Iterator[PlannedRound]:
         """Yield rounds until the start and the ending have become a small share of the time, and then the last one.
@@ -219,60 +252,68 @@ class RoundRunner:
             with self._backend.processes.supervised(), self._clients.mixed(Mix(fast=False)):
                 self._cluster.wait(REST_S)
 
-    def end(
-        self, mode: EndingMode = EndingMode.FULL, needs_remedies: Callable[[EndingFinished], bool] = lambda _: True
-    ) -> None:
+    def end(self) -> None:
         """Play the ending. Repeat it after a restart of all nodes, because damage on a disk shows only then."""
-        ending = Ending(self._backend, self._cluster.injector, self._workload, needs_remedies)
+        ending = Ending(self._backend, self._cluster.injector, self._workload)
         is_allowed = set(RESTART_OF_ALL).isdisjoint(self._backend.left_out)
         can_restart = is_allowed and all(map(self._backend.supports, RESTART_OF_ALL))
-        is_in_service = ending.run(mode, precedes_restart=can_restart)
-        self._backend.lookout.look()
+        is_in_service = ending.run(precedes_restart=can_restart)
         if is_in_service and can_restart:
+            self._lookout.look()
             self._cluster.annotate("restarting all nodes, to read again what is on their disks")
             self._cluster.begin(Crash(tuple(self._backend.roster().members)))
-            ending.run(mode)
+            ending.run()
 
     # One round
 
-    def play(self, planned: PlannedRound, function: RoundFunction, checks: CaseChecks | None = None) -> str:
+    def play(self, planned: PlannedRound, function: RoundFunction) -> str:
         """Play one round and heal its faults. Return why it did not complete, or "".
 
         Any error of the round ends the case, unless it only shows that the cluster was not in the round's state.
-        `checks` run during long waits, and before the heal if a wait has timed out, which may have proven an outage.
         """
         cluster = self._cluster
         context = RoundContext(cluster, Load(cluster, self._clients), planned, function.needs, self._experience)
         cluster.annotate(f"the round {planned.pair} begins")
-        if checks:
-            cluster.on_long_wait = lambda: checks.run_in_wait(self._end_of(planned, context, ""))
-        missed = ""
-        with self._backend.processes.supervised():
-            try:
-                with self._collecting_file_calls(context), in_circumstance(planned.circumstance, cluster, context):
-                    function.call(cluster, context)
-            except BaseException as raised:
-                error = without_pytest(raised)
-                if isinstance(error, ViolationError) or not isinstance(error, Exception):
-                    raise
-                if failed := _assertion_before(raised):
-                    self._record_failure(planned, context, failed)
-                    raise failed from None
-                missed = self._why_missed(error)
-                if not missed:
-                    self._record_failure(planned, context, error)
-                    raise
-            if missed and checks:
-                checks.run(self._end_of(planned, context, missed))
-            # If the round has already waited in vain without any fault, the ending proves that outage sooner.
-            is_stuck = bool(missed) and not cluster.injector.active()
-            self._settle(planned.name, context.began_s, is_short=bool(checks and (checks.is_set_aside or is_stuck)))
-        cluster.on_long_wait = None
+        missed = STOPPED_AT_VIOLATION
+        self._lookout.open_round = lambda: self._end_of(planned, context, missed)
+        try:
+            with self._backend.processes.supervised():
+                missed = self._call(planned, function, context)
+                if missed:  # A wait that has timed out may have proven an outage.
+                    self._lookout.look()
+                # If the round has already waited in vain without any fault, the ending proves that outage sooner.
+                is_stuck = bool(self._search) and not cluster.injector.active()
+                has_failed = self._lookout.has_failed and self._verdict is not Verdict.CRASH
+                is_short = self._is_set_aside or bool(missed and (is_stuck or has_failed))
+                self._settle(planned.name, context.began_s, is_short=is_short)
+        except ViolationShownError:
+            self._backend.timeline.record(self._end_of(planned, context, missed))
+            raise
+        finally:
+            self._lookout.open_round = None
         self._backend.timeline.record(self._end_of(planned, context, missed))
         if self._starts_nodes and not self.why_not_serving:
             self._starts_nodes = False
             self._warm_up()
         return missed
+
+    def _call(self, planned: PlannedRound, function: RoundFunction, context: RoundContext) -> str:
+        """Call the round's function, and return why it did not complete, or ""."""
+        try:
+            with self._collecting_file_calls(context), in_circumstance(planned.circumstance, self._cluster, context):
+                function.call(self._cluster, context)
+        except BaseException as raised:
+            error = without_pytest(raised)
+            if isinstance(error, ViolationError) or not isinstance(error, Exception):
+                raise
+            if failed := _assertion_before(raised):
+                self._record_failure(planned, context, failed)
+                raise failed from None
+            if missed := self._why_missed(error):
+                return missed
+            self._record_failure(planned, context, error)
+            raise
+        return ""
 
     def _why_missed(self, error: Exception) -> str:
         """Return why the round has missed its state, or "" if the error is a failure or a mistake in the round."""

@@ -6,8 +6,12 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from bench.core.case import PlannedRound, Rounds
+from bench.core.evidence import Evidence
 from bench.core.timeline import RoundEnded
-from bench.core.verdict import Finding
+from bench.core.verdict import Anomaly, Finding
+
+CHECKS = "the checks"
+ENDING = "the ending"
 
 
 class CaseEvent(NamedTuple):
@@ -15,7 +19,7 @@ class CaseEvent(NamedTuple):
 
     seed: int
     activity: str
-    """The name of a round, "the ending", or the reason for a slow start."""
+    """The name of a round, `CHECKS`, `ENDING`, or the reason for a slow start."""
     verdict: str = ""
     """The verdict of the case's violation so far, if it has one that is not set aside."""
     seconds: float | None = None
@@ -30,6 +34,8 @@ class CaseEvent(NamedTuple):
     """Whether the search already has the violation behind `verdict`, from this case or another."""
     attempt: str = ""
     """An ID that distinguishes the runs of one seed on Dask."""
+    explanation: str = ""
+    """The text that explains the violation which the case has just reported."""
 
     @property
     def finding(self) -> str:
@@ -82,6 +88,17 @@ class SearchContext:
 
     def report(self, event: CaseEvent) -> None:
         self.events.append(event)
+
+    def report_if_new(self, seed: int, found: Finding, evidence: Evidence) -> bool:
+        """Report a certain violation, unless it is known or may be set aside. Return whether it was reported."""
+        name = str(found.situation)
+        # The ending may rename an anomaly.
+        may_be_set_aside = found.anomaly and any(other.startswith(tuple(Anomaly)) for other in self.set_aside)
+        if name in self.set_aside or may_be_set_aside or self.has_found(name):
+            return False
+        rounds = tuple(evidence.records(RoundEnded))
+        self.report(CaseEvent(seed, CHECKS, found.verdict, 0.0, violation=found, rounds=rounds))
+        return True
 
     def has_found(self, name: str) -> bool:
         return name in self.found or any(event.finding == name for event in self.events[self.position :])

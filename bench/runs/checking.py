@@ -17,12 +17,12 @@ from bench.checkers.availability import enough_operations_succeed
 from bench.checkers.client_errors import unless_client_error
 from bench.checkers.fault_coverage import faults_hit, some_fault_hit
 from bench.checkers.liveness import healthy_majority_is_available, is_without_data, recovery_deadline_s
-from bench.checkers.notes import with_clues, with_consequences, with_notes
+from bench.checkers.notes import with_clues, with_consequences, with_notes, with_unread_data
 from bench.checkers.unrecorded import unless_explained, with_advice_on_requests, with_note_on_blocks
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation
 from bench.core.timeline import FaultArmed, FaultBegan, FaultEnded
-from bench.core.verdict import Check, Finding, Verdict, Visibility, combined
+from bench.core.verdict import Check, Finding, Verdict, Visibility, by_precedence, combined
 from bench.core.workload import Workload
 from bench.runs.check_table import BUILT_IN_CHECKS, OF_WORKLOADS, AnyCheck, Use, table
 from bench.runs.manifest import RunKind
@@ -33,6 +33,7 @@ from bench.workloads import WORKLOADS, Provider, default_workload, supported_wor
 from bench.workloads.key_value import CLIENTS
 from bench.workloads.key_value.unrecorded import without_foreign_reads
 from bench.workloads.own import OWN_CHECK
+from bench.workloads.queue import no_message_is_lost
 
 LIMIT_S = 120.0
 """The time limit for one check."""
@@ -50,6 +51,8 @@ NO_ENDING = Finding(
 )
 NO_DATA = Finding("the checks of data", Verdict.SKIPPED, "the description has no writes and reads")
 CHECKS_OF_DATA = (healthy_majority_is_available, *OF_WORKLOADS)
+NEED_THE_ENDING = (*WORKLOADS["eventual"].final_checks, no_message_is_lost)
+"""The checks whose violation a later read can refute, because the data may only be late."""
 
 RunCheck = Callable[[AnyCheck, Evidence], list[Finding]]
 
@@ -103,7 +106,7 @@ def check_all(checks: Iterable[AnyCheck], evidence: Evidence, run: RunCheck | No
     ]
     noted = [with_notes(finding, evidence) for finding in findings]
     linked = [unless_client_error(finding, evidence) for finding in with_consequences(noted, evidence)]
-    return tuple(with_clues(linked))
+    return tuple(with_unread_data(with_clues(linked), evidence))
 
 
 def check_last_test(checks: Iterable[AnyCheck], evidence: Evidence, since_s: float) -> tuple[Finding, ...]:
@@ -125,7 +128,22 @@ def check_last_test(checks: Iterable[AnyCheck], evidence: Evidence, since_s: flo
         return check_all(checks, evidence, run)
 
 
-def is_suspicious_since(checks: Iterable[AnyCheck], evidence: Evidence, since_s: float) -> bool:
+def violations_so_far(checks: Iterable[AnyCheck], evidence: Evidence, since_s: float) -> list[Finding]:
+    """Return the violations of an unfinished run that had none before `since_s`, the worst first."""
+    checks = [check for check in checks if not needs_traces(check) and check not in NEED_THE_ENDING]
+    try:
+        if not _is_suspicious_since(checks, evidence, since_s):
+            return []
+        return violations_among(check_all(checks, evidence, run_unguarded))
+    except Exception:  # noqa: BLE001  The run goes on, and its final checks report a check that raises.
+        return []
+
+
+def violations_among(findings: Iterable[Finding]) -> list[Finding]:
+    return [finding for finding in by_precedence(findings) if finding.verdict.is_violation]
+
+
+def _is_suspicious_since(checks: Iterable[AnyCheck], evidence: Evidence, since_s: float) -> bool:
     """Return whether a check fails on the part of the history that is new since then. Only `check_all` proves it.
 
     The checks of data get all operations on the objects in use, and the others get the most recent operations.

@@ -38,6 +38,7 @@ MAX_PENDING_SHOWN = 5
 # The values of an outcome's `rule`.
 FAILED_WAIT = "wait"
 TIME_LIMIT = "time limit"
+STOPPED = "stopped"
 NEVER_SERVED = "never served"
 """The cluster never served the load of its rounds."""
 
@@ -63,9 +64,8 @@ def classify(error: BaseException, phase: Phase, cluster: Cluster, manifest: Man
         case KeyboardInterrupt():
             return Finding(OUTCOME, Verdict.ERROR, "interrupted")
         case ViolationShownError():
-            return Finding(
-                OUTCOME, Verdict.ERROR, "the run stopped at its violation, without an ending", at_s=cluster.now_s
-            )
+            reason = "the run stopped at its violation, without an ending"
+            return Finding(OUTCOME, Verdict.ERROR, reason, at_s=cluster.now_s, rule=STOPPED)
         case ViolationError():
             return _violation(cluster, error)
         case TimeLimitError():

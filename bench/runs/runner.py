@@ -5,22 +5,24 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import ExitStack, contextmanager, nullcontext
 from dataclasses import dataclass, field, replace
+from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from bench.backend import lookout
 from bench.checkers.client_errors import unless_client_error
 from bench.checkers.fault_coverage import coverage_of
 from bench.checkers.notes import with_notes
 from bench.checkers.preconditions import why_missed
 from bench.cluster import Cluster
-from bench.core.case import Case
+from bench.core.case import Case, Rounds
 from bench.core.coverage import Coverage
-from bench.core.errors import UnsupportedError, WaitTimeoutError
+from bench.core.errors import UnsupportedError, ViolationShownError, WaitTimeoutError
 from bench.core.evidence import Evidence
-from bench.core.timeline import Occasion, Record, Remark, RoundsStopped, select
+from bench.core.timeline import EndingBegan, Occasion, Record, Remark, RoundsStopped, StacksDumped, select
 from bench.core.verdict import (
     Finding,
     Verdict,
@@ -36,8 +38,8 @@ from bench.live.backend import LiveCluster
 from bench.round_engine.search_context import CaseEvent, SearchContext
 from bench.runs import checking, store
 from bench.runs.checking import OUTCOME
-from bench.runs.outcomes import FAILED_WAIT, NEVER_SERVED, TIME_LIMIT, Phase, classify, timeout_fails_test
-from bench.runs.specs import LIMIT_S, RunSpec, Test, prepare_case
+from bench.runs.outcomes import FAILED_WAIT, NEVER_SERVED, STOPPED, TIME_LIMIT, Phase, classify, timeout_fails_test
+from bench.runs.specs import LIMIT_S, Announce, RunSpec, Test, prepare_case
 from bench.runs.store import Findings, Recording, StoredRun
 from bench.systems.stacks.hook_files import SWITCH
 from bench.text import event_listing
@@ -55,6 +57,9 @@ if TYPE_CHECKING:
 LIMITS_S = {Phase.START: 120.0, Phase.ENDING: LIMIT_S, Phase.STOP: 120.0}
 """The time limit of each phase around the test, at a patience of 1."""
 UNFINISHED_ENDING = Finding(OUTCOME, Verdict.ERROR, "the ending did not finish; please report this bug")
+UNCONFIRMED = Finding(
+    OUTCOME, Verdict.ERROR, "the ending was cut short at a violation that the final checks lack; repeat with --diagnose"
+)
 SKIPPED_ENDING = Finding(OUTCOME, Verdict.UNKNOWN, "the search skipped the ending, at a finding that is set aside")
 
 OnFailure = Callable[[Cluster, Finding], None]
@@ -99,16 +104,21 @@ def run_case(
     world: str,
     search: SearchContext | None = None,
     on_failure: OnFailure | None = None,
+    announce: Announce | None = None,
+    until: Callable[[Run], object] | None = None,
     **options: Any,
 ) -> Run:
     """Run the case in the "live" or the "simulated" world. `options` are those of `prepare_case`.
 
-    In a `search`, the run stores only the rounds that it has played.
+    In a `search`, the run stores only the rounds that it has played, and `announce` gets only what is new to it.
+    `until` gets a run with the certain violations so far. If it returns something true, the run stops there.
     """
-    if on_failure:  # The further steps against a stall would restart the nodes.
-        options["ending"] = EndingMode.QUICK
     spec, test = prepare_case(case, world=world, search=search, **options)
+    spec = replace(spec, announce=announce)
+    if until and spec.ending is EndingMode.QUICK:
+        spec = replace(spec, is_wanted=lambda found: until(Run(spec.manifest.name, runs, tuple(found), 0.0, None)))
     if search:
+        spec = replace(spec, announce=partial(_report_to, search, case.seed, announce), set_aside=search.set_aside)
         spec = replace(spec, on_slow_start=lambda why: search.report(CaseEvent(case.seed, f"no round ({why})")))
     with open_run(spec, runs, on_failure) as session:
         session.play(test)
@@ -116,6 +126,13 @@ def run_case(
     if search and spec.case and run.coverage.rounds:
         store.write_atomically(run.folder / store.CASE, run.as_played(spec.case).to_json())
     return run
+
+
+def _report_to(
+    search: SearchContext, seed: int, announce: Announce | None, folder: Path, evidence: Evidence, found: Finding
+) -> None:
+    if search.report_if_new(seed, found, evidence) and announce:
+        announce(folder, evidence, found)
 
 
 @dataclass(frozen=True)
@@ -175,6 +192,7 @@ class Session:
         self._probes: ServiceProbes | None = None
         self._cluster = self._new_cluster()
         self._backend = self._cluster.backend
+        self._backend.diagnoses = spec.ending is EndingMode.FULL and not keeps_faults
 
     def _new_cluster(self) -> Cluster:
         spec = self._spec
@@ -242,7 +260,7 @@ class Session:
                 self._running.enter_context(self._backend.repeating(self._probes.poll_s, self._probes.poll))
             if self._keeps_faults:
                 self._backend.stacks.dump(Occasion.HEALTH)
-                self._backend.lookout.watch(self.violation_so_far)
+            self._watch()
 
     def _report_slow_start(self, record: Record) -> None:
         is_starting = not (self._backend.lifecycle.has_been_ready or self._backend.is_forming)
@@ -260,6 +278,52 @@ class Session:
         cluster = self.started_cluster()
         assert isinstance(cluster, LiveCluster)
         return cluster
+
+    # The checks during the run
+
+    def _watch(self) -> None:
+        spec = self._spec
+        backend = self._backend
+        policy = lookout.Policy(self._find, self._is_wanted, self._announce, self._decides, self._keeps_faults)
+        backend.lookout.watch(policy)
+        if spec.manifest.world == "live" and (spec.announce or spec.is_wanted or self._keeps_faults):
+            self._running.enter_context(backend.repeating(lookout.POLL_S, backend.lookout.look_if_due))
+        self._running.callback(backend.lookout.stop)
+
+    def _find(self, evidence: Evidence, since_s: float) -> list[Finding]:
+        spec = self._spec
+        if self._keeps_faults:
+            return checking.violations_among(checking.check_all(spec.checks, self.evidence_so_far()))
+        checks = spec.checks
+        if not (spec.case and isinstance(spec.case.body, Rounds)):  # A test's own check may need the whole run.
+            checks = tuple(check for check in checks if not checking.name_of(check).startswith(checking.USER_PREFIX))
+        return checking.violations_so_far(checks, evidence, since_s)
+
+    def _is_wanted(self, certain: Sequence[Finding]) -> bool:
+        is_wanted = self._keeps_faults or bool(self._spec.is_wanted and self._spec.is_wanted(certain))
+        if is_wanted:
+            self._stacks_at(certain[0])
+        return is_wanted
+
+    def _announce(self, evidence: Evidence, found: Finding) -> None:
+        if self._spec.announce:
+            known = list(evidence.records(StacksDumped))
+            dumps = [dump for dump in self._stacks_at(found) if dump not in known]
+            self._spec.announce(self.folder, replace(evidence, timeline=(*evidence.timeline, *dumps)), found)
+
+    def _stacks_at(self, found: Finding) -> list[StacksDumped]:
+        """Return the stacks during an outage. Dump them, unless the backend's own watch has seen that outage first."""
+        backend = self._backend
+        if found.verdict is not Verdict.OUTAGE:
+            return []
+        with backend.processes.faults.lock:  # A dump that is under way holds it.
+            dumps = [dump for dump in select(backend.timeline, StacksDumped) if dump.at_s >= (found.at_s or 0.0)]
+            return dumps or backend.stacks.dump(Occasion.OUTAGE)
+
+    def _decides(self, found: Finding) -> bool:
+        if self._spec.is_wanted:  # That violation may still come.
+            return found.verdict is Verdict.INVALID
+        return str(found.situation) not in self._spec.set_aside
 
     # The test
 
@@ -291,14 +355,15 @@ class Session:
 
     def _keeps_faults_after(self, error: BaseException) -> bool:
         """Return whether faults outlast the blocks that this error ends. After a timeout, `play_ending` needs them."""
-        return self._keeps_faults or (isinstance(error, WaitTimeoutError) and timeout_fails_test(self._spec.manifest))
+        is_failed_wait = isinstance(error, WaitTimeoutError) and timeout_fails_test(self._spec.manifest)
+        return self._keeps_faults or is_failed_wait or isinstance(error, ViolationShownError)
 
     # The end
 
     def play_ending(self) -> bool:
         """Play the ending whatever the test's outcome, unless it is done. Return whether it has finished.
 
-        There is none if the cluster never served, an invariant failed, time ran out, or a failed test keeps its faults.
+        There is none if the cluster never served, an invariant failed, time ran out, or the run stops at its failure.
         """
         if not (self._is_ending_due and self._spec.ending):
             return False
@@ -307,7 +372,7 @@ class Session:
         has_failed = outcome.verdict.exit_status != 0
         has_run = backend.lifecycle.has_been_ready and (not has_failed or bool(backend.roster()))
         has_run |= backend.is_forming and not has_failed  # The ending completes the start.
-        is_broken = backend.violation is not None or outcome.rule in (TIME_LIMIT, NEVER_SERVED)
+        is_broken = backend.violation is not None or outcome.rule in (TIME_LIMIT, NEVER_SERVED, STOPPED)
         if not has_run or is_broken or (has_failed and self._keeps_faults) or _is_set_aside(backend.timeline):
             return False
         with self._phase(Phase.ENDING):
@@ -317,7 +382,7 @@ class Session:
                     ending.probe_majority()
                 elif self._probes and not has_failed:
                     self._probes.outwait_patience()
-                ending.run(EndingMode.QUICK if self._keeps_faults else self._spec.ending)
+                ending.run()
             backend.check_clients()
         self._is_ending_due = self._outcomes[-1] is outcome  # An ending that has raised an error is not tried again.
         return self._is_ending_due
@@ -330,10 +395,6 @@ class Session:
             with self._phase(Phase.STOP):
                 self._cluster.injector.end_scenario()
 
-    def violation_so_far(self) -> Finding | None:
-        """Check the cluster while it is running, and return its first violation, if any."""
-        return first_violation(checking.check_all(self._spec.checks, self.evidence_so_far()))
-
     def evidence_so_far(self) -> Evidence:
         is_live = isinstance(self._cluster, LiveCluster)  # Its nodes write their traces to disk.
         return self._recording.evidence() if self._recording and is_live else self._backend.evidence()
@@ -342,7 +403,8 @@ class Session:
         """Return the first violation of a started cluster, or else its first outcome that is a failure, if any."""
         if self._start_error:
             return None
-        return self.violation_so_far() or next(iter(self._failures()), None)
+        violation = first_violation(checking.check_all(self._spec.checks, self.evidence_so_far()))
+        return violation or next(iter(self._failures()), None)
 
     def _failures(self) -> list[Finding]:
         return [outcome for outcome in self._outcomes if outcome.verdict.exit_status]
@@ -388,6 +450,8 @@ class Session:
         outcomes = [with_notes(outcome, evidence) for outcome in self._final_outcomes(evidence)]
         outcomes = [unless_client_error(outcome, evidence) for outcome in outcomes]
         checked = checking.check_run(self._spec.manifest.kind, self._spec.checks, evidence)
+        if any(began.is_short for began in evidence.records(EndingBegan)) and not first_violation(checked):
+            outcomes.append(UNCONFIRMED)
         if combined(outcomes) is Verdict.SKIPPED and not first_violation(checked):
             checked = ()
         return Findings(online=(*self._spec.skipped, *outcomes), offline=checked)

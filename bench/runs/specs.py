@@ -19,7 +19,7 @@ from bench.core.case import Case, Plan, Rounds, Settings
 from bench.core.evidence import Evidence
 from bench.core.schedule import Admin, Schedule
 from bench.core.steps import Steps, Wait
-from bench.core.verdict import Check, Finding, Verdict, Visibility, by_precedence
+from bench.core.verdict import Check, Finding, Verdict, Visibility
 from bench.core.violation import Precondition
 from bench.core.workload import Workload
 from bench.ending.ending import EndingMode
@@ -54,6 +54,7 @@ LEFT_OUT = "left out"
 """The `rule` of the finding for the faults of a case that the cluster cannot inject."""
 
 Test = Callable[[Cluster], None]
+Announce = Callable[[Path, Evidence, Finding], None]
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -101,7 +102,7 @@ class RunSpec:
     """The time limit of the test, in real seconds."""
     start: Literal["ready", "deferred", "manual"] = "ready"
     """The test gets a ready cluster; or it starts the nodes (`DeferredStart`); or it also sets them up."""
-    ending: EndingMode | None = EndingMode.FULL
+    ending: EndingMode | None = EndingMode.QUICK
     """None if the cluster stops as the test has left it."""
     probes_service: bool = True
     """False if the test's own load tries every node. A run without an ending gets no probes either."""
@@ -109,6 +110,12 @@ class RunSpec:
     """A run with more evidence is stored without a verdict, which the command `check` adds on request."""
     on_slow_start: Callable[[str], None] | None = None
     """Gets each reason why the cluster is not ready yet."""
+    announce: Announce | None = None
+    """Gets each violation as soon as it is certain, in any thread, with the run's folder and its evidence so far."""
+    is_wanted: Callable[[Sequence[Finding]], object] | None = None
+    """Returns whether these certain violations include the one at which the run stops, without an ending."""
+    set_aside: Collection[str] = ()
+    """The names of the violations that do not shorten the ending."""
     observer: "Observer | None" = None
     """The observer of a simulated cluster, such as the fuzzer's invariants."""
 
@@ -186,7 +193,7 @@ def prepare_case(
     visibility: Visibility = Visibility.TRACES,
     round_file: Path | None = None,
     search: SearchContext | None = None,
-    ending: EndingMode = EndingMode.FULL,
+    ending: EndingMode = EndingMode.QUICK,
     precondition: Precondition | None = None,
 ) -> tuple[RunSpec, Test]:
     """Return the specification of the case's run, and the function that plays the case.
@@ -221,15 +228,7 @@ def prepare_case(
     spec = replace(spec, precondition=case.violation.precondition if case.violation else precondition)
     match case.body:
         case Rounds() as body:
-            test = partial(
-                _play_rounds,
-                body=body,
-                workload=workload,
-                checks=spec.checks,
-                known=known,
-                search=search,
-                ending=ending,
-            )
+            test = partial(_play_rounds, body=body, workload=workload, known=known, search=search)
             has_data = not definition.why_unsupported("workload")
             return _for_rounds(spec, body, workload.needs if has_data else (), known), test
         case Steps() as body:
@@ -267,6 +266,7 @@ def _for_schedule(spec: RunSpec, schedule: Schedule, workload: Workload) -> RunS
         needs=(*needs_of(workload, retries=schedule.retries), *schedule.needs),
         limit_s=spec.limit_s + SCHEDULE_SLACK * schedule.length_s,
         start="manual",
+        ending=spec.ending if spec.manifest.world == "live" else EndingMode.FULL,  # Virtual time costs little.
         probes_service=False,
     )
 
@@ -298,22 +298,8 @@ def _skipped_faults(schedule: Schedule, need: str, reason: str) -> Finding:
 
 
 def _play_rounds(
-    cluster: Cluster,
-    body: Rounds,
-    workload: Workload,
-    checks: Sequence[AnyCheck],
-    known: Mapping[str, Round],
-    search: SearchContext | None,
-    ending: EndingMode,
+    cluster: Cluster, body: Rounds, workload: Workload, known: Mapping[str, Round], search: SearchContext | None
 ) -> None:
-    between_rounds = [check for check in checks if not checking.needs_traces(check)]
-
-    def find_violations(evidence: Evidence, since_s: float) -> list[Finding]:
-        if not checking.is_suspicious_since(between_rounds, evidence, since_s):
-            return []
-        findings = by_precedence(checking.check_all(between_rounds, evidence, checking.run_unguarded))
-        return [finding for finding in findings if finding.verdict.is_violation]
-
     runner = RoundRunner(cluster, workload, body.load)
     bodies = {name: known_round.function for name, known_round in known.items()}
-    runner.play_case(body, bodies, find_violations, search, ending)
+    runner.play_case(body, bodies, search)

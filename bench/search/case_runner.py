@@ -10,11 +10,14 @@ from functools import partial
 from pathlib import Path
 
 from bench.core.case import Case, Rounds
-from bench.core.verdict import Verdict, Visibility
+from bench.core.evidence import Evidence
+from bench.core.verdict import Finding, Verdict, Visibility
+from bench.core.violation import KeptViolation
 from bench.ending.ending import EndingMode
-from bench.round_engine.search_context import SearchContext
+from bench.report.brief import early_brief
+from bench.round_engine.search_context import CHECKS, CaseEvent, SearchContext
 from bench.runs import store
-from bench.runs.recurrence import REPRODUCTION_TRIES, retry
+from bench.runs.recurrence import REPRODUCTION_TRIES, find_in, retry
 from bench.runs.runner import OnFailure, Run, run_case
 from bench.search.case_result import CaseResult
 from bench.search.load import ClusterCount, most_clusters
@@ -45,10 +48,15 @@ class CaseRunner:
     """The user's own rounds."""
     search: SearchContext | None = None
     """The search that the cases belong to. Without it, a case plays all its rounds."""
-    ending: EndingMode = EndingMode.FULL
+    ending: EndingMode = EndingMode.QUICK
+    wanted: KeptViolation | None = None
+    """The violation at which a run stops, if its case stores none."""
+    explain: Callable[[str], None] | None = None
+    """Gets the explanation of any other violation as soon as that is certain. A search gets it as an event."""
 
     def record(self, case: Case, on_failure: OnFailure | None = None) -> Run:
         """Run the case in this process, and store its run whatever the verdict. `on_failure` is that of `open_run`."""
+        wanted = case.violation or self.wanted
         return run_case(
             case,
             runs=self.runs,
@@ -59,7 +67,16 @@ class CaseRunner:
             ending=self.ending,
             search=self.search,
             on_failure=on_failure,
+            announce=partial(self._announce, case.seed) if self.search or self.explain else None,
+            until=partial(find_in, wanted=wanted) if wanted else None,
         )
+
+    def _announce(self, seed: int, folder: Path, evidence: Evidence, found: Finding) -> None:
+        text = early_brief(folder, evidence, found)
+        if self.search:
+            self.search.report(CaseEvent(seed, CHECKS, seconds=0.0, explanation=text))
+        elif self.explain:
+            self.explain(text)
 
     def run(self, case: Case) -> CaseResult:
         """Run the case in this process. A failure may not recur, so only a run that passes is removed."""
@@ -105,7 +122,8 @@ class CaseRunner:
         self, failed: CaseResult, is_time_up: Callable[[], bool] | None = None
     ) -> Generator[ShrinkProgress, None, None]:
         """Shrink rounds or steps that have failed, and yield the progress after each try. Raises TimeUpError."""
-        yield from shrink_case(failed, partial(self.run_all, is_time_up=is_time_up))
+        runner = replace(self, wanted=failed.wanted)
+        yield from shrink_case(failed, partial(runner.run_all, is_time_up=is_time_up))
 
 
 _terminated = threading.Event()

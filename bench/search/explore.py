@@ -10,7 +10,8 @@ from dataclasses import replace
 from functools import cached_property
 
 from bench.analysis.periods import likely_round
-from bench.core.case import Case
+from bench.checkers.liveness import recovery_deadline_s
+from bench.core.case import Case, Settings
 from bench.core.verdict import Verdict
 from bench.round_engine.search_context import CaseEvent, SearchContext
 from bench.rounds import Round
@@ -83,7 +84,9 @@ class Search:
         self.activities = Activities(dict(self.result.rounds_played))
         self.totals = Totals()
         self.proven: dict[str, CaseEvent] = {}
-        """The violations that running cases have reported, by name. Their results may come minutes later."""
+        """The violations that running cases have reported, by name. Their results come later."""
+        self.explanations: list[str] = []
+        """The explanations of those violations, until the command has printed them."""
         self._attempts = defaultdict[tuple[int, str], CaseAttempt](CaseAttempt)
         """The attempts by their seed and ID."""
         self.replay_commands: dict[str, str] = {}
@@ -140,7 +143,7 @@ class Search:
     def run(self, workers: WorkerPool, limit_s: float = math.inf) -> Generator[list[CaseResult], None, None]:
         """Run the seeds, and yield the results of the new cases at least every `POLL_S`.
 
-        After `limit_s` no case begins, and those in flight finish their round and their ending.
+        After `limit_s` no case begins, and those in flight get one deadline to finish their round and their ending.
         The result is saved every `SAVE_EVERY_S`, at each new kind of violation, and when the generator ends.
         However it ends, `result` then includes the violations of the cases that did not finish.
         """
@@ -177,6 +180,8 @@ class Search:
         for event in self.activities.read(workers.events, running):
             if event.verdict and not event.is_known:
                 self._attempts[event.seed, event.attempt].events.append(event)
+            if event.explanation:
+                self.explanations.append(event.explanation)
             if event.finding:
                 self.proven.setdefault(event.finding, event)
                 self.totals.note_found(event.finding)
@@ -200,6 +205,7 @@ class Search:
         """Keep the workers busy, and add their results. A seed that the executor cancels is submitted again."""
         deadline_s = time.monotonic() + limit_s
         ends_at = time.time() + limit_s
+        grace_s = recovery_deadline_s(Settings(patience=max(1.0, self.space.patience)))
         waiting = self.to_run
         running: dict[Future[CaseResult], int] = {}
         while waiting or running:
@@ -224,6 +230,9 @@ class Search:
             if left_s < self.totals.overhead_s():  # A new case would play hardly a round, and keep the search waiting.
                 waiting = ()
             if left_s < 0 and not capacity:  # No worker is left to finish the cases in flight.
+                return
+            has_result = self.totals.returned or self.proven
+            if left_s < -grace_s and has_result and not self.activities.await_verdict():
                 return
 
     def _submit(self, seed: int, workers: WorkerPool, ends_at: float) -> Future[CaseResult]:

@@ -4,7 +4,7 @@ import time
 from collections import Counter
 from collections.abc import Collection, Iterator
 
-from bench.round_engine.search_context import CaseEvent, Plays, with_events
+from bench.round_engine.search_context import ENDING, CaseEvent, Plays, with_events
 from bench.runs.runner import Run
 from bench.search.case_result import CaseResult
 from bench.search.seeds import Ranges, difference, ranges_of, union
@@ -39,6 +39,11 @@ class Activities:
     def count_begun(self, rounds: Collection[str]) -> int:
         """Return the number of times that this command's cases have begun one of the rounds."""
         return sum(self._begun[name] for name in rounds)
+
+    def await_verdict(self) -> bool:
+        """Return whether an interruption could hide a failure: a case reads its data back, or suspects a violation."""
+        events = (event for event, _ in self._present.values() if not event.is_known)
+        return any(event.activity == ENDING or event.verdict for event in events)
 
     def describe(self) -> Iterator[str]:
         """Yield what each running case plays, such as "the ending after OUTAGE (for 58 s)"."""

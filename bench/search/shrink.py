@@ -20,7 +20,9 @@ from bench.core.case import Case, LoadSize, PlannedRound, Rounds, Settings
 from bench.core.steps import Step, Steps
 from bench.core.timeline import Overloaded
 from bench.core.verdict import Verdict
+from bench.round_engine.runner import STOPPED_AT_VIOLATION
 from bench.runs.checking import OUTCOME
+from bench.runs.outcomes import STOPPED
 from bench.search.case_result import CaseResult
 from faults.kinds import Stop
 
@@ -126,8 +128,9 @@ def _is_sound(repeat: CaseResult) -> bool:
         shown_s = repeat.finding.at_s or math.inf
         return all(overload.at_s > shown_s for overload in repeat.run.stored.evidence().records(Overloaded))
     if isinstance(repeat.case.body, Rounds):
-        return not all(ended.missed for ended in repeat.run.coverage.rounds)
-    return all(finding.verdict is Verdict.VALID for finding in repeat.run.findings if finding.check == OUTCOME)
+        return any(ended.missed in ("", STOPPED_AT_VIOLATION) for ended in repeat.run.coverage.rounds)
+    outcomes = (finding for finding in repeat.run.findings if finding.check == OUTCOME)
+    return all(outcome.verdict is Verdict.VALID or outcome.rule == STOPPED for outcome in outcomes)
 
 
 def size(case: Case) -> tuple[float, ...]:

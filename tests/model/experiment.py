@@ -96,7 +96,7 @@ class Noise(NamedTuple):
     is_shared: bool = False
     """Whether the fixture is `shared_cluster`."""
     ending: EndingMode = EndingMode.QUICK
-    """A test really gets the full ending, whose further steps against a stall take five times as long."""
+    """The full ending is that of --cluster-diagnose. Its further steps against a stall take five times as long."""
 
 
 class Experiment(NamedTuple):
@@ -159,7 +159,7 @@ def _model_in_plugin(experiment: Experiment, config: pytest.Config, folder: Path
     """Make the plugin start the model in place of processes, and yield its runs in place of their reports."""
 
     def open_run(spec: RunSpec, *arguments: Any) -> contextlib.AbstractContextManager[runner.Session]:
-        return runner.open_run(replace(spec, ending=experiment.noise.ending), *arguments)
+        return runner.open_run(replace(spec, ending=experiment.noise.ending, announce=None), *arguments)
 
     finished: list[runner.Run] = []
     model = in_place_of_processes(partial(ModelBackend, experiment.design))

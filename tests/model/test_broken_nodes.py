@@ -7,7 +7,6 @@ import pytest
 
 from bench.core.case import Case, PlannedRound, Rounds, Settings
 from bench.core.verdict import Verdict
-from bench.ending.ending import EndingMode
 from bench.ending.obligations import State, obligations
 from bench.report.terminal import explain
 from bench.runs.runner import Run, run_case
@@ -57,9 +56,7 @@ def play(workload: str, mode: str, folder: Path) -> Run:
         system=str(folder), workload=workload, settings=settings, body=Rounds(rounds=(PlannedRound("harmless"),))
     )
     with modelled(n3_restarts_as=mode):
-        return run_case(
-            case, runs=folder / "runs", world="live", round_file=folder / "rounds.py", ending=EndingMode.QUICK
-        )
+        return run_case(case, runs=folder / "runs", world="live", round_file=folder / "rounds.py")
 
 
 @pytest.mark.parametrize(

@@ -339,7 +339,7 @@ class _Steps:
 
     def _check(self) -> str:
         """Play the ending, which reads every write back, and run all checks. A stall is reported at once."""
-        Ending(self._backend, self._cluster.injector).run(EndingMode.QUICK)
+        Ending(self._backend, self._cluster.injector).run()
         self._backend.links.scan_bypasses()
         findings = checking.check_all(self._checks, self._backend.evidence())
         finding = by_precedence(findings)[0]

@@ -25,7 +25,6 @@ import pytest
 import requests
 
 from bench.backend.injector import Injector
-from bench.backend.lookout import Lookout
 from bench.backend.protocol import Backend
 from bench.cluster.network import Network
 from bench.core.timeline import BenchFailed, FaultBegan, FaultEnded, Record, Timeline
@@ -69,7 +68,7 @@ class ProxiedNetwork(Network):
             nodes=("a", "b"),
             now_s=0.0,
             processes=SimpleNamespace(applications={}),
-            lookout=Lookout(Timeline(time.monotonic)),
+            lookout=Mock(),
             mechanisms=SimpleNamespace(links=links),
             links=links,
             timeline=SimpleNamespace(record=self.timeline.append),

@@ -6,7 +6,6 @@ import pytest
 
 from bench.core.case import Case, NodeSettings, Rounds, Settings
 from bench.core.verdict import Verdict
-from bench.ending.ending import EndingMode
 from bench.report.terminal import explain
 from bench.runs.runner import Run, run_case
 from tests.live.clusters import TOYS
@@ -37,7 +36,7 @@ def play(name: str, control: Control, seed: int, runs: Path) -> Run:
             rounds=tuple(planned_round(name, control.turns * seed + number) for number in range(control.turns)),
         ),
     )
-    return run_case(case, runs=runs, world="live", round_file=IDLE if name == "idle" else None, ending=EndingMode.QUICK)
+    return run_case(case, runs=runs, world="live", round_file=IDLE if name == "idle" else None)
 
 
 @live

@@ -15,7 +15,6 @@ import psutil
 import pytest
 
 from bench.core.verdict import Verdict
-from bench.ending.ending import EndingMode
 from bench.live.ports import Ports
 from bench.live.waiting import wait_until
 from bench.runs import store
@@ -105,7 +104,7 @@ def test_violation_of_a_lost_worker_counts_although_the_other_worker_passes_its_
     own = tmp_path / "rounds.py"
     own.write_text(PANICS_ONCE)
     space = SearchSpace().with_rounds([known_rounds(own)["panics_once"]], 3)
-    runner = CaseRunner(tmp_path / "runs", round_file=own, ending=EndingMode.QUICK)
+    runner = CaseRunner(tmp_path / "runs", round_file=own)
     search = Search(space, runner, ((0, 0),))
 
     with (

@@ -164,7 +164,7 @@ def wedge(cluster, context):
 @pytest.mark.long
 @pytest.mark.usefixtures("interceptor")
 @pytest.mark.timeout(300)
-def test_only_the_first_run_of_shrinking_waits_out_an_outage(bench: Start, tmp_path: Path) -> None:
+def test_no_run_of_shrinking_waits_out_an_outage(bench: Start, tmp_path: Path) -> None:
     settings = Settings(patience=0.15, client_timeout_s=3).with_profile("tight")
     case = Case(
         settings=settings, workload="plain", body=Rounds(nodes=2, load=LoadSize(2, 0), rounds=(PlannedRound("wedge"),))
@@ -174,10 +174,7 @@ def test_only_the_first_run_of_shrinking_waits_out_an_outage(bench: Start, tmp_p
     shrink = bench("shrink", file, "--system", describe(tmp_path), "--rounds", rounds, "--jobs", "1")
     output = final_output(shrink)
     outcomes = [it.outcome for run in store.runs_in(tmp_path).runs for it in run.evidence().records(EndingFinished)]
-    *tries, first = outcomes
-    stalled = {outcome for outcome in tries if outcome}
-    assert first == StallOutcome.RESTART_DID_NOT_HELP, output
-    assert stalled == {StallOutcome.GAVE_UP_WITHOUT_RESTART}
+    assert set(outcomes) <= {None, StallOutcome.CUT_SHORT, StallOutcome.GAVE_UP_WITHOUT_RESTART}, output
     (smallest,) = map(case_file.read, tmp_path.rglob("smallest.json"))
     assert smallest.settings == settings
     assert rounds_of(smallest).repeat == 1

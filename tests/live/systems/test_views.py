@@ -10,7 +10,6 @@ from bench.commands.main import cli
 from bench.control.commands import Commands
 from bench.core.case import Case, PlannedRound, Rounds
 from bench.core.verdict import Verdict
-from bench.ending.ending import EndingMode
 from bench.live.backend import LiveCluster
 from bench.report.terminal import explain
 from bench.rounds import ROUNDS
@@ -62,7 +61,7 @@ def test_a_fault_that_outlasts_the_lists_finds_a_node_that_never_rejoins(name: s
     body = Rounds(rounds=(PlannedRound(name),))
     case = Case(system=f"{SYSTEM}@flaw={flaw}", workload="keys", settings=Settings(patience=0.2), body=body)
 
-    done = run_case(case, runs=tmp_path, world="live", ending=EndingMode.QUICK)
+    done = run_case(case, runs=tmp_path, world="live")
 
     assert done.verdict is Verdict.OUTAGE, explain(done.stored)
     assert "not list" in done.decisive.reason

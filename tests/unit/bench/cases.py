@@ -26,6 +26,7 @@ def rounds_of(case: Case) -> Rounds:
 
 def play_with_ending(cluster: Cluster, case: Case) -> None:
     Nemesis(cluster, case).play()
+    cluster.backend.diagnoses = True
     Ending(cluster.backend, cluster.injector, WORKLOADS[case.workload]).run()
 
 

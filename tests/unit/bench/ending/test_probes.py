@@ -14,7 +14,7 @@ from bench.core.status import NodeStatus, to_record
 from bench.core.timeline import EndingFinished, Probed, select
 from bench.core.verdict import Verdict
 from bench.core.workload import OpGenerator, Workload, each_served
-from bench.ending.ending import Ending, EndingMode
+from bench.ending.ending import Ending
 from bench.ending.obligations import obligations_are_met
 from bench.simulated.backend import SimulatedBackend
 from bench.workloads import WORKLOADS
@@ -85,7 +85,7 @@ def distorted(distortion: Distortion) -> Cluster:
 
 
 def end(cluster: Cluster, workload: Workload | None = None) -> list[Verdict]:
-    Ending(cluster.backend, cluster.injector, workload).run(EndingMode.QUICK)
+    Ending(cluster.backend, cluster.injector, workload).run()
     evidence = cluster.backend.evidence()
     return [service_recovers(evidence).verdict, obligations_are_met(evidence)[0].verdict]
 

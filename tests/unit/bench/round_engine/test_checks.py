@@ -1,4 +1,4 @@
-"""A running case reports a finding once it is proven, and spends time only on one that is new to its search."""
+"""A running case reports a finding once it is certain, if it is new to its search."""
 
 from collections.abc import Callable
 from pathlib import Path
@@ -48,20 +48,20 @@ def outcomes(run: Run) -> list[StallOutcome | None]:
     return [ended.outcome for ended in run.stored.evidence().records(EndingFinished)]
 
 
-def test_a_new_outage_is_reported_before_its_round_has_ended_and_gets_all_remedies(
+def test_a_new_outage_is_reported_before_its_round_has_ended_and_gets_a_short_ending(
     play_stuck: Callable[..., tuple[Run, SearchContext]],
 ) -> None:
     run, search = play_stuck()
     assert [event.finding or event.activity for event in search.events[:3]] == ["longer_log", NAME, "longer_log"]
     assert str(run.decisive.situation) == NAME
-    assert outcomes(run) == [StallOutcome.RESTART_DID_NOT_HELP]
+    assert outcomes(run) == [StallOutcome.CUT_SHORT]
     assert search.plays()["longer_log"] == (1, 0.0), "the wait for the outage is not the round's time"
 
 
-def test_a_known_outage_gets_no_remedies(play_stuck: Callable[..., tuple[Run, SearchContext]]) -> None:
+def test_a_known_outage_is_not_reported(play_stuck: Callable[..., tuple[Run, SearchContext]]) -> None:
     run, search = play_stuck(found=frozenset({NAME}))
     assert run.verdict == Verdict.OUTAGE
-    assert outcomes(run) == [StallOutcome.GAVE_UP_WITHOUT_RESTART]
+    assert outcomes(run) == [StallOutcome.CUT_SHORT]
     assert not any(event.finding for event in search.events)
 
 
@@ -79,8 +79,8 @@ def test_a_panic_is_reported_during_a_long_wait_only_if_its_process_has_ended(pr
     search = SearchContext(as_listed)
     name = f"panic[{process}]"
     play(search, tmp_path, name)
-    expected = [name, CRASH, name] if process == "ends" else [name, name, CRASH]
-    assert [event.finding or event.activity for event in search.events[:3]] == expected
+    expected = [name, CRASH, name] if process == "ends" else [name, name]
+    assert [event.finding or event.activity for event in search.events[: len(expected)]] == expected
 
 
 def test_a_crash_that_is_set_aside_ends_the_wait_of_its_round(tmp_path: Path) -> None:

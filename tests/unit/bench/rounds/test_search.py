@@ -92,14 +92,16 @@ def test_a_round_is_credited_once_it_has_failed_alone(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("options", ["--no-shrink", "--keep-going --for 1ms"])
-def test_a_search_with_a_finding_fits_on_one_screen_and_shows_its_headline_once(options: str, tmp_path: Path) -> None:
+def test_a_search_with_a_finding_explains_it_at_once_and_ends_with_one_screen(options: str, tmp_path: Path) -> None:
     command = f"explore --black-box --nodes 3 --seeds 4 --flaw ack_on_append --rounds {FAILING} --json"
     result = bench(tmp_path, f"{command} {options}")
     document = json.loads(result.stdout)
     worst, *_ = document["summary"]["violations"]
-    screen = "\n".join(line for line in result.stderr.splitlines() if not PROGRESS.match(line))
+    output = "\n".join(line for line in result.stderr.splitlines() if not PROGRESS.match(line))
+    early, _, screen = output.rpartition("the run goes on")
+    assert early.startswith("INVALID found after")
+    assert "events before the violation" in early
     assert height([screen]) <= 30, screen
-    assert screen.startswith("INVALID found after")
     assert screen.count(worst["reason"]) == 1
     assert f"replay: {worst['replay']}" in screen
     assert "1. search without --rounds and --nodes" in screen

@@ -1,5 +1,6 @@
 """A violation that a running case has reported belongs to that attempt, whatever happens afterwards."""
 
+import itertools
 import json
 from concurrent.futures import Executor, Future
 from contextlib import closing, nullcontext
@@ -99,6 +100,15 @@ def test_an_interrupted_case_with_the_violation_of_another_raises_no_doubt(searc
     repeated = CaseEvent(1, "the ending", Verdict.INVALID, is_known=True)
     play(search, repeated, "first", STALE)
     assert not search.result.reason
+
+
+@pytest.mark.parametrize(("activity", "waits"), [("longer_log", False), ("the ending", True)])
+def test_a_search_that_is_overdue_waits_only_for_an_ending(search: Search, activity: str, waits: bool) -> None:
+    workers = pool(CaseEvent(0, activity))
+    workers.events.append(CaseEvent(1, "the checks", Verdict.OUTAGE, 0.0, violation=OUTAGE))
+    with closing(search.run(workers, limit_s=-21)) as batches:
+        polls = list(itertools.islice(batches, 2))
+    assert (len(polls) == 2) is waits
 
 
 def test_a_violation_is_stored_before_it_can_be_printed(search: Search, tmp_path: Path) -> None:

@@ -1,0 +1,50 @@
+"""The test whether a violation in the evidence of an unfinished run stands, whatever happens next."""
+
+import math
+from dataclasses import replace
+
+import msgspec
+
+from bench.analysis.roster import Roster
+from bench.checkers import liveness, views
+from bench.checkers.notes import aftermath_s
+from bench.core.evidence import Evidence
+from bench.core.expected import limits_outages
+from bench.core.operations import Outcome, Response
+from bench.core.timeline import Stopped
+from bench.core.verdict import Finding, Verdict
+
+
+def is_certain(violation: Finding, evidence: Evidence) -> bool:
+    """Return whether no later event can refute the violation, or make a waiver cover it."""
+    if violation.verdict is Verdict.CRASH:
+        return _is_certain_crash(violation, evidence)
+    if violation.verdict is not Verdict.OUTAGE:
+        return True
+    if limits_outages(evidence.expected):
+        return False
+    if violation.check == liveness.CHECK:
+        at_best = liveness.healthy_majority_is_available(_with_pending_requests_served(evidence))
+        return any(outage.since_s == violation.since_s for outage in at_best)
+    return violation.check in (liveness.RECOVERY, views.CHECK)
+
+
+def _is_certain_crash(crash: Finding, evidence: Evidence) -> bool:
+    """A request under way may remove the node, and a disk's fault explains a panic only once its process has ended."""
+    node = crash.nodes[0]
+    at_s = crash.at_s or 0.0
+    if Roster.of(evidence).was_asked_to_leave(node, evidence.end_s):
+        return False
+    has_ended = any(stop.node == node and stop.at_s >= at_s for stop in evidence.records(Stopped))
+    return has_ended or evidence.end_s > at_s + aftermath_s(evidence)
+
+
+def _with_pending_requests_served(evidence: Evidence) -> Evidence:
+    history = []
+    for op in evidence.history:
+        if math.isinf(op.completed_s):
+            completed_s = max(op.invoked_s, evidence.end_s)
+            history.append(msgspec.structs.replace(op, response=Response(Outcome.OK), completed_s=completed_s))
+        else:
+            history.append(op)
+    return replace(evidence, history=tuple(history))

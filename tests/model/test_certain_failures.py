@@ -1,0 +1,128 @@
+"""A failure is announced once it is certain, and the rest of its run takes little time."""
+
+from dataclasses import replace
+from pathlib import Path
+from typing import Any
+
+import pytest
+
+from bench.cluster import Cluster
+from bench.core.case import Settings
+from bench.core.evidence import Evidence
+from bench.core.timeline import EndingBegan, EndingFinished, StallOutcome
+from bench.core.verdict import Finding, Verdict
+from bench.report.brief import early_brief
+from bench.runs import checking
+from bench.runs.manifest import RunKind
+from bench.runs.runner import UNCONFIRMED, Run, open_run
+from bench.runs.specs import Requirements, spec_of
+from bench.systems.spec import SystemSpec
+from bench.workloads.key_value.requests import Freshness, Get
+from tests.register import TERMS, Play, describe, restart_all, turn_off, turn_on
+
+pytestmark = pytest.mark.usefixtures("toy")
+
+DEADLINE_S = 2
+
+
+def run_with(play: Play, folder: Path, keys: str = "", **fields: Any) -> Run:
+    """Write a key, call `play`, and let two deadlines pass. `fields` are those of the run's specification."""
+
+    def test(cluster: Cluster) -> None:
+        cluster.put("x", "1")
+        play(cluster)
+        cluster.wait(2 * DEADLINE_S)
+
+    required = Requirements(name="test", nodes=3, settings=Settings(outage_after_s=5, patience=DEADLINE_S / 5))
+    spec = spec_of(required, RunKind.TEST, system=SystemSpec.parse(describe(folder, keys=f"{keys}\n{TERMS}")))
+    with open_run(replace(spec, **fields), folder / "runs") as session:
+        session.play(test)
+    return session.run
+
+
+def wedge(cluster: Cluster) -> None:
+    for node in cluster.nodes:
+        turn_on(cluster, node, "wedged")
+    cluster.client("n1").put("y", "1")
+
+
+def forget(cluster: Cluster) -> None:
+    turn_on(cluster, "n1", "forgets")
+    restart_all(cluster)
+
+
+def read_a_lost_write(cluster: Cluster) -> None:
+    forget(cluster)
+    cluster.client("n1").call(Get("x", Freshness.LINEARIZABLE))
+
+
+def crash(cluster: Cluster) -> None:
+    turn_on(cluster, "n2", "segfaults")
+    with cluster.backend.processes.supervised():
+        cluster.client("n2").put("y", "1")
+        cluster.wait(0.1)
+
+
+def ending_of(run: Run) -> EndingFinished:
+    (ended,) = run.stored.evidence().records(EndingFinished)
+    return ended
+
+
+FAILURES = pytest.mark.parametrize(
+    ("play", "verdict"), [(wedge, "OUTAGE"), (read_a_lost_write, "INVALID"), (crash, "CRASH")]
+)
+
+
+@FAILURES
+def test_a_failure_is_explained_once_while_its_test_plays(play: Play, verdict: str, tmp_path: Path) -> None:
+    announced = []
+
+    def announce(folder: Path, evidence: Evidence, found: Finding) -> None:
+        announced.append((evidence.end_s - (found.at_s or 0), early_brief(folder, evidence, found)))
+
+    run_with(play, tmp_path, announce=announce)
+    ((delay_s, text),) = announced
+    assert delay_s < 1.5
+    assert text.startswith(verdict)
+
+
+@FAILURES
+def test_a_run_stops_at_its_wanted_failure_without_an_ending(play: Play, verdict: str, tmp_path: Path) -> None:
+    run = run_with(play, tmp_path, is_wanted=bool)
+    assert run.verdict == verdict
+    assert not any(run.stored.evidence().records(EndingBegan))
+
+
+def test_the_ending_after_an_outage_gives_up_after_one_deadline_and_says_so(tmp_path: Path) -> None:
+    run = run_with(wedge, tmp_path)
+    assert ending_of(run).outcome is StallOutcome.CUT_SHORT
+    assert f"gave up {DEADLINE_S} s after the heal, and may have missed lost data" in run.decisive.notes[-1]
+
+
+def test_a_short_ending_still_finds_a_lost_write(tmp_path: Path) -> None:
+    def play(cluster: Cluster) -> None:
+        forget(cluster)
+        wedge(cluster)
+        cluster.wait(2 * DEADLINE_S)
+        turn_off(cluster, "n1", "wedged")
+
+    run = run_with(play, tmp_path)
+    assert next(run.stored.evidence().records(EndingBegan)).is_short
+    assert run.verdict is Verdict.INVALID
+
+
+@pytest.mark.parametrize("limit", ['"any"', "60"])
+def test_an_outage_that_may_be_expected_gets_the_whole_ending(limit: str, tmp_path: Path) -> None:
+    run = run_with(wedge, tmp_path, f"expected = [{{ outage = {limit} }}]")
+    assert ending_of(run).outcome is StallOutcome.SERVED_AFTER_RESTART
+
+
+@pytest.mark.parametrize("fields", [{"set_aside": ["no writes"]}, {"is_wanted": lambda _: False}])
+def test_an_outage_that_is_set_aside_or_not_wanted_shortens_no_ending(fields: dict[str, Any], tmp_path: Path) -> None:
+    run = run_with(wedge, tmp_path, **fields)
+    assert ending_of(run).outcome is StallOutcome.GAVE_UP_WITHOUT_RESTART
+
+
+def test_a_short_ending_is_never_valid(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(checking, "violations_so_far", lambda *_: [Finding("wrong", Verdict.INVALID, "a false alarm")])
+    assert run_with(lambda _: None, tmp_path).decisive == UNCONFIRMED
