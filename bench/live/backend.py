@@ -210,8 +210,8 @@ class LiveBackend(Backend):
             start_servers(servers.values())
             self.links.proxies.sync_with_nodes()
             exits.callback(self.links.api.close)
-            for source, server in servers.items():
-                self._serve_api(source, server)
+            for source in servers:
+                self._serve_api(source)
             watchdog = Watchdog(lambda: chain(self._maintain(), exited_helpers()), self._on_failure, files.folder)
             exits.callback(watchdog.close)
             exits.enter_context(self._statuses.polling())
@@ -255,12 +255,12 @@ class LiveBackend(Backend):
                 routes[number] = self.external.via_relay(route)
         api = self._ports.first_free(OWN_API_BASE)
         server = ToxiproxyServer(self._toxiproxy_binary, api, routes, self.recording.toxiproxy_log)
-        self._serve_api(application, server)
+        self._serve_api(application)
         self.links.add_application(application, server)
         self._dials[application] = dial
 
-    def _serve_api(self, source: str, server: ToxiproxyServer) -> None:
-        self.links.api.serve(self.links.proxies, source, server.api, self._ports.first_free(API_BASE).port)
+    def _serve_api(self, source: str) -> None:
+        self.links.api.serve(self.links.proxies, source, self._ports.first_free(API_BASE).port)
 
     def stop_recording(self) -> None:
         """End the run, although the cluster keeps running."""

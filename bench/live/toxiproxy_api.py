@@ -4,22 +4,24 @@ Users reach each server through a relay. Before a response passes it, the bench 
 the shortest change is in the timeline when the user's call returns, and an idle cluster polls nothing.
 """
 
+import socket
 import threading
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, nullcontext
+from contextlib import AbstractContextManager, nullcontext, suppress
 from functools import partial
 from operator import is_
-from typing import NamedTuple, cast
+from typing import cast
 
+import httptools
 from msgspec.structs import replace
 
 from bench.backend.injector import Injector
 from bench.core.steps import Command, Heal, Inject
 from bench.core.timeline import BenchFailed, Remark, Timeline
 from faults.kinds import AnyFault, LinkFault
-from faults.links import Address, Link
+from faults.links import Link
 from faults.network.proxies import ToxiproxyNetwork
-from faults.network.relay import Relay
+from faults.network.relay import CHUNK_BYTES, TcpServer
 from faults.network.toxics import UserChange
 
 
@@ -30,7 +32,7 @@ class ToxiproxyApi:
     """Set by the cluster, which creates it after the backend."""
 
     def __init__(self, timeline: Timeline) -> None:
-        self.relays: dict[str, Relay] = {}
+        self.relays: dict[str, TcpServer] = {}
         """The relay to the server of each source of links."""
         self.recording: Callable[[], AbstractContextManager[list[Command]]] = lambda: nullcontext([])
         """The block that collects the commands for a change. A run by hand stores them for its test."""
@@ -38,10 +40,9 @@ class ToxiproxyApi:
         self._lock = threading.Lock()
         self._is_closed = False
 
-    def serve(self, network: ToxiproxyNetwork, source: str, server: Address, port: int) -> None:
+    def serve(self, network: ToxiproxyNetwork, source: str, port: int) -> None:
         """Relay `port` to the API of the server for `source`, until `close`."""
-        observer = _Observer(partial(self._adopt_changes, network, source))
-        self.relays[source] = Relay(server, lambda: observer, port)
+        self.relays[source] = TcpServer(partial(self._relay, network, source), port)
 
     def close(self) -> None:
         for relay in self.relays.values():
@@ -49,17 +50,25 @@ class ToxiproxyApi:
         with self._lock:
             self._is_closed = True
 
-    def _adopt_changes(self, network: ToxiproxyNetwork, source: str) -> None:
+    def _relay(self, network: ToxiproxyNetwork, source: str, client: socket.socket) -> None:
+        """Serve one request. A client that leaves early, or does not speak HTTP/1, only loses its connection."""
+        with client, suppress(OSError, httptools.HttpParserError, httptools.HttpParserUpgrade):
+            if request := _RequestReader().read(client):
+                client.sendall(self._respond(network, source, request))
+
+    def _respond(self, network: ToxiproxyNetwork, source: str, request: bytes) -> bytes:
         with self._lock:
             if self._is_closed:
-                return
+                return b""
             try:
-                with network.user_changes(source) as changes:
+                with network.user_request(source, request) as (response, changes):
                     for change in changes:
                         self._adopt(network, change)
             except Exception as error:  # noqa: BLE001  # The relay's thread would lose it.
                 failure = f"cannot record your change to the Toxiproxy of {source}: {error}"
                 self._timeline.record(BenchFailed(self._timeline.clock(), failure))
+                return b""
+            return response
 
     def _adopt(self, network: ToxiproxyNetwork, change: UserChange) -> None:
         route = change.route
@@ -84,11 +93,18 @@ class ToxiproxyApi:
                 yield Inject(cast("AnyFault", on_link))
 
 
-class _Observer(NamedTuple):
-    before_response: Callable[[], None]
+class _RequestReader:
+    _is_complete = False
 
-    def on_request(self, chunk: bytes) -> None:
-        pass
+    def read(self, client: socket.socket) -> bytes | None:
+        """Return the bytes of one HTTP request, or None if the connection ends before it does."""
+        parser = httptools.HttpRequestParser(self)
+        request = b""
+        while not self._is_complete and (chunk := client.recv(CHUNK_BYTES)):
+            request += chunk
+            # Toxiproxy ignores an offer of HTTP/2, as from Java's client, but the parser would stop before the body.
+            parser.feed_data(chunk.replace(b"\r\nUpgrade:", b"\r\nIgnored:"))
+        return request if self._is_complete else None
 
-    def on_response(self, chunk: bytes) -> None:
-        self.before_response()
+    def on_message_complete(self) -> None:
+        self._is_complete = True

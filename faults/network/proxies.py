@@ -136,16 +136,18 @@ class ToxiproxyNetwork:
     # The user's own requests to Toxiproxy
 
     @contextlib.contextmanager
-    def user_changes(self, source: str) -> Iterator[list[UserChange]]:
-        """Yield the user's changes to the server of `source`. Those that the block does not adopt as faults are undone.
+    def user_request(self, source: str, request: bytes) -> Iterator[tuple[bytes, list[UserChange]]]:
+        """Send an HTTP request to the server of `source`, and yield the response and the changes to its proxies.
 
-        The block runs without the lock of `faults`. Only one may be open at a time.
+        Those that the block does not adopt as faults are undone. The block runs without the lock of `faults`. Only one
+        may be open at a time.
         """
-        with self.faults.lock:
+        with self.faults.lock:  # The bench must not change a proxy between the request and its reading back.
+            response = self._servers[source].forward(request)
             changes = self._call_with_restart(lambda: self._toxics.read_user_changes(self._servers[source]))
             self._changed_by_user = frozenset(change.route for change in changes)
         try:
-            yield changes
+            yield response, changes
         finally:
             with self.faults.lock:
                 self._changed_by_user = frozenset()

@@ -25,22 +25,13 @@ class ConnectionObserver(Protocol):
     def on_response(self, chunk: bytes) -> None: ...
 
 
-class Relay:
-    """A server on `port`, or on a free one, that forwards each connection to `upstream`, until it is closed."""
+class TcpServer:
+    """A server on `port`, or on a free one, that calls `serve` in a new thread for each connection."""
 
-    def __init__(self, upstream: Address, new_observer: Callable[[], ConnectionObserver], port: int = 0) -> None:
-        self._upstream = upstream
-        self._new_observer = new_observer
+    def __init__(self, serve: Callable[[TcpSocket], None], port: int = 0) -> None:
         self._listener = socket.create_server((LOCALHOST, port), backlog=BACKLOG)
         self.address = Address(*self._listener.getsockname())
-        self._open: set[int] = set()
-        self._closed: deque[int] = deque(maxlen=MAX_CLOSED)
-        self._acceptor = _start_thread(self._accept)
-
-    @property
-    def inodes(self) -> set[int]:
-        """Its sockets to `upstream` that are open, or have just been closed."""
-        return self._open.copy().union(self._closed.copy())
+        self._acceptor = _start_thread(self._accept, serve)
 
     def close(self) -> None:
         """Stop accepting connections. An open one ends as soon as either of its ends closes."""
@@ -48,11 +39,27 @@ class Relay:
         self._acceptor.join()
         self._listener.close()
 
-    def _accept(self) -> None:
+    def _accept(self, serve: Callable[[TcpSocket], None]) -> None:
         with contextlib.suppress(OSError):  # The listener was shut down.
             while True:
                 client, _ = self._listener.accept()
-                _start_thread(self._serve, TcpSocket(fileno=client.detach()))
+                _start_thread(serve, TcpSocket(fileno=client.detach()))
+
+
+class Relay(TcpServer):
+    """A server on a free port that forwards each connection to `upstream`, until it is closed."""
+
+    def __init__(self, upstream: Address, new_observer: Callable[[], ConnectionObserver]) -> None:
+        self._upstream = upstream
+        self._new_observer = new_observer
+        self._open: set[int] = set()
+        self._closed: deque[int] = deque(maxlen=MAX_CLOSED)
+        super().__init__(self._serve)
+
+    @property
+    def inodes(self) -> set[int]:
+        """Its sockets to `upstream` that are open, or have just been closed."""
+        return self._open.copy().union(self._closed.copy())
 
     @contextlib.contextmanager
     def _new_socket(self) -> Iterator[TcpSocket]:

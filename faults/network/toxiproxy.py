@@ -20,8 +20,8 @@ from faults import stalls
 from faults.errors import UserError
 from faults.host import host
 from faults.links import Address, Route
-from faults.network.batched_http import HTTP_ERRORS, Requests
-from faults.network.borrowed import LISTEN, SYN_SENT, borrow_sockets, why_no_packet_drops
+from faults.network.batched_http import HTTP_ERRORS, RESPONSE_TIMEOUT_S, Requests
+from faults.network.borrowed import LISTEN, SYN_SENT, TcpSocket, borrow_sockets, why_no_packet_drops
 from faults.network.listening import DiscardServer
 from faults.network.sockets import dialled_ports
 from faults.processes import proc
@@ -181,6 +181,15 @@ class ToxiproxyServer:
                     request()
 
         self.call(send_all)
+
+    def forward(self, request: bytes) -> bytes:
+        """Send a whole HTTP request on a new connection. Return the response, which is empty if the server fails."""
+        with contextlib.suppress(OSError), TcpSocket() as connection, connection.makefile("rb") as response:
+            connection.settimeout(RESPONSE_TIMEOUT_S)
+            connection.connect(self.api)
+            connection.sendall(request.replace(b"\r\n", b"\r\nConnection: close\r\n", 1))
+            return response.read()
+        return b""
 
     def proxies(self) -> dict[str, dict[str, Any]]:
         """Fetch all proxies with their toxics."""

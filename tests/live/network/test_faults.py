@@ -711,24 +711,37 @@ PROXY = f"/proxies/{LINK}"
 
 
 @pytest.fixture
-def api(proxy: EchoProxy) -> Iterator[Api]:
-    """Yield a function that sends a user's request. Afterwards, a heal must restore the proxy."""
+def api_address(proxy: EchoProxy) -> Iterator[Address]:
+    """Yield the address for a user's requests. Afterwards, a heal must restore the proxy."""
     network = proxy.network
     timeline = Timeline(time.monotonic)
     healthy = proxy.server.proxies()
     with contextlib.closing(ToxiproxyApi(timeline)) as relays:
         relays.injector = network.injector
-        relays.serve(network.toxiproxy, LINK.source, proxy.server.api, port=0)
-
-        def send(method: str, path: str, **body: object) -> None:
-            url = f"http://{relays.relays[LINK.source].address}{path}"
-            requests.request(method, url, json=body, timeout=30).raise_for_status()
-
-        yield send
+        relays.serve(network.toxiproxy, LINK.source, port=0)
+        yield relays.relays[LINK.source].address
     network.heal()
     assert proxy.server.proxies() == healthy
     assert network.restarts == []
     assert [record for record in timeline if isinstance(record, BenchFailed)] == []
+
+
+@pytest.fixture
+def api(api_address: Address) -> Api:
+    def send(method: str, path: str, **body: object) -> None:
+        requests.request(method, f"http://{api_address}{path}", json=body, timeout=30).raise_for_status()
+
+    return send
+
+
+def test_a_change_is_recorded_although_its_client_hangs_up(proxy: EchoProxy, api_address: Address) -> None:
+    body = '{"type": "timeout"}'
+    headers = f"Host: a\r\nConnection: Upgrade\r\nUpgrade: h2c\r\nContent-Length: {len(body)}"
+    with socket.create_connection(api_address, 30) as client:
+        client.sendall(f"POST {PROXY}/toxics HTTP/1.1\r\n{headers}\r\n\r\n{body}".encode())
+        client.shutdown(socket.SHUT_WR)
+        assert client.recv(12) == b"HTTP/1.1 200"
+    assert proxy.network.events() == ["+Toxic"]
 
 
 def test_the_users_toxic_is_a_fault_until_it_is_removed(proxy: EchoProxy, api: Api) -> None:
