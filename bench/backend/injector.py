@@ -87,15 +87,21 @@ class Injector:
         return name if is_outside else self._backend.resolve(name)
 
     def name_followers(self, names: Collection[str], key: str = "") -> tuple[str, ...]:
-        """Return the names with a different node for each "follower", if there are several. Raises NoSuchNodeError."""
+        """Return the names with each "follower" as a node that no other name means. Raises NoSuchNodeError.
+
+        A "follower" that cannot coincide with another name stays a role.
+        """
         wanted = list(names).count("follower")
-        if wanted < 2:
+        named = set(names).intersection(self._backend.nodes)
+        if not wanted or (wanted == 1 and not named):
             return tuple(names)
         statuses = filter(None, self._backend.statuses(key).values())
-        followers = [status.name for status in statuses if status.role == "Follower"]
+        followers = [status.name for status in statuses if status.role == "Follower" and status.name not in named]
         if len(followers) < wanted:
             found = ", ".join(followers) or "none"
-            raise NoSuchNodeError(f"cannot choose {wanted} followers: there are fewer ({found}); name the nodes")
+            raise NoSuchNodeError(
+                f"cannot choose {counted(wanted, 'follower')}: too few are left ({found}); name the nodes"
+            )
         return tuple(followers.pop(0) if name == "follower" else name for name in names)
 
     def with_named_followers(self, fault: F) -> F:

@@ -89,7 +89,7 @@ class Cluster:
     * A node is a name such as ``"n1"``, or ``"leader"`` or ``"follower"``, resolved at the time of the call. A name
       that matches nothing raises NoSuchNodeError. One name can stand for a list of nodes. Faults also take the name
       of an application from `spawn`, and faults of links take ``"client"``.
-    * ``["follower", "follower"]`` means two different nodes.
+    * ``["follower", "follower"]`` means two different nodes, and so does ``["n2", "follower"]``.
     * In a sharded system, each key has its own leader. ``"leader"`` is that of the key ``x``, and
       ``wait_for_leader(key=...)`` returns that of another.
     * An argument is converted to its type, such as ``"hold"`` to `Mode.HOLD`, or refused with a UserError.

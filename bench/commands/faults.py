@@ -3,6 +3,7 @@
 import re
 from collections.abc import Mapping, Sequence
 from contextlib import nullcontext
+from itertools import chain
 from typing import Any
 
 import click
@@ -299,7 +300,7 @@ def split_command(groups: tuple[str, ...], mode: str, port: str, name: str) -> N
     if len(groups) < 2:
         raise click.UsageError("a split has at least two groups, such as: n1,n2 n3")
     try:
-        links = cuts.split(*map(_names, groups))
+        links = cuts.split(*_with_named_followers(name, groups))
     except ValueError as error:
         raise UserError(str(error)) from error
     _inject(name, Cut(links=tuple(sorted(links)), mode=Mode(mode), port=port))
@@ -437,11 +438,17 @@ def _names(group: str) -> list[str]:
     return names
 
 
+def _with_named_followers(cluster: str, groups: Sequence[str]) -> list[list[str]]:
+    """Return the names in each group. No "follower" means the same node as another name in any of them."""
+    words = [name for group in groups for name in _names(group)]
+    names = iter(send_command(cluster, "name-followers", names=words)["names"] if "follower" in words else words)
+    return [[next(names) for _ in _names(group)] for group in groups]
+
+
 def _resolved(cluster: str, groups: Sequence[str]) -> list[str]:
     """Return the nodes that the words mean now, before a fault changes the leader. Raises UserError."""
     nodes: list[str] = []
-    names = [name for group in groups for name in _names(group)]
-    for name in send_command(cluster, "name-followers", names=names)["names"]:
+    for name in chain(*_with_named_followers(cluster, groups)):
         if name == ALL:
             nodes += send_command(cluster, "nodes")["all"]
         elif name in (ANY, CLIENT):
@@ -489,8 +496,7 @@ def _from_all_parties(cluster: str, group: str) -> dict[str, Any]:
 def _links_between(cluster: str, sides: Sequence[str], *, both_ways: bool = True) -> tuple[Link, ...]:
     if len(sides) > 2:
         raise click.UsageError(f"a link has two sides, not {' '.join(sides)!r}; write a group as n1,n2")
-    near = _resolved(cluster, [sides[0]])
-    far = _resolved(cluster, [sides[1]])
+    near, far = (_resolved(cluster, side) for side in _with_named_followers(cluster, sides))
     links = {Link(source, target) for source in near for target in far if source != target}
     if not links:
         raise UserError(f"there is no link from {near[0]} to itself; name two different nodes")

@@ -397,6 +397,8 @@ def test_two_followers_are_two_nodes(cluster: SimulatedCluster) -> None:
         cluster.kill(["follower"] * 3)
     with cluster.inject(Pause(("follower", "follower"))) as paused:
         assert list(paused) == followers
+    with cluster.inject(Pause((followers[0], "follower"))) as paused:
+        assert list(paused) == followers
     assert cluster.kill(["follower", "follower"]) == followers
 
 
