@@ -26,7 +26,7 @@ from bench.core.timeline import (
     UnrecordedResponse,
 )
 from faults import cuts
-from faults.kinds import Cut, Pause, Shutdown, Stop, Target
+from faults.kinds import Cut, Pause, Shutdown, Stop, Target, Toxic
 from faults.kinds.links import OnLinks
 from faults.links import CLIENT, Link
 
@@ -133,6 +133,7 @@ class _Faults:
         self.targets = {period.target for period in active}
         self.nodes = {node for period in active for node in period.nodes}
         self.cut = {period.target for period in active if isinstance(period.fault, Cut)}
+        self.has_toxic = any(isinstance(period.fault, Toxic) and not period.fault.only_delays for period in active)
         self._halted = {period.target for period in active if isinstance(period.fault, Pause | None)}
 
     def of(self, node: str) -> set[Target]:
@@ -245,8 +246,8 @@ class _Derivation:
         return record.since_s - leading[-1].at_s if leading else math.inf
 
     def _await_followers(self, record: Commanded, faults: _Faults) -> None:
-        # Behind a cut or under load, the nodes agree only by chance.
-        if record.has_converged and not faults.cut and not self._has_clients:
+        # Behind a cut or a toxic, or under load, the nodes agree only by chance.
+        if record.has_converged and not (faults.cut or faults.has_toxic or self._has_clients):
             if self._is_recovering or (self._awaits_replication(record) and self._reports_progress):
                 self._steps.append(steps.AwaitConvergence())
                 self._is_recovering = False

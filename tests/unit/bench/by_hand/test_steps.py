@@ -11,7 +11,7 @@ from unittest.mock import MagicMock
 import pytest
 
 from bench.analysis.periods import fault_periods
-from bench.api import CLIENT, Cluster, Crash, Cut, Delay, Get, Link, Pause, Put, cuts
+from bench.api import CLIENT, Cluster, Crash, Cut, Delay, Evidence, Get, Link, Pause, Put, Toxic, cuts
 from bench.by_hand.as_test import write_steps, write_test
 from bench.by_hand.derivation import derive_steps
 from bench.by_hand.player import play_steps
@@ -20,6 +20,7 @@ from bench.core import steps
 from bench.core.case import Case
 from bench.core.operations import Invoke, Request, TakeSnapshot, Transfer
 from bench.core.steps import Steps
+from bench.core.timeline import Commanded, FaultBegan
 from bench.runs import case_file
 from bench.simulated.backend import SimulatedCluster
 from bench.workloads.key_value.requests import Freshness
@@ -300,3 +301,12 @@ def test_a_follower_that_is_stopped_after_an_election_is_never_the_leader_of_a_r
         with SimulatedCluster(plan(3, seed=seed)) as cluster:
             play_steps(cluster, recorded)
             assert sum(map(cluster.is_running, cluster.nodes)) == 1
+
+
+def test_convergence_behind_a_toxic_is_not_awaited() -> None:
+    link = Link("n1", "n2")
+    toxic = Toxic(links=(link,), type="timeout")
+    heal = Commanded(2.0, 2.0, commands=(steps.Heal(),), leader="n1", has_converged=True)
+    restart = Commanded(1.0, 1.0, commands=(steps.Restart("n3"),), leader="n1")
+    evidence = Evidence((), {}, (FaultBegan(0.5, 1, toxic, (link,)), restart, heal))
+    assert steps.AwaitConvergence() not in derive_steps(evidence, plan(3))
