@@ -14,7 +14,7 @@ from bench.core.case import Case
 from bench.core.timeline import RoundEnded
 from bench.core.verdict import Finding, first_violation
 from bench.report import page, terminal
-from bench.report.redaction import redact, redact_source
+from bench.report.redaction import has_credentials, redact, redact_source
 from bench.report.run_view import RunView, view_of
 from bench.rounds import ROUNDS
 from bench.runs import case_file, store
@@ -177,6 +177,8 @@ def _copy(source: Path | None, folder: Path, part: Path) -> list[str]:
         (folder / part / name).chmod(0o755 if is_executable else 0o644)
         warning = "" if redacted == content else ": a path or a token was replaced; try the replay"
         lines.append(f"{part / name}{warning}")
+        if has_credentials(redacted.decode(errors="replace")):
+            lines.append(f"{part / name}: still has a password, which the replay may need; remove it if it is secret")
     return lines
 
 

@@ -20,8 +20,14 @@ LABELLED_SECRET = rf"({LABEL}){VALUE_CHAR}{{{MIN_SECRET_CHARS},}}(?<![,;)\]}}])"
 BASIC_CREDENTIALS = r"(?i)(authorization.{1,16}?basic )[\w+/=]+"
 URL_PASSWORD = rf"(://[^\s/:]*:)(?!\d+[,;])(?:(?!/){VALUE_CHAR})+(?=@)"
 """Not a port in a list of peers, such as ``n1@http://host:7001,n2@...``."""
+CREDENTIALS = (URL_PASSWORD, BASIC_CREDENTIALS)
 PATH_START = r"(?:(?<![\w.~}])|(?<=\\[nt]))"
 """Not within a URL or a relative path, but after an escaped line break."""
+
+
+def has_credentials(text: str) -> bool:
+    """Return whether the text has a password in a URL, or a header for Basic authentication."""
+    return any(re.search(pattern, text) for pattern in CREDENTIALS)
 
 
 def redact_source(text: str, folders: Mapping[Path, str]) -> str:
@@ -42,6 +48,6 @@ def redact(text: str, folders: Mapping[Path, str]) -> str:
     roots = "|".join(re.escape(folder.name) for folder in Path("/").iterdir())
     text = redact_source(text, folders)
     text = re.sub(rf"{PATH_START}/(?:Users|{roots})/(?:[\w.@+-]+/)*", ".../", text)
-    for secret in (URL_PASSWORD, BASIC_CREDENTIALS, LABELLED_SECRET):
+    for secret in (*CREDENTIALS, LABELLED_SECRET):
         text = re.sub(secret, r"\1REDACTED", text)
     return text
