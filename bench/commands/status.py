@@ -5,7 +5,7 @@ import json
 import click
 
 from bench import PROGRAM
-from bench.commands.options import cluster_command, refuse
+from bench.commands.options import cluster_command, name_suffix, refuse
 from bench.commands.output import cluster_table, console
 from bench.control import registry
 from bench.control.client import find, send_command
@@ -41,6 +41,7 @@ def status_command(view: str | None, list_all: bool, name: str) -> None:
                 click.echo(f"{proxy['server']}  {proxy['name']}")
         case _:
             console().print(cluster_table(send_command(name, "status")), soft_wrap=True)
+            click.echo(f"Toxiproxy's addresses: {PROGRAM} status --proxies{name_suffix(name)}")
 
 
 def _list_clusters() -> None:

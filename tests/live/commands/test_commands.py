@@ -132,7 +132,7 @@ def test_full_disk_stops_node_until_restart(up: Terminal) -> None:
 @pytest.mark.usefixtures("interceptor")
 def test_disk_can_be_slow_or_fail_or_kill_during_fsync(up: Terminal) -> None:
     victim = up.succeed("disk", "follower", "slow", "20ms").split()[0]
-    assert up.run("status").stdout.endswith(f"\n{victim} is slowed by 20 ms per fsync\n")
+    assert f"\n{victim} is slowed by 20 ms per fsync\nToxiproxy's addresses: " in up.run("status").stdout
     assert up.run("disk", victim, "slow", "0s").stdout == f"the disk of {victim} is fast again\n"
 
     def row() -> dict[str, Any]:
@@ -159,7 +159,7 @@ def test_faults_are_injected_and_healed_from_another_terminal(up: Terminal) -> N
     assert sorted(map(len, status["groups"])) == [1, 2]
     (old,) = min(status["groups"], key=len)
     first, second = map(" ".join, status["groups"])
-    assert up.run("status").stdout.endswith(f"\npartition: {{{first}}} | {{{second}}}\n")
+    assert f"\npartition: {{{first}}} | {{{second}}}\n" in up.run("status").stdout
     wait_until(lambda: up.status()["leader"] not in (None, old), "another leader")
     assert "affected by the faults: " in up.run("heal").stdout
     assert up.status()["links"] == {}
