@@ -3,7 +3,7 @@
 import itertools
 import math
 from collections import defaultdict
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from contextlib import ExitStack
 from operator import length_hint
 
@@ -15,7 +15,7 @@ from bench.backend.shards import shard_keys
 from bench.checkers.liveness import liveness_deadline_s, recovery_deadline_s
 from bench.core.errors import WaitTimeoutError
 from bench.core.operations import Join, Request
-from bench.core.status import UNKNOWN_ROLE, divergence, lagging
+from bench.core.status import UNKNOWN_ROLE, divergence, lagging, leader_among
 from bench.core.timeline import BareMajority, EndingBegan, HeldBack, Stall, select
 from bench.core.workload import NextRead, OpGenerator, Rate, Workload, until_done
 from bench.ending.convergence import Convergence, differing_views, has_converged, running_statuses
@@ -193,11 +193,13 @@ class Attempt:
         details = views.describe_starts(backend.timeline, backend.roster().with_clients)
         return StallError(Stall(backend.now_s, views.summary(found), nodes, details, is_about_views=True))
 
-    def _stall(self, reason: str, nodes: Iterable[str] = ()) -> StallError:
+    def _stall(self, reason: str, nodes: Sequence[str] = ()) -> StallError:
+        """Return a stall with the current statuses. Those of `nodes` come first, because a terminal shows few."""
         self._backend.poll_statuses(at_once=True)
         statuses = self._backend.statuses().items()
         telling = {node: status for node, status in statuses if status is None or status.role != UNKNOWN_ROLE}
-        details = tuple(f"{node}: {status or 'no response'}" for node, status in telling.items())
+        order = dict.fromkeys([*nodes, *telling])
+        details = tuple(f"{node}: {telling[node] or 'no response'}" for node in order if node in telling)
         return StallError(Stall(self._backend.now_s, reason, tuple(nodes), details))
 
     # Convergence
@@ -269,7 +271,9 @@ class Attempt:
             raise self._stall(f"{listed(silent)} did not respond", silent)
         if "workload" in self._began.lacks and (stall := self._stall_of_views()):
             raise stall
-        raise self._stall(divergence(statuses.values()), lagging(statuses))
+        leader = leader_among(statuses.values())
+        affected = sorted(lagging(statuses), key=lambda node: statuses[node] is leader)
+        raise self._stall(divergence(statuses.values()), affected)
 
     def _misaddressed_members(self) -> list[str]:
         backend = self._backend

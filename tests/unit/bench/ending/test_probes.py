@@ -119,6 +119,9 @@ def test_a_member_that_writes_do_not_bring_back_is_an_outage(distortion: Distort
     assert ended.stall is not None
     writes = (op for op in cluster.history if op.request.access is Access.WRITE)
     assert any(ended.stall.at_s - 5 < write.invoked_s < ended.stall.at_s for write in writes)
+    if distortion is followers_are_stuck:
+        affected = ended.stall.details[0].partition(":")[0]
+        assert ended.stall.reason.startswith(affected), "the status of the affected node comes first"
 
 
 @pytest.mark.parametrize("distortion", CORRECT)
