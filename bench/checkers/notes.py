@@ -239,11 +239,13 @@ def _recent_fault_notes(finding: Finding, evidence: Evidence, since_s: float, at
     """Describe the active faults, the latest of each kind, and each node's latest stop."""
     nodes = finding.nodes if finding.verdict is Verdict.CRASH else ()  # Any node can cause the other results.
     began_s = at_s if finding.since_s is None else finding.since_s
-    recents = recent_faults(evidence, nodes, since_s, at_s, with_applications=finding.verdict is Verdict.FAILED)
+    recents = recent_faults(evidence, (), since_s, at_s, with_applications=finding.verdict is Verdict.FAILED)
     faults = [recent for recent in recents if recent.period.until_s >= since_s]
     notes: dict[str, str] = {}  # Notes under the key of a fault's kind exclude each other.
     stopped: list[Target] = []
     for fault, period in faults:
+        if nodes and set(nodes).isdisjoint(period.nodes):
+            continue
         targets = _targets_in_same_state(period, faults, at_s)
         links = sorted(target for target in targets if isinstance(target, Link))
         subject = describe_links(links) or listed(sorted(map(str, targets)))

@@ -201,7 +201,9 @@ def without_bystanders(finding: Finding, evidence: Evidence) -> Evidence:
     """Return the evidence without the faults that cannot have touched the violation."""
     is_suspect = _suspicion(finding, evidence)
     periods = fault_periods(evidence.timeline)
-    cleared = [period for period in periods if is_suspect and not is_suspect(period)]
+    # One suspect link keeps its whole fault. Otherwise an isolation would read as the cut of that link.
+    suspects = {(period.since_s, id(period.fault)) for period in periods if not is_suspect or is_suspect(period)}
+    cleared = [period for period in periods if (period.since_s, id(period.fault)) not in suspects]
     if not cleared:
         return evidence
     return replace(evidence, timeline=tuple(_without(cleared, evidence)))

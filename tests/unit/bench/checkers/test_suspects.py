@@ -92,6 +92,13 @@ def test_a_fault_that_can_have_touched_it_stays(anomaly: Anomaly, timeline: tupl
     assert note in "; ".join(notes(anomaly, *timeline))
 
 
+@pytest.mark.parametrize("finding", [proof(Anomaly.STALE_READ), Finding("", Verdict.CRASH, "", 20, nodes=("n3",))])
+def test_an_isolation_is_named_with_all_its_links(finding: Finding) -> None:
+    isolation = active(Cut(links=links("n2->n1", "n2->n3")), 19)
+    evidence = Evidence((WRITE, READ), {}, in_order(*N3_LEADS, *isolation))
+    assert "n1" in with_notes(finding, evidence).notes[-1]
+
+
 def test_an_outage_leaves_out_a_fault_after_which_its_node_served_if_another_came_later() -> None:
     outage = Finding("check", Verdict.OUTAGE, "no writes", 31.0, since_s=21.0, nodes=("n3",))
     cut = active(Cut(links=links("n1->n3")), 17, 18)
