@@ -1,5 +1,6 @@
 """The places at which nodes were stuck: their stacks that a healthy node does not have. Pure."""
 
+import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 
@@ -7,12 +8,17 @@ from bench.checkers.liveness import liveness_deadline_s
 from bench.core.evidence import Evidence
 from bench.core.timeline import Occasion, Stack, StacksDumped
 from bench.core.verdict import Finding, Verdict
+from bench.systems.stacks.threads import OWN_FRAMES
 from faults.phrases import listed
 
 MAX_STACKS = 5
 """The stacks that fit on a screen beside a finding."""
 CROWD = 3
 """A stack that a healthy node has too is unusual if it has more than this many times as many threads."""
+EVENT_LOOP = re.compile(r"(?i)(_forever|run_until_complete|\bselect|poll|epoll_p?wait|\baccept(4|TCP)?|Queue\.take)$")
+"""The functions in which a thread waits for work."""
+GO_LOOP = re.compile(r"runtime\.(selectgo|chanrecv2)")
+"""A `select`, or a `range` over a channel. Deep in a stack, it waits for a result rather than for work."""
 
 Place = tuple[tuple[str, ...], str]
 """The frames of a stack, and the function that it is inside."""
@@ -23,6 +29,8 @@ def stuck_nodes(findings: Iterable[Finding], evidence: Evidence, most: int | Non
     for finding in findings:
         if dumps := _dumps_of(finding, evidence):
             heading = f"threads at {dumps[0].at_s:.4f} that a healthy node does not have"
+            if all(dumped.occasion is not Occasion.HEALTH for dumped in evidence.records(StacksDumped)):
+                heading = f"threads at {dumps[0].at_s:.4f}, with no healthy node to compare"
             if dumps[0].file:
                 heading += f" (all are in files such as {dumps[0].file})"
             return {heading: stack_lines(dumps, evidence.records(StacksDumped), most)}
@@ -49,11 +57,15 @@ def _dumps_of(finding: Finding, evidence: Evidence) -> list[StacksDumped]:
 def stack_lines(dumps: Sequence[StacksDumped], earlier: Iterable[StacksDumped], most: int | None) -> list[str]:
     """Return the unusual stacks of `dumps`, each once with its nodes. `earlier` may have those of healthy nodes."""
     healthy_dumps = [dumped for dumped in earlier if dumped.occasion is Occasion.HEALTH and dumped.file]
-    healthy = [stack for dumped in healthy_dumps for stack in dumped.stacks]
     counts: dict[Place, dict[str, int]] = defaultdict(dict)
+    idle = set()
     for dumped in dumps:
         for stack in dumped.stacks:
-            if stack.count > CROWD * _usual_count(stack, healthy):
+            if _is_usual(stack, dumped.at_s, healthy_dumps):
+                continue
+            if _is_idle(stack, dumps):
+                idle.add(stack.frames[0])
+            else:
                 counts[stack.frames, stack.inside][dumped.node] = stack.count
     places = _by_interest(counts)
     lines = [line for place in places[:most] for line in _describe(place, counts[place])]
@@ -61,7 +73,9 @@ def stack_lines(dumps: Sequence[StacksDumped], earlier: Iterable[StacksDumped], 
         lines.append(f"... {len(places) - most} more in the report")
     lines += _missing_threads(dumps, healthy_dumps)
     if not lines and any(dumped.file and not dumped.problem for dumped in dumps):
-        lines.append("none: every thread is where a healthy node has one too, so look at the logs and the statuses")
+        lines.append("no thread is stuck: each waits for work, or is where a healthy node has one too")
+    if idle and most is None:
+        lines.append(f"waiting for work: {', '.join(sorted(idle))}")
     for problem in dict.fromkeys(dumped.problem for dumped in dumps if dumped.problem):
         affected = [dumped for dumped in dumps if dumped.problem == problem]
         extent = "incomplete" if affected[0].file else "no"
@@ -69,9 +83,23 @@ def stack_lines(dumps: Sequence[StacksDumped], earlier: Iterable[StacksDumped], 
     return lines
 
 
-def _usual_count(stack: Stack, healthy: Iterable[Stack]) -> int:
-    alike = (other for other in healthy if (other.frames, other.inside) == (stack.frames, stack.inside))
-    return max((other.count for other in alike), default=0)
+def _is_usual(stack: Stack, at_s: float, healthy: Iterable[StacksDumped]) -> bool:
+    """Return whether a healthy node in any role has about as many threads at this place."""
+    for dumped in healthy:
+        factor = CROWD if dumped.at_s <= at_s else 1  # Just after a recovery, some threads are still stuck.
+        alike = (other for other in dumped.stacks if (other.frames, other.inside) == (stack.frames, stack.inside))
+        if any(stack.count <= factor * other.count for other in alike):
+            return True
+    return False
+
+
+def _is_idle(stack: Stack, dumps: Sequence[StacksDumped]) -> bool:
+    """Return whether this is an idle event loop. A run may lack a healthy dump, and none has a candidate's loop."""
+    is_asyncio = stack.inside == "run" and stack.frames[-1].startswith("<module>")
+    is_go_loop = GO_LOOP.match(stack.inside) and len(stack.frames) < OWN_FRAMES
+    is_loop = is_asyncio or is_go_loop or EVENT_LOOP.search(stack.inside or _function(stack.frames[0]))
+    is_pool = len(dumps) > 1 and all(stack in dumped.stacks for dumped in dumps)
+    return bool(is_loop) and (stack.count <= CROWD or is_pool)
 
 
 def _missing_threads(dumps: Sequence[StacksDumped], healthy: Sequence[StacksDumped]) -> Iterator[str]:

@@ -186,7 +186,7 @@ def test_the_fault_finds_its_bug(name: str, tmp_path: Path, monkeypatch: pytest.
         assert list(run.folder.glob("nodes/n1/power-loss-*/log"))
     if control.bug == "stop_hangs":
         assert list(run.folder.glob("nodes/n1/stacks-*-stop.txt"))
-        assert "that a healthy node does not have" in explain(run.stored)
+        assert "threads at " in explain(run.stored)
 
 
 @pytest.mark.parametrize("name", CONTROLS)

@@ -81,3 +81,20 @@ def test_the_output_of_an_action_is_counted_without_its_addresses() -> None:
 def test_an_incomplete_dump_does_not_claim_that_nothing_is_stuck() -> None:
     dumped = StacksDumped(30, "n1", Occasion.OUTAGE, (IDLE,), "stuck.txt", "use the hook")
     assert lines(OUTAGE, HEALTHY, dumped) == ["incomplete stacks of n1: use the hook"]
+
+
+def test_idle_loops_are_not_stuck_although_no_healthy_node_had_them() -> None:
+    server = Stack(("<module> (toy.py:94)",), "BaseServer.serve_forever", 1)
+    candidate = Stack(("runCandidate (raft.go:9)", "run (raft.go:2)"), "runtime.selectgo", 1)
+    (line,) = lines(OUTAGE, stuck(30, "n1", IDLE, server, candidate))
+    assert line.startswith("no thread is stuck")
+
+
+def test_a_node_is_compared_with_the_healthy_nodes_of_other_roles() -> None:
+    leader = stuck(1, "n2", IDLE, WAITING, occasion=Occasion.HEALTH)
+    assert lines(OUTAGE, leader, stuck(30, "n1", IDLE, WAITING))[0].startswith("no thread is stuck")
+
+
+def test_threads_that_are_still_stuck_after_the_recovery_hide_no_crowd() -> None:
+    recovered = stuck(40, "n1", IDLE, Stack(WAITING.frames, WAITING.inside, 20), occasion=Occasion.HEALTH)
+    assert lines(OUTAGE, stuck(30, "n1", IDLE, WAITING), recovered)[0].startswith("40 on n1")
