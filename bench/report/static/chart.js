@@ -75,6 +75,7 @@ export function draw(element, svg) {
     const shift = pixel(from);
     plot.querySelector(".time").setAttribute("transform", `matrix(${stretch} 0 0 1 ${shift} 0)`);
     for (const label of plot.querySelectorAll(".words text")) placeLabel(label, (x) => x * stretch + shift);
+    hideOverlaps();
     const messages = plot.querySelector(".messages");
     const isClose = view[1] - view[0] <= messages.dataset.closer;
     messages.setAttribute("display", isClose ? "inline" : "none");
@@ -101,6 +102,18 @@ export function draw(element, svg) {
     label.setAttribute("display", ends >= 0 && begins <= plotWidth() ? "inline" : "none");
     const rightmost = plotWidth() - label.textContent.length * CHAR_WIDTH - 6;
     label.setAttribute("x", Math.max(0, Math.min(begins, rightmost)) + 3);
+  };
+
+  // Of two labels that overlap in one row, the left one stays. The shapes' tooltips have both.
+  const hideOverlaps = () => {
+    const x = (label) => Number(label.getAttribute("x"));
+    const labels = [...plot.querySelectorAll('.words text[display="inline"]')].sort((a, b) => x(a) - x(b));
+    const rowEnds = new Map();
+    for (const label of labels) {
+      const row = label.getAttribute("y");
+      if (x(label) < rowEnds.get(row)) label.setAttribute("display", "none");
+      else rowEnds.set(row, x(label) + label.textContent.length * CHAR_WIDTH);
+    }
   };
 
   const tick = () => {
