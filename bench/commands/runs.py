@@ -61,7 +61,7 @@ def runs_command(keep: int | None) -> None:
 )
 @click.option("--as-test", is_flag=True, help="Print a failure of a search or `doctor`, or a run of `up`, as a test.")
 def show_command(name: str, in_browser: bool, svg: Path | None, folder: Path | None, as_test: bool) -> None:
-    """Show a run's findings, its timeline and the end of its log.
+    """Show a run's findings, the log lines that explain them, and its timeline.
 
     RUN is an ID from `runs`, a run's folder, or `last`. --as-test also takes a case in a run's folder.
     """
@@ -78,8 +78,8 @@ def show_command(name: str, in_browser: bool, svg: Path | None, folder: Path | N
         return
     if not in_browser and svg is None:
         with out.status("reading"):
-            lines = [*terminal.header(run.manifest), terminal.explain(run, whole=True)]
-        print_lines(out, "\n".join(lines))
+            text = terminal.explain(run, whole=True)
+        print_lines(out, text)
         return
     with out.status("drawing"):
         report = writer.write(run)

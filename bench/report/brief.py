@@ -9,19 +9,19 @@ from dataclasses import replace
 from pathlib import Path
 
 from bench.analysis.periods import round_of, shows_in_ending
+from bench.checkers.suspects import OLD_READS
 from bench.core.evidence import Evidence
 from bench.core.timeline import RoundEnded
 from bench.core.verdict import Finding, Verdict, situation
 from bench.report import terminal
-from bench.report.causes import Explanation
+from bench.report.causes import Explanation, is_same_fault
 from bench.report.explain import explain_stored_run
 from bench.report.link_lanes import link_clues
-from bench.report.log_excerpts import application_excerpts, node_excerpts
+from bench.report.log_excerpts import LINES, application_excerpts, node_excerpt
 from bench.report.run_view import RunView, view_with
 from bench.report.stacks import MAX_STACKS, stuck_nodes
 from bench.runs import store
 from bench.runs.outcomes import STOPPED
-from bench.runs.specs import LEFT_OUT
 from bench.systems.stacks import hook_files
 from bench.text.events import EventKind
 
@@ -44,10 +44,8 @@ def height(lines: Iterable[str]) -> int:
 def notable(view: RunView) -> list[Finding]:
     """Return the findings that explain the run's verdict, and then the skipped ones that bear on it."""
     findings = terminal.notable(view.findings)
-    skipped = [finding for finding in view.findings if finding.verdict is Verdict.SKIPPED and finding not in findings]
-    if view.explanation is not None:
-        skipped = [finding for finding in skipped if finding.rule == LEFT_OUT]
-    return findings + skipped
+    others = [finding for finding in terminal.applicable(view.findings) if finding not in findings]
+    return findings + [finding for finding in others if finding.verdict is Verdict.SKIPPED]
 
 
 def brief(view: RunView, findings: Sequence[Finding], replay: str, rows: float = ROWS) -> list[str]:
@@ -138,13 +136,13 @@ def _evidence(view: RunView, finding: Finding, explanation: Explanation | None, 
     """Return events and log lines for `rows`. The last lines of applications come on top: they are the user's own."""
     if not finding.verdict.exit_status:
         return []
-    # A proof needs no log, and a simulated node logs only its events.
-    needs_logs = explanation is None or (view.run.manifest.world == "live" and finding.verdict is not Verdict.INVALID)
+    # A node does not notice a stale read, and a simulated node logs only its events.
+    needs_logs = explanation is None or (view.run.manifest.world == "live" and finding.anomaly not in OLD_READS)
     if set(finding.nodes).intersection(view.evidence.applications):
         needs_logs = False
     logs = _node_logs(view, finding, rows if explanation is None else rows / 2) if needs_logs else []
     causes = events(explanation, rows - height(logs)) if explanation else []
-    return [*causes, *_sections(application_excerpts(view.run, view.evidence, finding)), *logs]
+    return [*causes, *_sections(application_excerpts(view.log, view.evidence, finding)), *logs]
 
 
 def events(explanation: Explanation, rows: float = math.inf) -> list[str]:
@@ -160,9 +158,11 @@ def events(explanation: Explanation, rows: float = math.inf) -> list[str]:
     kept = list(before)
     by_importance = sorted(before, key=lambda event: event.kind is EventKind.RESPONSE)
     droppable = [event for event in by_importance[:-1] if not event.is_essential]
+    droppable = [event for event in droppable if not is_same_fault(event, by_importance[-1])]
     lines = replace(explanation, events=tuple(kept)).lines(COLUMNS)
     while droppable and 1 + len(lines) > rows:
-        kept.remove(droppable.pop(0))
+        dropped = droppable.pop(0)
+        kept = [event for event in kept if event is not dropped and not is_same_fault(event, dropped)]
         lines = replace(explanation, events=tuple(kept)).lines(COLUMNS)
     if len(kept) < len(before):
         heading += f" ({len(kept)} of {len(before)}; the report has all)"
@@ -170,22 +170,10 @@ def events(explanation: Explanation, rows: float = math.inf) -> list[str]:
 
 
 def _node_logs(view: RunView, finding: Finding, rows: float) -> list[str]:
-    """Return excerpts for as many nodes as fit. The log of a node that crashed is always shown."""
-    excerpts = node_excerpts(view.run, view.evidence, finding)
-    if not math.isinf(rows):
-        fitting = max(int(rows) // (1 + MIN_LOG_LINES), 1 if finding.verdict is Verdict.CRASH else 0)
-        shown = min(len(excerpts), fitting)
-        if not shown:
-            return []
-        short = node_excerpts(view.run, view.evidence, finding, max(MIN_LOG_LINES, int(rows) // shown - 1))
-        excerpts = {heading: list(map(_one_row, lines)) for heading, lines in list(short.items())[:shown]}
-    return _sections(excerpts)
+    """Return the excerpt of the nodes' logs. A line may take two rows, because an error often ends with its cause."""
+    most = 0 if math.isinf(rows) else min(LINES, max(MIN_LOG_LINES, int(rows) * 2 // 3))
+    return _sections(node_excerpt(view.log, view.evidence, finding, most).sections)
 
 
 def _sections(excerpts: Mapping[str, list[str]]) -> list[str]:
     return [line for heading, lines in excerpts.items() for line in (heading, *(f"  {line}" for line in lines))]
-
-
-def _one_row(line: str) -> str:
-    width = COLUMNS - 2
-    return line if len(line) <= width else f"{line[: width - 3]}..."

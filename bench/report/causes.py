@@ -190,11 +190,19 @@ def _with_faults(events: Sequence[Event], kept: Sequence[Event], outside: set[st
             until_s[leader] = event.at_s
             (leader,) = event.who
     until_s[leader] = violation.at_s
-    for event in events:
-        involved = any(since_s[node] <= event.at_s <= until_s[node] for node in event.who if node in since_s)
-        is_kept = id(event) in kept_ids or outside.intersection(event.who)
-        if is_kept or (involved and event.kind in (*FAULT_STARTS, *FAULT_ENDS)):
-            yield event
+    faults = [event for event in events if event.kind in (*FAULT_STARTS, *FAULT_ENDS)]
+    involved = [
+        event
+        for event in faults
+        if any(since_s[node] <= event.at_s <= until_s[node] for node in event.who if node in since_s)
+    ]
+    kept_ids.update(id(event) for event in faults if any(is_same_fault(event, other) for other in involved))
+    yield from (event for event in events if id(event) in kept_ids or outside.intersection(event.who))
+
+
+def is_same_fault(event: Event, other: Event) -> bool:
+    """Return whether both are parts of the start of one fault, or of its end. A partition takes several events."""
+    return event.at_s == other.at_s and event.kind is other.kind and event.kind in (*FAULT_STARTS, *FAULT_ENDS)
 
 
 def _merged(events: Iterable[Event]) -> Iterator[Event]:

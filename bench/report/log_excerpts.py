@@ -1,23 +1,22 @@
-"""The lines of a run's log that bear on a finding: a panic with its stack, or what was logged last."""
+"""The lines of a run's log that bear on a finding: a panic with its stack, or what is new since the fault."""
 
 import math
 import re
-from collections import deque
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
+from typing import NamedTuple
 
 from bench.checkers.logs import CAUSE, LogPatterns, readable
 from bench.checkers.symptoms import LATE_LINES_S
 from bench.core.evidence import Evidence, LogLine
 from bench.core.timeline import Started
 from bench.core.verdict import Finding, Verdict
+from bench.report.new_lines import NewLine, new_lines, suspected_fault_s
 from bench.runs.store import StoredRun
+from bench.text.phrases import without_middle
 
 LINES = 18
-"""The length of an excerpt without a panic. Several nodes share it."""
-MIN_LINES_PER_NODE = 4
+"""The length of an excerpt without a panic."""
 APPLICATION_LINES = 10
-MAX_NODES = 3
-"""Only the first nodes of a finding get an excerpt."""
 LATE_OUTPUT_S = 0.1
 """A line gets its time when the bench reads it, which can be this long after it was printed."""
 STACK_LINES = 24
@@ -27,21 +26,26 @@ PANIC_WINDOW_S = 5
 """A panic explains a crash only if it comes within this time of the process's last line."""
 MAX_CHARS = 200
 """The length to which a line is cut."""
-MAX_COMPARED = 5000
-"""Only this many of a node's last lines are grouped by their message, because a log can be huge."""
 LIVE_LINE = re.compile(r"(?P<node>\S+) +(?P<at_s>\d+\.\d{4}) (?=[A-Z]+ )(?:INFO +log: ?)?(?P<text>.*)")
 SIMULATED_LINE = re.compile(r" *(?P<at_s>\d+\.\d{4})  (?P<node>\S+) +(?P<text>.*)")
 FRAME = re.compile(r"\s+at ")
-FRAME_OR_RULE = re.compile(r"\s*at \S+\(.*\)|\W*")
-NUMBER = re.compile(r"\b[\da-f]{8}[\da-f-]*\b|\d+")
+TIMESTAMP = re.compile(r"\[?(\d{4}[-/]\d\d[-/]\d\d[T ]|\d\d \w{3} \d{4} )\d\d:\d\d:\d\d[\d.,:+Z-]*\]?\s+")
+
+
+class Excerpt(NamedTuple):
+    sections: dict[str, list[str]]
+    """The lines under their heading. Empty if there are none."""
+    at_s: float | None = None
+    """The time of the line that most likely names the cause."""
 
 
 def log_excerpts(
     run: StoredRun, evidence: Evidence, finding: Finding | None, *, with_applications: bool = True
 ) -> dict[str, list[str]]:
     """Return lines by their heading. They end at the finding, or else before the bench stops the nodes."""
-    of_nodes = node_excerpts(run, evidence, finding)
-    of_applications = application_excerpts(run, evidence, finding) if with_applications else {}
+    log = list(read_log(run))
+    of_nodes = node_excerpt(log, evidence, finding).sections
+    of_applications = application_excerpts(log, evidence, finding) if with_applications else {}
     if finding and finding.verdict is Verdict.FAILED:  # The user's own assertion is about the user's own programs.
         return of_applications | of_nodes
     return of_nodes | of_applications
@@ -51,9 +55,8 @@ def _end_s(evidence: Evidence, finding: Finding | None) -> float:
     return evidence.end_s if finding is None or finding.at_s is None else finding.at_s
 
 
-def application_excerpts(run: StoredRun, evidence: Evidence, finding: Finding | None) -> dict[str, list[str]]:
+def application_excerpts(log: Sequence[LogLine], evidence: Evidence, finding: Finding | None) -> dict[str, list[str]]:
     """Return each application's last lines as it printed them. Unlike a node's, they may differ only in a number."""
-    log = list(read_log(run)) if evidence.applications else []
     until_s = _end_s(evidence, finding)
     excerpts = {}
     for name in evidence.applications:
@@ -62,23 +65,33 @@ def application_excerpts(run: StoredRun, evidence: Evidence, finding: Finding | 
     return excerpts
 
 
-def node_excerpts(
-    run: StoredRun, evidence: Evidence, finding: Finding | None, lines_each: int | None = None
-) -> dict[str, list[str]]:
-    """Return the excerpts for the finding's nodes, or else for all. `lines_each` makes them shorter than usual."""
-    log = list(read_log(run))
+def node_excerpt(log: Sequence[LogLine], evidence: Evidence, finding: Finding | None, most: int = 0) -> Excerpt:
+    """Return a crashed node's panic, or else the new lines of all nodes. `most` makes it shorter than usual."""
     until_s = _end_s(evidence, finding)
-    named = [node for node in finding.nodes if node not in evidence.applications] if finding else []
-    nodes = named[:MAX_NODES] or run.manifest.plan.nodes
-    if finding and finding.verdict is Verdict.CRASH:
-        own = _lines_of_process(log, nodes[0], until_s, evidence)
-        return {f"the log of {nodes[0]} at its crash": _around_panic(own, lines_each or STACK_LINES)} if own else {}
-    count = lines_each or max(MIN_LINES_PER_NODE, LINES // len(nodes))
-    excerpts = {}
-    for node in nodes:
-        if lines := _distinct(line for line in log if line.node == node and line.at_s <= until_s):
-            excerpts[f"the last distinct lines of {node}'s log"] = lines[-count:]
-    return excerpts
+    nodes = {start.node for start in evidence.records(Started)}
+    if finding and finding.verdict is Verdict.CRASH and nodes.intersection(finding.nodes[:1]):
+        own = _lines_of_process(log, finding.nodes[0], until_s, evidence)
+        heading = f"the log of {finding.nodes[0]} at its crash"
+        return Excerpt({heading: _around_panic(own, most or STACK_LINES)} if own else {})
+    fault_s = suspected_fault_s(evidence, finding, until_s)
+    read_until_s = until_s + LATE_OUTPUT_S if until_s < evidence.end_s else until_s
+    ranked = new_lines((line for line in log if line.node in nodes and line.at_s <= read_until_s), evidence, fault_s)
+    if not ranked:
+        return Excerpt({})
+    shown = sorted(ranked[: most or LINES], key=lambda new: new.line.at_s)
+    heading = "distinct log lines" if fault_s is None else f"new log lines since the fault at {fault_s:.4f}"
+    if len(shown) < len(ranked):
+        heading += f" (the gravest {len(shown)} of {len(ranked)})"
+    return Excerpt({heading: list(map(_with_count, shown))}, ranked[0].line.at_s)
+
+
+def _with_count(new: NewLine) -> str:
+    message = TIMESTAMP.sub("", readable(new.line.message).partition("\n")[0], count=1)
+    message = without_middle(" ".join(message.split()), MAX_CHARS)
+    text = f"{new.line.at_s:9.4f}  {', '.join(dict.fromkeys(new.nodes))}: {message}"
+    if len(new.nodes) > 1:
+        text += f" ({len(new.nodes)} like this)"
+    return f"{text} (also in an earlier round)" if new.is_repeat else text
 
 
 def _lines_of_process(log: Iterable[LogLine], node: str, crashed_s: float, evidence: Evidence) -> list[LogLine]:
@@ -133,16 +146,3 @@ def _readable_lines(lines: Iterable[LogLine]) -> list[str]:
         for part in readable(line.message).expandtabs(4).splitlines():
             formatted.append(_shown(line._replace(message=part)))
     return formatted
-
-
-def _distinct(lines: Iterable[LogLine]) -> list[str]:
-    """Return the last line of each kind with the number of such lines. Their messages differ only in numbers."""
-    messages = (line for line in lines if not FRAME_OR_RULE.fullmatch(line.message))
-    last: dict[str, tuple[LogLine, int]] = {}
-    for line in deque(messages, maxlen=MAX_COMPARED):
-        text = readable(line.message).partition("\n")[0]
-        message = text.partition(" [")[0] if line.message.startswith("{") else text  # Without the other fields of JSON.
-        kind = NUMBER.sub("", message)
-        _, count = last.pop(kind, (line, 0))  # Inserting it anew keeps the kinds in the order of their last lines.
-        last[kind] = line._replace(message=text), count + 1
-    return [f"{_shown(line)} ({count} like this)" if count > 1 else _shown(line) for line, count in last.values()]

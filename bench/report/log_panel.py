@@ -54,13 +54,21 @@ def log_lanes(log: Sequence[LogLine], sources: Sequence[str], to_s: float) -> It
             yield Lane(group=Group.LOGS, name=source, columns=tuple(columns))
 
 
-def log_panel(log: Sequence[LogLine], evidence: Evidence, chart: Chart, *, with_applications: bool) -> LogPanel:
-    """Return the lines with the faults and the nodes' states. Of a long log, keep those closest to the violations."""
+def log_panel(
+    log: Sequence[LogLine], evidence: Evidence, chart: Chart, *, with_applications: bool, cause_s: float | None = None
+) -> LogPanel:
+    """Return the lines with the faults and the nodes' states.
+
+    Of a long log, keep those closest to the violations, and to their likely cause at `cause_s`.
+    """
     omissions = []
     if not with_applications and evidence.applications:
         log = [line for line in log if line.node not in evidence.applications]
         omissions.append("The output of applications is left out.")
-    kept = _closest_lines(log, sorted(pin.at_s for pin in chart.pins) or [chart.to_s])
+    instants = [pin.at_s for pin in chart.pins]
+    if instants and cause_s is not None:
+        instants.append(cause_s)
+    kept = _closest_lines(log, sorted(instants) or [chart.to_s])
     if len(kept) < len(log):
         share = f"{len(kept):,} of {len(log):,} lines"
         omissions.append(f"This page has {share}, those closest to {'a violation' if chart.pins else 'the end'}.")

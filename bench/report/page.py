@@ -31,6 +31,7 @@ from bench.ending.obligations import Duty, Row, obligations
 from bench.report import terminal
 from bench.report.drawing import svg
 from bench.report.link_lanes import link_clues
+from bench.report.log_excerpts import application_excerpts, node_excerpt
 from bench.report.log_panel import log_panel
 from bench.report.run_view import RunView
 from bench.report.stacks import stuck_nodes
@@ -64,10 +65,15 @@ class FindingView(NamedTuple):
 def page(view: RunView) -> str:
     """Render the run as one self-contained HTML document."""
     manifest = view.run.manifest
-    findings = by_precedence(view.findings)
+    findings = by_precedence(terminal.applicable(view.findings))
     inconclusive = [finding for finding in findings if finding.verdict in (Verdict.ERROR, Verdict.UNKNOWN)]
     failures = distinct_violations(findings) or inconclusive
     rows = obligations(view.evidence)
+    first = failures[0] if failures else None
+    # A simulated node logs only its events, which the explanation has.
+    excerpt = node_excerpt(view.log if manifest.world == "live" else (), view.evidence, first)
+    output = application_excerpts(view.log, view.evidence, first) if view.with_applications else {}
+    stacks = stuck_nodes(failures, view.evidence, most=None)
     # The case is embedded, so that the page alone is enough to reproduce the run.
     attached = Path(f"{manifest.name}.json") if view.case and not view.case.applications else None
     return template("run.html").render(
@@ -90,9 +96,12 @@ def page(view: RunView) -> str:
         case_base64=base64.b64encode(view.case.to_json()).decode() if view.case else "",
         commands=dict(_next_commands(view, attached)),
         advice=terminal.advice(failures),
-        clues=link_clues(failures, view.evidence) | stuck_nodes(failures, view.evidence, most=None),
-        panel=log_panel(view.log, view.evidence, view.chart, with_applications=view.with_applications),
-        log=terminal.log(view.run, view.evidence, first_violation(findings), with_applications=view.with_applications),
+        clues=output | excerpt.sections | link_clues(failures, view.evidence) | stacks,
+        opens_at_s=(excerpt.at_s or first.since_s or first.at_s or 0) if first else 0,
+        affected=first.nodes if first else (),
+        panel=log_panel(
+            view.log, view.evidence, view.chart, with_applications=view.with_applications, cause_s=excerpt.at_s
+        ),
     )
 
 

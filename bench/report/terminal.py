@@ -31,6 +31,7 @@ from bench.report.log_excerpts import log_excerpts
 from bench.report.stacks import MAX_STACKS, stuck_nodes
 from bench.rounds import ROUNDS
 from bench.runs.manifest import Manifest, RunKind
+from bench.runs.specs import LEFT_OUT
 from bench.runs.store import CASE, RunState, StoredRun
 from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
 from bench.systems.stacks import hook_files
@@ -44,13 +45,14 @@ HEAD_LINES = 10
 
 
 def explain(run: StoredRun, *, whole: bool = False) -> str:
-    """Describe the run. With `whole`, add the checks that passed and the full timeline. Raises UserError."""
+    """Describe the run, its failure first. `whole` adds the other checks and the full timeline. Raises UserError."""
     stored = run.findings()
     evidence = run.evidence()
     system = system_of(run.manifest)
     everything = stored.all if stored is not None else ()
     has_failed = combined(everything).exit_status != 0
-    shown = notable(everything) if has_failed and not whole else everything
+    shown = notable(everything) if has_failed else everything
+    others = [item for item in applicable(everything) if item not in shown]
     first = first_violation(everything)
     if system and first and first.at_s and not whole:
         events = black_box_causes(first, evidence, first.at_s).lines()
@@ -61,22 +63,22 @@ def explain(run: StoredRun, *, whole: bool = False) -> str:
         location.append(f"digest {run.manifest.digest}")
     repeat = repeat_command(run)
     sections = {
-        "obligations since the last fault": _obligations(evidence) if whole else [],
-        "timeline, in seconds from the start": events if whole else _shortened(events, run),
+        **(log_excerpts(run, evidence, first) if has_failed or stored is None else {}),
         **link_clues(notable(everything), evidence),
         **stuck_nodes(notable(everything), evidence, None if whole else MAX_STACKS),
-        **(log_excerpts(run, evidence, first) if has_failed or stored is None else {}),
+        "other checks": findings(others, evidence, system) if whole else [],
+        "obligations since the last fault": _obligations(evidence) if whole else [],
+        "timeline, in seconds from the start": events if whole else _shortened(events, run),
     }
     paths = {
+        "run": header(run.manifest) if whole else [],
         "evidence": location,
         "all logs": [f"{PROGRAM} logs --run {run.id}"] if whole else [],
         "in a browser": [str(run.report)] if run.report.exists() else [],
         "to reproduce": [repeat] if repeat else [],
     }
-    result = _section(f"{run.manifest.name}: {outcome(run)}", findings(shown, evidence, system))
-    rendered = [_section(heading, lines) for heading, lines in sections.items() if lines]
-    # A whole timeline has thousands of lines, and would push the findings off the screen.
-    rendered.insert(len(rendered) if whole else 0, result)
+    rendered = [_section(f"{run.manifest.name}: {outcome(run)}", findings(shown, evidence, system))]
+    rendered += [_section(heading, lines) for heading, lines in sections.items() if lines]
     rendered += advice(shown)
     if run.manifest.has_stack_hooks:
         rendered.append(hook_files.NOTE)
@@ -92,6 +94,13 @@ def notable(items: Sequence[Finding]) -> list[Finding]:
     """Return one finding for each event that went wrong, or else the findings that have the run's verdict."""
     verdict = combined(items)
     return distinct_violations(items) or [item for item in by_precedence(items) if item.verdict is verdict]
+
+
+def applicable(items: Sequence[Finding]) -> list[Finding]:
+    """After a violation, leave out the checks that did not apply. They only limit what a pass would have meant."""
+    if first_violation(items) is None:
+        return list(items)
+    return [item for item in items if item.verdict is not Verdict.SKIPPED or item.rule == LEFT_OUT]
 
 
 def system_of(manifest: Manifest) -> str:

@@ -11,7 +11,8 @@ const rows = byId("rows").textContent.split("\n").filter(Boolean).map((line) => 
   return { at: Number(at), source, kind, text: text.join(" ") };
 });
 const lines = rows.filter(({ kind }) => kind === "log" || kind === "fault");
-const programs = [...new Set(rows.filter(({ kind }) => kind !== "log").map(({ source }) => source))].filter(Boolean).sort();
+const names = rows.filter(({ kind }) => kind !== "log").map(({ source }) => source).sort();
+const programs = [...new Set([...byId("log").dataset.affected.split(" "), ...names])].filter(Boolean);
 let moment;
 
 /** Show each node's state at the moment, with its last report and its last line. */

@@ -95,7 +95,7 @@ def test_a_failed_wait_for_a_line_shows_its_lines_and_not_the_logs_of_the_nodes(
     run = play(body, tmp_path)
     text = "\n".join(brief(view_of(run.stored), [run.decisive], replay="", rows=100))
     assert "the last lines of alice" in text
-    assert "n1's log" not in text
+    assert "log lines" not in text
 
 
 def test_a_cut_that_it_never_used_is_unknown(tmp_path: Path) -> None:

@@ -113,6 +113,18 @@ def test_report_of_forty_rounds_opens_on_the_one_that_failed(browser: Chrome, tm
     assert errors(browser) == []
 
 
+def test_long_obligations_do_not_make_the_page_scroll_sideways(report: Chrome) -> None:
+    report.execute_script("arguments[0].append(' and so on'.repeat(50))", find(report, "#obligations td"))
+    assert report.execute_script("return document.documentElement.scrollWidth <= innerWidth")
+
+
+def test_of_two_labels_in_one_place_only_one_is_shown(report: Chrome) -> None:
+    report.execute_script("arguments[0].after(arguments[0].cloneNode(true))", find(report, ".words .broken"))
+    find(report, "svg.chart").send_keys("0")
+    assert find(report, ".words .broken").is_displayed()
+    assert not find(report, ".words .broken + .broken").is_displayed()
+
+
 def test_buttons_and_keys_zoom_and_reset(report: Chrome) -> None:
     bar = ".chart .cut"
     find(report, ".chart-tools button[title^='The whole']").click()

@@ -23,3 +23,9 @@ def test_a_whole_explanation_has_every_event_but_not_the_headline() -> None:
     text = "\n".join(events(EXPLANATION))
     assert text.count("was paused") == len(FAULTS)
     assert "lost x" not in text
+
+
+def test_a_cut_explanation_leaves_out_a_partition_as_a_whole() -> None:
+    parts = [Event(2, (node,), "lost contact with n3, n4 and n5", EventKind.FAULT) for node in ("n1", "n2")]
+    explanation = Explanation(EXPLANATION.finding, (WRITE, *parts, VIOLATION))
+    assert "lost contact" not in "".join(events(explanation, rows=3))

@@ -1,50 +1,66 @@
 """The lines of a log that a finding shows."""
 
-from pathlib import Path
-
 import pytest
 
-from bench.core.evidence import Evidence
-from bench.core.timeline import ScenarioEnded, Started
+from bench.core.case import PlannedRound
+from bench.core.evidence import Evidence, LogLine
+from bench.core.timeline import Record, RoundEnded, ScenarioEnded, Started
 from bench.core.verdict import Finding, Verdict
-from bench.report.log_excerpts import log_excerpts
-from bench.runs.store import LOG, StoredRun
-from bench.scenarios import test_basics
-from tests.runs import run_test
+from bench.report.log_excerpts import node_excerpt
+from faults.kinds import FailedFsync, Pause
+from tests.unit.bench.records import NODES, active, in_order
 
-LINES = [
-    ("n1", 1, r'{"level":"panic","ts":"12:00","msg":"out of range","stacktrace":"raft.commitTo\n\tlog.go:326"}'),
-    ("n1", 3, "starting again"),
-    ("n2", 3, "cannot reach peer 75647a0b-f0bc-454d-a818-78c1be0011aa"),
-    ("n2", 4, "cannot reach peer 1"),
-    *(("n2", 5, f"campaigning in term {term}") for term in range(50)),
-    ("n2", 6, "\tat java.base/java.lang.Thread.run(Thread.java:840)"),
-    ("n2", 6, "-----"),
-    ("n2", 11, "lost the connection"),
-]
-EVIDENCE = Evidence((), {}, (Started(0, "n1"), Started(2, "n1"), ScenarioEnded(10)))
+OUTAGE = Finding("check", Verdict.OUTAGE, "", 50, nodes=("n1",), since_s=40)
+FAULTS = (*active(FailedFsync("n3"), 10, 11), *active(Pause("n2"), 40))
+CAUSE = LogLine("n3", 10.5, "ERROR could not append")
 
 
-@pytest.fixture
-def run(tmp_path: Path) -> StoredRun:
-    run = run_test(test_basics.test_three_nodes, tmp_path, world="simulated").stored
-    (run.folder / LOG).write_text("".join(f"{node} {at_s:9.4f} INFO    log: {text}\n" for node, at_s, text in LINES))
-    return run
+def evidence(*records: Record) -> Evidence:
+    return Evidence((), {}, in_order(*(Started(0, node) for node in NODES), *FAULTS, *records))
 
 
-def shown(run: StoredRun, finding: Finding | None) -> list[str]:
-    return [line.split(maxsplit=1)[1] for lines in log_excerpts(run, EVIDENCE, finding).values() for line in lines]
+def shown(log: list[LogLine], *records: Record, finding: Finding | None = OUTAGE, most: int = 0) -> list[str]:
+    sections = node_excerpt(log, evidence(*records), finding, most).sections
+    return [line.split(maxsplit=1)[1] for lines in sections.values() for line in lines]
 
 
-def test_a_crash_shows_the_panic_with_its_stack(run: StoredRun) -> None:
+def test_a_crash_shows_the_panic_with_its_stack() -> None:
+    panic = r'{"level":"panic","ts":"12:00","msg":"out of range","stacktrace":"raft.commitTo\n\tlog.go:326"}'
+    log = [LogLine("n1", 1, panic), LogLine("n1", 3, "starting again")]
     crash = Finding("check", Verdict.CRASH, "", 1.5, nodes=("n1",))
-    assert shown(run, crash) == ["panic: out of range", "raft.commitTo", "log.go:326"]
+    assert shown(log, Started(2, "n1"), finding=crash) == ["panic: out of range", "raft.commitTo", "log.go:326"]
 
 
-def test_an_outage_shows_the_distinct_lines_of_the_stuck_node(run: StoredRun) -> None:
-    outage = Finding("check", Verdict.OUTAGE, "", 9, nodes=("n2",))
-    assert shown(run, outage) == ["cannot reach peer 1 (2 like this)", "campaigning in term 49 (50 like this)"]
+@pytest.mark.parametrize(
+    ("before", "after"),
+    [
+        ('[01/Jan/2027 10:00:01] "PUT /kv/a HTTP/1.1" 200', '[01/Jan/2027 10:00:41] "PUT /kv/end HTTP/1.1" 504'),
+        ("error from 75647a0b-fabc-454d-a818-78c1be0011aa", "error from ab8e9e05c52164694d"),
+        ('{"level":"warn","msg":"slow","key":"a"}', '{"level":"warn","msg":"slow","key":"b"}'),
+        ("started", "\tat java.base/java.lang.Thread.run(Thread.java:840)"),
+        ("started", "main.(*store).put(0xc000112000, {0x1, 0x2})"),
+    ],
+)
+def test_usual_lines_and_stack_frames_do_not_hide_the_cause(before: str, after: str) -> None:
+    assert shown([LogLine("n2", 1, before), CAUSE, LogLine("n1", 41, after)]) == ["n3: ERROR could not append"]
 
 
-def test_the_log_ends_before_the_final_kills(run: StoredRun) -> None:
-    assert shown(run, None)[-1].startswith("campaigning")
+def test_a_pattern_is_shown_once_with_its_nodes() -> None:
+    log = [LogLine(node, 41, f"2027/01/01 10:00:41 {node} campaigns") for node in ("n1", "n3", "n1")]
+    assert shown(log) == ["n1, n3: n1 campaigns (3 like this)"]
+
+
+def test_an_error_comes_before_elections_and_lost_connections() -> None:
+    log = [LogLine("n1", 10.1, "campaigning"), LogLine("n1", 10.2, "ERROR connection refused"), CAUSE]
+    assert shown(log, most=1) == ["n3: ERROR could not append"]
+    assert node_excerpt(log, evidence(), OUTAGE).at_s == CAUSE.at_s
+
+
+def test_an_unfinished_round_repeats_only_the_errors_of_earlier_ones() -> None:
+    log = [LogLine("n3", at_s, text) for at_s in (10.5, 41) for text in ("campaigning", CAUSE.message)]
+    earlier = RoundEnded(20, 5, PlannedRound("fsync"))
+    assert shown(log, earlier) == ["n3: ERROR could not append (also in an earlier round)"]
+
+
+def test_the_log_ends_before_the_final_kills() -> None:
+    assert shown([LogLine("n1", 60.01, "lost the connection")], ScenarioEnded(60), finding=None) == []

@@ -56,6 +56,13 @@ def page_of(folder: Path) -> str:
 # Content
 
 
+def test_show_begins_with_the_failure_and_omits_checks_that_did_not_apply(runs: Path) -> None:
+    run = run_three_nodes(runs, checks=(lambda _: Finding("fresh", Verdict.INVALID, "stale read", 1),))
+    output = bench("show", run.folder).output
+    assert "stale read" in output.splitlines()[1]
+    assert "no fault was injected" not in output + page_of(run.folder)
+
+
 def test_report_describes_explains_and_reproduces_violation(
     runs: Path,
 ) -> None:

@@ -62,7 +62,7 @@ def test_failure_reports_the_line_and_recent_events(tmp_path: Path) -> None:
     finished = run_test(play, tmp_path, world="simulated")
     assert finished.verdict is Verdict.FAILED
     assert "the sky is green" in explain(finished.stored)
-    assert "lines of n1's log" in explain(finished.stored), "the end of the log is shown"
+    assert "distinct log lines" in explain(finished.stored)
 
 
 def test_violation_between_steps_is_detected_immediately(tmp_path: Path) -> None:

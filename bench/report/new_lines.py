@@ -1,0 +1,98 @@
+"""The log lines whose pattern first appears after a fault, ranked by how likely they name a cause. Pure.
+
+A line's pattern is its words, without numbers, IDs and paths. Access logs and heartbeats have the same patterns before
+and after a fault, so they drop out however many they are.
+"""
+
+import re
+from collections import defaultdict
+from collections.abc import Iterable
+from typing import NamedTuple
+
+from bench.analysis.periods import fault_periods
+from bench.checkers.logs import COLOUR, LogPatterns
+from bench.checkers.notes import causes_since_s
+from bench.core.evidence import Evidence, LogLine
+from bench.core.timeline import EndingBegan, RoundEnded
+from bench.core.verdict import Finding
+
+MAX_COMPARED_CHARS = 500
+WORD = re.compile(r"(?<![\w/-])[^\W\d]++(?:-[^\W\d]++)*+(?![\w/-])")
+JSON_MESSAGE = re.compile(r'"@?(?:level|msg|message|err|error)": ?"([^"\\]*(?:\\.[^"\\]*)*)')
+STACK_FRAME = re.compile(r"\t|\s\s+[a-zF]|Traceback |goroutine \d+ |created by |\S+\((\W*0x.*|\.\.\.)?\)$")
+"""The lines of a stack trace in Java, Node.js, Python or Go, except for its error."""
+ERROR = re.compile(r"(?i)fatal|erro|\berr\b|exception")
+TROUBLE = re.compile(
+    r"(?i)warn|fail(?!over)|cannot|can t|could ?n|unable|invalid|unexpected|mismatch|missing|reject|giving up"
+    r"|truncat|discard|roll(ing )?back"
+)
+UNREACHABLE = re.compile(r"(?i)connect|dial|socket|stream|broken pipe|brokenpipe|time(d )?out|deadline|unreachable")
+"""A correct node logs these errors at every cut or kill."""
+
+
+class NewLine(NamedTuple):
+    line: LogLine
+    """The first line of its pattern since the fault."""
+    nodes: list[str]
+    """The node of each line with that pattern."""
+    is_repeat: bool
+    """Whether the pattern has also followed a fault of an earlier round."""
+    weight: int
+
+
+def suspected_fault_s(evidence: Evidence, finding: Finding | None, until_s: float) -> float | None:
+    """Return the start of the first fault in the finding's round, or else in the run. None if there was no fault."""
+    periods = [period for period in fault_periods(evidence.timeline) if period.since_s <= until_s]
+    rounds = list(evidence.records(RoundEnded))
+    if finding and rounds:
+        since_s = causes_since_s(finding, evidence)
+        is_in_unfinished_round = any(rounds[-1].at_s <= period.since_s <= (finding.since_s or 0) for period in periods)
+        if is_in_unfinished_round and not any(evidence.records(EndingBegan)):
+            since_s = rounds[-1].at_s
+        periods = [period for period in periods if period.until_s >= since_s] or periods
+    return periods[0].since_s if periods else None
+
+
+def new_lines(log: Iterable[LogLine], evidence: Evidence, fault_s: float | None) -> list[NewLine]:
+    """Return a line for each pattern that is new since `fault_s`: the gravest first, and then the earliest.
+
+    An error that has followed an earlier fault counts too, because a round may do harm only at its second attempt.
+    Without a fault, every pattern counts, and the latest comes first.
+    """
+    by_pattern: dict[str, list[LogLine]] = defaultdict(list)
+    for line in log:
+        if not STACK_FRAME.match(line.message):
+            by_pattern[_pattern(line.message)].append(line)
+    by_pattern.pop("", None)
+    since_s = fault_s or 0.0
+    healthy_until_s = min([since_s, *(period.since_s for period in fault_periods(evidence.timeline))])
+    found = []
+    for pattern, lines in by_pattern.items():
+        later = [line for line in lines if line.at_s >= since_s]
+        if not later or lines[0].at_s < healthy_until_s:
+            continue
+        is_repeat = len(later) < len(lines)
+        weight = _weight(later[0].message, pattern) - 2 * is_repeat
+        if weight >= 0:
+            found.append(NewLine(later[0], [line.node for line in later], is_repeat, weight))
+    found.sort(key=lambda new: new.line.at_s, reverse=fault_s is None)
+    return sorted(found, key=lambda new: -new.weight)
+
+
+def _pattern(message: str) -> str:
+    """Return the words of a line. Of JSON, only the level, the message and the error count."""
+    text = COLOUR.sub("", message[:MAX_COMPARED_CHARS])
+    if text.startswith("{") and ('msg"' in text or 'message"' in text):
+        text = " ".join(JSON_MESSAGE.findall(text))
+    return " ".join(WORD.findall(text))
+
+
+def _weight(message: str, pattern: str) -> int:
+    """Return 4 for a panic or a disk error, 3 for an error, 2 for a warning, 1 for a network error, and else 0."""
+    if LogPatterns().search(message):
+        return 4
+    if not ERROR.search(pattern) and not TROUBLE.search(pattern):
+        return 0
+    if UNREACHABLE.search(pattern):
+        return 1
+    return 3 if ERROR.search(pattern) else 2
