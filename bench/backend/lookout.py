@@ -110,6 +110,7 @@ class Lookout:
             pending = (*pending, open_round())
         evidence = replace(evidence, timeline=(*evidence.timeline, *pending))
         found = policy.find(evidence, self._clean_until_s)
+        was_clean = not self.violations
         if not found:
             self._clean_until_s = since_s
         self.violations = [finding for finding in found if not finding.is_secondary] or found[:1]
@@ -117,6 +118,8 @@ class Lookout:
         # On busy cores a look mostly waits for its turn, which costs nothing. In the simulator it takes no time.
         spent_s = min(time.thread_time() - cpu_s, self._timeline.clock() - since_s)
         self._due_s = since_s + min(spent_s / CPU_SHARE, max(LONG_PAUSE_S, spent_s / MAX_CPU_SHARE))
+        if was_clean and found and not self.certain:  # Most new violations are certain a moment later.
+            self._due_s = since_s
         if self.certain and policy.is_wanted(self.certain):
             self._wanted = self.certain[0]
         else:

@@ -85,8 +85,6 @@ class Ending:
         for group in backend.client_groups:
             group.stop()
         self._injector.finish_applications()
-        if not backend.diagnoses:
-            backend.lookout.look()
         with self._processes.supervised():
             self._heal()
             backend.deferred_start.finish()

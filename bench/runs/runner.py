@@ -382,6 +382,8 @@ class Session:
                     ending.probe_majority()
                 elif self._probes and not has_failed:
                     self._probes.outwait_patience()
+                if not backend.diagnoses:  # A certain failure shortens the ending.
+                    backend.lookout.look()
                 ending.run()
             backend.check_clients()
         self._is_ending_due = self._outcomes[-1] is outcome  # An ending that has raised an error is not tried again.

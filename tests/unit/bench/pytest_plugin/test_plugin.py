@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import shlex
 import shutil
+from unittest import mock
 
 import pytest
 
@@ -15,6 +16,8 @@ from bench.runs.runner import run_case
 from bench.scenarios.known_bugs import BUGS
 from bench.search import search_result
 from tests.docs import PAGES, differences, write_files
+from tests.model.toy import modelled
+from tests.register import describe
 from tests.round_cases import FAILING, case_of, write_rounds
 from tests.unit.bench.pytest_plugin.sessions import PLUGIN, run
 
@@ -357,3 +360,23 @@ def test_the_traceback_of_a_timeout_ends_in_the_test(pytester: pytest.Pytester) 
     result = run(pytester, "def test_it(cluster):\n    cluster.wait_until(lambda: False, 'it rains', 1)\n")
     result.stdout.fnmatch_lines([">*cluster.wait_until(*", "E*timed out after 1 s waiting until: it rains*"])
     result.stdout.no_fnmatch_line("*bench/cluster/cluster.py*")
+
+
+def test_a_certain_failure_is_explained_past_the_capture_and_diagnosed_on_request(
+    pytester: pytest.Pytester, capfd: pytest.CaptureFixture[str]
+) -> None:
+    tests = f"""
+        import pytest
+        from tests.register import turn_on
+
+        @pytest.mark.cluster(system={describe(pytester.path)!r}, patience=0.1)
+        def test_wedged(cluster):
+            cluster.put("x", "1")
+            for node in cluster.nodes:
+                turn_on(cluster, node, "wedged")
+    """
+    pytester.makepyfile(tests)
+    with modelled(), mock.patch("bench.pytest_plugin.runs.fetch"):
+        result = pytester.runpytest(*PLUGIN, "--cluster-diagnose")
+    assert "test_wedged is failing:\nOUTAGE" in capfd.readouterr().err
+    result.stdout.fnmatch_lines(["*served only after a restart*"])
