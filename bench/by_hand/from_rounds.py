@@ -11,7 +11,7 @@ from dataclasses import replace
 
 from msgspec import structs
 
-from bench.analysis.periods import LATE_PROOF_S, fault_periods, likely_round
+from bench.analysis.periods import LATE_PROOF_S, down_periods, fault_periods, likely_round
 from bench.by_hand.derivation import REPLICATION_S, derive_steps, with_state
 from bench.checkers.liveness import is_without_data
 from bench.checkers.preconditions import LOADS
@@ -96,7 +96,15 @@ def _faults(evidence: Evidence) -> Iterator[Commanded]:
             lasting = (period for period in periods if period.since_s <= record.at_s < period.until_s)
             replaced = {period.target for period in lasting if type(period.fault) is type(fault)}
             if targets := [target for target in record.targets if target not in replaced]:
-                yield Commanded(record.at_s, record.at_s, _ends(fault, targets))
+                since_s = _restart_began_s(record, evidence) if isinstance(fault, Stop) else record.at_s
+                yield Commanded(record.at_s, since_s, _ends(fault, targets))
+
+
+def _restart_began_s(ended: FaultEnded, evidence: Evidence) -> float:
+    """Return the last time at which all the fault's nodes were down. Its end is recorded after they have started."""
+    earlier = (period for period in down_periods(evidence) if period.since_s < ended.at_s)
+    started_s = {period.target: period.until_s for period in earlier if period.target in ended.targets}
+    return min([ended.at_s, *started_s.values()])
 
 
 def _armed(evidence: Evidence) -> Iterator[Commanded]:

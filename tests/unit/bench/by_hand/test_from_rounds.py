@@ -5,7 +5,7 @@ from bench.by_hand.from_rounds import candidate_steps
 from bench.core.case import Case, PlannedRound, Rounds
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome, Response, Transfer
-from bench.core.timeline import FaultArmed, Record, RoundEnded, Started, Status, Triggered
+from bench.core.timeline import FaultArmed, Killed, Record, RoundEnded, Started, Status, Triggered
 from bench.core.verdict import Anomaly, Finding, Verdict
 from bench.core.violation import Situation
 from bench.workloads.key_value.requests import Cas, Freshness, Get, Put
@@ -69,6 +69,15 @@ def test_a_triggered_fault_keeps_its_trigger_and_a_write_as_large_as_the_one_tha
         'cluster.send(leader, Put(key="x", value="." * 9000))',
         "cluster.wait(1)",
     ]
+
+
+def test_no_leader_is_awaited_while_all_nodes_are_down() -> None:
+    finding = Finding("check", Verdict.CRASH, "", 12.2).citing(READ)
+    kills = [Killed(10.1, node) for node in NODES]
+    starts = [Started(10.9, node) for node in NODES]
+    body, *_ = bodies(finding, *active(Crash(NODES), 10, 11), *kills, *starts, Status(10.95, "n1", 10.95, "Leader", 2))
+    while_down = "\n".join(body).split("cluster.kill")[1].split("cluster.restart")[0]
+    assert "wait_for_leader" not in while_down
 
 
 def test_an_operators_request_that_has_failed_is_a_step_without_its_retries() -> None:
