@@ -14,8 +14,7 @@ from bench.commands.prerequisites import fetch_programs
 from bench.report import terminal
 from bench.runs import store
 from bench.runs.checkup.results import StepResult
-from bench.runs.checkup.steps import REPLAY_TRIES, check_up
-from bench.runs.runner import Run
+from bench.runs.checkup.steps import REPLAY_TRIES, Replay, check_up
 from bench.search.changes import description_changes
 from bench.systems.spec import SystemSpec
 from faults.errors import printable
@@ -48,6 +47,8 @@ def print_checkup(system: SystemSpec, patience: float | None) -> bool:
         write_report(checkup.folder)
         print_lines(out, f"the report is {_relative(str(store.read(checkup.folder).report))}")
         print_lines(out, f"the whole log is {_relative(str(checkup.folder / store.LOG))}")
+        if checkup.other:
+            print_lines(out, f"\nthe run also has a violation: {checkup.other.verdict} {checkup.other.reason}")
         if checkup.replay:
             _print_replay(out, checkup.replay)
         return False
@@ -55,7 +56,7 @@ def print_checkup(system: SystemSpec, patience: float | None) -> bool:
     print_lines(out, "the description works; search for bugs with")
     print_lines(out, f"  {PROGRAM} explore --system {shlex.quote(_relative(str(system)))} --for 2m")
     if changes := description_changes(system):
-        print_lines(out, f"next, {changes[0]}")
+        print_lines(out, f"next, if your system has this feature, {changes[0]}")
     return True
 
 
@@ -69,16 +70,19 @@ def _print_step(out: Console, result: StepResult) -> None:
         print_lines(out, INDENT + line)
 
 
-def _print_replay(out: Console, run: Run) -> None:
-    write_report(run.folder)
-    stored = run.stored
+def _print_replay(out: Console, replay: Replay) -> None:
+    write_report(replay.run.folder)
+    stored = replay.run.stored
     out.print()
-    if run.verdict.is_violation:
-        lines = ["a case of these steps shows it on a new cluster too:", f"{run.verdict} {run.decisive.reason}"]
+    if finding := replay.reproduced:
+        lines = ["a case of these steps shows it on a new cluster too:", f"{finding.verdict} {finding.reason}"]
     else:
-        lines = [f"a case of these steps did not show it in {REPLAY_TRIES} tries; the last was {run.verdict}"]
+        lines = [f"a case of these steps did not show it in {REPLAY_TRIES} tries; the last was {replay.run.verdict}"]
     for line in (*lines, f"to replay: {_relative(terminal.repeat_command(stored))}", terminal.as_test_line(stored.id)):
         print_lines(out, line)
+    for other, run in replay.others:
+        print_lines(out, f"\nthe case showed a different violation: {other.verdict} {other.reason}")
+        print_lines(out, f"to see it: {PROGRAM} show {run.stored.id}")
 
 
 def _relative(text: str) -> str:

@@ -8,6 +8,7 @@ from base64 import b64encode
 from bisect import bisect_left
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import closing, suppress
+from functools import partial
 from typing import NamedTuple
 
 import msgspec
@@ -15,8 +16,9 @@ import msgspec
 from bench.core.errors import DidNotStartError, WaitTimeoutError
 from bench.core.operations import Access, Invoke, Outcome, Request, Response
 from bench.core.steps import Send, Step
+from bench.core.verdict import Anomaly, Finding, Verdict
 from bench.live.backend import LiveCluster
-from bench.runs.checkup.results import StepError, StepViolationError
+from bench.runs.checkup.results import StepError
 from bench.systems.described.http import DescribedConnection, templates_of
 from bench.systems.described.schema import MIN_VALUE_BYTES
 from bench.systems.described.system import DescribedSystem
@@ -37,6 +39,11 @@ LATE_VALUE = (
 )
 NOT_REPLICATED = "another node has the value, and it did not reach this one; check that the nodes form one cluster"
 NOT_FLUSHED = "the store does not flush each write before it acknowledges it; unless a setting does, that is its bug"
+NOT_RESTORED = "and a write of another key did not bring it back"
+NOT_APPLIED = (
+    "the store kept the write, but serves reads before it has applied its log; "
+    "in Raft, a new leader must first commit an entry of its own term, usually a no-op"
+)
 WRONG_PARTS = {
     400: "path or body",
     401: "headers",
@@ -137,25 +144,15 @@ class KeyProbe:
         return "the current version is accepted, and an outdated one is refused"
 
     def expect_after_kill(self, advice_without_value: str) -> None:
-        """Raise StepViolationError if the restarted nodes have lost the newest value."""
+        """Raise StepError unless the restarted nodes return the newest value."""
         if self._cluster.supports("strong_consistency"):  # Otherwise only the ending's reads prove a loss.
             self._note_played(self._nodes[0], self._read(self.key))
-
-        def lost(problem: str, wrong: Exchange) -> StepError:
-            advice = ""
-            if wrong.response.result is None:
-                problem = f"every acknowledged write of the key was lost in a kill: {problem}"
-                advice = advice_without_value
-            elif wrong.response.result in self._values:
-                problem = f"an acknowledged write was lost in a kill, and an older one was not: {problem}"
-                advice = NOT_FLUSHED
-            return StepViolationError(problem, advice, wrong.lines, wrong.node)
 
         advice = ""
         if "init" in self._definition.actions:
             advice = "`init` runs only at the first start; if a node needs it after each, add a `started` action"
         self._until_served(self._read(self.key), "the cluster did not form again: no node served a read", advice)
-        self._expect(self.value, lost)
+        self._expect(self.value, partial(self._wrong_after_kill, advice_without_value))
 
     def expect_after_rollback(self, value: str, advice_for_newest: str) -> None:
         """Raise StepError unless the nodes return this older value."""
@@ -232,7 +229,8 @@ class KeyProbe:
         if mistakes := wrong(exchanges):
             first = mistakes[0]
             problem = f"{first.node} returned {_shown(first.response.result)} instead of {_shown(value)}"
-            if later := self._look_again(read, first.node, value):
+            later = self._look_again([first.node], value)
+            if later.response.result == value:
                 raise _failure(f"{problem}, and the right value a moment later", LATE_VALUE, [first, later])
             if any(exchange.response.result == value for exchange in exchanges):
                 raise _failure(problem, NOT_REPLICATED, [first, *exchanges])
@@ -241,14 +239,14 @@ class KeyProbe:
             raise _failure("no node served a read", self._why_not_served("get", exchanges), exchanges)
         return [exchange.node for exchange in exchanges if exchange.ok]
 
-    def _look_again(self, read: Get, node: str, value: str) -> Exchange | None:
-        """Return a later read that has the value, if there is one. The description then addresses the right key."""
+    def _look_again(self, nodes: Sequence[str], value: str) -> Exchange:
+        """Read the key for a moment. Return a read that has the value, or else preferably one that was served."""
 
-        def has_value(exchanges: Sequence[Exchange]) -> bool:
-            return bool(exchanges[0].response.result == value)
+        def has_value(exchange: Exchange) -> bool:
+            return bool(exchange.response.result == value)
 
-        exchanges = self._repeat(read, [node], has_value, LOOK_AGAIN_S)
-        return exchanges[0] if has_value(exchanges) else None
+        exchanges = self._repeat(self._read(self.key), nodes, lambda reads: any(map(has_value, reads)), LOOK_AGAIN_S)
+        return max(exchanges, key=lambda exchange: (has_value(exchange), exchange.ok))
 
     def _until_served(
         self,
@@ -329,6 +327,37 @@ class KeyProbe:
                 return self._at(function, f"`{function}` cannot handle the response: {exchange.response.reason}")
         return ""
 
+    def _wrong_after_kill(self, advice_without_value: str, problem: str, wrong: Exchange) -> StepError:
+        """Write another key and read again, to tell a lost write from a log that only the next commit applies."""
+        other = Put(f"{self.key}-other", SMALL_VALUE)
+        *_, write = self._repeat(other, self._nodes, _has_success, SERVING_TIMEOUT_S)
+        if not write.ok:
+            problem = f"after a kill, {problem}, and no node acknowledged a write of another key"
+            return self._violation(problem, "", wrong, write)
+
+        again = self._look_again(self._nodes, self.value)  # The leader may have changed.
+        advice = ""
+        if again.response.result == self.value:
+            problem = f"a stale read after a kill: {problem}, but a write of another key brought it back"
+            advice = NOT_APPLIED
+            if not self._cluster.supports("strong_consistency"):  # The checks allow this read, so no case shows it.
+                return StepError(problem, advice, [*wrong.lines, *write.lines, *again.lines], wrong.node)
+        elif again.ok and again.response.result is None:
+            problem = f"every acknowledged write of the key was lost in a kill: {problem}, {NOT_RESTORED}"
+            advice = advice_without_value
+        elif again.response.result in self._values:
+            problem = f"an acknowledged write was lost in a kill, and an older one was not: {problem}, {NOT_RESTORED}"
+            advice = NOT_FLUSHED
+        return self._violation(problem, advice, wrong, write, again)
+
+    def _violation(self, problem: str, advice: str, wrong: Exchange, *later: Exchange) -> StepError:
+        """Return the error for a wrong read, with the anomaly that the checks would report for it."""
+        is_outdated = wrong.response.result in (None, *self._values)
+        anomaly = Anomaly.LOST_OR_STALE if is_outdated else Anomaly.CORRUPT_READ
+        finding = Finding("doctor", Verdict.INVALID, problem, anomaly=anomaly)
+        lines = [line for exchange in (wrong, *later) for line in exchange.lines]
+        return StepError(problem, advice, lines, wrong.node, finding)
+
     def _misread(self, problem: str, wrong: Exchange) -> StepError:
         result = wrong.response.result
         is_overwrite = len(self._values) > 1
@@ -340,7 +369,7 @@ class KeyProbe:
             problem = f"{wrong.node} returned only {len(result)} of a value's {len(self.value)} bytes"
             advice = _limit_advice(len(result))
         elif is_overwrite:  # The same requests have worked for the first value.
-            return StepViolationError(problem, "", wrong.lines, wrong.node)
+            return self._violation(problem, "", wrong)
         elif result is None:
             advice = self._at("get", "make put and get address the same key; if they do, the store has lost the write")
         else:

@@ -3,6 +3,7 @@
 from collections.abc import Sequence
 from typing import Literal, NamedTuple
 
+from bench.core.verdict import Finding
 from faults.errors import UserError
 
 
@@ -15,19 +16,23 @@ class StepResult(NamedTuple):
     """The requests, the responses and a node's last log lines, if the step has failed."""
     advice: str = ""
     """The change that the evidence of a failed step points to, if any."""
-    is_violation: bool = False
-    """Whether the system has lost a write, or has broken another rule of the contract."""
+    violation: Finding | None = None
+    """The violation that the step has shown. A case of its writes and restarts should repeat it."""
 
 
 class StepError(UserError):
     """A step has failed. `node` is the one whose log is most likely to say why, if that is known."""
 
-    def __init__(self, problem: str, advice: str = "", evidence: Sequence[str] = (), node: str = "") -> None:
+    def __init__(
+        self,
+        problem: str,
+        advice: str = "",
+        evidence: Sequence[str] = (),
+        node: str = "",
+        violation: Finding | None = None,
+    ) -> None:
         super().__init__(problem)
         self.advice = advice
         self.evidence = evidence
         self.node = node
-
-
-class StepViolationError(StepError):
-    """A step has shown a violation, which a case of the checkup's writes and restarts should repeat."""
+        self.violation = violation

@@ -7,21 +7,22 @@ from pathlib import Path
 from typing import NamedTuple
 
 from bench.core.case import Case
+from bench.core.coverage import Coverage
 from bench.core.errors import DidNotStartError, UnsupportedError, WaitTimeoutError
 from bench.core.operations import Access
 from bench.core.status import NodeStatus, leader_among
 from bench.core.steps import Restart, StartClients, Step, Steps, StopClients, Wait
 from bench.core.timeline import NotFollowed, Record, Remark, select
-from bench.core.verdict import Finding, Verdict, by_precedence, first_violation
+from bench.core.verdict import Finding, Verdict, by_precedence, distinct_violations, first_violation, situation
 from bench.ending.ending import Ending, EndingMode
 from bench.live.backend import LiveCluster
 from bench.live.log import LAST_LINES
 from bench.runs import checking, store
 from bench.runs.check_table import AnyCheck
 from bench.runs.checkup.keys import KeyProbe
-from bench.runs.checkup.results import StepError, StepResult, StepViolationError
+from bench.runs.checkup.results import StepError, StepResult
 from bench.runs.manifest import RunKind
-from bench.runs.recurrence import kept_violation, retry, with_rate
+from bench.runs.recurrence import find_in, kept_violation, retry, with_rate
 from bench.runs.runner import Run, open_run, run_case
 from bench.runs.specs import Requirements, spec_of
 from bench.systems.described.system import DescribedSystem, Stage
@@ -41,14 +42,25 @@ JOIN = "add an `init` action that joins them, or give each node its peers in `co
 REPLAY_TRIES = 3
 
 
+class Replay(NamedTuple):
+    """The attempts to reproduce a violation with a case of the checkup's writes and restarts."""
+
+    run: Run
+    """The last attempt, which stores the case."""
+    reproduced: Finding | None
+    others: list[tuple[Finding, Run]]
+    """Each different violation, with an attempt that has shown it instead."""
+
+
 class Checkup(NamedTuple):
     passed: bool
     folder: Path
     """The stored run, which has the nodes' whole log."""
     notes: list[str]
     """Each system call or kind of write that the nodes used and that escapes some faults, with the consequence."""
-    replay: Run | None
-    """If a step has shown a violation, the last run of the case that repeats the checkup's writes and restarts."""
+    other: Finding | None
+    """A violation that the run's checks have found, if the failed step has shown none. `replay` is then about it."""
+    replay: Replay | None
 
 
 def check_up(
@@ -79,23 +91,28 @@ def check_up(
         outcome = session.end_test(failure)
     notes = [f"{record.interface}: {record.effect}" for record in select(cluster.timeline, NotFollowed)]
     replay = None
-    found = first_violation(session.findings)
-    if failure and steps.played and (result.is_violation or found):
+    other = None if result.violation else first_violation(session.findings)
+    found = result.violation or other
+    if failure and steps.played and found:
         on_progress("repeating that as a case")
         body = Steps(nodes=len(cluster.nodes), steps=tuple(steps.played))
         case = Case(system=str(system), workload=spec.manifest.workload, settings=cluster.plan.settings, body=body)
-        replay = _store_finding(case, found or Finding(result.step, Verdict.FAILED, result.summary), runs)
-    return Checkup(outcome.verdict is Verdict.VALID, session.folder, notes, replay)
+        replay = _reproduce(case, found, runs)
+    return Checkup(outcome.verdict is Verdict.VALID, session.folder, notes, other, replay)
 
 
-def _store_finding(case: Case, found: Finding, runs: Path) -> Run:
-    """Run the case until it fails. Store its violation, or else the one `found`, with the rate. Return the last run."""
+def _reproduce(case: Case, found: Finding, runs: Path) -> Replay:
+    """Run the case until it shows the violation `found`, and store it with that violation and its rate."""
+    wanted = kept_violation(found, Coverage())
     play = partial(run_case, case, runs=runs, world="live", name=REQUIRED.name, ending=EndingMode.QUICK)
-    tries = list(retry(play, REPLAY_TRIES, until=lambda run: run.verdict.is_violation))
+    tries = list(retry(play, REPLAY_TRIES, until=lambda run: find_in(run, wanted)))
     last = tries[-1]
-    kept = case.kept_for(kept_violation(first_violation(last.findings) or found, last.coverage))
+    reproduced = find_in(last, wanted)
+    kept = case.kept_for(kept_violation(reproduced or found, last.coverage))
     store.write_atomically(last.folder / store.CASE, with_rate(kept, tries).to_json())
-    return last
+    misses = tries[:-1] if reproduced else tries
+    others = {str(situation(other)): (other, run) for run in misses for other in distinct_violations(run.findings)}
+    return Replay(last, reproduced, list(others.values()))
 
 
 def _view(status: NodeStatus) -> str:
@@ -168,7 +185,7 @@ class _Steps:
             return StepResult(step, "skipped", str(error))
         except StepError as error:
             evidence = [*error.evidence, *self._log_of(error.node)]
-            return StepResult(step, "failed", str(error), evidence, error.advice, isinstance(error, StepViolationError))
+            return StepResult(step, "failed", str(error), evidence, error.advice, error.violation)
         except UserError as error:  # Its message has the advice, or the log of a node that has exited.
             return StepResult(step, "failed", str(error), self._log_of())
 
@@ -349,7 +366,7 @@ class _Steps:
             if finding.verdict is not Verdict.INVALID:
                 raise StepError(problem, evidence=evidence)
             advice = "compare the description with docs/reference/contract.md; if it is right, this is the system's bug"
-            raise StepViolationError(problem, advice, evidence)
+            raise StepError(problem, advice, evidence, violation=finding)
         return "every acknowledged write was read back, and all checks pass"
 
     def _failed_requests(self) -> list[str]:

@@ -10,10 +10,12 @@ from pathlib import Path
 
 import pytest
 
-from bench.systems.spec import SHIPPED
+from bench.runs.checkup.results import StepResult
+from bench.runs.checkup.steps import check_up
+from bench.systems.spec import SHIPPED, SystemSpec
 from tests.docs import PAGES, ROOT, commands, missing_lines
 from tests.forked import run_python
-from tests.live.clusters import TOYS
+from tests.live.clusters import TOYS, time_out_when
 from tests.live.terminal import wait_until_unused
 from tests.marks import needs_program, require_tool
 
@@ -107,7 +109,7 @@ def test_the_http_template_works_once_it_is_filled_in(project: Project) -> None:
     assert missing_lines(shown[-5:], output) == []
     assert "runs folder" not in output
     assert "note: O_SYNC: such writes are never lost" in output
-    assert "next, add [leader]" in output
+    assert "if your system has this feature, add [leader]" in output
     assert "1 passed" in project.run("pytest -p bench.pytest_plugin test_mydb.py")
 
 
@@ -149,7 +151,7 @@ def test_the_client_template_names_its_todo_and_works_once_it_is_filled_in(proje
     project.edit("mydb_client.py", RAFT_CLIENT)
     output = project.run("bench doctor --system mydb.toml")
     assert ("ok", "finds the leader") in steps_in(output)
-    assert "next, add [leader]" not in output
+    assert "if your system has this feature, add [leader]" not in output
     assert "1 passed" in project.run("pytest -p bench.pytest_plugin test_mydb.py")
 
 
@@ -229,6 +231,29 @@ def test_an_unflushed_write_is_a_finding_with_a_case(project: Project) -> None:
     assert 'cluster.restart(["n1", "n2", "n3"])' in project.run("bench show last --as-test")
 
 
+def test_an_unapplied_log_is_no_loss_and_a_different_violation_is_no_reproduction(project: Project) -> None:
+    project.run("bench init")
+    project.edit("mydb.toml", QUORUMDB)
+    # The first cluster hides its data from its restart until a write. The second invents a value instead.
+    hiding = """def do_GET(self):
+        if not replica.has_written and self.path in replica.records:
+            is_second = len(list(Path(__file__).parent.glob("runs/doctor/2*"))) == 2
+            return self.respond(200 if is_second else 404, {"value": "invented"})"""
+    edits = {
+        "def do_GET(self):": hiding,
+        "def __init__(self, folder):": "def __init__(self, folder):\n        self.has_written = False",
+        "def append(self, entry):": "def append(self, entry):\n        self.has_written = True",
+    }
+    project.edit("quorumdb.py", edits)
+
+    output = project.run("bench doctor --system mydb.toml", status=1)
+
+    assert "a write of another key brought it back" in output
+    assert "persistence" not in output
+    assert re.search(r"new cluster too:\nINVALID (stale|lost)", output), output
+    assert re.search(r"a different violation: INVALID .*invented", output), output
+
+
 def test_a_limit_on_values_is_measured(project: Project) -> None:
     project.run("bench init")
     project.edit("mydb.toml", QUORUMDB)
@@ -237,8 +262,7 @@ def test_a_limit_on_values_is_measured(project: Project) -> None:
     assert "set max_value_bytes = 4096" in project.run("bench doctor --system mydb.toml", status=1)
 
 
-@pytest.mark.long
-def test_nodes_that_have_not_joined_are_named(project: Project) -> None:
+def test_nodes_that_have_not_joined_are_named(project: Project, monkeypatch: pytest.MonkeyPatch) -> None:
     project.run("bench init")
     status = '[status]\npath = "/status/{ordinal}"\nleader = "leader"\nmembers = "members"'
     project.edit("mydb.toml", QUORUMDB | {"# [leader]": status})
@@ -247,9 +271,14 @@ def test_nodes_that_have_not_joined_are_named(project: Project) -> None:
             leader = "n1" if self.path == "/status/0" else ""
             return self.respond(200, {"leader": leader, "members": [leader]})"""
     project.edit("quorumdb.py", {"def do_GET(self):": only_n1})
-    output = project.run("bench doctor --system mydb.toml", status=1)
-    assert "finds the leader: n2 and n3 have not joined" in output
-    assert "to fix: add an `init` action" in output
+    results: list[StepResult] = []
+    time_out_when(lambda: results and results[-1].step == "reads", monkeypatch)
+
+    system = SystemSpec.parse(str(project.folder / "mydb.toml"))
+    check_up(system, runs=project.folder / "runs", patience=None, on_progress=print, on_result=results.append)
+
+    assert results[-1].summary == "n2 and n3 have not joined"
+    assert "add an `init` action" in results[-1].advice
 
 
 @needs_etcd
