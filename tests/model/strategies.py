@@ -38,7 +38,7 @@ def sample(examples: int, scale: int) -> settings:
     return settings(
         max_examples=examples * scale,
         derandomize=scale == 1,
-        phases=[Phase.generate, Phase.shrink],
+        phases=[Phase.explicit, Phase.generate, Phase.shrink],
         database=None,
         deadline=None,
         suppress_health_check=[HealthCheck.too_slow],
