@@ -254,6 +254,14 @@ def test_an_unapplied_log_is_no_loss_and_a_different_violation_is_no_reproductio
     assert re.search(r"a different violation: INVALID .*invented", output), output
 
 
+def test_a_crash_at_the_restart_has_a_test(project: Project) -> None:
+    project.run("bench init")
+    project.edit("mydb.toml", QUORUMDB)
+    project.edit("quorumdb.py", {'open("ab")': 'open("xb")'})
+    assert "--as-test" in project.run("bench doctor --system mydb.toml", status=1)
+    assert "def test_against_crash" in project.run("bench show last --as-test")
+
+
 def test_a_limit_on_values_is_measured(project: Project) -> None:
     project.run("bench init")
     project.edit("mydb.toml", QUORUMDB)
