@@ -79,7 +79,7 @@ def shrink_case(
         with closing(run_cases(untried())) as results:
             for result in results:
                 repeat = result.find_repeat_of(wanted)
-                if repeat and _is_sound(repeat) and size(repeat.case) < size(progress.case):
+                if repeat and _is_sound(repeat, failed) and size(repeat.case) < size(progress.case):
                     progress = ShrinkProgress(repeat, progress.tries, larger=(*progress.larger, progress.smallest))
                     waiting[:] = _candidates(repeat)
                 progress = dataclasses.replace(progress, tries=progress.tries + 1)
@@ -117,20 +117,25 @@ def _with_enough_rounds(failed: CaseResult) -> CaseResult:
     return dataclasses.replace(failed, case=failed.case.repeated(max(body.repeat, ROUNDS_PER_TRY)))
 
 
-def _is_sound(repeat: CaseResult) -> bool:
+def _is_sound(repeat: CaseResult, found: CaseResult) -> bool:
     """Return whether a case fails because of its faults, and can pass after a fix.
 
     A proof must leave the case's waits intact. A crash or an outage makes them fail, but an overloaded machine can
-    cause either without any fault.
+    cause either without any fault. If the failure was also `found` under overload, the repeat is no more doubtful.
     """
     assert repeat.run is not None
     if repeat.finding.verdict is not Verdict.INVALID:
-        shown_s = repeat.finding.at_s or math.inf
-        return all(overload.at_s > shown_s for overload in repeat.run.stored.evidence().records(Overloaded))
+        return not _was_overloaded(repeat) or _was_overloaded(found)
     if isinstance(repeat.case.body, Rounds):
         return any(ended.missed in ("", STOPPED_AT_VIOLATION) for ended in repeat.run.coverage.rounds)
     outcomes = (finding for finding in repeat.run.findings if finding.check == OUTCOME)
     return all(outcome.verdict is Verdict.VALID or outcome.rule == STOPPED for outcome in outcomes)
+
+
+def _was_overloaded(failed: CaseResult) -> bool:
+    assert failed.run is not None
+    shown_s = failed.finding.at_s or math.inf
+    return any(overload.at_s <= shown_s for overload in failed.run.stored.evidence().records(Overloaded))
 
 
 def size(case: Case) -> tuple[float, ...]:
