@@ -121,9 +121,10 @@ def _is_sound(repeat: CaseResult, found: CaseResult) -> bool:
     """Return whether a case fails because of its faults, and can pass after a fix.
 
     A proof must leave the case's waits intact. A crash or an outage makes them fail, but an overloaded machine can
-    cause either without any fault. If the failure was also `found` under overload, the repeat is no more doubtful.
+    cause either without any fault. A doubt does not count if it also applies to the failure as it was `found`.
     """
     assert repeat.run is not None
+    assert found.run is not None
     if repeat.finding.verdict is not Verdict.INVALID:
         return not _was_overloaded(repeat) or _was_overloaded(found)
     if isinstance(repeat.case.body, Rounds):
