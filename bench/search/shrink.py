@@ -128,7 +128,9 @@ def _is_sound(repeat: CaseResult, found: CaseResult) -> bool:
     if repeat.finding.verdict is not Verdict.INVALID:
         return not _was_overloaded(repeat) or _was_overloaded(found)
     if isinstance(repeat.case.body, Rounds):
-        return any(ended.missed in ("", STOPPED_AT_VIOLATION) for ended in repeat.run.coverage.rounds)
+        missed_before = {ended.round.name for ended in found.run.coverage.rounds if ended.missed}
+        played = repeat.run.coverage.rounds
+        return any(ended.missed in ("", STOPPED_AT_VIOLATION) or ended.round.name in missed_before for ended in played)
     outcomes = (finding for finding in repeat.run.findings if finding.check == OUTCOME)
     return all(outcome.verdict is Verdict.VALID or outcome.rule == STOPPED for outcome in outcomes)
 
