@@ -52,7 +52,7 @@ class Lookout:
         self._lock = threading.Lock()
         self._clean_until_s = 0.0
         self._due_s = 0.0
-        self._announced: set[str] = set()
+        self._announced: list[Finding] = []
         self._wanted: Finding | None = None
         self.open_round: Callable[[], RoundEnded] | None = None
         """Returns the record with which the present round would end now. A violation's name depends on its round."""
@@ -127,8 +127,16 @@ class Lookout:
 
     def _announce(self, evidence: Evidence) -> None:
         for finding in self.certain:
-            name = str(finding.situation)
-            # Later reads may rename a proof, and the violations after it are likely to be its consequences.
-            if self._announced.isdisjoint((name, Verdict.INVALID)):
-                self._announced |= {name, finding.verdict}
+            if not any(_repeats(finding, earlier) for earlier in self._announced):
+                self._announced.append(finding)
                 self._policy.announce(evidence, finding)
+
+
+def _repeats(finding: Finding, earlier: Finding) -> bool:
+    """Return whether a violation adds nothing to one that was announced."""
+    # Later reads may rename a proof, and the violations after it are likely to be its consequences.
+    if earlier.verdict is Verdict.INVALID or str(finding.situation) == str(earlier.situation):
+        return True
+    # An outage of reads is renamed once the writes have missed their deadline too.
+    are_outages = finding.verdict is earlier.verdict is Verdict.OUTAGE
+    return are_outages and (finding.since_s or 0) < (earlier.at_s or 0)
