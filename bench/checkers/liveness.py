@@ -54,6 +54,7 @@ from faults.phrases import counted, in_term, listed
 
 CHECK = "healthy_majority_is_available"
 RECOVERY = "service_recovers"
+NEVER_ENDED = "it had not ended when the run did"
 SETTLING_S = 10.0
 """Twice the time for which a busy machine or a real disk can stall."""
 MIN_SILENCE_S = 4.0
@@ -340,6 +341,8 @@ def _explained(outage: Outage, evidence: Evidence) -> Finding:
     if healed := [cause for cause in causes if due_s <= cause.period.until_s <= ended_s]:
         causes = healed  # More patience would only wait for the heal.
         finding = replace(finding, notes=("it ended only after a fault was healed",))
+        if not isinstance(healed[0].fault, SlowDisk):  # Many systems wait for a disk by design.
+            return finding  # The cluster may never have recovered, and a limit would only be the length of that fault.
     else:
         finding = replace(finding, advice=("it ended by itself; if the system is only slow, raise --patience",))
     limit_s = LIMIT_STEP_S * math.ceil(LIMIT_MARGIN * outage.lasted_s / LIMIT_STEP_S)
@@ -613,7 +616,7 @@ def _outage(
             situation = Situation(kind, f"while {rule}")
             reason += f", while the disk of the leader {period.target} hung"
             break
-    notes = () if has_ended else ("it had not ended when the run did",)
+    notes = () if has_ended else (NEVER_ENDED,)
     finding = Finding(CHECK, Verdict.OUTAGE, reason, due_s, rule=rule, notes=notes, situation=situation)
     finding = replace(finding, nodes=nodes, since_s=since_s, operations=cite(failed))
     return Outage(finding, lasted_s if has_ended else math.inf)

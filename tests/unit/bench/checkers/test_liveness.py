@@ -491,11 +491,11 @@ def test_an_outage_is_not_put_down_to_a_fault_of_an_application(fault: Pause | C
     assert "alice" not in f"{finding.reason} {finding.notes}"
 
 
-def test_the_suggested_entry_names_the_fault_whose_heal_ended_the_outage() -> None:
+def test_an_outage_that_lasts_until_a_heal_gets_no_advice_to_accept_it() -> None:
     history = requests(2, 22) + requests(22, 24, OK)
     finding = check_history(history, *active(Pause("n3"), 1, 21), *active(FullDisk("n1"), 1, 1.5))
-    assert [entry.fault for entry in suggested(finding)] == ["pause"]
-    assert "--patience" not in " ".join(finding.advice)
+    assert finding.verdict is Verdict.OUTAGE
+    assert not finding.advice
 
 
 def test_outages_under_different_faults_stay_apart() -> None:

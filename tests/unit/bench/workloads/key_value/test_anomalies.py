@@ -206,13 +206,13 @@ def test_the_longest_outage_can_be_that_of_the_ending() -> None:
     assert where == "the ending"
 
 
-def test_an_outage_names_the_fault_whose_end_has_ended_it() -> None:
+def test_an_outage_that_only_a_heal_has_ended_suggests_no_entry() -> None:
     history = (OLD, *(at(tick / 2, Put("k", "x"), NOT_KNOWN, node=f"n{tick % 2 + 1}") for tick in range(20, 60)), NEW)
     faults = *active(Pause("n3"), 8, 9), *active(Cut(links=(Link("n1", "n3"), Link("n2", "n3"))), 9.5, 29)
     timeline = *(Started(0, f"n{number}") for number in (1, 2, 3)), *faults, ScenarioEnded(40)
     (finding,) = healthy_majority_is_available(Evidence(history, {}, timeline))
     assert "it ended only after a fault was healed" in finding.notes
-    assert 'fault = "cut"' in finding.advice[-1]
+    assert not finding.advice
 
 
 @pytest.mark.parametrize(("latency_ms", "is_noted"), [(100, False), (5000, True)])
