@@ -86,6 +86,7 @@ ADVICE = {
 }
 BY_DESIGN = 'if it never serves, list it in `learners` of [status], or add served_by = "leader"'
 LIST_LIVE_MEMBERS = "let `members` return only the nodes that count as alive, or wait with `wait_until_dropped`"
+NEEDS_DIAGNOSIS = "the run had already failed, so the ending paused no nodes; --diagnose does"
 REPORT_IT = "the ending should have done that, so please report this bug"
 
 
@@ -288,7 +289,7 @@ class Obligations:
 
     def _write_on_bare_majority(self, node: str) -> Result:
         if self._began.is_short:
-            return State.NOT_TESTED, "the run had already failed, so the ending paused no nodes; --diagnose does"
+            return State.NOT_TESTED, NEEDS_DIAGNOSIS
         if "pause" in self._began.lacks:
             return State.NOT_TESTED, "only a pause of other nodes shows it; the description or --faults leaves that out"
         majorities = [record for record in self._evidence.records(timeline.BareMajority) if node in record.nodes]

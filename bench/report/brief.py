@@ -9,6 +9,7 @@ from dataclasses import replace
 from pathlib import Path
 
 from bench.analysis.periods import round_of, shows_in_ending
+from bench.checkers.liveness import NEVER_ENDED
 from bench.checkers.suspects import OLD_READS
 from bench.core.evidence import Evidence
 from bench.core.timeline import RoundEnded
@@ -73,8 +74,11 @@ def early_brief(folder: Path, evidence: Evidence, finding: Finding) -> str:
     """Return the explanation of a violation in a run that is still playing, and so has no report yet."""
     run = store.read(folder)
     view = view_with(run, evidence, (finding,), None)
-    lines = brief(view, [replace(finding, advice=())], "")
-    return "\n".join([*lines[:-1], f"the run goes on, in {terminal.relative_path(folder)}"])
+    notes = tuple("it has not ended yet" if note == NEVER_ENDED else note for note in finding.notes)
+    lines = brief(view, [replace(finding, notes=notes, advice=())], "")
+    return "\n".join(
+        [*lines[:-1], f"the run goes on, and then writes the report: {terminal.relative_path(run.report)}"]
+    )
 
 
 def _explanation(view: RunView, findings: Sequence[Finding]) -> Explanation | None:

@@ -27,7 +27,7 @@ from bench.core.verdict import (
     distinct_violations,
     first_violation,
 )
-from bench.ending.obligations import Duty, Row, obligations
+from bench.ending.obligations import Duty, Row
 from bench.report import terminal
 from bench.report.drawing import svg
 from bench.report.link_lanes import link_clues
@@ -68,7 +68,7 @@ def page(view: RunView) -> str:
     findings = by_precedence(terminal.applicable(view.findings))
     inconclusive = [finding for finding in findings if finding.verdict in (Verdict.ERROR, Verdict.UNKNOWN)]
     failures = distinct_violations(findings) or inconclusive
-    rows = obligations(view.evidence)
+    rows = terminal.applicable_obligations(view.evidence, view.findings)
     first = failures[0] if failures else None
     # A simulated node logs only its events, which the explanation has.
     excerpt = node_excerpt(view.log if manifest.world == "live" else (), view.evidence, first)

@@ -24,7 +24,7 @@ from bench.core.verdict import (
     distinct_violations,
     first_violation,
 )
-from bench.ending.obligations import obligations
+from bench.ending.obligations import NEEDS_DIAGNOSIS, Row, State, obligations
 from bench.report.causes import black_box_causes
 from bench.report.link_lanes import link_clues
 from bench.report.log_excerpts import log_excerpts
@@ -67,7 +67,7 @@ def explain(run: StoredRun, *, whole: bool = False) -> str:
         **link_clues(notable(everything), evidence),
         **stuck_nodes(notable(everything), evidence, None if whole else MAX_STACKS),
         "other checks": findings(others, evidence, system) if whole else [],
-        "obligations since the last fault": _obligations(evidence) if whole else [],
+        "obligations since the last fault": _obligations(evidence, everything) if whole else [],
         "timeline, in seconds from the start": events if whole else _shortened(events, run),
     }
     paths = {
@@ -86,8 +86,8 @@ def explain(run: StoredRun, *, whole: bool = False) -> str:
     return "\n".join(rendered)
 
 
-def _obligations(evidence: Evidence) -> list[str]:
-    return [f"{row.state:12}{row.subject} {row.duty}: {row.detail}" for row in obligations(evidence)]
+def _obligations(evidence: Evidence, items: Sequence[Finding]) -> list[str]:
+    return [f"{row.state:12}{row.subject} {row.duty}: {row.detail}" for row in applicable_obligations(evidence, items)]
 
 
 def notable(items: Sequence[Finding]) -> list[Finding]:
@@ -101,6 +101,14 @@ def applicable(items: Sequence[Finding]) -> list[Finding]:
     if first_violation(items) is None:
         return list(items)
     return [item for item in items if item.verdict is not Verdict.SKIPPED or item.rule == LEFT_OUT]
+
+
+def applicable_obligations(evidence: Evidence, items: Sequence[Finding]) -> list[Row]:
+    """Return the run's obligations. After a violation, an untested one remains only if `--diagnose` would test it."""
+    rows = obligations(evidence)
+    if first_violation(items) is None:
+        return rows
+    return [row for row in rows if row.state is not State.NOT_TESTED or row.detail == NEEDS_DIAGNOSIS]
 
 
 def system_of(manifest: Manifest) -> str:

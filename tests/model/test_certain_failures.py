@@ -12,6 +12,7 @@ from bench.core.evidence import Evidence
 from bench.core.timeline import EndingBegan, EndingFinished, StallOutcome
 from bench.core.verdict import Finding, Verdict
 from bench.report.brief import early_brief
+from bench.report.terminal import explain
 from bench.runs import checking
 from bench.runs.manifest import RunKind
 from bench.runs.runner import UNCONFIRMED, Run, open_run
@@ -84,6 +85,26 @@ def test_a_failure_is_explained_once_while_its_test_plays(play: Play, verdict: s
     ((delay_s, text),) = announced
     assert delay_s < 1.5
     assert text.startswith(verdict)
+    assert "when the run did" not in text
+
+
+def test_an_outage_of_reads_and_then_of_writes_is_announced_once(tmp_path: Path) -> None:
+    def play(cluster: Cluster) -> None:
+        for node in cluster.nodes:
+            turn_on(cluster, node, "wedged")
+        cluster.client("n1").call(Get("x", Freshness.LINEARIZABLE))
+        cluster.wait(0.8 * DEADLINE_S)
+        cluster.client("n1").put("y", "1")
+
+    names = []
+    run_with(play, tmp_path, announce=lambda _, __, found: names.append(str(found.situation)))
+    assert names == ["no fresh reads"]
+
+
+def test_a_failed_run_lists_no_obligation_that_did_not_apply(tmp_path: Path) -> None:
+    text = explain(run_with(crash, tmp_path).stored, whole=True)
+    assert "n1 is running" in text
+    assert "only a run of rounds" not in text
 
 
 @FAILURES
