@@ -43,7 +43,6 @@ from bench.runs.recurrence import (
     Answer,
     Recurrence,
     retry,
-    why_not_tested,
     with_repeat,
     without_rate,
 )
@@ -138,20 +137,23 @@ class _Replay:
     round_file: str | None
     recurrence: Recurrence | None = None
     """The tries of a live case that stores its violation."""
-    published: Case | None = None
-    """A case from findings/. It stores no rate, so its bug never counts as fixed."""
+    is_known_to_fail: bool = False
+    """Whether the source has failed on real processes. Only a `recurrence` can then show a fix."""
 
     def play(self, options: CaseOptions) -> Iterator[Run]:
         source = self.source
         bug = THIRD_PARTY_BUGS.get(source)
         tries = self.tries or (REPRODUCTION_TRIES if self.keep else 1)
         if bug and bug.file.suffix == ".py":
+            self.is_known_to_fail = True
             return _try_scenario(bug.file, options, tries, keep=self.keep)
         if seeded := BUGS.get(source):
             print_lines(self.out, f"{source}, seen in {seeded.source}\n  Raft, {seeded.rule}")
             source = str(seeded.case_file)
         origin = str(bug.file) if bug else source
         case, name, options = find_case(origin, options, self.round_file)
+        earlier = _earlier_violation(case, origin)
+        self.is_known_to_fail = bool(bug or earlier) or Path(origin).resolve().is_relative_to(FINDINGS)
         if self.repeat:
             case = with_repeat(case, self.repeat)
         needs_processes = self.keep or isinstance(case.body, Steps) or case.violation
@@ -162,7 +164,7 @@ class _Replay:
         runner = replace(runner, ending=self._ending)
         if tries == 1:  # Several tries run in other processes, and each gets only a line.
             runner = replace(runner, explain=partial(print_lines, self.out))
-        adds_hooks = _adds_hooks(case, origin)
+        adds_hooks = earlier is Verdict.OUTAGE and _may_add_hooks(case)
         if case.violation and not (bug or self.keep):
             if str(case.violation.situation) in self.set_aside:
                 advice = "the case was kept for it; name only others"
@@ -172,8 +174,6 @@ class _Replay:
         if self.keep:
             return _keep_case(self.out, runner, case, tries)
         refuse("is for a live case that stores its violation; leave it out", "--set-aside")
-        if bug or Path(origin).resolve().is_relative_to(FINDINGS):
-            self.published = case
         return _try_case(self.out, runner, case, tries)
 
     def _decide(self, runner: CaseRunner, case: Case, *, adds_hooks: bool) -> Iterator[Run]:
@@ -214,8 +214,9 @@ class _Replay:
         """Print the answer for the case's violation, if it has one. Unless `is_brief`, explain the worst run."""
         if self.recurrence:
             print_lines(self.out, "\n".join(self.recurrence.lines()))
-        elif self.published and not _worst_run(runs).verdict.is_violation:
-            print_lines(self.out, _describe_no_show(self.published, runs))
+        elif self.is_known_to_fail and not _worst_run(runs).verdict.is_violation:
+            tries = counted(len(runs), "try", "tries")
+            print_lines(self.out, f"{Answer.INCONCLUSIVE}: the failure showed in 0 of {tries}, which proves no fix")
         shown = _worst_run((self.recurrence and self.recurrence.failed) or runs)
         is_answered = self.recurrence and shown.verdict is Verdict.VALID
         if not is_brief and not is_answered and shown.folder.exists():
@@ -230,29 +231,32 @@ class _Replay:
         if self.recurrence:
             return self.recurrence.exit_status
         verdict = worst(run.verdict for run in runs)
-        if self.published and not verdict.is_failure:
+        if self.is_known_to_fail and not verdict.is_failure:
             return SKIP
         # A skipped run says nothing about the bug, and `git bisect` must not take it for a pass.
         return (Verdict.UNKNOWN if verdict is Verdict.SKIPPED else verdict).exit_status
 
 
-def _describe_no_show(case: Case, runs: list[Run]) -> str:
-    """Return the answer for a case that stores no violation. Its precondition is that all its faults take effect."""
-    last_round = case.body.rounds[-1].name if isinstance(case.body, Rounds) else ""
-    have_hit = (run for run in runs if run.coverage.hit.keys() == run.coverage.played.keys())
-    met = sum(not why_not_tested(run, last_round) for run in have_hit)
-    counts = f"showed in 0 of {counted(len(runs), 'try', 'tries')}, and {met} met its precondition"
-    return f"{Answer.INCONCLUSIVE}: the bug {counts}; the case does not store how often it recurs"
+def _earlier_violation(case: Case, origin: str) -> Verdict | None:
+    """Return the verdict of the violation that the case stores, or else of the live run that it comes from, if any."""
+    if case.violation:
+        return Verdict(case.violation.verdict)
+    folder = folder_of(origin)
+    if not (folder / store.VERDICT).exists():
+        return None
+    manifest = store.read(folder).manifest
+    verdict = manifest.verdict
+    return verdict if manifest.world == "live" and verdict and verdict.is_violation else None
 
 
-def _adds_hooks(case: Case, origin: str) -> bool:
-    """Return whether this is the case or run of an outage, and the user has made no choice about the stack hooks."""
-    if not SystemSpec.parse(case.system).is_third_party:
-        return False
-    verdict: str | None = case.violation.verdict if case.violation else None
-    if not Path(origin).is_file():
-        verdict = store.find(runs_path(), origin).manifest.verdict
-    return verdict == Verdict.OUTAGE and hook_files.SWITCH not in os.environ
+def folder_of(source: str) -> Path:
+    """Return the folder of a case's file, or of a run. Raises UserError."""
+    return Path(source).parent if Path(source).is_file() else store.find(runs_path(), source).folder
+
+
+def _may_add_hooks(case: Case) -> bool:
+    """Return whether the system needs the stack hooks, and the user has made no choice about them."""
+    return SystemSpec.parse(case.system).is_third_party and hook_files.SWITCH not in os.environ
 
 
 @contextmanager

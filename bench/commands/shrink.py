@@ -10,10 +10,10 @@ import click
 from rich.console import Console
 
 from bench import FUZZER, PROGRAM
-from bench.commands.options import CaseOptions, GoDuration, case_options, runs_path
+from bench.commands.options import CaseOptions, GoDuration, case_options
 from bench.commands.output import console, print_lines, write_report
 from bench.commands.progress import showing
-from bench.commands.replay import find_case, follow, prepare_runner, print_run, round_file_option
+from bench.commands.replay import find_case, folder_of, follow, prepare_runner, print_run, round_file_option
 from bench.core.case import Case
 from bench.core.schedule import Schedule
 from bench.report import terminal
@@ -98,7 +98,7 @@ def _file_of(failed: CaseResult) -> Path:
 
 def _stored_failure(source: str, case: Case) -> CaseResult | None:
     """Return the failure of a live run that has played exactly this case, which saves a replay."""
-    folder = Path(source).parent if Path(source).is_file() else store.find(runs_path(), source).folder
+    folder = folder_of(source)
     if not (folder / store.VERDICT).exists():
         return None
     stored = store.read(folder)

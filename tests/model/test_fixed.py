@@ -13,7 +13,7 @@ from bench.core.case import Case, Settings
 from bench.core.operations import Access, Invoke
 from bench.core.steps import AwaitDeadline, Heal, Inject, Send, StartClients, Step, Steps, Wait
 from bench.ending.ending import EndingMode
-from bench.runs.recurrence import Answer, Recurrence, kept_violation, with_rate
+from bench.runs.recurrence import SKIP, Answer, Recurrence, kept_violation, with_rate
 from bench.runs.runner import Run, run_case
 from bench.systems.stacks.hook_files import SWITCH
 from faults.kinds import Crash, Cut, FailedFsync
@@ -21,6 +21,7 @@ from tests.model.backend import LATENCY_S, ModelBackend, in_place_of_processes
 from tests.model.experiment import write_description
 from tests.model.strategies import LONG, sample
 from tests.model.system import Bug, Design, Shape
+from tests.unit.bench.searches import bench
 
 DESIGN = Design(Shape.FORWARDING, fields=frozenset({"leader"}))
 LOAD = StartClients("keys", 2, 2)
@@ -106,3 +107,16 @@ def test_a_try_with_stack_hooks_is_inconclusive(tmp_path: Path, monkeypatch: pyt
     case = kept(Bug.LOSES_WRITES, STEPS[Bug.LOSES_WRITES], tmp_path)
     monkeypatch.setenv(SWITCH, "1")
     assert answer(case, None) is Answer.INCONCLUSIVE
+
+
+@pytest.mark.parametrize("file", ["", "case.json"])
+def test_a_failed_run_that_passes_its_replay_is_inconclusive(
+    file: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("bench.commands.replay.fetch_programs", lambda _: None)
+    system = write_description(DESIGN, tmp_path)
+    case = Case(system=str(system), workload="keys", body=Steps(steps=STEPS[Bug.LOSES_WRITES]))
+    failed = play(case, Bug.LOSES_WRITES, AS_FOUND)
+    with in_place_of_processes(partial(ModelBackend, DESIGN)):
+        result = bench(tmp_path, f"replay '{failed.folder / file}' --system '{system}'")
+    assert result.exit_code == SKIP, result.output
