@@ -15,6 +15,7 @@ from bench.core.case import Case, Rounds
 from bench.core.coverage import Coverage, RoundResult
 from bench.core.verdict import Anomaly, Finding, Verdict, by_precedence, distinct_violations, situation
 from bench.core.violation import CONNECTED, ISOLATED, KeptViolation, Precondition, Situation
+from bench.round_engine.runner import STOPPED_AT_VIOLATION
 from bench.runs.checking import OUTCOME
 from bench.runs.runner import Run
 from bench.runs.specs import LEFT_OUT
@@ -60,13 +61,15 @@ class Answer(StrEnum):
 def kept_violation(finding: Finding, coverage: Coverage, set_aside: Collection[str] = ()) -> KeptViolation:
     """Return what a case stores about a violation that has shown in a run with this coverage."""
     likely = likely_round(finding, coverage.rounds)
+    name = likely.round.name if likely else ""
     verdict: Any = finding.verdict.value
     return KeptViolation(
         verdict=verdict,
         situation=situation(finding),
         reason=finding.reason,
         precondition=finding.precondition,
-        round=likely.round.name if likely else "",
+        round=name,
+        needs_state=_needs_state(_plays(coverage, name), default=True),
         set_aside=tuple(set_aside),
     )
 
@@ -110,8 +113,8 @@ def with_rate(case: Case, runs: Sequence[Run]) -> Case:
     wanted = case.violation
     assert wanted is not None
     failed = [(run, finding) for run in runs if (finding := find_in(run, wanted))]
-    plays = [result for run, _ in failed for result in _plays(run, wanted.round)]
-    needs_state = not plays or any(result.ended.missed or not result.why_not_reached for result in plays)
+    plays = [result for run, _ in failed for result in _plays(run.coverage, wanted.round)]
+    needs_state = _needs_state(plays, default=wanted.needs_state)
     if isinstance(case.body, Rounds) and failed:
         case = case.repeated(max(_passes_until(finding, run, case.body) for run, finding in failed))
     if seen := [finding.precondition for _, finding in failed if finding.precondition]:
@@ -139,8 +142,14 @@ def with_repeat(case: Case, times: int) -> Case:
     return case.repeated(times)
 
 
-def _plays(run: Run, round_name: str) -> list[RoundResult]:
-    return [result for result in run.coverage.results if result.ended.round.name == round_name]
+def _plays(coverage: Coverage, round_name: str) -> list[RoundResult]:
+    return [result for result in coverage.results if result.ended.round.name == round_name]
+
+
+def _needs_state(failed: Sequence[RoundResult], *, default: bool) -> bool:
+    """Return whether a violation may need the state of its round. A play that the bench has stopped is no evidence."""
+    plays = [result for result in failed if result.ended.missed != STOPPED_AT_VIOLATION]
+    return any(result.ended.missed or not result.why_not_reached for result in plays) if plays else default
 
 
 def _passes_until(finding: Finding, run: Run, body: Rounds) -> int:
@@ -154,7 +163,7 @@ def why_not_tested(run: Run, round_name: str, *, needs_state: bool = True) -> st
 
     Without `needs_state`, it need only complete.
     """
-    plays = _plays(run, round_name)
+    plays = _plays(run.coverage, round_name)
     reasons = [result.why_not_reached if needs_state else result.ended.missed for result in plays]
     if plays and all(reasons):
         return f"{round_name}: {reasons[-1]}"
@@ -232,15 +241,18 @@ class Recurrence:
     def _why_no_test(self, run: Run) -> str:
         """Return why a run cannot have shown the violation, or "".
 
-        A run ends at its first proof, a crash takes a node out of it, and an outage can cover another one.
+        A run ends at its first proof, a crash takes a node out of it, and an outage can cover another one. Any
+        violation ends the repetition of rounds.
         """
         kept = self._violation
         if find_in(run, kept):
             return ""
         if run.verdict is Verdict.INVALID:
             return f"it ended at another violation, {situation(run.decisive)}"
+        body = self._case.body
+        has_skipped_rounds = isinstance(body, Rounds) and len(run.coverage.rounds) < len(body.rounds) * body.repeat
         for other in distinct_violations(run.findings):
-            if other.verdict is Verdict.CRASH or other.verdict == kept.verdict:
+            if has_skipped_rounds or other.verdict is Verdict.CRASH or other.verdict == kept.verdict:
                 return f"another violation may have hidden it, {situation(other)}"
         return why_not_tested(run, kept.round, needs_state=kept.needs_state)
 

@@ -12,8 +12,9 @@ from bench.core.steps import Inject, Steps
 from bench.core.timeline import RoundEnded
 from bench.core.verdict import Finding, Verdict, distinct_violations
 from bench.core.violation import KeptViolation, Precondition, Situation
+from bench.round_engine.runner import STOPPED_AT_VIOLATION
 from bench.runs import case_file
-from bench.runs.recurrence import SKIP, Answer, Recurrence, with_rate, with_repeat
+from bench.runs.recurrence import SKIP, Answer, Recurrence, kept_violation, with_rate, with_repeat
 from bench.runs.runner import Run
 from bench.runs.specs import LEFT_OUT
 from faults.kinds import Pause
@@ -159,3 +160,17 @@ def test_the_rate_does_not_hold_for_fewer_repetitions(times: int, needed: int | 
     case = with_repeat(Case(body=Rounds(rounds=(PlannedRound("r"),), repeat=6), violation=KEPT), times)
     assert case.violation is not None
     assert case.violation.tries_needed == needed
+
+
+def test_a_try_whose_repetitions_another_violation_has_ended_shows_no_fix() -> None:
+    recurrence = Recurrence(CASE.repeated(5).kept_for(KEPT_LOSS), ["no writes after cut"])
+    list(recurrence.settle(lambda _: run(STUCK_EARLIER)))
+    assert recurrence.answer is Answer.INCONCLUSIVE
+
+
+def test_a_fix_need_not_reach_a_state_that_the_failure_has_not_reached() -> None:
+    found = CASE.kept_for(kept_violation(STUCK, run(STUCK, is_seen=False).coverage))
+    smallest = with_rate(found.with_body(nodes=1), [run(STUCK, missed=STOPPED_AT_VIOLATION)] * 6)
+    recurrence = Recurrence(smallest.shrunk_from(found))
+    list(recurrence.settle(lambda _: run(is_seen=False)))
+    assert recurrence.answer is Answer.FIXED
