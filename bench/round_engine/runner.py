@@ -141,7 +141,7 @@ class RoundRunner:
         """Play the case's rounds and its ending."""
         self._search = search
         if search:
-            self._cluster.on_long_wait = self._give_up_if_set_aside
+            self._cluster.on_long_wait = partial(self._on_long_wait, search)
         self._backend.timeline.record(RoundsPlanned(self._cluster.now_s, 1 if search else len(body.rounds)))
         why_stop = ""
         why_skipped = ""
@@ -184,8 +184,11 @@ class RoundRunner:
         names = {str(found.situation) for found in self._lookout.violations}
         return bool(names and self._search and names.issubset(self._search.set_aside))
 
-    def _give_up_if_set_aside(self) -> None:
+    def _on_long_wait(self, search: SearchContext) -> None:
         self._lookout.look_if_due()
+        may_have_failed = self._verdict or not self._cluster.injector.active()
+        if may_have_failed and not self._is_set_aside and time.time() >= search.ends_at:
+            self._report(ENDING)  # No round follows. A search that is overdue interrupts a round, but no ending.
         # After an outage, the cluster must get its time to return, or nothing would be read back.
         is_final = self._lookout.certain == self._lookout.violations and self._verdict is not Verdict.OUTAGE
         if is_final and self._is_set_aside:

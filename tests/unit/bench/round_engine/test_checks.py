@@ -1,5 +1,6 @@
 """A running case reports a finding once it is certain, if it is new to its search."""
 
+import itertools
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -12,6 +13,7 @@ from bench.core.verdict import Verdict, Visibility
 from bench.round_engine.runner import REST_S
 from bench.round_engine.search_context import CaseEvent, SearchContext
 from bench.runs.runner import Run, run_case
+from bench.search.progress import Activities
 from node.raft import Raft
 from node.raft.errors import TransferError
 from tests.round_cases import FAILING, case_of, write_rounds
@@ -81,6 +83,15 @@ def test_a_panic_is_reported_during_a_long_wait_only_if_its_process_has_ended(pr
     play(search, tmp_path, name)
     expected = [name, CRASH, name] if process == "ends" else [name, name]
     assert [event.finding or event.activity for event in search.events[: len(expected)]] == expected
+
+
+def test_a_search_that_is_overdue_awaits_a_round_with_an_uncertain_violation(tmp_path: Path) -> None:
+    search = SearchContext(as_listed, ends_at=0)
+    play(search, tmp_path, "panic[runs_on]")
+    during_round = list(itertools.takewhile(lambda event: event.seconds is None, search.events))
+    activities = Activities({})
+    activities.read(during_round, running=[during_round[0].seed])
+    assert activities.await_verdict()
 
 
 def test_a_crash_that_is_set_aside_ends_the_wait_of_its_round(tmp_path: Path) -> None:
