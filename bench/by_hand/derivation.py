@@ -2,7 +2,7 @@
 
 import itertools
 import math
-from collections.abc import Collection, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterator, Sequence
 
 from msgspec.structs import replace
 
@@ -177,6 +177,8 @@ class _Derivation:
         """The nodes that differ from the others, because they have led or have had a fault of their own."""
         self._rivals: set[str] = set()
         """The singled-out nodes that could have won the last election. Next time, their parts may name the leader."""
+        self._parts_at_faults: list[dict[str, str]] = []
+        """For each fault since the cluster last had none, the parts that its nodes had then."""
         self._load: steps.StartClients | None = None
         self._writes = [op for op in evidence.history if op.ok and op.request.access is Access.WRITE]
         self._has_application = False
@@ -201,12 +203,14 @@ class _Derivation:
             self._wait(record, faults, pause_s)
         elif faults.targets and (lingered_s := min(pause_s, self._since_election_s(record))) > LINGERING_S:
             self._wait(record, faults, lingered_s)
+        if not faults.targets:
+            self._parts_at_faults.clear()
         for command in record.commands:
             self._note(command)
             if isinstance(command, steps.Send) and next_s < record.at_s:
                 command = replace(command, how="in the background")
                 record = replace(record, at_s=record.since_s)
-            self._steps.append(renamed(self._generalized(command, record, faults), self._parts.of))
+            self._steps.append(self._with_parts(self._generalized(command, record, faults)))
         self._previous = record
 
     def finish(self) -> tuple[Step, ...]:
@@ -304,6 +308,24 @@ class _Derivation:
             self._is_replicating = True
         if isinstance(command, steps.Heal | steps.Restart):
             self._is_recovering = True
+
+    def _with_parts(self, command: Command) -> Step:
+        """Replace the nodes with their parts. A heal gets those of its fault, which an election may have changed."""
+        if isinstance(command, steps.Heal):
+            node = command.node and self._naming_at_fault(command.node)(command.node)
+            links = tuple(link.renamed(self._naming_at_fault(*link)) for link in command.links)
+            return replace(command, node=node, links=links)
+        step = renamed(command, self._parts.of)
+        if isinstance(command, steps.Inject):
+            self._parts_at_faults.append({node: self._parts.of(node) for node in command.fault.named()})
+        return step
+
+    def _naming_at_fault(self, *nodes: str) -> Callable[[str], str]:
+        """Return the function that names these nodes as their last common fault did, or else by their present parts."""
+        for parts in reversed(self._parts_at_faults):
+            if parts.keys() >= set(nodes):
+                return parts.__getitem__
+        return self._parts.of
 
     def _generalized(self, command: Command, record: Commanded, faults: _Faults) -> Command:
         """Return the command in the form that depends least on this run's nodes and timing."""

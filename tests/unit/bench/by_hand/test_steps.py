@@ -310,3 +310,17 @@ def test_convergence_behind_a_toxic_is_not_awaited() -> None:
     restart = Commanded(1.0, 1.0, commands=(steps.Restart("n3"),), leader="n1")
     evidence = Evidence((), {}, (FaultBegan(0.5, 1, toxic, (link,)), restart, heal))
     assert steps.AwaitConvergence() not in derive_steps(evidence, plan(3))
+
+
+def test_a_heal_names_the_links_of_its_fault_after_an_election() -> None:
+    def script(person: Person) -> None:
+        for follower in person.followers:
+            person.cut([person.leader], [follower])
+        person.pause(3)
+        person.do(steps.Heal(links=tuple(cuts.between(person.leader, person.followers[0]))))
+
+    *earlier, heal = steps_of(script)
+    cut = next(step.fault for step in earlier if isinstance(step, steps.Inject))
+    assert isinstance(cut, Cut)
+    assert isinstance(heal, steps.Heal)
+    assert set(heal.links) == set(cut.links)
