@@ -1,6 +1,6 @@
 """Cases as pytest tests: a file NAME.case.json, and the rounds of the fixture `play_rounds`."""
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Annotated, Any
@@ -154,6 +154,11 @@ def _play(
 ) -> Run:
     config = item.config
     keeper = runs.keeper_of(config) if _keeps(config, world) else None
+    until: Callable[[Run], object] | None = None
+    if case.violation:
+        until = partial(find_in, wanted=case.violation)
+    elif precondition:  # The test of a known failure.
+        until = _ends_test
     with mute_drivers(), runs.announcing(item, world) as announce:
         run = run_case(
             case,
@@ -165,7 +170,7 @@ def _play(
             precondition=precondition,
             ending=config.stash[OPTIONS].ending,
             announce=announce,
-            until=partial(find_in, wanted=case.violation) if case.violation else None,
+            until=until,
         )
     runs.exit_if_terminated(keeper, run)
     return run

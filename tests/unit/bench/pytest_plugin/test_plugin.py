@@ -331,13 +331,17 @@ del pytestmark
 def test_correct(play_rounds, name):
     play_rounds(PlannedRound(name), writers=3, file="rounds.py")
 
-@pytest.mark.cluster(flaw="ack_on_append")
+from bench.api import Precondition
+
+@pytest.mark.cluster(flaw="ack_on_append", precondition=Precondition())
 def test_bug(play_rounds):
     play_rounds(PlannedRound({FAILING!r}))
 """
     result = run(pytester, tests, "-rsf")
     result.assert_outcomes(passed=1, skipped=1, failed=1)
     result.stdout.fnmatch_lines(["SKIPPED * inconclusive: *two nodes lead", "FAILED *::test_bug - *"])
+    (verdict,) = pytester.path.rglob("test_bug/*/verdict.json")
+    assert "stopped at its violation" in verdict.read_text()
 
 
 def test_a_failed_assertion_is_listed_below_a_worse_violation(pytester: pytest.Pytester) -> None:
