@@ -101,6 +101,8 @@ def _print_test(name: str) -> None:
     click.echo(test.source, nl=False)
     for warning in test.warnings:
         click.echo(f"bench: warning: {printable(warning)}", err=True)
+    if kept_test.SHRUNK in test.warnings:
+        click.echo(printable(f"to confirm a fix: {terminal.replay_command_for(file, run.manifest)}"), err=True)
     if kept_test.NO_RATE in test.warnings:
         click.echo(printable(f"to shrink and measure it: {terminal.shrink_command_for(file, run.manifest)}"), err=True)
 

@@ -43,6 +43,10 @@ WITH_APPLICATIONS = (
 NEEDS_NO_FAULT = "The bug needs no fault, and the requests of that ending, to keys such as end-1, may show it."
 PLAYS_ROUNDS = "This test plays rounds of the search:"
 NO_RATE = "The failure was seen once, and no replay has repeated it yet, so this test may pass with the bug."
+SHRUNK = (
+    "Shrinking may have left only a part of the bug, so half a fix may pass this test. "
+    "To confirm a fix, also run `replay` on the case, which includes the one that was found."
+)
 UNTRIED_TRIES = 3
 """The tries in the test of a case that was never replayed."""
 RARE_TRIES = 10
@@ -122,7 +126,9 @@ def _test_of_finding(case: Case, violation: KeptViolation, manifest: Manifest) -
     rate = f"With that bug, {violation.shown} of {violation.tries} tries failed, so the test makes {tries}."
     if not violation.tries:
         rate = f"The test makes {tries} tries."
-    warnings = () if violation.shown else (NO_RATE,)
+    warnings: tuple[str, ...] = () if violation.shown else (NO_RATE,)
+    if case.found:
+        warnings += (SHRUNK,)
     name = f"against {violation.situation}"
     marker = _marker(case, manifest, case.settings)
     if isinstance(body, Steps):
