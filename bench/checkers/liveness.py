@@ -104,7 +104,7 @@ def healthy_majority_is_available(evidence: Evidence) -> list[Finding]:
 
     Return a finding for each kind of outage, or else one that passes. The first lists the waivers.
     """
-    deadline_s = liveness_deadline_s(evidence.settings)
+    deadline_s = evidence.settings.deadline_s
     is_traced = any(record["event"] == "membership" for trace in evidence.traces.values() for record in trace)
     suspected, examined_s = _examine(evidence, is_traced=is_traced)
     if not any(suspected) and any(evidence.records(Probed)):
@@ -162,7 +162,7 @@ def _examine(evidence: Evidence, *, is_traced: bool) -> tuple[list[Outage | None
 
     None stands for an interval in which requests failed, but clients did not try every healthy node.
     """
-    deadline_s = liveness_deadline_s(evidence.settings)
+    deadline_s = evidence.settings.deadline_s
     suspected: list[Outage | None] = []
     examined_s = 0.0
     shard_keys = [key for found in evidence.records(ShardsFound) for key in found.keys]
@@ -193,7 +193,7 @@ def _grouped(outages: Sequence[Outage], evidence: Evidence) -> Iterable[list[Out
     """Group the outages by kind. Those that begin within a deadline, as of writes and of reads, are one event."""
     # `service_recovers` reports the outages of a stalled ending, and also says what ended them.
     unreported = [outage for outage in outages if not _is_in_stalled_ending(outage, evidence)]
-    deadline_s = liveness_deadline_s(evidence.settings)
+    deadline_s = evidence.settings.deadline_s
     groups: dict[str, list[Outage]] = defaultdict(list)
     for outage in unreported:
         since_s = outage.finding.since_s or 0
@@ -271,7 +271,7 @@ def _was_tried(ended: EndingFinished, stall: Stall, evidence: Evidence) -> bool:
     if not completed_s:
         return False
     idle_s = awake_between(evidence.timeline, min(max(completed_s), stall.at_s), stall.at_s)
-    return idle_s <= max(liveness_deadline_s(evidence.settings), MIN_SILENCE_S)
+    return idle_s <= max(evidence.settings.deadline_s, MIN_SILENCE_S)
 
 
 def _outage_of_ending(ended: EndingFinished, stall: Stall, evidence: Evidence) -> Outage:
@@ -379,19 +379,14 @@ def _responses(evidence: Evidence, first: Collection[str], since_s: float, until
             yield f"{count:7} x {response}"
 
 
-def liveness_deadline_s(settings: Settings) -> float:
-    """Return the time within which a healthy majority must elect a leader and serve a client."""
-    return settings.deadline_s
-
-
 def recovery_deadline_s(settings: Settings) -> float:
     """Return the time in which a healed cluster must make progress: twice the deadline of an outage."""
-    return 2 * liveness_deadline_s(settings)
+    return 2 * settings.deadline_s
 
 
 def hung_after_s(settings: Settings) -> float:
     """Return the latency from which a disk or a link counts as down: two fsyncs or messages take the whole deadline."""
-    return liveness_deadline_s(settings) / 2
+    return settings.deadline_s / 2
 
 
 def is_without_data(evidence: Evidence) -> bool:
@@ -445,7 +440,7 @@ def _find_leaderless(majority: Majority, evidence: Evidence) -> Iterator[Outage]
 
 def _due_s(since_s: float, evidence: Evidence) -> float:
     """Return the end of the deadline that begins at `since_s`, lengthened by the small latencies and stalls in it."""
-    deadline_s = liveness_deadline_s(evidence.settings)
+    deadline_s = evidence.settings.deadline_s
     due_s = since_s + deadline_s
     small = evidence.derive(small_latencies)
     latency_s = max((small[period] for period in small if period.overlaps(since_s, due_s)), default=0.0)
@@ -505,7 +500,7 @@ def _unchecked(evidence: Evidence) -> tuple[str, ...]:
         until_s = min(period.until_s, evidence.end_s)
         overlaps_s = (min(part.until_s, until_s) - max(part.since_s, period.since_s) for part in due)
         lasted_s = until_s - period.since_s - sum(overlap_s for overlap_s in overlaps_s if overlap_s > 0)
-        if lasted_s > liveness_deadline_s(evidence.settings):
+        if lasted_s > evidence.settings.deadline_s:
             interval = f"for {lasted_s:.1f} s from {period.since_s:.4f}"
             lines.append(f"no response was due {interval}, while a node or link was {period.state}")
     return tuple(dict.fromkeys(lines))
@@ -530,7 +525,7 @@ def _unhindered(majority: Majority, evidence: Evidence, idle: Iterable[tuple[flo
 
 def _idle_intervals(evidence: Evidence) -> list[tuple[float, float]]:
     """Return the intervals in which no client kept sending."""
-    max_pause_s = max(MAX_RETRY_DELAY_S, IDLE_SHARE * liveness_deadline_s(evidence.settings))
+    max_pause_s = max(MAX_RETRY_DELAY_S, IDLE_SHARE * evidence.settings.deadline_s)
     stalls = evidence.derive(_stalls)
     idle = []
     busy_until_s = -math.inf
@@ -546,7 +541,7 @@ def _find_unserved(majority: Majority, kind: Access, shard_key: str, evidence: E
 
     With `shard_key`, only the requests for that key count.
     """
-    deadline_s = liveness_deadline_s(evidence.settings)
+    deadline_s = evidence.settings.deadline_s
     long_wait_s = WAIT_SHARE * deadline_s
     operations = [op for op in evidence.history if op.request.access is kind]
     if shard_key:

@@ -22,7 +22,6 @@ from bench.checkers.liveness import (
     SPLIT_VIEWS,
     first_unwaived,
     healed_s,
-    liveness_deadline_s,
     recovery_deadline_s,
 )
 from bench.checkers.symptoms import Outage
@@ -56,7 +55,7 @@ def _undecided(evidence: Evidence) -> list[Finding]:
     if any(evidence.records(EndingBegan)) or active_faults(evidence, end_s):
         return []
     starts_s = views.with_starts(evidence.timeline, Roster.of(evidence).with_clients)
-    recent_s = end_s - liveness_deadline_s(evidence.settings) / 2
+    recent_s = end_s - evidence.settings.deadline_s / 2
     lasting = [found for found, since_s in starts_s.items() if max(since_s, healed_s(evidence)) < recent_s]
     reason = f"the run ended before the deadline, but {views.summary(lasting)}"
     return [Finding(CHECK, Verdict.SKIPPED, reason)] if lasting else []

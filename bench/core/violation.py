@@ -47,7 +47,7 @@ class Situation(NamedTuple):
 
 
 class Precondition(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """The events without which a run cannot show a certain failure. Immutable; all arguments are keywords.
+    """The events without which a run cannot show a given failure. Immutable; all arguments are keywords.
 
     The bench derives it from the failure, and writes it into the case and into the marker of the generated test. A run
     that misses it is inconclusive (docs/guides/fixing.md). Raises UserError for a field of the wrong type.

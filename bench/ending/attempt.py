@@ -12,7 +12,7 @@ import msgspec
 from bench.analysis import views
 from bench.backend.protocol import RETRY_RATE, Backend, requesting
 from bench.backend.shards import shard_keys
-from bench.checkers.liveness import liveness_deadline_s, recovery_deadline_s
+from bench.checkers.liveness import recovery_deadline_s
 from bench.core.errors import WaitTimeoutError
 from bench.core.operations import Join, Request
 from bench.core.status import UNKNOWN_ROLE, divergence, lagging, leader_among
@@ -230,7 +230,7 @@ class Attempt:
         """Let the members converge by themselves at first. A traced node must do so, so it gets only late probes."""
         backend = self._backend
         if backend.supports("traces"):
-            last_deadline_s = self._deadline_s - liveness_deadline_s(backend.plan.settings)
+            last_deadline_s = self._deadline_s - backend.plan.settings.deadline_s
             self._convergence.probes.postpone(last_deadline_s - backend.clock.awake_s)
         else:
             self._convergence.probes.postpone()

@@ -8,7 +8,7 @@ from enum import Enum, auto
 
 from bench.backend.injector import Injector
 from bench.backend.protocol import Backend
-from bench.checkers.liveness import liveness_deadline_s, recovery_deadline_s
+from bench.checkers.liveness import recovery_deadline_s
 from bench.checkers.majorities import majorities
 from bench.core.errors import ViolationShownError
 from bench.core.timeline import (
@@ -122,8 +122,10 @@ class Ending:
         backend = self._backend
         delays_s = sum(began.fault.delay_s for began in select(backend.timeline, FaultBegan))
         # Without reads of single keys, data counts as lost only once it has been missing for a while.
-        deadline_of = liveness_deadline_s if self._began.is_short and self._workload.read else recovery_deadline_s
-        timeout_s = factor * deadline_of(backend.plan.settings) + delays_s
+        is_short = self._began.is_short and self._workload.read is not None
+        settings = backend.plan.settings
+        deadline_s = settings.deadline_s if is_short else recovery_deadline_s(settings)
+        timeout_s = factor * deadline_s + delays_s
         self._last_attempt = Attempt(backend, self._workload, self._began, timeout_s)
         self._served_s = None
         try:

@@ -21,7 +21,7 @@ from bench.analysis.roster import Roster, Standing
 from bench.analysis.views import Disagreement
 from bench.backend.shards import shard_keys
 from bench.checkers.followers import followers_serve, leaders_between
-from bench.checkers.liveness import healed_s, liveness_deadline_s, service_recovers
+from bench.checkers.liveness import healed_s, service_recovers
 from bench.core import timeline
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Request
@@ -365,7 +365,7 @@ def agreement_s(evidence: Evidence, began: EndingBegan) -> float:
     configuration, one poll suffices, because a new write shows that the links work.
     """
     if "workload" in began.lacks and any(evidence.records(timeline.FaultBegan)):
-        return max(AGREEMENT_S, liveness_deadline_s(evidence.settings) / 2)
+        return max(AGREEMENT_S, evidence.settings.deadline_s / 2)
     return AGREEMENT_S if evidence.derive(views.have_dropped_a_member) else 0.0
 
 

@@ -11,7 +11,7 @@ from collections.abc import Callable, Collection, Iterable
 
 from bench.backend.protocol import Backend, ClientGroup
 from bench.backend.shards import shard_keys
-from bench.checkers.liveness import hung_after_s, liveness_deadline_s
+from bench.checkers.liveness import hung_after_s
 from bench.core.operations import Access, Operation
 from bench.core.status import NodeStatus, leader_among
 from bench.core.timeline import Probed, Status, select
@@ -32,7 +32,7 @@ class Probes:
     def __init__(self, backend: Backend, workload: Workload | None) -> None:
         self._backend = backend
         self._workload = workload
-        self._interval_s = max(liveness_deadline_s(backend.plan.settings) / PROBES_PER_DEADLINE, MIN_INTERVAL_S)
+        self._interval_s = max(backend.plan.settings.deadline_s / PROBES_PER_DEADLINE, MIN_INTERVAL_S)
         self._due_s = backend.clock.awake_s + self._interval_s
         self._last: dict[tuple[str, str], ClientGroup] = {}
         """The client of the last probe, by node and shard."""

@@ -12,7 +12,7 @@ from collections.abc import Collection, Sequence
 
 from bench.backend.protocol import Backend, ClientGroup
 from bench.backend.shards import shard_keys
-from bench.checkers.liveness import ACCESSES, liveness_deadline_s, service_periods
+from bench.checkers.liveness import ACCESSES, service_periods
 from bench.core.operations import Access, Operation
 from bench.core.timeline import EndingBegan, EndingFinished, Probed, Record, ScenarioEnded, ShardsFound
 from bench.core.workload import OpGenerator, Rate, Workload, until_done
@@ -41,7 +41,7 @@ class ServiceProbes:
         self._backend = backend
         self._workload = workload
         self._clients = clients
-        self._deadline_s = liveness_deadline_s(backend.plan.settings)
+        self._deadline_s = backend.plan.settings.deadline_s
         self.poll_s = max(self._deadline_s / POLLS_PER_DEADLINE, MIN_POLL_S)
         self._keys = shard_keys(backend.timeline, workload) or [ANY_KEY]
         self._accesses = ACCESSES if workload.read else (Access.WRITE,)

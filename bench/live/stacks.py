@@ -8,7 +8,7 @@ from functools import partial
 from pathlib import Path
 
 from bench.backend.protocol import Backend, Stacks
-from bench.checkers.liveness import ACCESSES, healthy_majority_is_available, liveness_deadline_s
+from bench.checkers.liveness import ACCESSES, healthy_majority_is_available
 from bench.core.timeline import Occasion, StacksDumped, select
 from bench.core.verdict import Verdict
 from bench.live.node import LiveNode
@@ -92,7 +92,7 @@ class LiveStacks(Stacks):
     def _do_requests_fail(self) -> bool:
         """Return whether all writes or all fresh reads have failed for nearly a deadline. This is cheap."""
         backend = self._backend
-        since_s = backend.now_s - liveness_deadline_s(backend.plan.settings) + POLL_S
+        since_s = backend.now_s - backend.plan.settings.deadline_s + POLL_S
         waiting = [op for op in backend.history.in_flight() if op.invoked_s < since_s]
         recent = [*backend.history.completed_since(since_s), *waiting]
         for access in ACCESSES:

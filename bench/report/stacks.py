@@ -4,7 +4,6 @@ import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 
-from bench.checkers.liveness import liveness_deadline_s
 from bench.core.evidence import Evidence
 from bench.core.timeline import Occasion, Stack, StacksDumped
 from bench.core.verdict import Finding, Verdict
@@ -41,7 +40,7 @@ def _dumps_of(finding: Finding, evidence: Evidence) -> list[StacksDumped]:
     """Return each node's first dump from the time of an outage or of a stop that hung."""
     if finding.at_s is None or finding.verdict not in (Verdict.OUTAGE, Verdict.CRASH):
         return []
-    deadline_s = liveness_deadline_s(evidence.settings)
+    deadline_s = evidence.settings.deadline_s
     since_s = finding.at_s - deadline_s if finding.since_s is None else finding.since_s
     # The proof of an outage needs a request to each node after the deadline, and a client may take long to send one.
     until_s = finding.at_s + deadline_s + len(finding.nodes) * evidence.settings.client_timeout_s

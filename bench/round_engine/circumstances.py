@@ -11,7 +11,6 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import Literal, NamedTuple
 
-from bench.checkers.liveness import liveness_deadline_s
 from bench.core.timeline import FaultBegan, select
 from bench.round_engine.cluster import RoundCluster
 from bench.round_engine.context import RoundContext
@@ -68,7 +67,7 @@ def in_circumstance(name: str, cluster: RoundCluster, context: RoundContext) -> 
 def after_calm(cluster: RoundCluster, context: RoundContext) -> Iterator[None]:
     """No client has sent a request for ten election timeouts, so the timers of an idle cluster have fired."""
     with context.load.paused():
-        cluster.wait(liveness_deadline_s(cluster.plan.settings))
+        cluster.wait(cluster.plan.settings.deadline_s)
     yield
 
 

@@ -6,7 +6,6 @@ from contextlib import AbstractContextManager, ExitStack, contextmanager
 from typing import NamedTuple, TypeVar
 
 from bench.analysis.periods import after_awake
-from bench.checkers.liveness import liveness_deadline_s
 from bench.cluster.client import Client
 from bench.cluster.cluster import Cluster
 from bench.core.errors import WaitTimeoutError
@@ -41,7 +40,7 @@ class RoundCluster(Cluster):
 
     def __init__(self, cluster: Cluster, clients: BackgroundClients) -> None:
         settings = cluster.plan.settings
-        proof_s = 1.2 * liveness_deadline_s(settings) + settings.client_timeout_s  # A margin, and one more request.
+        proof_s = 1.2 * settings.deadline_s + settings.client_timeout_s  # A margin, and one more request.
         timeout_s = proof_s / settings.wait_factor  # Each wait multiplies it again.
         super().__init__(cluster.backend, cluster.injector, timeout_s)
         self._clients = clients

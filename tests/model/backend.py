@@ -13,7 +13,6 @@ from bench.analysis.backoff import backoff_end_s
 from bench.backend.injector import Injector, OnError
 from bench.backend.protocol import Backend, ClientGroup, DeferredStart, Recorder, new_history_and_timeline
 from bench.backend.shards import find_shards
-from bench.checkers.liveness import liveness_deadline_s
 from bench.cluster import Cluster
 from bench.core.capabilities import NOT_LIVE
 from bench.core.case import Plan
@@ -77,7 +76,7 @@ class ModelBackend(Backend):
         self.forgets_after_s = definition.forgets_after_s
         self.engine = Engine(plan.seed)
         self._stalled_s = 0.0
-        self.system = System(design, plan.nodes, liveness_deadline_s(plan.settings), self._on_exit)
+        self.system = System(design, plan.nodes, plan.settings.deadline_s, self._on_exit)
         history, timeline = new_history_and_timeline(recorder, lambda: self.now_s)
         self._links = _Links(plan.nodes, self.engine)
         mechanisms = Mechanisms(_Processes(plan, self), _Disks(), self._links)
@@ -106,7 +105,7 @@ class ModelBackend(Backend):
 
     def _tick(self) -> None:
         settings = self.plan.settings
-        if self.engine.now > MAX_WAITS * (liveness_deadline_s(settings) + settings.client_timeout_s):
+        if self.engine.now > MAX_WAITS * (settings.deadline_s + settings.client_timeout_s):
             raise TimeoutError("the run does not end")
         self.system.tick(self.engine.now, self._links.reachable)
 

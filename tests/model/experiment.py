@@ -13,7 +13,6 @@ from typing import Any, NamedTuple
 import pytest
 
 from bench.api import Cluster, Finding, Rate, Settings, Verdict, WaitTimeoutError
-from bench.checkers.liveness import liveness_deadline_s
 from bench.core.timeline import Signalled
 from bench.core.verdict import combined
 from bench.core.workload import OpGenerator
@@ -206,7 +205,7 @@ class _Test:
         self._backend = cluster.backend
         self._has_data = experiment.design.shape is not Shape.NO_DATA
         self._sends_requests = self._has_data and experiment.sends_requests
-        self._deadline_s = liveness_deadline_s(cluster.plan.settings)
+        self._deadline_s = cluster.plan.settings.deadline_s
         self._values = (f"{TEST_PREFIX}{number}" for number in itertools.count())
 
     def run(self) -> WaitTimeoutError | None:

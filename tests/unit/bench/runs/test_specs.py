@@ -5,7 +5,6 @@ from typing import Any
 
 import pytest
 
-from bench.checkers.liveness import liveness_deadline_s
 from bench.core.case import PROFILES, Case, NodeSettings, PlannedRound, Rounds, Settings
 from bench.runs.manifest import RunKind
 from bench.runs.specs import Requirements, prepare_case, spec_of
@@ -34,7 +33,7 @@ def test_a_profile_changes_the_deadline_only_of_a_system_whose_timeouts_it_sets(
     system = system_with(field, tmp_path)
     required = Requirements(name="test", nodes=3)
     specs = [spec_of(required, RunKind.TEST, system=SystemSpec.parse(system), profile=profile) for profile in PROFILES]
-    assert [liveness_deadline_s(spec.manifest.plan.settings) for spec in specs] == deadlines_s
+    assert [spec.manifest.plan.settings.deadline_s for spec in specs] == deadlines_s
 
 
 def test_a_run_stores_only_the_node_settings_that_its_system_follows(tmp_path: Path) -> None:
