@@ -144,7 +144,7 @@ def test_lost_writes_in_toy_database_are_found_shrunk_replayed_and_kept_as_a_tes
     assert "reproduced: " in output
 
     (command,) = re.findall("as a test: python -m bench (.*) >", found)
-    source = final_output(bench(*command.split()))
+    source, _, _ = final_output(bench(*command.split())).partition("bench: warning: ")
     (tmp_path / "test_finding.py").write_text(source)
     assert "1 failed" in run_pytest(tmp_path, "-x", "test_finding.py").stdout, source
 
