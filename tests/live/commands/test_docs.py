@@ -88,5 +88,10 @@ def test_the_tutorial_finds_keeps_and_fixes_its_bug(terminal: Terminal) -> None:
             apply_diff(block, terminal.folder / "quorumdb.py")
         for command, *shown in map(str.splitlines, block.split("$ ")[1:]):
             output = run_shell_command(terminal, command)
-            assert outline(output.splitlines()) == outline(shown), output
+            printed = outline(output.splitlines())
+            expected = outline(shown)
+            if "..." in expected:
+                gap = expected.index("...")
+                printed[gap : gap + 1 + len(printed) - len(expected)] = ["..."]
+            assert printed == expected, output
             assert ("unsynced bytes of log" in output) == ("unsynced bytes of log" in "".join(shown))
