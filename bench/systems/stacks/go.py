@@ -43,22 +43,32 @@ def goroutines(pid: int) -> list[Thread]:
     with Path(f"/proc/{pid}/mem").open("rb", buffering=0) as memory:
         program = GoProgram(pid, memory.fileno())
         unwinder = _Unwinder(program)
-        found = (_goroutine_at(program, address) for address in _all_goroutines(program))
-        living = [goroutine for goroutine in found if goroutine and goroutine.stack_start]
-        threads = [
-            Thread("goroutine", unwinder.frames(each, Registers(each.sp, each.pc))) for each in living if each.sp
-        ]
-        if running := [goroutine for goroutine in living if not goroutine.sp]:
-            threads += _running(pid, running, unwinder)
+        threads, busy = [], []
+        for address in _all_goroutines(program):
+            if (goroutine := _goroutine_at(program, address)) and goroutine.stack_start:
+                frames = unwinder.frames(goroutine, Registers(goroutine.sp, goroutine.pc)) if goroutine.sp else []
+                if len(frames) >= MAX_DEPTH or any(frame.function in (BOTTOM, FINISHED) for frame in frames):
+                    threads.append(_thread("goroutine", frames))
+                else:  # It runs, or has woken up and overwritten its stack.
+                    busy.append(address)
+        if busy:
+            threads += _while_stopped(pid, busy, program, unwinder)
     return [thread for thread in threads if thread.frames and thread.frames[0].function != FINISHED]
 
 
-def _running(pid: int, running: Sequence[_Goroutine], unwinder: "_Unwinder") -> Iterator[Thread]:
+def _while_stopped(pid: int, addresses: Sequence[int], program: GoProgram, unwinder: "_Unwinder") -> Iterator[Thread]:
     with stopped(psutil.Process(pid)) as all_registers:
-        for goroutine in running:
+        for goroutine in filter(None, (_goroutine_at(program, address) for address in addresses)):
+            if goroutine.sp:
+                yield _thread("goroutine", unwinder.frames(goroutine, Registers(goroutine.sp, goroutine.pc)))
+                continue
             for registers in all_registers:
                 if goroutine.stack_start <= registers.sp < goroutine.stack_end:
-                    yield Thread("goroutine, running", unwinder.frames(goroutine, registers))
+                    yield _thread("goroutine, running", unwinder.frames(goroutine, registers))
+
+
+def _thread(name: str, frames: Sequence[Frame]) -> Thread:
+    return Thread(name, [frame for frame in frames if frame.function != BOTTOM])
 
 
 def _all_goroutines(program: GoProgram) -> Sequence[int]:
@@ -94,7 +104,7 @@ class _Unwinder:
                 frames += self._frames_at(pc - 1 if frames else pc)  # A return address follows its call.
                 sp += self._frame_bytes(pc) + WORD.size
                 (pc,) = self._program.words(sp - WORD.size, 1)
-        return [frame for frame in frames if frame.function != BOTTOM]
+        return frames
 
     def _look_up(self, pc: int) -> list[Frame]:
         return [Frame(*position, _is_own(position.function)) for position in self._program.positions(pc)]

@@ -97,7 +97,11 @@ def test_a_released_go_program_shows_its_goroutines(start: Start, toxiproxy: Pat
 def test_go_shows_inlined_and_running_functions(options: Sequence[str], start: Start, tmp_path: Path) -> None:
     require_program("go")
     subprocess.run(["go", "build", *options, "-o", tmp_path / "stuck", "stuck.go"], cwd=STUCK, check=True)
-    assert_stuck_at(start(tmp_path / "stuck"), [(3, "main.waitForLock (stuck.go:13)"), (1, "main.spin (stuck.go:")])
+    process = start(tmp_path / "stuck")
+    assert_stuck_at(process, [(3, "main.waitForLock (stuck.go:13)"), (1, "main.spin (stuck.go:")])
+    dumps = [threads_of(process.pids()) for _ in range(20)]
+    whole = [thread for dump in dumps for thread in dump if "main.tick" in (frame.function for frame in thread.frames)]
+    assert len(whole) >= 18, "a goroutine that woke up during the dump lost its frames"  # It may be in the scheduler.
 
 
 @pytest.mark.long
