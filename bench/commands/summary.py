@@ -200,8 +200,9 @@ def _with_occurrences(search: Search, kind: str, *, names_round: bool = True) ->
 def _replay_command(search: Search, kind: str) -> str:
     if kind in search.replay_commands:
         return search.replay_commands[kind]
-    if run := search.result.failures[kind].run:
-        return terminal.repeat_command(run.stored)
+    failure = search.result.failures[kind]
+    if failure.run and failure.finding == failure.run.decisive:  # A run's own case answers only for that finding.
+        return terminal.repeat_command(failure.run.stored)
     return replay_command(search.result, kind, search.runner.round_file)
 
 

@@ -8,6 +8,7 @@ import re
 import shlex
 from pathlib import Path
 from types import SimpleNamespace
+from unittest.mock import Mock
 
 import pytest
 
@@ -108,6 +109,16 @@ def test_a_search_with_a_finding_explains_it_at_once_and_ends_with_one_screen(op
     assert "not run" not in screen
     assert Path(screen.rpartition("summary: ")[2]).samefile(document["page"])
     assert worst["reason"] in html.unescape(Path(document["page"]).read_text())
+
+
+def test_after_ctrl_c_each_finding_replays_a_case_of_its_own(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("bench.commands.explore.shrink_and_save", Mock(side_effect=KeyboardInterrupt))
+    result = bench(tmp_path, f"{EXPLORE} --seeds 1 --rounds rounds.py,two_panics --for 1ms")
+    first, second = json.loads(result.stdout)["summary"]["violations"]
+    assert first["replay"] != second["replay"]
+    for found in (first, second):
+        (file,) = re.findall(r"replay (\S+)", found["replay"])
+        assert Path(file).exists()
 
 
 def test_a_finding_is_shrunk_to_one_round_that_fails_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
