@@ -138,5 +138,5 @@ def _repeats(finding: Finding, earlier: Finding) -> bool:
     if earlier.verdict is Verdict.INVALID or str(finding.situation) == str(earlier.situation):
         return True
     # An outage of reads is renamed once the writes have missed their deadline too.
-    are_outages = finding.verdict is earlier.verdict is Verdict.OUTAGE
-    return are_outages and (finding.since_s or 0) < (earlier.at_s or 0)
+    are_alike = finding.verdict is Verdict.OUTAGE and finding.check == earlier.check
+    return are_alike and (finding.since_s or 0) < (earlier.at_s or 0)
