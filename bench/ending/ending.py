@@ -158,9 +158,9 @@ class Ending:
                 self._injector.begin(Crash(node))
             if not self._attempt():
                 return StallOutcome.SERVED_WITHOUT_DAMAGED_NODES
-        if not backend.diagnoses and self._has_lost_data():
+        if self._has_lost_data():  # That is not yet certain: the data may only be late.
             self._last_attempt.read_what_is_served()
-            return StallOutcome.DATA_IS_LOST
+            return self._diagnose()
         given_up = EndingFinished(backend.now_s, self._began.at_s, stall, StallOutcome.GAVE_UP_WITHOUT_RESTART)
         try:
             backend.lookout.look(given_up)  # Before the reads, which may wait long for a stalled node.

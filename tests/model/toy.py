@@ -27,6 +27,7 @@ MODES = {
     "segfaults": "prints a sanitizer's report and dies of SIGSEGV at a client's write, until its next start",
     "panics": "logs a panic at each write of a client, and keeps running",
     "forgets": "deletes all data when it starts",
+    "loads_late": "hides all older data for 5 s when it starts",
     "diverges": "reports a digest of its own",
     "usurps": "reports that it leads",
     "redirects": "redirects its clients",
@@ -71,6 +72,8 @@ class ToyBackend(ModelBackend):
         super().__init__(design, plan, recorder, **options)
         self._n3_restarts_as = n3_restarts_as
         self.store = lists.Store()
+        self._hidden = lists.Store()
+        self._hidden_until_s = 0.0
         self.modes = {node: {definition.description.env.get("MODE", "")} for node in plan.nodes}
 
     @property
@@ -86,6 +89,10 @@ class ToyBackend(ModelBackend):
         if node == "n3" and self.processes.starts[node] > 1:
             modes.add(self._n3_restarts_as)
         if "forgets" in modes:
+            self.store.lists.clear()
+        if "loads_late" in modes:
+            self._hidden.lists.update(self.store.lists)
+            self._hidden_until_s = self.now_s + 5
             self.store.lists.clear()
         if "dead" in modes:
             self._on_exit(node, 1, "cannot replay the log")
@@ -116,6 +123,9 @@ class ToyBackend(ModelBackend):
             return Response(Outcome.UNKNOWN, "connection reset")
         if not self._has_quorum(node):
             return Response(Outcome.UNKNOWN, "too few nodes respond")
+        while self._hidden.lists and self.now_s > self._hidden_until_s:
+            key, elements = self._hidden.lists.popitem()
+            self.store.lists.setdefault(key, [])[:0] = elements
         function = getattr(lists, request.function)
         try:
             result = function(lists.Replica(self.store, modes), *request.client_arguments())
