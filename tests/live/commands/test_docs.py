@@ -66,6 +66,9 @@ def test_the_documented_tests_pass_on_the_readmes_database_and_none_is_skipped(t
 
 def run_shell_command(terminal: Terminal, command: str) -> str:
     match shlex.split(command):
+        case [*words, ">", file]:
+            (terminal.folder / file).write_text(run_shell_command(terminal, shlex.join(words)))
+            return ""
         case ["python", "-m", *arguments]:
             process = terminal.start(*arguments)
         case ["pytest", *arguments]:
