@@ -161,20 +161,29 @@ def situation_of(finding: Finding, evidence: Evidence, since_s: float, at_s: flo
         return known
     cited = cited_operations(finding, evidence) if finding.anomaly in OLD_READS else []
     place = _place_of(cited[0], cited[-1], evidence) if cited else known.place
+    lost = cited_operations(finding, evidence) if finding.anomaly in LOSSES else []
     is_outage = finding.verdict is Verdict.OUTAGE
     own = _own_faults(finding, evidence) if is_outage else []
     suspects = without_bystanders(finding, evidence) if is_outage else evidence
     periods = with_lasting_strands(cluster_fault_periods(suspects))
     around = [(period.fault, period) for period in periods if period.fault and period.overlaps(since_s, at_s)]
 
-    def unlikeliness(pair: tuple[Fault, Period]) -> tuple[bool, bool, int]:
+    def unlikeliness(pair: tuple[Fault, Period]) -> tuple[bool, bool, int, bool]:
         fault, period = pair
         has_lasted = is_outage and period.until_s >= at_s
         rank = next(rank for rank, kind in enumerate(GRAVEST_FIRST) if isinstance(fault, kind))
-        return fault not in own, fault not in own and not has_lasted, rank
+        is_too_early = bool(lost) and _is_earlier_power_loss_elsewhere(period, lost[0])
+        if is_too_early:
+            rank = GRAVEST_FIRST.index(Stop)
+        return fault not in own, fault not in own and not has_lasted, rank, is_too_early
 
     kinds = dict.fromkeys(fault.kind for fault, _ in sorted(around, key=unlikeliness))
     return Situation(known.symptom, place, tuple(kinds))
+
+
+def _is_earlier_power_loss_elsewhere(period: Period, write: Operation) -> bool:
+    """Return whether another node had lost power before the write was sent. That has destroyed no copy of it."""
+    return isinstance(period.fault, PowerLoss) and period.until_s < write.invoked_s and period.target != write.node
 
 
 def _place_of(missed: Operation, read: Operation, evidence: Evidence) -> str:
