@@ -292,6 +292,9 @@ class RoundRunner:
         except ViolationShownError:
             self._backend.timeline.record(self._end_of(planned, context, missed))
             raise
+        except KeyboardInterrupt:
+            self._backend.timeline.record(self._end_of(planned, context, missed and "it was interrupted"))
+            raise
         finally:
             self._lookout.open_round = None
         self._backend.timeline.record(self._end_of(planned, context, missed))

@@ -120,12 +120,15 @@ def run_case(
     if search:
         spec = replace(spec, announce=partial(_report_to, search, case.seed, announce), set_aside=search.set_aside)
         spec = replace(spec, on_slow_start=lambda why: search.report(CaseEvent(case.seed, f"no round ({why})")))
-    with open_run(spec, runs, on_failure) as session:
-        session.play(test)
-    run = session.run
-    if search and spec.case and run.coverage.rounds:
-        store.write_atomically(run.folder / store.CASE, run.as_played(spec.case).to_json())
-    return run
+    session = None
+    try:
+        with open_run(spec, runs, on_failure) as session:
+            session.play(test)
+    finally:  # A user may press Ctrl-C as soon as a failure is explained, and then ask for its test.
+        run: Run | None = getattr(session, "run", None)
+        if search and spec.case and run and run.coverage.rounds:
+            store.write_atomically(run.folder / store.CASE, run.as_played(spec.case).to_json())
+    return session.run
 
 
 def _report_to(

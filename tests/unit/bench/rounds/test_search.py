@@ -217,3 +217,12 @@ def test_shrink_takes_the_options_of_explore(tmp_path: Path) -> None:
     (smallest,) = map(case_file.read, tmp_path.rglob("smallest.json"))
     assert smallest.settings.patience == 2
     assert smallest.settings.disk == "posix"
+
+
+def test_an_interrupted_run_stores_only_the_rounds_that_it_has_begun(tmp_path: Path) -> None:
+    with (tmp_path / "rounds.py").open("a") as rounds:
+        rounds.write('@fault_round(needs=["pause"])\ndef ctrl_c(cluster, context):\n    "Stop."\n')
+        rounds.write("    raise KeyboardInterrupt\n")
+    bench(tmp_path, f"{EXPLORE} --seeds 1 --rounds rounds.py,ctrl_c,once")
+    (file,) = tmp_path.rglob("case.json")
+    assert [planned.name for planned in rounds_of(case_file.read(file)).rounds] == ["ctrl_c"]
