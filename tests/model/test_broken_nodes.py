@@ -78,7 +78,8 @@ def test_the_correct_store_meets_every_obligation(workload: str, tmp_path: Path)
     assert {row.state for row in obligations(run.stored.evidence())} == {State.MET}, explain(run.stored)
 
 
-def test_data_that_returns_soon_after_the_deadline_is_an_outage_and_no_loss(tmp_path: Path) -> None:
-    run = play("eventual", "loads_late", tmp_path)
+@pytest.mark.parametrize("workload", ["eventual", "queue"])
+def test_data_that_returns_soon_after_the_deadline_is_an_outage_and_no_loss(workload: str, tmp_path: Path) -> None:
+    run = play(workload, "loads_late", tmp_path)
 
     assert run.verdict is Verdict.OUTAGE, explain(run.stored)

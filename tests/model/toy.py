@@ -125,7 +125,7 @@ class ToyBackend(ModelBackend):
             return Response(Outcome.UNKNOWN, "too few nodes respond")
         while self._hidden.lists and self.now_s > self._hidden_until_s:
             key, elements = self._hidden.lists.popitem()
-            self.store.lists.setdefault(key, [])[:0] = elements
+            self.store.lists[key] = elements | self.store.lists.get(key, {})
         function = getattr(lists, request.function)
         try:
             result = function(lists.Replica(self.store, modes), *request.client_arguments())
