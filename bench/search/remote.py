@@ -1,5 +1,6 @@
 """Cases on a Dask worker, which has neither the user's description nor the runs folder. Both travel by content."""
 
+import multiprocessing
 import pickle
 import platform
 import tempfile
@@ -35,6 +36,7 @@ class RemoteRunner:
     def __call__(self, case: Case) -> CaseResult:
         from distributed import get_worker
 
+        multiprocessing.current_process().daemon = False  # A daemon, such as Dask's worker, may not have children.
         # Dask removes the worker's folder even if the worker is killed during a case.
         with tempfile.TemporaryDirectory(dir=get_worker().local_directory) as scratch:
             runner = replace(self.runner, runs=Path(scratch, "runs"), jobs=1)
