@@ -47,6 +47,18 @@ class _NodeLogForwarder(logging.Handler):
         self._target.handle(record)
 
 
+class _DrainingQueueHandler(logging.handlers.QueueHandler):
+    """A handler that `logging.shutdown` drains. A node that aborts would otherwise lose the line that says why."""
+
+    queue: Any
+
+    def close(self) -> None:
+        logging.getLogger().removeHandler(self)
+        self.queue.close()
+        self.queue.join_thread()
+        super().close()
+
+
 class NodeProcess:
     """A `bench.systems.protocol.RunningNode` that runs a Python module.
 
@@ -101,7 +113,7 @@ def run_module(module: str, env: dict[str, str], output: Path, zero_s: float, qu
     os.environ.update(env)
     file = logging.FileHandler(output.with_name("node.log"))
     file.setFormatter(RunFormatter(zero_s))
-    logging.getLogger().handlers[:] = [file, logging.handlers.QueueHandler(queue)]
+    logging.getLogger().handlers[:] = [file, _DrainingQueueHandler(queue)]
     # The module is preloaded on purpose, for a fast start.
     warnings.filterwarnings("ignore", ".* found in sys.modules after import of package", RuntimeWarning)
     sys.argv[:] = [module]

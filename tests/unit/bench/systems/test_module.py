@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import logging
+from pathlib import Path
 from types import SimpleNamespace
 
 import pytest
 
-from bench.systems.module import close_write_end, drain_log, multiprocessing_logging
+from bench.systems.module import close_write_end, drain_log, multiprocessing_logging, run_module
+from faults.processes.managed import launch
 from faults.processes.private_multiprocessing import CONTEXT
+from tests.unit.bench.systems import aborting_node
 
 
 def test_log_queue_ends_when_last_writer_closes() -> None:
@@ -16,6 +19,17 @@ def test_log_queue_ends_when_last_writer_closes() -> None:
     assert not drain_log(handler, 0.0)
     close_write_end(handler.queue)
     assert drain_log(handler, 20.0)
+
+
+def test_the_last_line_of_a_node_that_aborts_arrives(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
+    handler = multiprocessing_logging.MultiProcessingHandler("probe", caplog.handler)
+
+    process = launch(run_module, (aborting_node.__name__, {}, tmp_path / "output", 0.0, handler.queue), name="probe")
+    close_write_end(handler.queue)
+    drain_log(handler, 20.0)
+    process.kill()
+
+    assert list(map(len, caplog.messages)) == [aborting_node.LENGTH]
 
 
 def test_log_queues_use_forkserver_context() -> None:
