@@ -151,10 +151,7 @@ def up_command(
 
     KONSUL_RAFT_HEARTBEAT_TIMEOUT and the node's other timeout variables override the profile.
     """
-    if command is not None:
-        if system is not None:
-            raise click.UsageError("--command and --system both choose the system; use one of them")
-        system = SystemSpec.of_command(command)
+    system = _chosen_system(system, command)
     registry.check_free(name)
     runs = store.require_local_disk(runs_folder().absolute())
     state_folder()
@@ -164,7 +161,6 @@ def up_command(
     if prometheus:
         # With --detach, the background process warns, and its output is shown.
         prometheus = _has_prometheus(warn=not detach)
-    system = system or DEFAULT_SYSTEM
     if spare:
         _require(system, "join", "--spare is for nodes that may join")
     if flaw:
@@ -176,10 +172,7 @@ def up_command(
     if detach:
         _detach(name, system)
         return
-    if ignored := ignored_variables(system.definition):
-        click.echo(
-            f"bench: warning: ignoring {', '.join(ignored)}: `up` takes only timeouts that the system uses", err=True
-        )
+    _warn_of_ignored_variables(system)
     fetch_s = _fetch(system)
     with registry.reserved(name), _listen(listen) if listen else contextlib.nullcontext() as listener:
         spec = spec_of(
@@ -193,6 +186,19 @@ def up_command(
             disk=disk,
         )
         _run(spec, runs, UpOptions(name, detached, alerts_faster if prometheus else None, listener), fetch_s)
+
+
+def _chosen_system(system: SystemSpec | None, command: str | None) -> SystemSpec:
+    if command is None:
+        return system or DEFAULT_SYSTEM
+    if system is not None:
+        raise click.UsageError("--command and --system both choose the system; use one of them")
+    return SystemSpec.of_command(command)
+
+
+def _warn_of_ignored_variables(system: SystemSpec) -> None:
+    if ignored := ", ".join(ignored_variables(system.definition)):
+        click.echo(f"bench: warning: ignoring {ignored}: `up` takes only timeouts that the system uses", err=True)
 
 
 def _listen(address: Address) -> socket.socket:
