@@ -59,7 +59,7 @@ class Lookout:
         self.violations: list[Finding] = []
         """The violations at the last look, the worst first."""
         self.certain: list[Finding] = []
-        """Those of them that no later event can refute."""
+        """The violations that no later event can refute."""
 
     def watch(self, policy: Policy) -> None:
         self._policy = policy

@@ -29,7 +29,7 @@ from faults.phrases import counted, listed
 SHRINK_S = 240.0
 """The default time limit. At most half of a limit is for reducing a case, and the rest for measuring its rate."""
 QUICK_S = 50.0
-"""By default, reducing ends after this time if the case is down to one round, or to steps."""
+"""The default time for reducing a case that is down to one round, or to steps."""
 RATE_TRIES = 6
 """The replays that measure how often a case fails."""
 CERTAIN_TRIES = 4

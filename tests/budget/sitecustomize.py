@@ -7,7 +7,7 @@ from types import ModuleType
 
 CLUSTERS = "live clusters"
 INTERPRETERS = "new interpreters"
-"""Those that import the bench or pytest. The forkserver of such an interpreter does not count again."""
+"""Interpreters that import the bench or pytest. Their forkserver does not count again."""
 LOG_VARIABLE = "BENCH_TESTS_STARTS"
 TEST_VARIABLE = "PYTEST_CURRENT_TEST"
 """Pytest sets it during a test. The workers start without it, so their number does not change the counts."""

@@ -36,9 +36,9 @@ class Control(NamedTuple):
     flaw: str | None
     nodes: int = 3
     settings: Settings = SETTINGS
-    """By default without snapshots, which repair a diverged node before a client can notice it."""
+    """The default has no snapshots, which repair a diverged node before a client can notice it."""
     visibility: Visibility = Visibility.BLACK_BOX
-    """By default that of a third-party system."""
+    """The default is that of a third-party system."""
     needs_invariants: bool = False
     """Whether the fuzzer's invariants run too. They detect many bugs without any fault."""
 
