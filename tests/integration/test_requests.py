@@ -14,6 +14,7 @@ from tests.integration.konsul import snapshot_index
 from tests.integration.load import MODERATE
 
 
+@pytest.mark.cluster(profile="high-latency")  # On a busy machine, a new leader can lose a short lease at once.
 def test_every_node_redirects_clients_to_the_current_leader(cluster: Cluster) -> None:
     keys = (f"key-{number}" for number in itertools.count())
 
