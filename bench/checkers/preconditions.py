@@ -102,7 +102,7 @@ def why_missed(precondition: Precondition, evidence: Evidence) -> str:
 
 
 def _may_hide_outage(precondition: Precondition, evidence: Evidence) -> bool:
-    """Return whether the run may be an outage by the original deadline. `_stalls` cannot tell for a node or a shard."""
+    """Return whether the run may be an outage by the original deadline. `_stalls` misses that of a node or a shard."""
     if not precondition.requests or any(evidence.records(ShardsFound)):
         return True
     stalls = _stalls(_requests_of_load(precondition, evidence), evidence)

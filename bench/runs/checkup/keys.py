@@ -328,7 +328,7 @@ class KeyProbe:
         return ""
 
     def _wrong_after_kill(self, advice_without_value: str, problem: str, wrong: Exchange) -> StepError:
-        """Write another key and read again, to tell a lost write from a log that only the next commit applies."""
+        """Write another key and read again, to distinguish a lost write from a log that is not yet applied."""
         other = Put(f"{self.key}-other", SMALL_VALUE)
         *_, write = self._repeat(other, self._nodes, _has_success, SERVING_TIMEOUT_S)
         if not write.ok:
