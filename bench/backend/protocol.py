@@ -226,6 +226,8 @@ class Backend(abc.ABC):
     max_value_bytes: int | None = None
     forgets_after_s: float | None = None
     """The time after which a node has given up a silent peer, if the description states it."""
+    kept_entries = 0
+    """The log entries that a node keeps behind its snapshot, if the description states them."""
     lifecycle = Lifecycle.READY
     diagnoses = False
     """Whether an ending that stalls waits longer and restarts all nodes, to find out what ends the outage."""
@@ -265,6 +267,10 @@ class Backend(abc.ABC):
         """The timeout of each live client that does not use the one in the settings."""
         self.violation: ViolationError | None = None
         """The first violated invariant, kept in case the scenario catches it. Only the fuzzer has invariants."""
+
+    def received_snapshots(self, node: str) -> int:
+        """Return how often the node has reported a snapshot from a peer, in its log or in its trace."""
+        return 0
 
     def evidence(self) -> Evidence:
         """Return the evidence so far. That of a live cluster lacks the traces, which its nodes write to disk."""

@@ -4,6 +4,7 @@ import contextlib
 import logging
 import random
 import threading
+from collections import Counter
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
@@ -54,7 +55,7 @@ from bench.live.external_clients import ExternalClients
 from bench.live.files import RunFiles
 from bench.live.layout import API_BASE, OWN_API_BASE, lay_out, lay_out_application
 from bench.live.links import LiveLinks
-from bench.live.log import ErrorScanner, last_lines, log_warning, merged_log_handler
+from bench.live.log import ErrorScanner, last_lines, log_warning, merged_log_handler, reports_received_snapshot
 from bench.live.membership import Membership
 from bench.live.memory import MemoryLimit
 from bench.live.monitoring.prometheus import Prometheus
@@ -124,6 +125,8 @@ class LiveBackend(Backend):
         self.expected = system.definition.expected
         self.max_value_bytes = system.definition.max_value_bytes
         self.forgets_after_s = system.definition.forgets_after_s
+        self.kept_entries = system.definition.kept_entries()
+        self._received_snapshots: Counter[str] = Counter()
         self.lifecycle = Lifecycle.NEW
         self._toxiproxy_binary = server
         self.warnings: list[str] = []
@@ -371,12 +374,17 @@ class LiveBackend(Backend):
         if load.busy > SATURATED_SHARE and load.per_core > MAX_LOAD_PER_CORE:
             self.timeline.record(Overloaded(self.now_s, load.per_core))
 
+    def received_snapshots(self, node: str) -> int:
+        return self._received_snapshots[node]
+
     def _on_log_line(self, record: logging.LogRecord) -> bool:
-        """Look for errors and triggers. As a logging filter, this lets every line pass."""
+        """Look for errors, snapshots and triggers. As a logging filter, this lets every line pass."""
         node = getattr(record, "node", "")
         line = getattr(record, "printed", record.getMessage())
         if node in self.nodes:
             self._errors.scan(node, line)
+            if reports_received_snapshot(line):
+                self._received_snapshots[node] += 1
             self.processes.triggers.on_event(node, line)
         return True
 

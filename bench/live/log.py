@@ -21,6 +21,15 @@ REPEAT_S = 0.1
 """A message that repeats within this time is recorded once."""
 MAX_MESSAGES = 10
 """The limit of distinct errors of one node and kind within `REPEAT_S`."""
+RECEIVED_SNAPSHOT = re.compile(
+    r"\b(installed|received) (a |the |remote |leader's )*snapshot\b"
+    r"|\bsnapshot from (the )?leader\b"
+    r"|\b(starts to restore|restored) snapshot \[?index\b"  # A plain "restored" may be about the node's own.
+)
+NOT_RECEIVED = re.compile(
+    r"\b(no|not|cannot|unable|fail|error|ignor|reject|wait|request|response|reply|status|ack)(ed|ing)?\b"
+)
+"""Words of a failed transfer, of its sender, or of an operator's request for a snapshot."""
 
 
 class ErrorScanner:
@@ -46,6 +55,12 @@ class ErrorScanner:
             recent[found.message] = now_s
             panic = found.pattern if found.is_panic else ""
             self._timeline.record(Logged(now_s, node, found.excerpt, panic, found.expected, found.has_io_error))
+
+
+def reports_received_snapshot(line: str) -> bool:
+    """Return whether a log line says that its node has got a snapshot from a peer."""
+    line = line.lower()
+    return "snapshot" in line and bool(RECEIVED_SNAPSHOT.search(line)) and not NOT_RECEIVED.search(line)
 
 
 def merged_log_handler(file: Path, zero_s: float) -> logging.FileHandler:

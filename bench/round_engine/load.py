@@ -49,7 +49,7 @@ GUESSED_INTERVAL = 200
 LONG_INTERVAL = 1000
 """Beyond this many writes, a compaction takes too long unless the system can batch those of many clients."""
 MAX_COMPACTION_S = 30.0
-"""The round then goes on, and observes that the log is not compacted."""
+"""The round then goes on, and records how many writes were missing."""
 
 
 @converts_method_arguments
@@ -109,8 +109,8 @@ class Load:
         """
         self._clients.compare_replicas(self._since_s)
 
-    def compact(self, times: float = 1.3, until: Callable[[], object] | None = None) -> None:
-        """Write at full speed, enough for this many compactions of the log, or `until` a condition is truthy.
+    def compact(self, times: float = 1.3, until: Callable[[], object] | None = None, extra_writes: int = 0) -> None:
+        """Write at full speed, enough for this many compactions and `extra_writes`, or `until` a condition is truthy.
 
         A system that compacts on request gets that request on each running node whenever a compaction is due.
         It writes for at most 30 s. Raises `WaitTimeoutError` if the writes stop.
@@ -118,7 +118,7 @@ class Load:
         cluster = self._cluster
         writes = cluster.history.writes
         interval = cluster.backend.disks.compacts_after() or GUESSED_INTERVAL
-        goal = len(writes) + times * interval
+        goal = len(writes) + times * interval + extra_writes
         deadline_s = cluster.backend.clock.awake_s + MAX_COMPACTION_S
 
         def is_done() -> bool:
@@ -127,7 +127,7 @@ class Load:
         def await_write_after(count: int) -> None:
             cluster.wait_until(lambda: len(writes) > count or (until and until()), "the log is compacted")
 
-        with self.flooded(48 if interval > LONG_INTERVAL else 8):
+        with self.flooded(48 if interval + extra_writes > LONG_INTERVAL else 8):
             due = len(writes) + interval
             while not is_done():
                 await_write_after(len(writes))
@@ -135,6 +135,8 @@ class Load:
                     due += interval
                     for node in filter(cluster.is_running, self.nodes):
                         cluster.send(node, TakeSnapshot())
+        if len(writes) < goal and cluster.backend.clock.awake_s >= deadline_s:
+            cluster.annotate(f"the log may not be compacted: {goal - len(writes):.0f} more writes would take too long")
 
     @contextlib.contextmanager
     def flooded(self, writers: int, value_bytes: int = 0, on: Collection[str] = ()) -> Iterator[None]:

@@ -24,7 +24,7 @@ from bench.api import (
     WaitTimeoutError,
     fault_round,
 )
-from bench.rounds.observations import Compaction
+from bench.rounds.observations import COMPACTION_DELAY_S, GETS_SNAPSHOT, Lag
 
 FAULTS_AT_POINTS: dict[str, Callable[[str], Crash | PowerLoss | FullDisk]] = {
     "crash": Crash,
@@ -174,7 +174,8 @@ def crash_while_catching_up(cluster: Cluster, context: RoundContext, fault: str)
         rejoin(cluster, node, has_fired)
 
     trap = Trap(cluster, context, node, fault)
-    trap.spring(catch_up, prepare=lambda: fall_behind(cluster, context, node))
+    lags: list[Lag] = []
+    trap.spring(catch_up, prepare=lambda: lags.append(fall_behind(cluster, context, node)))
     if fault == "power_loss" and context.chance(0.75, "reset"):
         # Otherwise the leader may wait out a long timeout of the transfer before the node's files are put to the test.
         cluster.begin(Reset(sources=(node,)))
@@ -183,6 +184,7 @@ def crash_while_catching_up(cluster: Cluster, context: RoundContext, fault: str)
     cluster.start(node, wait=False)
     cluster.wait_for_writes()
     context.let_lead(node)
+    lags[-1].observe_snapshot()
 
 
 @fault_round(needs=["cut", "crash", "file_calls", "power_loss"], sources="etcd's old database", weight=4)
@@ -199,17 +201,17 @@ def power_loss_when_idle(cluster: Cluster, context: RoundContext) -> None:
             changes_s.append(cluster.now_s)
         return False
 
-    compaction = fall_behind(cluster, context, node)
+    lag = fall_behind(cluster, context, node)
     with context.load.only_reading(), cluster.watch_files(note_change, needs=["power_loss"]):
         cluster.wait(context.load.timeout_s)
         context.partition()
-        cluster.wait_until(lambda: changes_s, "the node receives a snapshot", 2 + 3 * context.election_s)
+        cluster.wait_until(lambda: changes_s, GETS_SNAPSHOT, 2 + 3 * context.election_s)
         cluster.wait(4 * IDLE_S, until=lambda: cluster.now_s > changes_s[-1] + IDLE_S)
         cluster.begin(PowerLoss((node,)))
     cluster.start(node, wait=False)
     cluster.wait_for_writes()
     context.let_lead(node)
-    compaction.observe_on(node)
+    lag.observe_snapshot()
 
 
 @fault_round(needs=["crash", "cut", "file_calls"], sources="redisraft#43, redisraft#654, etcd#17780", weight=2, nodes=1)
@@ -229,20 +231,21 @@ def all_crash_while_compacting(cluster: Cluster, context: RoundContext) -> None:
     cluster.wait_for_writes()
 
 
-def fall_behind(cluster: Cluster, context: RoundContext, node: str) -> Compaction:
+def fall_behind(cluster: Cluster, context: RoundContext, node: str, restart_chance: float = 0.25) -> Lag:
     """Cut the node off until the others have compacted the entries that it lacks."""
     others = cluster.others(node)
     context.mode = Mode.REFUSE  # Held appends would make the snapshot needless.
     context.partition(node)
     cluster.wait_for_writes(1, on=others)
-    compaction = Compaction(cluster, context, others)
-    context.load.compact(TWO_COMPACTIONS)
-    compaction.observe()
-    if context.chance(0.25, "crash", "restart"):  # Some systems keep compacted entries in memory.
+    since_s = cluster.now_s
+    context.load.compact(TWO_COMPACTIONS, extra_writes=cluster.backend.kept_entries)
+    cluster.wait(COMPACTION_DELAY_S)
+    if context.chance(restart_chance, "crash", "restart"):  # Some systems keep compacted entries in memory.
         cluster.begin(Crash(tuple(others)))
         cluster.start(others, wait=False)
-        cluster.wait_for_writes()
-    return compaction
+    lag = Lag(cluster, context, node, since_s)
+    cluster.wait_for_writes()  # The log must not end at a snapshot, or the node's own could have the same index.
+    return lag
 
 
 def rejoin(cluster: Cluster, node: str, has_fired: Callable[[], bool]) -> None:

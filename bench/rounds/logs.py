@@ -3,7 +3,7 @@
 from bench.api import Cluster, Crash, Link, Mode, RoundContext, Sides, cuts, fault_round
 from bench.rounds.crash_points import fall_behind
 from bench.rounds.elections import cut_at_vote, wait_for_victory
-from bench.rounds.observations import Compaction, has_tail
+from bench.rounds.observations import COMPACTION_DELAY_S, has_tail
 
 LARGE_VALUE = 9000
 """The bytes of a value of which a few make a limited link take noticeable time."""
@@ -110,12 +110,8 @@ def overtaking_snapshots(cluster: Cluster, context: RoundContext) -> None:
     """
     leader, near, shared, _ = context.divide()
     node = shared[0]
-    context.mode = Mode.REFUSE  # Held appends would replace the snapshot.
-    context.partition(node)
     context.load.burst(leader, 8, value_bytes=LARGE_VALUE)  # A small snapshot would arrive before the hold.
-    first = Compaction(cluster, context, [leader])
-    context.load.compact(2.2)
-    first.observe()
+    lag = fall_behind(cluster, context, node, restart_chance=0)
 
     links = [Link(leader, node)]
     with cluster.network.limited(links, rate_kib_s=16):
@@ -123,16 +119,15 @@ def overtaking_snapshots(cluster: Cluster, context: RoundContext) -> None:
         cluster.wait(context.election_s / 2)
         cluster.wait_until(lambda: cluster.has_hit(links), "the leader reaches the follower", 2 * context.election_s)
         cluster.network.cut(links, Mode.HOLD)
-    second = Compaction(cluster, context, [leader])
     context.load.compact()
-    second.observe()
+    cluster.wait(COMPACTION_DELAY_S)
 
     if context.chance(0.5):
         context.partition(near)
         context.wait_for_failover(near)
     context.partition()
     context.let_lead(node)
-    second.observe_on(node)
+    lag.observe_snapshot()
 
 
 @fault_round(needs=["cut", "bandwidth", "reset"], weight=2)
@@ -145,7 +140,7 @@ def broken_snapshot(cluster: Cluster, context: RoundContext) -> None:
     sides = context.divide()
     node = sides.shared[0]
     context.load.burst(sides.leader, 8, value_bytes=LARGE_VALUE)  # A small snapshot would arrive before the break.
-    compaction = fall_behind(cluster, context, node)
+    lag = fall_behind(cluster, context, node)
     links = cuts.isolate(node, cluster.nodes)
     with cluster.network.limited(links, rate_kib_s=32):
         context.partition()
@@ -158,4 +153,4 @@ def broken_snapshot(cluster: Cluster, context: RoundContext) -> None:
         cluster.network.reset(links)
     cluster.wait_for_writes()
     context.let_lead(node)
-    compaction.observe_on(node)
+    lag.observe_snapshot()

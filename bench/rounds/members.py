@@ -17,7 +17,7 @@ from bench.api import (
     fault_round,
 )
 from bench.rounds.connections import wait_until_it_takes_part
-from bench.rounds.observations import Compaction, unrefused_requests
+from bench.rounds.observations import COMPACTION_DELAY_S, unrefused_requests
 
 IDLE_WAITS = 1.75
 """The usual wait proves an outage of writes with a margin, and an operator's request has twice that deadline."""
@@ -169,15 +169,15 @@ def rolling_upgrade(cluster: Cluster, context: RoundContext) -> None:
 
     Name both versions, as in ``--system etcd@3.5.17,etcd@3.6.14``.
     """
-    compaction = Compaction(cluster, context, cluster.nodes)
     context.load.compact()  # The new version must read an old snapshot too.
-    compaction.observe()
+    cluster.wait(COMPACTION_DELAY_S)
     for node in cluster.nodes:
         cluster.begin(Shutdown(node, upgrade=True))
         cluster.wait_for_writes()
         cluster.start(node)
         context.let_lead(node)
         context.partition()
+    context.observe("the others acknowledge writes during each upgrade")
 
 
 @fault_round(needs=["perform", "cut"], weight=3)

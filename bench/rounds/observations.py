@@ -3,6 +3,7 @@
 A sign that the system cannot give, such as a term that its status lacks, counts as not seen.
 """
 
+import re
 from collections.abc import Collection
 
 from bench.api import Access, Cluster, FileCall, NodeStatus, Operation, Outcome, RoundContext
@@ -11,6 +12,9 @@ SLOW_WRITE_S = 0.75
 """On a busy machine, a burst of writes can stay open for this long although the node is committing them."""
 COMPACTION_DELAY_S = 0.7
 """Many systems check only periodically whether a compaction is due."""
+GETS_SNAPSHOT = "the lagging node gets a snapshot"
+INDEX_IN_NAME = re.compile(r"(?<![\da-z])0*([1-9a-f][\da-f]{2,6})(?![\da-z])")
+"""A decimal or hexadecimal log index. A term is usually shorter, and a timestamp longer."""
 
 
 def status_of(cluster: Cluster, node: str) -> NodeStatus:
@@ -67,44 +71,34 @@ def has_tail(cluster: Cluster, context: RoundContext, node: str, since_s: float)
     return has_synced and not has_acknowledged and bool(open_writes(cluster, context, node, since_s))
 
 
-class Compaction:
-    """A compaction that one of `nodes` is about to make.
+class Lag:
+    """A node that is still cut off, and has missed at least two compactions since `since_s`."""
 
-    Its sign is a higher snapshot index, or else a file that is created, renamed or truncated.
-    """
-
-    def __init__(self, cluster: Cluster, context: RoundContext, nodes: Collection[str]) -> None:
+    def __init__(self, cluster: Cluster, context: RoundContext, node: str, since_s: float) -> None:
         self._cluster = cluster
         self._context = context
-        self._nodes = nodes
-        self._since_s = cluster.now_s
-        self._old_index = self._snapshot_index(nodes)
-        self._files: set[str] = set()
+        self._node = node
+        self._ended_s = cluster.now_s
+        self._reported = cluster.backend.received_snapshots(node)
+        self._newest_indexes: set[str] = set()
+        for other in cluster.others(node):
+            if snapshots := self._snapshot_indexes(other, since_s):
+                self._newest_indexes |= snapshots[-1] - snapshots[0]
 
-    def observe(self) -> None:
-        """Observe that the compaction has happened, or does within `COMPACTION_DELAY_S`."""
+    def got_snapshot(self) -> bool:
+        """Return whether the node has reported a received snapshot, or its next one has the index of a peer's newest.
 
-        def is_compacted() -> bool:
-            self._files = self._new_files(self._nodes)
-            return bool(self._files) or self._snapshot_index(self._nodes) > self._old_index
+        A node that replays the log takes its own snapshot at another index: where the first was due, or at the end.
+        """
+        snapshots = self._snapshot_indexes(self._node, self._ended_s)
+        has_copy = bool(snapshots and snapshots[0] & self._newest_indexes)
+        return has_copy or self._cluster.backend.received_snapshots(self._node) > self._reported
 
-        is_seen = self._cluster.wait(COMPACTION_DELAY_S, until=is_compacted)
-        self._context.observe("the log is compacted", bool(is_seen))
-        self._since_s = self._cluster.now_s
+    def observe_snapshot(self) -> None:
+        self._context.observe(GETS_SNAPSHOT, self.got_snapshot())
 
-    def observe_on(self, node: str) -> None:
-        """Observe that another node has got such a snapshot since `observe`: its index, or a file of the same kind."""
-        has_index = self._snapshot_index([node]) > self._old_index
-        has_file = bool(self._files & self._new_files([node]))
-        self._context.observe("the lagging node gets a snapshot", has_index or has_file)
-
-    def _snapshot_index(self, nodes: Collection[str]) -> int:
-        if not self._cluster.supports("snapshot_index"):
-            return 0
-        return max(status_of(self._cluster, node).snapshot_index for node in nodes)
-
-    def _new_files(self, nodes: Collection[str]) -> set[str]:
-        if self._cluster.supports("snapshot_index"):
-            return set()
-        calls = file_calls(self._context, nodes, self._since_s)
-        return {call.path_patterns[-1] for call in calls if call.kind in ("create", "rename", "truncate")}
+    def _snapshot_indexes(self, node: str, since_s: float) -> list[set[str]]:
+        """Return the possible indexes in the name of each snapshot file that the node has completed since then."""
+        calls = file_calls(self._context, [node], since_s)
+        names = [call.paths[-1].lower() for call in calls if call.kind == "rename"]
+        return [set(INDEX_IN_NAME.findall(name)) for name in names if "snap" in name]

@@ -110,6 +110,9 @@ class SimulatedBackend(Backend):
             snapshot_index=status.snapshot_index,
         )
 
+    def received_snapshots(self, node: str) -> int:
+        return sum(record["event"] == "snapshot_installed" for record in self.world.nodes[node].records)
+
     def poll_statuses(self, *, at_once: bool = False) -> None:
         """Record each status that leads or has changed, unless the observer checks each one as it is published."""
         if not at_once and self.world.observer.checks_statuses:

@@ -250,6 +250,10 @@ class SystemDefinition(abc.ABC):
         first, _ = self.ports_of(node)
         return [first]
 
+    def kept_entries(self) -> int:
+        """Return the number of log entries that a node keeps behind its snapshot, or 0 if they are few or unknown."""
+        return 0
+
     def compacts_after(self, cluster: Plan) -> int | None:
         """Return the number of writes between two compactions of the log, or None to have it measured."""
         return cluster.settings.node.snapshot_threshold

@@ -202,6 +202,13 @@ class Definition(SystemDefinition):
     def client_ports(self, node: str) -> Sequence[str]:
         return [name for name, use in self.description.for_node(node).ports.items() if "clients" in use]
 
+    def kept_entries(self) -> int:
+        kept = self.description.keeps_entries
+        if isinstance(kept, int):
+            return kept
+        version = f"{self.find_version()}."
+        return next((count for series, count in kept.items() if version.startswith(f"{series}.")), 0)
+
     def compacts_after(self, cluster: Plan) -> int | None:
         writes = fill(str(self.description.compacts_after), self.release.fields | settings_fields(cluster.settings))
         if writes and not writes.isdecimal():

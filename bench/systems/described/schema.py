@@ -394,6 +394,9 @@ class Description(_Table, frozen=True, kw_only=True):
     compacts_after: Count | str = ""
     """The number of writes after which the system compacts its log, or an option such as `"{entries}"`. Rounds that
     need a snapshot write that much."""
+    keeps_entries: Annotated[int, msgspec.Meta(ge=0)] | dict[str, Count] = 0
+    """The log entries that a node keeps behind its snapshot, if no setting can make them few. A lagging node then
+    misses that many more writes. A table gives the number by version, as in `{ "3.4" = 5000 }`."""
     data_files: dict[Word, str] = {}
     """A wildcard in `{data}` for each kind of file, as in `{ log = "wal/*" }`. `restart --without log` then deletes
     those files."""

@@ -448,6 +448,7 @@ class Node:
         (disk.base, disk.base_term), disk.keys = message["base"], message["keys"]
         disk.entries = [(disk.base_term, command) for _, command in tail]
         self.keys, self.commit = dict(disk.keys), disk.base
+        print("received a snapshot", flush=True)
         disk.save_snapshot(in_place=self.bug == "installs_in_place", is_hasty=self.bug == "index_outlives_rename")
 
     def apply(self, index: int) -> None:

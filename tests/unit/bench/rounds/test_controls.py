@@ -7,15 +7,14 @@ from collections.abc import Iterable
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
-from bench.core.case import Case, PlannedRound, Rounds
 from bench.core.verdict import Verdict, Visibility
 from bench.rounds import ROUNDS
-from bench.runs.runner import run_case
 from node.rounds import Delivery, RoundOutput
 from node.server import Server
 from tests.marks import long_except
-from tests.unit.bench.rounds.controls import COMPACTING, CONTROLS, SETTINGS, SIMULATED, Control, play
+from tests.unit.bench.rounds.controls import COMPACTING, CONTROLS, SIMULATED, Control, play
 
 SIZES = (3, 4, 5)
 SEEDS = range(10)
@@ -38,11 +37,11 @@ def test_the_round_reaches_its_state_on_the_correct_node(name: str, nodes: int, 
             assert bool(result.why_not_reached) == (name == "late_vote"), result  # Pre-vote prevents its state.
 
 
-def test_no_snapshot_is_observed_on_a_node_that_takes_none(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("bench.round_engine.load.Load.compact", lambda *_: None)
-    case = Case(settings=SETTINGS, body=Rounds(left_out=("snapshot",), rounds=(PlannedRound("broken_snapshot"),)))
-    (result,) = run_case(case, runs=tmp_path, world="simulated").coverage.results
-    assert result.why_not_reached.startswith("completed, but it was not observed that the log is compacted")
+def test_a_snapshot_that_the_lagging_node_takes_itself_does_not_count(tmp_path: Path) -> None:
+    long_log = replace(COMPACTING, node=replace(COMPACTING.node, trailing_logs=100_000))
+    run = play("overtaking_snapshots", Control(None, settings=long_log), 0, tmp_path)
+    (result,) = run.coverage.results
+    assert result.why_not_reached == "completed, but it was not observed that the lagging node gets a snapshot"
 
 
 @pytest.mark.parametrize("name", long_except(SAMPLE, CONTROLS))

@@ -1,0 +1,39 @@
+"""The signs by which a snapshot from a peer differs from a node's own."""
+
+from unittest.mock import Mock
+
+import pytest
+
+from bench.api import FileCall
+from bench.live.log import reports_received_snapshot
+from bench.rounds.observations import Lag
+
+
+@pytest.mark.parametrize(
+    ("line", "is_received"),
+    [
+        ("[INFO]  raft: Installed remote snapshot", True),
+        ("9e70 [commit: 310] restored snapshot [index: 310, term: 2]", True),
+        ("[00001:00002] t2 starts to restore snapshot index 310 term 2", True),
+        ("Getting a snapshot from leader 0x100000136", True),
+        ("installed the leader's snapshot at 310", True),
+        ("[INFO]  raft: snapshot complete up to: index=310", False),
+        ("[INFO]  raft: restored from snapshot: id=2-310-1798776559000", False),
+        ("received snapshot response from n2", False),
+        ("failed to read the snapshot from the leader", False),
+    ],
+)
+def test_only_the_log_line_of_a_receiver_counts(line: str, *, is_received: bool) -> None:
+    assert reports_received_snapshot(line) == is_received
+
+
+@pytest.mark.parametrize(("indexes", "is_received"), [([300, 400], True), ([303], False), ([100, 200, 300], False)])
+def test_a_silent_node_must_skip_to_the_snapshot_of_a_peer(indexes: list[int], *, is_received: bool) -> None:
+    def snapshot(index: int) -> FileCall:
+        return FileCall("rename", ("tmp", f"snapshot-2-{index}-1798776559000"))
+
+    cluster = Mock(now_s=2, others=lambda _: ["n1"], backend=Mock(received_snapshots=lambda _: 0))
+    context = Mock(file_calls=[(1, "n1", snapshot(index)) for index in (100, 200, 300)])
+    lag = Lag(cluster, context, "n2", since_s=0)
+    context.file_calls += [(3, "n2", snapshot(index)) for index in indexes]
+    assert lag.got_snapshot() == is_received
