@@ -95,7 +95,7 @@ def two_halves(cluster: Cluster, context: RoundContext) -> None:
     split_s = cluster.now_s
     cluster.wait(2 * context.election_s)
     for side in (half, other_half):
-        context.observe("both halves get requests", bool(requests_to(cluster, side, split_s)))
+        context.observe("requests are sent to both halves", bool(requests_to(cluster, side, split_s)))
 
 
 @fault_round(needs=["power_loss"], sources="nats-server#7564, ZOOKEEPER-2003 (with --disk posix)", weight=6, nodes=1)
@@ -152,7 +152,7 @@ def lost_forwarded_response(cluster: Cluster, context: RoundContext) -> None:
             keys = load.burst(follower, 8)
             cluster.wait(load.timeout_s / 2)
             is_open = any(op.completed_s > cluster.now_s for op in requests_to(cluster, [follower], cut_s))
-            context.observe("the follower has open requests when its connections are reset", is_open)
+            context.observe("the follower has open requests during the cut", is_open)
             load.overwrite(sides.leader, keys[:4])
             cluster.network.reset(cuts.between(sides.leader, follower))
         cluster.wait_for_writes(10)

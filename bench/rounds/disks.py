@@ -152,7 +152,7 @@ def damaged_file(cluster: Cluster, context: RoundContext, damage: Damage) -> Non
     cluster.begin(DamagedFile(node, damage))
     cluster.wait_for_writes()
     cluster.start(node)
-    context.observe("writes are acknowledged without the damaged node, which then starts")
+    context.observe("writes are acknowledged without the damaged node")
     sides = context.divide(node)
     if cluster.is_running(node):
         for away in (sides.far, sides.near):

@@ -84,7 +84,7 @@ def two_votes(cluster: Cluster, context: RoundContext, *, loses_power: bool = Fa
     if not is_next_term and not loses_power:
         # Some systems report the term of their last applied entry. The first winner's lies below its successor's.
         is_next_term = old_term < highest_term(cluster, voters + far) <= old_term + 2
-    context.observe("the first vote is in the term in which the rival will stand", is_next_term)
+    context.observe("the first candidate stands in the next term", is_next_term)
     # The next leader compares its log with the first winner's only at that log's end.
     context.crash(second, restart=True)
     cluster.wait_for_writes()
@@ -119,7 +119,7 @@ def late_vote(cluster: Cluster, context: RoundContext) -> None:
 
     context.partition(far)
     vote_term = min(highest_term(cluster, voters), highest_term(cluster, far))
-    context.observe("a voter enters the term of the candidate", vote_term > old_term)
+    context.observe("a voter and the candidate enter a new term", vote_term > old_term)
     cluster.start(near, wait=False)
     cluster.wait_for_writes(on=near + voters)
     cluster.wait(context.election_s)
@@ -271,7 +271,7 @@ def interrupted_handover(cluster: Cluster, context: RoundContext) -> None:
     context.partition(away)
     cluster.network.heal(only=Delay)
     has_begun = not is_transfer or bool(unrefused_requests(cluster, old, context.began_s))
-    context.observe("a handover has begun", has_begun)
+    context.observe("a successor wins, or the transfer is not refused", has_begun)
     cluster.wait_for_writes(on=cluster.others(away))
     context.partition()
     context.let_lead(old)
@@ -305,5 +305,7 @@ def flapping_network(cluster: Cluster, context: RoundContext) -> None:
     if ring := cuts.majorities_ring(nodes):
         cluster.network.cut(ring, context.mode)
         cluster.wait(2 * context.election_s)
-    serving = {op.node for op in requests_to(cluster, nodes, context.began_s) if op.ok}
-    context.observe("several nodes serve while the cuts move", len(serving) > 1 or not cluster.supports("workload"))
+    context.observe("each node has been cut off")
+    if cluster.supports("workload"):
+        serving = {op.node for op in requests_to(cluster, nodes, context.began_s) if op.ok}
+        context.observe("several nodes serve while the cuts move", len(serving) > 1)

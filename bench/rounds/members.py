@@ -61,8 +61,8 @@ def uncommitted_change(cluster: Cluster, context: RoundContext) -> None:
     cluster.send(successor, Leave(old))
     cluster.wait(context.election_s)
     for leader in (old, successor):
-        has_taken = bool(unrefused_requests(cluster, leader, context.began_s))
-        context.observe("both leaders take a change of members", has_taken)
+        is_unrefused = bool(unrefused_requests(cluster, leader, context.began_s))
+        context.observe("neither leader refuses the change of members", is_unrefused)
     if context.chance(0.5, "crash", "restart"):
         context.crash(old, restart=True)
 
@@ -137,7 +137,7 @@ def leadership_transfer(cluster: Cluster, context: RoundContext, target: str) ->
     response = cluster.send(old, Transfer(new))
     if target == "cut_off":
         cluster.wait(context.election_s, until=response)
-        context.observe("the leader takes the transfer", bool(unrefused_requests(cluster, old, context.began_s)))
+        context.observe("the transfer is not refused", bool(unrefused_requests(cluster, old, context.began_s)))
     else:
         cluster.wait(3 * context.election_s, until=lambda: cluster.leads(new))
         followers = itertools.cycle(sides.followers)  # One may be configured never to lead.
@@ -190,7 +190,7 @@ def interrupted_operation(cluster: Cluster, context: RoundContext) -> None:
     operation = context.rng.choice(cluster.operations)
     cluster.send(node, Perform(operation))
     cluster.wait(context.rng.uniform(0, 1) ** 3)  # Mostly short, because an operation may take only milliseconds.
-    context.observe("the node takes the operation", bool(unrefused_requests(cluster, node, context.began_s)))
+    context.observe("the operation is not refused", bool(unrefused_requests(cluster, node, context.began_s)))
     if context.chance(0.6, "crash", "restart"):
         context.crash(node, restart=True)
     context.let_lead(node)

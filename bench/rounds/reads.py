@@ -97,7 +97,7 @@ def read_on_replaced_leader(cluster: Cluster, context: RoundContext, old: str) -
     cluster.start(old, wait=False)
     context.load.read_on(old)
     reads = reads_on(cluster, [old], replaced_s)
-    context.observe("the old leader gets a read after a write of its successor", bool(reads))
+    context.observe("a read is sent to the old leader after a write of its successor", bool(reads))
 
 
 @fault_round(needs=["delay", "cut"], sources="etcd#7331, redisraft#22", weight=2)
@@ -143,7 +143,7 @@ def observe_early_reads(cluster: Cluster, context: RoundContext, nodes: Collecti
     writes = [write for write in cluster.history.writes if write.invoked_s >= since_s and write.node in nodes]
     first_write_s = min(write.completed_s for write in writes)
     is_early = any(read.invoked_s < first_write_s for read in reads_on(cluster, nodes, since_s))
-    context.observe("a read comes before the new leader's first write", is_early)
+    context.observe("a read is sent before the new leader's first write", is_early)
 
 
 @fault_round(needs=lambda slow: ["cut", slow], each={"slow": ["slow_disk", "bandwidth"]})
@@ -162,7 +162,7 @@ def lagging_follower(cluster: Cluster, context: RoundContext, slow: str) -> None
     healed_s = cluster.now_s
     context.partition()
     cluster.wait_for_writes(40)
-    context.observe("a follower that has missed writes gets reads", bool(reads_on(cluster, [node], healed_s)))
+    context.observe("reads are sent to a follower that missed writes", bool(reads_on(cluster, [node], healed_s)))
 
 
 @fault_round(needs=["cut", "leader"], sources="Vault's deposed node", place="first", weight=3)
