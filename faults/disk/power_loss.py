@@ -171,7 +171,7 @@ class SyncTracker:
                 file = self._track(path)
                 file.bypass = interface
                 file.is_synchronous |= is_durable
-                self.not_followed[interface] = "such writes are never lost, torn, delayed or failed"
+                self.not_followed[interface] = "such writes are never lost or torn, and have no crash points"
 
     def record_name(self, kind: str, paths: Sequence[Path]) -> None:
         """Record a `FileCall` that is about to change a name. The paths are real ones, the changed name last."""

@@ -334,8 +334,8 @@ class DiskFault(NodeFault, frozen=True):
 class SlowDisk(DiskFault, frozen=True):
     """Extra latency of `latency_ms` on each fsync, fdatasync and msync of the node, until the fault ends.
 
-    Writes themselves are not delayed. The fault outlasts a restart, and overlapping latencies add up.
-    Needs ``slow_disk``.
+    Synchronous writes, as with O_DSYNC, are delayed too. Buffered writes are not.
+    The fault outlasts a restart, and overlapping latencies add up. Needs ``slow_disk``.
 
     Example: ``with cluster.inject(SlowDisk("leader", latency_ms=500)):``
     """
@@ -385,7 +385,7 @@ class FailedFsync(DiskFault, frozen=True):
     """An EIO from the node's next fsync, if one happens before the fault ends. The data of that fsync is lost.
 
     Later fsyncs succeed, but do not bring the data back. A node that exits is started when the fault ends.
-    Needs ``failed_fsync``.
+    A synchronous write, as with O_DSYNC, counts as an fsync. Needs ``failed_fsync``.
 
     Example: ``with cluster.inject(FailedFsync("leader")):``
     """

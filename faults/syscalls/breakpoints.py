@@ -15,7 +15,7 @@ from faults.disk.file_calls import FileCall
 from faults.processes import proc
 from faults.syscalls import seccomp
 from faults.syscalls.seccomp import Syscall
-from faults.syscalls.syscall_files import kind_and_paths
+from faults.syscalls.syscall_files import UNREADABLE, kind_and_paths
 from faults.unpatched import time
 
 HOLD_S = 0.25
@@ -78,7 +78,7 @@ class FileWatcher:
             return None
         try:
             kind, paths = kind_and_paths(call)
-        except (OSError, OverflowError):  # The caller is gone, or the kernel will reject the arguments.
+        except UNREADABLE:
             return None
         relative = tuple(_relative(str(path), self._data) for path in paths)
         if all(f"{name}/".startswith("../") for name in relative):

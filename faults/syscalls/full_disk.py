@@ -21,23 +21,25 @@ from pathlib import Path
 
 from faults.disk.tracked_file import BLOCK_BYTES, STAT_BLOCK_BYTES, round_up
 from faults.syscalls.pidfd import PIDFD_GETFD, pidfd_open
-from faults.syscalls.seccomp import Syscall
+from faults.syscalls.seccomp import WRITE_CALLS, Syscall
 from faults.syscalls.syscall_files import (
     AT_FDCWD,
+    UNREADABLE,
     descriptor_path,
     named_path,
     open_flags,
+    position_and_flags,
     read_memory,
     read_number,
     read_vectors,
+    status_field,
 )
 
 CREATING: Mapping[str, int] = {"mkdir": 0, "symlink": 1, "link": 1, "creat": 0, "open": 0}
 CREATING_AT: Mapping[str, int] = {"mkdirat": 1, "symlinkat": 2, "linkat": 3, "openat": 1, "openat2": 1}
 """The position of the new name among a call's arguments. In `CREATING_AT`, its folder's descriptor precedes it."""
-WRITING_FROM_MEMORY = ("write", "pwrite64", "writev", "pwritev", "pwritev2")
 WRITING: Mapping[str, int] = {
-    **dict.fromkeys((*WRITING_FROM_MEMORY, "sendfile", "fallocate"), 0),
+    **dict.fromkeys((*WRITE_CALLS, "sendfile", "fallocate"), 0),
     **dict.fromkeys(("copy_file_range", "splice"), 2),
 }
 """The position of the written file's descriptor among a call's arguments."""
@@ -75,14 +77,14 @@ class DiskSpace:
             return False
         try:
             refuses = self._needs_space(call)
-        except (OSError, OverflowError, struct.error):  # The caller is gone, or the kernel will reject the arguments.
+        except UNREADABLE:
             return False
         self._has_refused |= refuses
         return refuses
 
     def write_what_fits(self, call: Syscall) -> int:
         """Write the start of a refused write on the caller's behalf. Return its length, or 0 for ENOSPC."""
-        if call.name not in WRITING_FROM_MEMORY:
+        if call.name not in WRITE_CALLS:
             return 0
         try:
             fitting = self._fitting_bytes(call)
@@ -151,7 +153,7 @@ def _allocates(call: Syscall, file: Path) -> bool:
 def _place(call: Syscall, file: Path) -> tuple[int, int]:
     """Return the offset at which the call writes, and the number of bytes."""
     offset, length = _written_range(call)
-    position, flags = _position_and_flags(file)
+    position, flags = position_and_flags(file)
     if flags & os.O_APPEND or (call.name == "pwritev2" and call.arguments[5] & RWF_APPEND):
         return file.stat().st_size, length
     if offset == CURRENT_OFFSET:
@@ -162,7 +164,7 @@ def _place(call: Syscall, file: Path) -> tuple[int, int]:
 def _write_part(call: Syscall, length: int) -> int:
     """Write the first bytes of the call through the caller's own descriptor, which moves its position."""
     descriptor, pointer, count, offset, _, flags = call.arguments
-    buffers = _vectors(call) if "writev" in call.name else [(pointer, count)]
+    buffers = read_vectors(call, pointer, count) if "writev" in call.name else [(pointer, count)]
     data = b"".join(read_memory(call, start, min(size, length)) for start, size in buffers)[:length]
     has_offset = call.name.startswith("pwrite") and offset != CURRENT_OFFSET
     shared = _duplicate(call, descriptor)
@@ -174,19 +176,11 @@ def _write_part(call: Syscall, length: int) -> int:
 
 def _duplicate(call: Syscall, descriptor: int) -> int:
     """Return a duplicate of the caller's descriptor, or -1 if the kernel refuses one."""
-    status = Path(f"/proc/{call.thread}/status").read_text()
-    pid = int(status.partition("Tgid:")[2].split()[0])
-    process = pidfd_open(pid)
+    process = pidfd_open(int(status_field(call, "Tgid")))
     try:
         return int(ctypes.CDLL(None).syscall(PIDFD_GETFD, process, descriptor, 0))
     finally:
         os.close(process)
-
-
-def _vectors(call: Syscall) -> list[tuple[int, int]]:
-    """Return the pointer and the length of each buffer of a `writev`."""
-    _, pointer, count, *_ = call.arguments
-    return read_vectors(call, pointer, count)
 
 
 def _written_range(call: Syscall) -> tuple[int, int]:
@@ -200,7 +194,7 @@ def _written_range(call: Syscall) -> tuple[int, int]:
             offset = read_number(call, fourth)
         return offset, _readable_bytes(call, first, second, fifth)
     if "writev" in call.name:
-        return offset, sum(length for _, length in _vectors(call))
+        return offset, sum(length for _, length in read_vectors(call, second, third))
     return offset, third
 
 
@@ -213,7 +207,7 @@ def _readable_bytes(call: Syscall, descriptor: int, offset_pointer: int, length:
     if offset_pointer:
         offset = read_number(call, offset_pointer)
     else:
-        offset, _ = _position_and_flags(source)
+        offset, _ = position_and_flags(source)
     return max(0, min(length, status.st_size - offset))
 
 
@@ -236,12 +230,6 @@ def _is_allocated(file: Path, offset: int, length: int) -> bool:
                 return False
             offset = start + extent_bytes
     return True
-
-
-def _position_and_flags(descriptor: Path) -> tuple[int, int]:
-    fdinfo = descriptor.parent.with_name("fdinfo") / descriptor.name
-    _, position, _, flags, *_ = fdinfo.read_text().split()
-    return int(position), int(flags, 8)
 
 
 def _path(call: Syscall, position: int) -> Path:

@@ -9,7 +9,8 @@ Selected system calls block (`faults.syscalls.seccomp`) until a bench thread, on
   (`faults.network.datagrams`).
 * The destinations of all connections and datagrams are noted, because these may bypass the links.
 * A half-close of a connection that the program has opened is reported, because the proxy loses the response to it.
-* `fsync`, `fdatasync` and `msync` with MS_SYNC can be delayed or failed.
+* `fsync`, `fdatasync` and `msync` with MS_SYNC can be delayed or failed. So can the writes to the node's data that
+  wait for the disk (`synchronous`, `aio`).
 * These and all other calls that make data durable are reported to `faults.disk.power_loss`.
 * The signals by which the program stops itself are noted, which tells them from those of its user.
 * A process can be stopped at a call that changes its files (`breakpoints`).
@@ -25,7 +26,7 @@ Limits
   MSG_NOSIGNAL is noted only if there are datagram filters.
 * So does a connected UDP socket with a port of its own. Its peer may expect that port, which a relay would hide.
 * Reflinks are refused too, as on ext4. `cp` then copies the bytes.
-* O_SYNC and O_DSYNC writes, `sync` and `syncfs` are never delayed or failed. `faults.disk.power_loss` does track them.
+* `sync` and `syncfs` are never delayed or failed. `faults.disk.power_loss` does track them.
 * 32-bit programs are not intercepted.
 * setuid programs such as `sudo` and `ping` gain no privileges.
 * A program that rereads the address it passed to `connect` sees the link's address.
@@ -59,11 +60,21 @@ from faults.network.sockets import (
 )
 from faults.processes import proc, supervisor
 from faults.processes.keeper import descendants
-from faults.syscalls import seccomp
+from faults.syscalls import seccomp, synchronous
+from faults.syscalls.aio import AioErrors
 from faults.syscalls.breakpoints import Breakpoint, FileWatcher
 from faults.syscalls.full_disk import DiskSpace
 from faults.syscalls.seccomp import Syscall
-from faults.syscalls.syscall_files import FSYNC_CALLS, REFUSED, SyncRecorder, read_memory, read_vectors
+from faults.syscalls.syscall_files import (
+    FSYNC_CALLS,
+    REFUSED,
+    RWF_NOWAIT,
+    UNREADABLE,
+    AioRequest,
+    SyncRecorder,
+    read_memory,
+    read_vectors,
+)
 from faults.unpatched import time
 
 ADDRESSED_CALLS = ("connect", "sendto", "sendmsg", "sendmmsg")
@@ -117,9 +128,9 @@ class SyscallInterceptor:
         self.hits: Counter[str] = Counter()
         """The number of calls that the disk has made `slow`, `failed`, or refused because it was `full`."""
         self.extra_s = 0.0
-        """Extra latency of each fsync."""
+        """Extra latency of each fsync and synchronous write."""
         self.fails_next = False
-        """Whether the next fsync fails with EIO."""
+        """Whether the next of those fails with EIO."""
         self.stops_after_exec = False
         """Whether each exec ends with SIGSTOP. That needs `seccomp.can_stop_after_call`, and a caller that resumes."""
         self.admits: Callable[[int], bool] = lambda port: True
@@ -139,11 +150,13 @@ class SyscallInterceptor:
         relays = {dial[address] for address in self._datagram_filters if address in dial}
         self._datagram_dial = {address: link for address, link in dial.items() if link in relays}
         self._synced = synced
+        self._data = synced.folder.resolve() if synced else None
+        self._aio_errors = AioErrors()
         self._recorder: SyncRecorder | None = None
         self._bench_socket, self._child_socket = socket.socketpair()
         self._thread = threading.Thread(target=self._serve, name="interceptor", daemon=True)
         self._delayed: dict[int, tuple[float, Syscall]] = {}
-        """The deadline and call of each thread's delayed fsync."""
+        """The deadline and call of each thread's delayed disk access."""
         self._watcher = watcher
         self._held: dict[int, tuple[Breakpoint, Syscall]] = {}
         """The call of each thread that is about to stop."""
@@ -199,21 +212,23 @@ class SyscallInterceptor:
             has_hung_up = ready.get(listener, select.POLLIN) != select.POLLIN
             if is_closed or has_hung_up:
                 return
-            call = seccomp.receive(listener) if ready else None
-            if call is not None and call.name in EXEC_CALLS:
-                if self.stops_after_exec:
-                    seccomp.stop_thread(call.thread)
-                seccomp.respond(listener, call)
-            elif call is not None and call.name in seccomp.SIGNAL_CALLS:
-                self._note_signal(call)
-                seccomp.respond(listener, call)
-            elif call is not None:
-                point = self._breakpoint_of(call)
-                if point is not None:
-                    self._held[call.thread] = (point, call)
-                else:
-                    self._handle(listener, call)
+            if ready and (call := seccomp.receive(listener)):
+                self._dispatch(listener, call)
             self._release_due(listener)
+
+    def _dispatch(self, listener: int, call: Syscall) -> None:
+        self._aio_errors.restore(call)
+        if call.name in EXEC_CALLS:
+            if self.stops_after_exec:
+                seccomp.stop_thread(call.thread)
+            seccomp.respond(listener, call)
+        elif call.name in seccomp.SIGNAL_CALLS:
+            self._note_signal(call)
+            seccomp.respond(listener, call)
+        elif point := self._breakpoint_of(call):
+            self._held[call.thread] = (point, call)
+        else:
+            self._handle(listener, call)
 
     def _note_signal(self, call: Syscall) -> None:
         if os.fsencode(supervisor.__file__) in proc.read(f"{call.thread}/cmdline"):
@@ -247,8 +262,6 @@ class SyscallInterceptor:
                 seccomp.skip(listener, call, written)
             else:
                 seccomp.respond(listener, call, errno.ENOSPC)
-        elif not seccomp.is_always_intercepted(call):
-            seccomp.respond(listener, call)
         elif datagram := self._filtered_datagram(call):
             drops, length = datagram
             if drops():
@@ -261,16 +274,35 @@ class SyscallInterceptor:
         elif call.name == "shutdown":
             self._report_half_close(call)
             seccomp.respond(listener, call)
-        elif call.name in FSYNC_CALLS:
-            self._handle_fsync(listener, call)
+        elif self.extra_s or self.fails_next:
+            try:
+                self._handle_on_faulty_disk(listener, call)
+            except UNREADABLE:
+                self._allow(listener, call)
         else:
             self._allow(listener, call)
 
     def _allow(self, listener: int, call: Syscall) -> None:
         """Record the call and let it run. In the other order, the caller's next write could count as synced."""
-        if self._recorder:
+        if self._recorder and seccomp.is_always_intercepted(call):
             self._recorder.record(call)
-        seccomp.respond(listener, call, REFUSED.get(call.name, 0))
+        try:
+            descriptor = self._open_if_synchronous(listener, call)
+        except UNREADABLE:
+            descriptor = None
+        if descriptor is None:
+            seccomp.respond(listener, call, REFUSED.get(call.name, 0))
+        else:
+            seccomp.skip(listener, call, descriptor)
+
+    def _open_if_synchronous(self, listener: int, call: Syscall) -> int | None:
+        """Return the result of an open that the bench has performed for the caller, or None. Raises OSError."""
+        if not self._synced or not self._data or not synchronous.is_synchronous_open(call, self._data):
+            return None
+        descriptor = synchronous.open_for_caller(listener, call)
+        if descriptor not in seccomp.SYNCHRONOUS_DESCRIPTORS:
+            self._synced.not_followed["an O_SYNC file that the bench cannot open"] = "writes are not delayed or failed"
+        return descriptor
 
     def _filtered_datagram(self, call: Syscall) -> tuple[Callable[[], bool], int] | None:
         """Return the filter and the length of a datagram to one of `datagram_filters`, or None for any other call."""
@@ -279,7 +311,7 @@ class SyscallInterceptor:
         try:
             sockaddr, length = _datagram(call)
             destination = parse_sockaddr(protocol_of(call.thread, call.arguments[0]), sockaddr, call.thread)
-        except (OSError, OverflowError, struct.error):
+        except UNREADABLE:
             return None
         if not destination or destination.protocol != "UDP":
             return None
@@ -350,35 +382,57 @@ class SyscallInterceptor:
             if inode_of(call.thread, descriptor) == inode:
                 self.on_half_close(port)
 
-    # Fsync
+    # Slow and failing disks
 
-    def _handle_fsync(self, listener: int, call: Syscall) -> None:
-        fails = self.fails_next
-        if fails and self._recorder:
-            fails = self._recorder.record_failure(call)
-        if fails:
-            # Count first: a client can see the failure, and end the fault, before this thread runs again.
+    def _handle_on_faulty_disk(self, listener: int, call: Syscall) -> None:
+        if call.name in FSYNC_CALLS:
+            if self.fails_next and (not self._recorder or self._recorder.record_failure(call)):
+                self._fail(listener, call)
+            else:
+                self._delay(call)
+        elif self._data and synchronous.is_synchronous_write(call, self._data):
+            if self.fails_next:
+                self._fail(listener, call)  # It writes nothing, so the tracker has nothing to drop.
+            else:
+                self._delay(call)
+        elif self._data and (requests := synchronous.disk_requests(call, self._data)):
+            self._handle_aio(listener, call, requests)
+        else:
+            self._allow(listener, call)
+
+    def _handle_aio(self, listener: int, call: Syscall, requests: list[AioRequest]) -> None:
+        if self.fails_next:
+            self._aio_errors.inject(listener, call, requests[0], errno.EIO)
             self.fails_next = False
             self.hits["failed"] += 1
-            was_delivered = seccomp.respond(listener, call, errno.EIO)
-            if not was_delivered:  # An interrupted fsync is restarted.
-                self.fails_next = True
-                self.hits["failed"] -= 1
+            self._allow(listener, call)
+        elif all(request.flags & RWF_NOWAIT for request in requests):
+            # A delay would stall an event loop. The program repeats these requests in a thread that may block.
+            for request in requests:
+                self._aio_errors.inject(listener, call, request, errno.EAGAIN)
+            self._allow(listener, call)
         else:
-            if self.extra_s > 0:
-                self.hits["slow"] += 1
-            self._delayed[call.thread] = (self._fsync_deadline_s(call), call)
+            self._delay(call)
 
-    def _fsync_deadline_s(self, call: Syscall) -> float:
-        """Return when the fsync may proceed.
+    def _fail(self, listener: int, call: Syscall) -> None:
+        # Count first: a client can see the failure, and end the fault, before this thread runs again.
+        self.fails_next = False
+        self.hits["failed"] += 1
+        was_delivered = seccomp.respond(listener, call, errno.EIO)
+        if not was_delivered:  # An interrupted call is restarted.
+            self.fails_next = True
+            self.hits["failed"] -= 1
 
-        A restarted call keeps its deadline, or frequent signals would starve it.
-        """
+    def _delay(self, call: Syscall) -> None:
+        """Hold the call for `extra_s`. A restarted call keeps its deadline, or frequent signals would starve it."""
+        if self.extra_s:
+            self.hits["slow"] += 1
+        until_s = time.monotonic() + self.extra_s
         if call.thread in self._delayed:
-            until_s, previous = self._delayed[call.thread]
+            previous_s, previous = self._delayed[call.thread]
             if previous.name == call.name and previous.arguments == call.arguments:
-                return until_s
-        return time.monotonic() + self.extra_s
+                until_s = previous_s
+        self._delayed[call.thread] = (until_s, call)
 
     def _release_due(self, listener: int) -> None:
         now_s = time.monotonic()

@@ -39,6 +39,8 @@ CALLS: Mapping[str, tuple[int, int | None]] = {
     "linkat": (265, 37),
     "sync_file_range": (277, 84),
     "io_submit": (209, 2),
+    "io_getevents": (208, 4),
+    "io_pgetevents": (333, 292),
     "fcntl": (72, 25),
     "ioctl": (16, 29),
     "creat": (85, None),
@@ -76,6 +78,9 @@ ALLOCATING_CALLS: Mapping[str, tuple[int, int | None]] = {
     "openat": (257, 56),
 }
 """The further calls that a full disk can fail. Intercepting them is slow, because writes to sockets are among them."""
+WRITE_CALLS = ("write", "pwrite64", "writev", "pwritev", "pwritev2")
+SYNCHRONOUS_DESCRIPTORS = range(896, 1024)
+"""The descriptors whose `WRITE_CALLS` are always intercepted. They end at the limit of `select`."""
 
 
 class Architecture(NamedTuple):
@@ -150,6 +155,7 @@ RESTART = 513
 # BPF opcodes
 LOAD = 0x20
 JUMP_IF_EQUAL = 0x15
+JUMP_IF_AT_LEAST = 0x35
 JUMP_IF_ANY = 0x45
 RETURN = 0x06
 
@@ -173,6 +179,7 @@ RETURN_NOTIFY: Instruction = (RETURN, 0, 0, NOTIFY)
 RECEIVE = 0xC0502100
 SEND = 0xC0182101
 IS_VALID = 0x40082102
+ADD_DESCRIPTOR = 0x40182103
 SET_FLAGS = 0x40082104
 
 WAKE_SYNC = 1
@@ -203,9 +210,10 @@ def build_filter(*, allocations: bool = False, datagrams: bool = False) -> bytes
     architecture = _architecture()
     by_call = [(LOAD, 0, 0, NUMBER_OFFSET)]
     for number, name in architecture.names.items():
-        if name in CALLS or allocations:
-            decision = _decision(name, allocations=allocations, datagrams=datagrams)
-            by_call += [(JUMP_IF_EQUAL, 0, len(decision), number), *decision]
+        decision = _decision(name, allocations=allocations, datagrams=datagrams)
+        if name in WRITE_CALLS:
+            decision = _notify_if_within(0, SYNCHRONOUS_DESCRIPTORS) + decision
+        by_call += [(JUMP_IF_EQUAL, 0, len(decision), number), *decision]
     architecture_test = [(LOAD, 0, 0, ARCH_OFFSET), (JUMP_IF_EQUAL, 0, len(by_call), architecture.audit_arch)]
     program = [*architecture_test, *by_call, RETURN_ALLOW]
     return b"".join(INSTRUCTION.pack(*instruction) for instruction in program)
@@ -226,7 +234,13 @@ def _decision(name: str, *, allocations: bool, datagrams: bool) -> list[Instruct
         return _notify_if_among(1, COMMAND_CONDITIONS[name])
     if name in SIGNAL_CALLS:
         return _notify_if_among(SIGNAL_CALLS[name], STOP_SIGNALS)
-    return [RETURN_NOTIFY]
+    return [RETURN_NOTIFY if name in CALLS else RETURN_ALLOW]
+
+
+def _notify_if_within(argument: int, values: range) -> list[Instruction]:
+    """Return instructions that fall through for any other value."""
+    tests = [(JUMP_IF_AT_LEAST, 0, 2, values.start), (JUMP_IF_AT_LEAST, 1, 0, values.stop)]
+    return [_load_argument(argument), *tests, RETURN_NOTIFY]
 
 
 def _notify_if_among(argument: int, values: Sequence[int]) -> list[Instruction]:
@@ -243,7 +257,7 @@ def _architecture() -> Architecture:
 
 
 def is_always_intercepted(call: Syscall) -> bool:
-    """Return whether a filter without `ALLOCATING_CALLS` would also have stopped this call."""
+    """Return whether a filter without `ALLOCATING_CALLS` would also have stopped this call, on any descriptor."""
     if call.name in FLAG_CONDITIONS:
         argument, flags = FLAG_CONDITIONS[call.name]
         return bool(call.arguments[argument] & flags)
@@ -315,6 +329,12 @@ def respond(listener: int, call: Syscall, error: int = 0) -> bool:
     except FileNotFoundError:
         return False
     return True
+
+
+def add_descriptor(listener: int, call: Syscall, file: int, flags: int, number: int | None = None) -> int:
+    """Duplicate `file` into the caller, and return its number there. Only O_CLOEXEC counts. Raises OSError."""
+    request = struct.pack("=QIIII", call.id, number is not None, file, number or 0, flags & os.O_CLOEXEC)
+    return int(fcntl.ioctl(listener, ADD_DESCRIPTOR, bytearray(request)))
 
 
 def skip(listener: int, call: Syscall, result: int) -> None:

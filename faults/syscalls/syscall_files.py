@@ -14,6 +14,8 @@ from faults.disk.power_loss import SyncTracker
 from faults.disk.tracked_file import WHOLE_FILE, round_up
 from faults.syscalls.seccomp import O_DSYNC, RWF_DSYNC, RWF_SYNC, Syscall
 
+UNREADABLE = (OSError, OverflowError, struct.error)
+"""The errors in reading a call's arguments: the caller is gone, or the kernel will reject them."""
 INT_MASK = 0xFFFFFFFF
 """A descriptor is a C int, so the upper half of its argument is undefined."""
 AT_FDCWD = -100 & INT_MASK
@@ -26,8 +28,12 @@ IOV_MAX = 1024
 """The kernel rejects a call with more buffers."""
 IOCB = struct.Struct("=12xIH2xI")
 """The flags, operation and descriptor in a request of Linux AIO."""
+IOCB_CMD_PWRITE = 1
+IOCB_WRITES = (IOCB_CMD_PWRITE, 8)
+"""The second operation is IOCB_CMD_PWRITEV."""
 IOCB_SYNCS = (2, 3)
 """The operations IOCB_CMD_FSYNC and IOCB_CMD_FDSYNC."""
+RWF_NOWAIT = 8
 MAX_IOCBS = 1 << 16
 """The kernel's default limit on requests (fs.aio-max-nr)."""
 FSYNC_CALLS = ("fsync", "fdatasync", "msync")
@@ -61,11 +67,24 @@ MAX_FILE_BYTES = 1 << 44
 """ext4's limit of 16 TiB."""
 PARTLY_FOLLOWED = {
     "msync": ("mmap", "a full disk does not fail such writes, and they have no crash points"),
-    "io_submit": ("asynchronous I/O", "such writes and syncs are never delayed or failed"),
+    "io_submit": ("asynchronous I/O", "a full disk does not fail such writes, and they have no crash points"),
     "io_uring_setup": ("io_uring", "the bench refuses it, so only the program's fallback runs"),
     **{name: (f"the call {name}", "it is never delayed or failed") for name in ("sync", "syncfs")},
 }
 """The calls that add an entry to `SyncTracker.not_followed`, each with that entry's key and value."""
+
+
+class AioRequest(NamedTuple):
+    """A `struct iocb` at `address` in the caller's memory."""
+
+    address: int
+    flags: int
+    operation: int
+    descriptor: int
+
+    @property
+    def is_sync(self) -> bool:
+        return self.operation in IOCB_SYNCS
 
 
 class _Opening(NamedTuple):
@@ -131,14 +150,12 @@ class SyncRecorder:
                 self._tracker.record_sync_all()
 
     def _record_aio(self, call: Syscall) -> None:
-        _, count, pointers, *_ = call.arguments
-        packed = read_memory(call, pointers, POINTER.size * min(count, MAX_IOCBS))
-        for (pointer,) in POINTER.iter_unpack(packed):
-            flags, operation, descriptor = IOCB.unpack(read_memory(call, pointer, IOCB.size))
-            if operation in IOCB_SYNCS:
-                self._sync(descriptor_path(call, descriptor), call)
-            elif flags & (RWF_DSYNC | RWF_SYNC):
-                self._tracker.record_bypass(descriptor_path(call, descriptor), "RWF_DSYNC", is_durable=True)
+        for request in aio_requests(call):
+            path = descriptor_path(call, request.descriptor)
+            if request.is_sync:
+                self._sync(path, call)
+            elif request.flags & (RWF_DSYNC | RWF_SYNC):
+                self._tracker.record_bypass(path, "RWF_DSYNC", is_durable=True)
 
     def _record_change(self, call: Syscall) -> None:
         kind, paths = kind_and_paths(call)
@@ -167,7 +184,7 @@ class SyncRecorder:
         else:
             may_write = os.access(path, os.W_OK)
         if may_write and 0 <= size < MAX_FILE_BYTES:  # Otherwise the call fails.
-            self._tracker.record_size(kind, path, size, _descriptors_folder(call))
+            self._tracker.record_size(kind, path, size, descriptors_folder(call))
 
     def _record_open(self, call: Syscall) -> None:
         flags = open_flags(call)
@@ -177,8 +194,7 @@ class SyncRecorder:
             raise OSError("an O_TMPFILE file has no name")
         if call.thread in self._opening:  # The previous file was deleted or never created.
             os.close(self._opening.pop(call.thread).folder)
-        folder, pointer, *_ = (AT_FDCWD, *call.arguments) if call.name == "open" else call.arguments
-        path = named_path(call, folder, pointer)
+        path = opened_path(call)
         if flags & os.O_CREAT and flags & os.O_EXCL and os.path.lexists(path):  # The call fails.
             return
         parent = os.open(path.parent, os.O_PATH)
@@ -201,7 +217,7 @@ class SyncRecorder:
             yield
         except (FileNotFoundError, NotADirectoryError, ProcessLookupError):
             pass
-        except (OSError, OverflowError, struct.error) as error:
+        except UNREADABLE as error:
             self._tracker.record_unknown_sync(str(error))
 
 
@@ -272,12 +288,41 @@ def open_flags(call: Syscall) -> int:
     return read_number(call, call.arguments[2])
 
 
+def opened_path(call: Syscall) -> Path:
+    """Return a path to the file of `open`, `openat` or `openat2`. Raises OSError."""
+    folder, pointer, *_ = (AT_FDCWD, *call.arguments) if call.name == "open" else call.arguments
+    return named_path(call, folder, pointer)
+
+
+def aio_requests(call: Syscall) -> Iterator[AioRequest]:
+    """Yield the requests of an `io_submit`, and nothing for any other call. Raises OSError."""
+    if call.name == "io_submit":
+        _, count, pointers, *_ = call.arguments
+        packed = read_memory(call, pointers, POINTER.size * min(count, MAX_IOCBS))
+        for (pointer,) in POINTER.iter_unpack(packed):
+            yield AioRequest(pointer, *IOCB.unpack(read_memory(call, pointer, IOCB.size)))
+
+
+def position_and_flags(descriptor: Path) -> tuple[int, int]:
+    fdinfo = descriptor.parent.with_name("fdinfo") / descriptor.name
+    _, position, _, flags, *_ = fdinfo.read_text().split()
+    return int(position), int(flags, 8)
+
+
+def status_field(call: Syscall, name: str) -> str:
+    """Return a value from the caller's status in /proc. Raises OSError."""
+    _, found, rest = os.fsdecode(Path(f"/proc/{call.thread}/status").read_bytes()).partition(f"\n{name}:")
+    if not found:
+        raise ProcessLookupError("the caller has exited")
+    return rest.split()[0]
+
+
 def descriptor_path(call: Syscall, descriptor: int) -> Path:
     """Return a path that leads to the caller's open file."""
     return Path(f"/proc/{call.thread}/fd/{descriptor & INT_MASK}")
 
 
-def _descriptors_folder(call: Syscall) -> Path:
+def descriptors_folder(call: Syscall) -> Path:
     return Path(f"/proc/{call.thread}/fd")
 
 
@@ -322,7 +367,7 @@ def synced_files(call: Syscall) -> list[tuple[Path, range]]:
 def _mapped_file(call: Syscall, name: str, inode: int) -> Path:
     """Return a path to a mapped file. A removed one can only be reached if the caller has kept it open."""
     if name.endswith(" (deleted)"):
-        for descriptor in _descriptors_folder(call).iterdir():
+        for descriptor in descriptors_folder(call).iterdir():
             with contextlib.suppress(FileNotFoundError):
                 if descriptor.stat().st_ino == inode:
                     return descriptor
@@ -347,3 +392,9 @@ def read_memory(call: Syscall, pointer: int, length: int) -> bytes:
     if length and not data:
         raise ProcessLookupError("the caller has exited")
     return data
+
+
+def write_memory(call: Syscall, pointer: int, data: bytes) -> None:
+    """Overwrite a part of the caller's memory. Raises OSError."""
+    with Path(f"/proc/{call.thread}/mem").open("r+b", buffering=0) as memory:
+        os.pwrite(memory.fileno(), data, pointer)

@@ -78,9 +78,9 @@ def write_to_full_disk(cluster: Cluster, value: str = "value") -> None:
         cluster.begin(PowerLoss(("n1",)))
 
 
-def write_during(fault: AnyFault, cluster: Cluster) -> None:
+def write_to_slow_disk(cluster: Cluster) -> None:
     write(cluster, "a")
-    with cluster.inject(fault):
+    with cluster.inject(SlowDisk("n1", 3000)):
         write(cluster, "b")
         cluster.begin(PowerLoss(("n1",)))
 
@@ -154,12 +154,18 @@ CONTROLS = {
     ),
     "graceful stop": Control(graceful_stop, "stop_hangs", "n1 hung at a graceful stop", verdict=Verdict.CRASH),
     "full disk": Control(write_to_full_disk, "ignores_full_disk", B_IS_LOST),
-    "slow disk": Control(partial(write_during, SlowDisk("n1", 3000)), "impatient_sync", B_IS_LOST),
+    "slow disk": Control(write_to_slow_disk, "impatient_sync", B_IS_LOST),
+    "slow O_DSYNC write": Control(write_to_slow_disk, "impatient_write", B_IS_LOST, "Synchronous"),
+    "slow AIO write": Control(write_to_slow_disk, "impatient_write", B_IS_LOST, "Submitted"),
+    "failed O_DSYNC write": Control(failed_fsync_then_power_loss, "ignores_write_error", B_IS_LOST, "Synchronous"),
+    "failed AIO write": Control(failed_fsync_then_power_loss, "ignores_write_error", B_IS_LOST, "Submitted"),
     "flipped bit": Control(partial(damage, Damage.FLIP), "no_checksum", "key-", nodes=3),
     "zeroed block": Control(partial(damage, Damage.ZERO), "skips_bad_records", "key-", nodes=3),
     "truncated file": Control(partial(damage, Damage.TRUNCATE), "no_catch_up", "key-", nodes=3),
     "lost disk": Control(partial(restart_after, DiskLoss("n2")), "no_catch_up", A_IS_LOST, nodes=3),
 }
+LONG = ("slow O_DSYNC write", "slow AIO write", "failed O_DSYNC write")
+NAMES = [pytest.param(name, marks=pytest.mark.long) if name in LONG else name for name in CONTROLS]
 
 
 def run_control(control: Control, folder: Path, *, has_bug: bool) -> Run:
@@ -173,7 +179,7 @@ def run_control(control: Control, folder: Path, *, has_bug: bool) -> Run:
     return run_store(folder, control.play, arguments, control.keys, control.nodes, disk=control.disk, ending=ending)
 
 
-@pytest.mark.parametrize("name", CONTROLS)
+@pytest.mark.parametrize("name", NAMES)
 def test_the_fault_finds_its_bug(name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     control = CONTROLS[name]
     if control.bug == "stop_hangs":
@@ -189,7 +195,7 @@ def test_the_fault_finds_its_bug(name: str, tmp_path: Path, monkeypatch: pytest.
         assert "threads at " in explain(run.stored)
 
 
-@pytest.mark.parametrize("name", CONTROLS)
+@pytest.mark.parametrize("name", NAMES)
 def test_the_corrected_store_passes(name: str, tmp_path: Path) -> None:
     run = run_control(CONTROLS[name], tmp_path, has_bug=False)
     assert run.verdict is Verdict.VALID, explain(run.stored)

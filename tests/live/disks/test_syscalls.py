@@ -340,9 +340,13 @@ libc, context, data = ctypes.CDLL(None), ctypes.c_ulong(), ctypes.create_string_
 setup, submit, wait = (206, 209, 208) if os.uname().machine == "x86_64" else (0, 2, 4)
 assert libc.syscall(setup, 1, ctypes.byref(context)) == 0
 def aio(operation, flags, *where):
-    request = ctypes.create_string_buffer(struct.pack("=12xIH2xI3Q16x", flags, operation, log, *where))
+    fields = struct.pack("=12xIH2xI3Q16x", flags, operation, log, *where)
+    request, event = ctypes.create_string_buffer(fields), (ctypes.c_long * 4)()
     assert libc.syscall(submit, context, 1, ctypes.byref(ctypes.pointer(request))) == 1
-    assert libc.syscall(wait, context, 1, 1, ctypes.create_string_buffer(32), None) == 1
+    assert libc.syscall(wait, context, 1, 1, event, None) == 1
+    assert request[16:64] == fields[16:]
+    if event[2] < 0:
+        raise OSError(-event[2], "in the completion")
 """
 SYNCED_MIDWAY = "log = os.open(path, os.O_CREAT | os.O_RDWR); os.write(log, b'old'); os.fsync(log)\n"
 DURABLE = {
@@ -468,6 +472,65 @@ def test_volatile_writes_are_lost_on_power_loss(launcher: Launcher, tmp_path: Pa
     content, loss = after_power_loss(launcher, tmp_path / "data", VOLATILE[how])
     assert content == b""
     assert loss.lost_bytes == {"log": 4}
+
+
+AIO_WRITE = "aio(1, {}, ctypes.addressof(data), 4, 0)"
+WAITING_WRITES = {
+    "O_SYNC": (os.O_SYNC, "os.write(log, b'kept')"),
+    "O_DSYNC": (os.O_DSYNC, "os.pwritev(log, [b'kept'], 0)"),
+    "RWF_DSYNC": (0, "os.pwritev(log, [b'kept'], 0, os.RWF_DSYNC)"),
+    "AIO with O_DSYNC": (os.O_DSYNC, AIO_WRITE.format(0)),
+    "AIO with RWF_DSYNC": (0, AIO_WRITE.format("os.RWF_DSYNC")),
+    "AIO fsync": (0, "aio(2, 0, 0, 0, 0)"),
+}
+"""The flags of a file, and a statement that waits for its disk."""
+
+
+def write_to_faulty_disk(launcher: Launcher, data: Path, file: Path, flags: int, write: str) -> tuple[list[str], int]:
+    """Write three times to a slow disk that fails once. Return the results, and the number of delayed writes."""
+    program = f"log = os.open(sys.argv[1], os.O_CREAT | os.O_EXCL | os.O_WRONLY | {flags})"
+    program += AIO + TWICE.replace("os.fsync(file)", write).replace("range(2)", "range(3)")
+    with contextlib.closing(SyncTracker(data)) as tracker:
+        interceptor = SyscallInterceptor({}, tracker)
+        interceptor.fails_next = True
+        interceptor.extra_s = 0.001
+        return launcher.run(interceptor, program, file), interceptor.hits["slow"]
+
+
+@pytest.mark.parametrize("how", WAITING_WRITES)
+def test_a_write_that_waits_for_the_disk_fails_once_and_is_slow(launcher: Launcher, tmp_path: Path, how: str) -> None:
+    outcome = write_to_faulty_disk(launcher, tmp_path, tmp_path / "log", *WAITING_WRITES[how])
+    assert outcome == (["EIO", "saved", "saved"], 2)
+
+
+@pytest.mark.parametrize("how", ["O_SYNC", "RWF_DSYNC", "AIO with O_DSYNC"])
+def test_a_faulty_disk_spares_writes_outside_the_data_folder(launcher: Launcher, tmp_path: Path, how: str) -> None:
+    outcome = write_to_faulty_disk(launcher, tmp_path / "data", tmp_path / "log", *WAITING_WRITES[how])
+    assert outcome == (["saved"] * 3, 0)
+
+
+@pytest.mark.parametrize("write", ["os.write(os.dup2(log, 1000), b'kept')", AIO_WRITE.format(0)])
+def test_a_faulty_disk_spares_buffered_writes(launcher: Launcher, tmp_path: Path, write: str) -> None:
+    assert write_to_faulty_disk(launcher, tmp_path, tmp_path / "log", 0, write) == (["saved"] * 3, 0)
+
+
+def test_a_request_that_must_not_block_completes_with_eagain_on_a_slow_disk(launcher: Launcher, tmp_path: Path) -> None:
+    outcome = write_to_faulty_disk(launcher, tmp_path, tmp_path / "log", os.O_DSYNC, AIO_WRITE.format("os.RWF_NOWAIT"))
+    assert outcome == (["EIO", "EAGAIN", "EAGAIN"], 0)
+    assert (tmp_path / "log").read_bytes() == b""
+
+
+@pytest.mark.parametrize("limit", [100, 1024])
+def test_a_synchronous_file_opens_as_usual_or_is_reported(launcher: Launcher, tmp_path: Path, limit: int) -> None:
+    program = f"""
+import resource
+resource.setrlimit(resource.RLIMIT_NOFILE, ({limit}, {limit}))
+os.umask(0o077)
+log = os.open(sys.argv[1], os.O_CREAT | os.O_EXCL | os.O_WRONLY | os.O_SYNC, 0o666)
+print(oct(os.fstat(log).st_mode), os.get_inheritable(log))"""
+    with contextlib.closing(SyncTracker(tmp_path)) as tracker:
+        assert launcher.run(SyscallInterceptor({}, tracker), program, tmp_path / "log") == ["0o100600 False"]
+    assert ("writes are not delayed or failed" in tracker.not_followed.values()) == (limit == 100)
 
 
 def test_io_uring_is_denied_and_reported(launcher: Launcher, tmp_path: Path) -> None:

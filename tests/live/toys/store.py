@@ -7,12 +7,14 @@ from __future__ import annotations
 
 import argparse
 import contextlib
+import ctypes
 import errno
 import itertools
 import json
 import mmap
 import os
 import signal
+import struct
 import threading
 import time
 import zlib
@@ -30,6 +32,8 @@ BUGS = {
     "ignores_short_write": "acknowledges a write of which only a part found space",
     "short_msync": "syncs only the first page of its mapping",
     "impatient_sync": "acknowledges a write when its fsync takes too long",
+    "impatient_write": "acknowledges a synchronous write that takes too long",
+    "ignores_write_error": "acknowledges a synchronous write that has failed",
     "no_checksum": "does not verify the checksums of its records",
     "skips_bad_records": "skips the records that it cannot read",
     "stop_hangs": "does not exit at SIGTERM",
@@ -141,7 +145,58 @@ class Renamed(Appended):
             self.sync_folder()
 
 
-LAYOUTS = {layout.__name__: layout for layout in (Appended, Preallocated, Mapped, InPlace, InHalves, Renamed)}
+class Synchronous(Appended):
+    """The log is open with O_DSYNC, and needs no fsync."""
+
+    def allocate(self) -> None:
+        os.close(self.file)
+        self.file = os.open(self.path, os.O_WRONLY | os.O_DSYNC)
+
+    def write(self, record: bytes) -> None:
+        if self.bug == "impatient_write":
+            writing = threading.Thread(target=self.write_at, args=(record, len(self.content)))
+            writing.start()
+            writing.join(0.1)
+            return
+        try:
+            self.write_at(record, len(self.content))
+        except OSError:
+            if self.bug != "ignores_write_error":
+                raise
+
+    def write_at(self, record: bytes, offset: int) -> None:
+        os.pwrite(self.file, record, offset)
+
+
+class Submitted(Synchronous):
+    """The log is written with Linux AIO. The store aborts if `io_submit` itself fails."""
+
+    SETUP, SUBMIT, GET_EVENTS = (206, 209, 208) if os.uname().machine == "x86_64" else (0, 2, 4)
+
+    def allocate(self) -> None:
+        super().allocate()
+        self.syscall = ctypes.CDLL(None).syscall
+        self.context = ctypes.c_ulong()
+        self.syscall(self.SETUP, 8, ctypes.byref(self.context))
+
+    def write_at(self, record: bytes, offset: int) -> None:
+        data = ctypes.create_string_buffer(record)
+        fields = struct.pack("=16xH2xI3Q16x", 1, self.file, ctypes.addressof(data), len(record), offset)
+        request = ctypes.create_string_buffer(fields)
+        if self.syscall(self.SUBMIT, self.context, 1, ctypes.byref(ctypes.pointer(request))) != 1:
+            os.abort()
+        event = (ctypes.c_long * 4)()
+        while self.syscall(self.GET_EVENTS, self.context, 1, 1, event, None) != 1:
+            continue  # A signal has interrupted the wait.
+        _, _, result, _ = event
+        if result < 0:
+            raise OSError(-result, os.strerror(-result))
+
+
+LAYOUTS = {
+    layout.__name__: layout
+    for layout in (Appended, Preallocated, Mapped, InPlace, InHalves, Renamed, Synchronous, Submitted)
+}
 
 
 class Store:

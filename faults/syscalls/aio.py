@@ -1,0 +1,100 @@
+"""Errors for requests of Linux AIO (`io_submit`).
+
+The kernel reports a disk's error in the request's completion, and a correct program may abort if `io_submit` itself
+fails. So the request is redirected to a file whose writes fail with that error, and the kernel completes it as usual.
+
+The request gets its own descriptor back before its thread collects the completion, or when it is submitted again.
+Another thread that reads the descriptor from the completed request sees that of the failing file.
+"""
+
+import contextlib
+import errno
+import fcntl
+import os
+import select
+import struct
+
+from faults.syscalls import seccomp
+from faults.syscalls.seccomp import Syscall
+from faults.syscalls.syscall_files import (
+    IOCB_CMD_PWRITE,
+    RWF_NOWAIT,
+    UNREADABLE,
+    AioRequest,
+    aio_requests,
+    descriptor_path,
+    read_memory,
+    write_memory,
+)
+
+# Offsets in `struct iocb`
+FLAGS_OFFSET = 12
+TARGET_OFFSET = 16
+
+TARGET = struct.Struct("=H2xI")
+"""A request's operation and descriptor."""
+HANGUP_DEADLINE_S = 1.0
+
+
+class AioErrors:
+    """The redirected requests of one incarnation."""
+
+    def __init__(self) -> None:
+        self._files: dict[int, tuple[int, os.stat_result]] = {}
+        """For each errno, the program's descriptor of the failing file, and that file's status."""
+        self._redirected: dict[int, tuple[int, bytes, bytes]] = {}
+        """The thread, the original `TARGET` and its replacement, by the address of the request."""
+
+    def inject(self, listener: int, call: Syscall, request: AioRequest, error: int) -> None:
+        """Make a request complete with EIO or EAGAIN once the call runs. Raises OSError."""
+        operation = IOCB_CMD_PWRITE if request.is_sync else request.operation
+        replacement = TARGET.pack(operation, self._failing_descriptor(listener, call, error))
+        original = read_memory(call, request.address + TARGET_OFFSET, TARGET.size)
+        flags = struct.pack("=I", request.flags & ~RWF_NOWAIT)  # `io_submit` rejects that flag for these files.
+        write_memory(call, request.address + FLAGS_OFFSET, flags + replacement)
+        self._redirected[request.address] = (call.thread, original, replacement)
+
+    def restore(self, call: Syscall) -> None:
+        """Undo each redirection that this call proves the kernel to have read."""
+        for address, (thread, original, replacement) in list(self._redirected.items()):
+            with contextlib.suppress(*UNREADABLE):
+                if thread == call.thread or any(request.address == address for request in aio_requests(call)):
+                    del self._redirected[address]
+                    if read_memory(call, address + TARGET_OFFSET, TARGET.size) == replacement:  # It may be reused.
+                        write_memory(call, address + TARGET_OFFSET, original)
+
+    def _failing_descriptor(self, listener: int, call: Syscall, error: int) -> int:
+        with contextlib.suppress(KeyError, FileNotFoundError):
+            descriptor, status = self._files[error]
+            if os.path.samestat(descriptor_path(call, descriptor).stat(), status):
+                return descriptor
+        file = _open_hung_up_terminal() if error == errno.EIO else _open_full_pipe()
+        try:
+            descriptor = seccomp.add_descriptor(listener, call, file, os.O_CLOEXEC)
+            self._files[error] = (descriptor, os.fstat(file))
+        finally:
+            os.close(file)
+        return descriptor
+
+
+def _open_hung_up_terminal() -> int:
+    """Return a descriptor whose writes fail with EIO."""
+    controller, terminal = os.openpty()
+    os.close(controller)
+    poller = select.poll()
+    poller.register(terminal, select.POLLHUP)
+    if not poller.poll(1000 * HANGUP_DEADLINE_S):  # A child that was just forked holds the controller until its exec.
+        os.close(terminal)
+        raise TimeoutError("the terminal did not hang up")
+    return terminal
+
+
+def _open_full_pipe() -> int:
+    """Return a descriptor whose writes fail with EAGAIN."""
+    reader, writer = os.pipe()
+    try:
+        os.write(writer, bytes(fcntl.fcntl(writer, fcntl.F_GETPIPE_SZ)))
+        return os.open(f"/proc/self/fd/{writer}", os.O_RDWR | os.O_NONBLOCK)
+    finally:
+        os.close(reader)
+        os.close(writer)

@@ -1,0 +1,80 @@
+"""The writes that wait for the disk without an fsync, and that a slow or failing disk must therefore affect.
+
+A seccomp filter sees a descriptor's number but not its flags, and intercepting all writes would slow down every
+program. So the bench opens each O_SYNC or O_DSYNC file on the program's behalf, under one of the numbers
+`seccomp.SYNCHRONOUS_DESCRIPTORS`. Writes through a duplicate of such a descriptor escape.
+"""
+
+import os
+from pathlib import Path
+
+from faults.syscalls import seccomp
+from faults.syscalls.seccomp import O_DIRECT, O_DSYNC, RWF_DSYNC, RWF_SYNC, SYNCHRONOUS_DESCRIPTORS, Syscall
+from faults.syscalls.syscall_files import (
+    IOCB_WRITES,
+    AioRequest,
+    aio_requests,
+    descriptor_path,
+    descriptors_folder,
+    open_flags,
+    opened_path,
+    position_and_flags,
+    status_field,
+)
+
+
+def is_synchronous_write(call: Syscall, data: Path) -> bool:
+    """Return whether the call is a write that waits for a file in the real path `data`. Raises OSError."""
+    flags = call.arguments[5] if call.name == "pwritev2" else 0
+    return call.name in seccomp.WRITE_CALLS and _waits(descriptor_path(call, call.arguments[0]), flags, O_DSYNC, data)
+
+
+def disk_requests(call: Syscall, data: Path) -> list[AioRequest]:
+    """Return the syncs and the unbuffered writes that the call submits for files in `data`. Raises OSError."""
+    requests = []
+    for request in aio_requests(call):
+        if request.is_sync or request.operation in IOCB_WRITES:
+            flags = RWF_SYNC if request.is_sync else request.flags
+            if _waits(descriptor_path(call, request.descriptor), flags, O_DSYNC | O_DIRECT, data):
+                requests.append(request)
+    return requests
+
+
+def _waits(file: Path, write_flags: int, waiting_modes: int, data: Path) -> bool:
+    if not file.readlink().is_relative_to(data) or not file.is_file():
+        return False
+    _, mode = position_and_flags(file)
+    return bool(mode & waiting_modes or write_flags & (RWF_DSYNC | RWF_SYNC))
+
+
+def is_synchronous_open(call: Syscall, data: Path) -> bool:
+    """Return whether the call opens a regular file in `data` for synchronous writes. Raises OSError."""
+    flags = open_flags(call) if call.name.startswith("open") else 0
+    if not flags & O_DSYNC or not flags & (os.O_WRONLY | os.O_RDWR):
+        return False
+    path = Path(os.path.realpath(opened_path(call)))
+    return path.is_relative_to(data) and (path.is_file() or not path.exists())
+
+
+def open_for_caller(listener: int, call: Syscall) -> int | None:
+    """Perform an open, and return the caller's descriptor, or None if only the caller can do it. Raises OSError."""
+    folder = descriptors_folder(call)
+    used = {int(path.name) for path in folder.iterdir()}
+    free = set(SYNCHRONOUS_DESCRIPTORS) - used
+    is_crowded = len(used) > SYNCHRONOUS_DESCRIPTORS.start // 2  # Another thread might take the number meanwhile.
+    is_other_user = folder.stat().st_uid != os.geteuid()
+    # On an older kernel a signal restarts the call, which with O_EXCL then fails.
+    if not free or is_crowded or is_other_user or call.name == "openat2" or not seccomp.can_stop_after_call():
+        return None
+    flags, mode, *_ = call.arguments[1:] if call.name == "open" else call.arguments[2:]
+    umask = int(status_field(call, "Umask"), 8)
+    path = opened_path(call)
+    if not seccomp.is_pending(listener, call):  # The caller may have been killed while its call was held.
+        raise ProcessLookupError("the caller has exited")
+    file = os.open(path, flags, mode & 0o7777 & ~umask)
+    try:
+        return seccomp.add_descriptor(listener, call, file, flags, min(free))
+    except OSError:  # The number exceeds the caller's limit.
+        return seccomp.add_descriptor(listener, call, file, flags)
+    finally:
+        os.close(file)
