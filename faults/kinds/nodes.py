@@ -334,7 +334,7 @@ class DiskFault(NodeFault, frozen=True):
 class SlowDisk(DiskFault, frozen=True):
     """Extra latency of `latency_ms` on each fsync, fdatasync and msync of the node, until the fault ends.
 
-    Synchronous writes, as with O_DSYNC, are delayed too. Buffered writes are not.
+    Synchronous writes, file creations and renames are delayed too. Buffered writes are not.
     The fault outlasts a restart, and overlapping latencies add up. Needs ``slow_disk``.
 
     Example: ``with cluster.inject(SlowDisk("leader", latency_ms=500)):``

@@ -397,6 +397,8 @@ class SyscallInterceptor:
                 self._delay(call)
         elif self._data and (requests := synchronous.disk_requests(call, self._data)):
             self._handle_aio(listener, call, requests)
+        elif self._data and synchronous.waits_for_journal(call, self._data):
+            self._delay(call, is_hit=False)  # A hit is evidence that the node has waited for its data.
         else:
             self._allow(listener, call)
 
@@ -423,9 +425,9 @@ class SyscallInterceptor:
             self.fails_next = True
             self.hits["failed"] -= 1
 
-    def _delay(self, call: Syscall) -> None:
+    def _delay(self, call: Syscall, *, is_hit: bool = True) -> None:
         """Hold the call for `extra_s`. A restarted call keeps its deadline, or frequent signals would starve it."""
-        if self.extra_s:
+        if self.extra_s and is_hit:
             self.hits["slow"] += 1
         until_s = time.monotonic() + self.extra_s
         if call.thread in self._delayed:

@@ -16,6 +16,7 @@ from faults.syscalls.syscall_files import (
     aio_requests,
     descriptor_path,
     descriptors_folder,
+    kind_and_paths,
     open_flags,
     opened_path,
     position_and_flags,
@@ -45,6 +46,12 @@ def _waits(file: Path, write_flags: int, waiting_modes: int, data: Path) -> bool
         return False
     _, mode = position_and_flags(file)
     return bool(mode & waiting_modes or write_flags & (RWF_DSYNC | RWF_SYNC))
+
+
+def waits_for_journal(call: Syscall, data: Path) -> bool:
+    """Return whether the call creates or renames a file in `data`, which a slow disk can block. Raises OSError."""
+    kind, paths = kind_and_paths(call)
+    return kind in ("create", "rename") and any(path.is_relative_to(data) for path in paths)
 
 
 def is_synchronous_open(call: Syscall, data: Path) -> bool:

@@ -520,6 +520,21 @@ def test_a_request_that_must_not_block_completes_with_eagain_on_a_slow_disk(laun
     assert (tmp_path / "log").read_bytes() == b""
 
 
+def test_a_slow_disk_delays_creations_and_renames_but_counts_no_hit(launcher: Launcher, tmp_path: Path) -> None:
+    program = """
+os.chdir(sys.argv[1])
+began_s = time.monotonic()
+os.open("new", os.O_CREAT)
+os.rename("new", "log")
+print(time.monotonic() - began_s)"""
+    with contextlib.closing(SyncTracker(tmp_path)) as tracker:
+        interceptor = SyscallInterceptor({}, tracker)
+        interceptor.extra_s = 0.1
+        (took_s,) = launcher.run(interceptor, program, tmp_path)
+    assert float(took_s) >= 0.2
+    assert not interceptor.hits
+
+
 @pytest.mark.parametrize("limit", [100, 1024])
 def test_a_synchronous_file_opens_as_usual_or_is_reported(launcher: Launcher, tmp_path: Path, limit: int) -> None:
     program = f"""
