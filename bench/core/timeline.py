@@ -113,6 +113,8 @@ class RoundEnded(Record, frozen=True):
     """The capabilities that the round declares. Each kind of fault among them must hit."""
     has_stand_in: bool = False
     """Whether a random node stood in for the leader, because the system reports none."""
+    failovers_s: tuple[float, ...] = ()
+    """The duration of each wait for a write after the loss of a leader."""
 
     @property
     def phrase(self) -> str:

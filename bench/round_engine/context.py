@@ -110,7 +110,7 @@ class RoundContext:
     ) -> None:
         self._cluster = cluster
         self._seed = planned.seed
-        self._failovers_s = experience.failovers_s
+        self._experience = experience
         self.load = load
         self.began_s = cluster.now_s
         self.rng = random.Random(planned.seed)
@@ -118,13 +118,14 @@ class RoundContext:
         self.needs = set(needs)
         self.observations: dict[str, bool] = {}
         self.has_stand_in = False
+        self.failovers_s: list[float] = []
         self.file_calls: list[tuple[float, str, FileCall]] = []
         self.crash_points = CrashPoints(planned.point, experience.crash_points[planned.name])
 
     @property
     def election_s(self) -> float:
         """The usual time from the loss of a leader to the next write: measured, or else guessed from the settings."""
-        return usual_election_s(self._cluster, self._failovers_s)
+        return usual_election_s(self._cluster, self._experience.failovers_s)
 
     def observe(self, what: str, seen: bool = True) -> None:
         """Record whether a part of the round's state was `seen` in a status, a file call or a response.
@@ -280,7 +281,9 @@ class RoundContext:
         since_s = self._cluster.backend.clock.awake_s
         others = self._cluster.others(*away)
         self.wait_for_service(others, writes=1)
-        self._failovers_s.append(max(self._cluster.backend.clock.awake_s - since_s, self.load.timeout_s))
+        took_s = self._cluster.backend.clock.awake_s - since_s
+        self.failovers_s.append(took_s)
+        self._experience.failovers_s.append(max(took_s, self.load.timeout_s))
         return self.choose_leader(others)
 
     def continue_without(self, nodes: Collection[str]) -> None:

@@ -354,6 +354,7 @@ class RoundRunner:
             observations=tuple(context.observations.items()),
             needs=tuple(sorted(context.needs)),
             has_stand_in=context.has_stand_in,
+            failovers_s=tuple(context.failovers_s),
         )
 
     def _settle(self, name: str, since_s: float, *, is_short: bool) -> None:

@@ -3,13 +3,16 @@
 A round counts with its weight in a search, and only for a change that alone makes it playable.
 """
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from statistics import median_low
 from typing import NamedTuple
 
 from bench import PROGRAM
 from bench.core.capabilities import NOT_LIVE
+from bench.core.timeline import RoundEnded
 from bench.live.capabilities import why_unsupported_here
 from bench.rounds import ROUNDS, Round
+from bench.rounds.observations import GETS_SNAPSHOT
 from bench.search.selection import faults_of
 from bench.systems.protocol import Obstacle
 from bench.systems.spec import SystemSpec
@@ -26,6 +29,10 @@ FEATURE_WEIGHT = 4
 """The weight of something that every round would test, such as another request. Rounds weigh from 1 to 8."""
 MAX_NAMED = 2
 """The most faults that `Change.benefit` names. It counts a longer list."""
+MIN_FAILOVERS = 3
+"""The median of three ignores one split vote."""
+SLOW_FAILOVER_S = 2.5
+"""With an election timeout of 0.5 s, a failover of hashicorp/raft takes about 1.5 s."""
 
 
 class Gap(NamedTuple):
@@ -79,6 +86,34 @@ def rank(gaps: Iterable[Gap]) -> list[Change]:
             by_change.setdefault(gap.change, []).append(gap)
     changes = [Change(advice, tuple(closed)) for advice, closed in by_change.items()]
     return sorted(changes, key=lambda change: -change.weight)
+
+
+def measured_failovers_s(rounds: Iterable[RoundEnded]) -> list[float]:
+    """Return the durations of the failovers from a known leader that no circumstance has slowed."""
+    plain = [ended for ended in rounds if not (ended.round.circumstance or ended.has_stand_in)]
+    return [seconds for ended in plain for seconds in ended.failovers_s]
+
+
+def snapshots_seen(rounds: Iterable[RoundEnded]) -> list[bool]:
+    """Return, for each node that has lagged, whether it was seen to receive a snapshot."""
+    return [is_seen for ended in rounds for what, is_seen in ended.observations if what == GETS_SNAPSHOT]
+
+
+def settings_changes(rounds: Sequence[RoundEnded], min_lags: int = 2) -> Iterator[Change]:
+    """Yield the changes of the system's own settings that these rounds give evidence for, the best first.
+
+    The rounds of a search disturb the transfer of a snapshot, so fewer than `min_lags` misses are no evidence.
+    """
+    seen = snapshots_seen(rounds)
+    if len(seen) >= min_lags and not any(seen):
+        reason = f"no lagging node was seen to receive a snapshot in {counted(len(seen), 'attempt')}"
+        advice = "if the system allows it, keep fewer log entries, and check compacts_after and keeps_entries"
+        yield Change(f"{reason}; {advice}", (Gap("the installation of snapshots", reason),))
+    failovers_s = measured_failovers_s(rounds)
+    if len(failovers_s) >= MIN_FAILOVERS and median_low(failovers_s) > SLOW_FAILOVER_S:
+        reason = f"a failover took {median_low(failovers_s):.1f} s (median of {len(failovers_s)})"
+        advice = "if the system allows it, shorten the election timeout"
+        yield Change(f"{reason}; {advice}", (Gap("more elections in the same time", reason),))
 
 
 def description_changes(system: SystemSpec) -> list[Change]:

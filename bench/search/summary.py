@@ -22,6 +22,7 @@ from bench.search.changes import (
     impossible_features,
     impossible_round,
     rank,
+    settings_changes,
 )
 from bench.search.explore import Search
 from bench.search.seeds import count
@@ -147,11 +148,11 @@ def count_gaps(search: Search) -> int:
 
 
 def best_changes(search: Search) -> list[Change]:
-    """Return the changes of options, description or machine that would test more, the best first.
+    """Return the changes of settings, options, description or machine that would test more, the best first.
 
-    If many cases had no verdict, their cause comes first, because it would spoil a longer search too.
+    Many cases without a verdict, and then the system's settings, come first: they would limit a longer search too.
     """
-    changes = rank(_gaps(search))
+    changes = [*settings_changes(total_coverage(search).rounds), *rank(_gaps(search))]
     if search.unknown and search.result.lacks_verdicts:
         lost = Gap(f"the rounds of {counted(count(search.unknown), 'more case')}", "no verdict")
         changes.insert(0, Change('remove the cause of "no verdict" above', (lost,)))

@@ -21,6 +21,7 @@ from bench.core.timeline import RoundEnded
 from bench.core.verdict import Finding, Verdict
 from bench.round_engine.search_context import CaseEvent
 from bench.rounds import ROUNDS
+from bench.rounds.observations import GETS_SNAPSHOT
 from bench.runs.runner import Run
 from bench.search.case_result import CaseResult
 from bench.search.case_runner import CaseRunner
@@ -158,6 +159,30 @@ def test_a_short_search_is_advised_to_go_on_before_anything_else(search: Search)
     assert best.advice == "go on with --resume --for 10m"
     assert summary.endswith(f"1. {best}\n  2. {second}\n  3. {third}")
     assert str(fourth) in summary_text(search, seconds=1, verbose=True)
+
+
+def lag(*, is_seen: bool) -> RoundEnded:
+    return RoundEnded(2, 0, PlannedRound(ROUND), observations=((GETS_SNAPSHOT, is_seen),))
+
+
+def failovers(*seconds: float, circumstance: str = "") -> RoundEnded:
+    return RoundEnded(2, 0, PlannedRound(ROUND, circumstance=circumstance), failovers_s=seconds)
+
+
+@pytest.mark.parametrize(
+    ("rounds", "advice"),
+    [
+        pytest.param([lag(is_seen=False)] * 2, "no lagging node was seen to receive a snapshot in 2", id="no snapshot"),
+        pytest.param([lag(is_seen=False)], "go on", id="one miss"),
+        pytest.param([lag(is_seen=False), lag(is_seen=False), lag(is_seen=True)], "go on", id="one snapshot"),
+        pytest.param([failovers(5, 6), failovers(9)], "a failover took 6.0 s (median of 3)", id="slow failovers"),
+        pytest.param([failovers(6, 6)], "go on", id="too few failovers"),
+        pytest.param([failovers(1, 1, 20)], "go on", id="one slow failover"),
+        pytest.param([failovers(6, 6, 6, circumstance="slow_links")], "go on", id="slowed by the bench"),
+    ],
+)
+def test_settings_come_first_only_with_evidence(search: Search, rounds: list[RoundEnded], advice: str) -> None:
+    assert f"1. {advice}" in play(search, [[PASSED]], Coverage(rounds=tuple(rounds)))
 
 
 def test_a_search_that_is_interrupted_after_a_violation_says_so_and_is_not_valid(search: Search) -> None:
