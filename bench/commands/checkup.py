@@ -11,11 +11,14 @@ from bench import PROGRAM
 from bench.commands.options import runs_folder
 from bench.commands.output import console, print_lines, write_report
 from bench.commands.prerequisites import fetch_programs
+from bench.core.verdict import Verdict
 from bench.report import terminal
 from bench.runs import store
 from bench.runs.checkup.results import StepResult
 from bench.runs.checkup.steps import REPLAY_TRIES, Replay, check_up
-from bench.search.changes import description_changes
+from bench.runs.runner import Run
+from bench.search.changes import description_changes, measured_failovers_s, settings_changes, snapshots_seen
+from bench.search.settings_probe import probe_settings
 from bench.systems.spec import SystemSpec
 from faults.errors import printable
 
@@ -52,12 +55,36 @@ def print_checkup(system: SystemSpec, patience: float | None) -> bool:
         if checkup.replay:
             _print_replay(out, checkup.replay)
         return False
-    print_lines(out, NOT_TESTED_WITHOUT_DATA if system.definition.why_unsupported("workload") else NOT_TESTED)
+    with out.status("measuring failovers and snapshots"):
+        probe = probe_settings(system, runs_folder(), patience)
+    if probe:
+        _print_probe(out, probe)
+    else:
+        print_lines(out, "not measured: failovers and snapshots, which need a leader, partitions and writes")
+        print_lines(out, NOT_TESTED_WITHOUT_DATA if system.definition.why_unsupported("workload") else NOT_TESTED)
     print_lines(out, "the description works; search for bugs with")
     print_lines(out, f"  {PROGRAM} explore --system {shlex.quote(_relative(str(system)))} --for 2m")
     if changes := description_changes(system):
         print_lines(out, f"next, if your system has this feature, {changes[0]}")
     return True
+
+
+def _print_probe(out: Console, probe: Run) -> None:
+    rounds = probe.coverage.rounds
+    failovers = [f"{seconds:.1f} s" for seconds in measured_failovers_s(rounds)]
+    snapshots = ["received" if is_seen else "not seen" for is_seen in snapshots_seen(rounds)]
+    out.print()
+    for change in settings_changes(rounds, min_lags=1):
+        print_lines(out, f"before you search: {change.advice}")
+    for name, results in ("failovers", failovers), ("snapshot for a lagging node", snapshots):
+        print_lines(out, f"{name}: {', '.join(results) or 'not measured'}")
+    for ended in rounds:
+        if ended.missed:
+            print_lines(out, f"  {ended.phrase}")
+    if probe.verdict.is_violation or probe.verdict is Verdict.ERROR or not rounds:
+        print_lines(out, f"the run that measured this is {probe.verdict}: {probe.decisive.reason}")
+        print_lines(out, f"to see it: {PROGRAM} show {probe.stored.id}")
+    print_lines(out, "\nnot tested: power loss and most other faults, so a store with bugs can pass these steps")
 
 
 def _print_step(out: Console, result: StepResult) -> None:

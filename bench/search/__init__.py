@@ -7,6 +7,7 @@
   `progress` follows one command's cases, by their events and their results.
   `attempts` keeps the violations of cases that never return a result.
   `summary` says what a search has tested, and `changes` ranks the ways to test more.
+  `settings_probe` measures for `doctor` whether the system's settings suit a search.
 * `pool` and `dask_cluster` start the workers, and `load` chooses their number. `remote` runs cases elsewhere.
 * `shrink` reduces a case that has failed.
 """

@@ -12,6 +12,8 @@ import pytest
 
 from bench.runs.checkup.results import StepResult
 from bench.runs.checkup.steps import check_up
+from bench.search.changes import snapshots_seen
+from bench.search.settings_probe import probe_settings
 from bench.systems.spec import SHIPPED, SystemSpec
 from tests.docs import PAGES, ROOT, commands, missing_lines
 from tests.forked import run_python
@@ -152,7 +154,15 @@ def test_the_client_template_names_its_todo_and_works_once_it_is_filled_in(proje
     output = project.run("bench doctor --system mydb.toml")
     assert ("ok", "finds the leader") in steps_in(output)
     assert "if your system has this feature, add [leader]" not in output
+    assert re.search(r"(?m)^failovers: [\d.]+ s, [\d.]+ s, [\d.]+ s$", output), output
     assert "1 passed" in project.run("pytest -p bench.pytest_plugin test_mydb.py")
+
+
+@pytest.mark.long
+def test_a_lagging_node_of_a_system_with_a_short_log_receives_a_snapshot(tmp_path: Path, toxiproxy: Path) -> None:
+    probe = probe_settings(SystemSpec.parse("konsul"), tmp_path, patience=None)
+    assert probe
+    assert snapshots_seen(probe.coverage.rounds) == [True]
 
 
 def mistake(name: str, old: str, new: str, step: str, *shown: str, is_long: bool = True) -> object:

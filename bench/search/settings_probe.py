@@ -1,0 +1,46 @@
+"""The case by which `doctor --system` measures failovers and snapshots. No search plays these rounds."""
+
+from pathlib import Path
+
+from bench.api import Cluster, RoundContext, fault_round
+from bench.core.case import LoadSize, PlannedRound, Settings
+from bench.rounds import ROUNDS
+from bench.rounds.crash_points import fall_behind
+from bench.runs.runner import Run
+from bench.search.case_runner import CaseRunner
+from bench.search.cases import SearchSpace
+from bench.search.changes import MIN_FAILOVERS, impossible
+from bench.systems.spec import SystemSpec
+
+NEEDS = ("cut", "leader")
+
+
+@fault_round(needs=NEEDS)
+def failover(cluster: Cluster, context: RoundContext) -> None:
+    """Cut the leader off until the other nodes acknowledge a write."""
+    old = context.divide().near
+    context.partition(old)
+    context.wait_for_failover(old)
+    context.observe("the other nodes serve")
+
+
+@fault_round(needs=NEEDS)
+def lagging_node(cluster: Cluster, context: RoundContext) -> None:
+    """Let a follower miss two compactions, and then catch up."""
+    sides = context.divide()
+    lag = fall_behind(cluster, context, sides.shared[0], restart_chance=0)
+    context.continue_without(sides.far)  # Only with the lagging node is there a majority.
+    lag.observe_snapshot()
+
+
+def probe_settings(system: SystemSpec, runs: Path, patience: float | None) -> Run | None:
+    """Run both rounds with the settings of a search. Return None if the system has no leader, cuts or writes."""
+    definition = system.definition
+    if impossible(system, "settings", (*NEEDS, "workload")):
+        return None
+    patience = definition.effective_settings(Settings(), patience=patience).patience
+    nodes = len(definition.roles) or max(3, definition.nodes)
+    space = SearchSpace(system=system, patience=patience).with_rounds(ROUNDS.values(), nodes)
+    failovers = [PlannedRound("failover", seed) for seed in range(MIN_FAILOVERS)]
+    case = space.case_of(0).with_body(rounds=(*failovers, PlannedRound("lagging_node")), load=LoadSize())
+    return CaseRunner(runs, name="doctor", round_file=Path(__file__)).record(case)
