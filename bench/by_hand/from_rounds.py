@@ -141,6 +141,7 @@ def _stored(request: Get | Put) -> Invoke:
 
 def _with_nodes(record: FaultBegan) -> AnyFault:
     fault = record.fault.renamed(lambda name: record.roles.get(name, name))
+    fault = structs.replace(fault, at_s=0.0, for_s=0.0)  # The steps have their own waits.
     if isinstance(fault, NodeFault) and ANY in fault.named():
         return structs.replace(fault, node=record.targets[0])
     return fault

@@ -120,14 +120,6 @@ class Schedule(Body, frozen=True, kw_only=True):
         kept = tuple(fault for fault in self.faults if set(fault.all_needs).isdisjoint(needs))
         return msgspec.structs.replace(self, faults=kept)
 
-    def stretched(self, factor: float) -> Schedule:
-        """Return the schedule with all start times and durations multiplied by `factor`."""
-        faults = tuple(
-            msgspec.structs.replace(fault, at_s=round(fault.at_s * factor, 7), for_s=round(fault.for_s * factor, 7))
-            for fault in self.faults
-        )
-        return msgspec.structs.replace(self, length_s=self.length_s * factor, faults=faults)
-
     def repeated(self, times: int) -> Schedule:
         faults = [
             msgspec.structs.replace(fault, at_s=round(fault.at_s + number * self.length_s, 6))

@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from bench.analysis.periods import Period, fault_periods
 from bench.analysis.views import disagreements
 from bench.backend.protocol import with_same_role
 from bench.cluster.cluster import Cluster
@@ -175,14 +176,20 @@ class RoundContext:
         if restart:
             cluster.start(names, wait=False)
 
-    def play_schedule(self, actions: Sequence[AnyAction], length_s: float) -> None:
+    def play_schedule(self, actions: Sequence[AnyAction], length_s: float) -> int:
         """Begin each fault `at_s` seconds from now, end it after its `for_s`, and return after `length_s`.
 
         If no node leads when a fault names "leader" or "follower", it gets a random node.
+        Returns the largest number of these faults that were active at once, counting only those that hit.
         """
+        first_record = len(self._cluster.timeline)
         nodes = self._cluster.nodes
         schedule = Schedule(nodes=nodes, members=nodes, length_s=length_s, faults=tuple(actions))
         Nemesis(self._cluster, Case(seed=self._seed, body=schedule)).play(start_nodes=False)
+        periods = fault_periods(self._cluster.timeline[first_record:])
+        hit = [period for period in periods if _has_hit(period)]
+        at_once = ({other.fault for other in hit if other.since_s <= period.since_s < other.until_s} for period in hit)
+        return max(map(len, at_once), default=0)
 
     # The division of the nodes
 
@@ -314,6 +321,12 @@ class RoundContext:
         self.continue_without(sides.near)
         if cluster.supports("leader") and not cluster.wait(self.load.timeout_s, until=lambda: has_won(cluster, node)):
             self.observe("the chosen node leads", seen=False)
+
+
+def _has_hit(period: Period) -> bool:
+    if period.hits is None or period.hits.missed:
+        return False
+    return period.hits.amount > 0 or isinstance(period.fault, PowerLoss)  # It kills even if all data is synced.
 
 
 def usual_election_s(cluster: Cluster, failovers_s: Sequence[float]) -> float:

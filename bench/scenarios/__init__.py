@@ -5,6 +5,5 @@ you can copy one. ``pytest --pyargs raft_bench.scenarios`` runs them all.
 
 * `test_basics`: three nodes, the death of the leader, and a split brain.
 * `test_extended`: further partitions, and faults of disks.
-* `random_schedules`: random faults, for the round `random_schedule` and the node's fuzzer.
 * `known_bugs`: the cases of seeded bugs, and the index of findings/.
 """

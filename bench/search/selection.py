@@ -9,8 +9,7 @@ from bench import PROGRAM
 from bench.core.capabilities import NOT_LIVE, OPERATOR_ACTIONS
 from bench.round_engine.circumstances import CIRCUMSTANCES
 from bench.rounds import Round
-from bench.rounds.random_faults import draw_schedule, random_schedule
-from bench.scenarios.random_schedules import needs_drawn_by
+from bench.rounds.random_faults import optional_needs, overlapping_faults
 from faults.errors import UserError, require_known
 from faults.kinds import KINDS
 
@@ -58,7 +57,7 @@ def faults_of(rounds: Iterable[Round | RoundSpec]) -> list[str]:
     """Return those of `FAULT_NAMES` that these rounds can inject on real processes."""
     needs: set[str] = set()
     for round_ in rounds:
-        needs.update(needs_drawn_by(draw_schedule) if round_.name == random_schedule.__name__ else round_.needs)
+        needs.update(optional_needs() if round_.name == overlapping_faults.__name__ else round_.needs)
     return [name for name in FAULT_NAMES if name in needs and name not in NOT_LIVE]
 
 

@@ -9,7 +9,7 @@ from bench.checkers.fault_coverage import NOT_REACHED
 from bench.core.case import Rounds
 from bench.core.coverage import Coverage, never_reached
 from bench.core.verdict import Finding, Verdict
-from bench.rounds.random_faults import random_schedule
+from bench.rounds.random_faults import overlapping_faults
 from bench.runs import case_file
 from bench.scenarios.known_bugs import THIRD_PARTY_BUGS
 from bench.search.case_result import CaseResult
@@ -188,7 +188,7 @@ def _not_reached(search: Search, name: str, kind: str, weight: int = 1) -> Gap:
 def _untested_faults(search: Search) -> Iterator[Gap]:
     space = search.space
     # A round that has reached its state without one of its faults does not need that fault on this system.
-    settled = search.result.rounds_reached - {random_schedule.__name__}
+    settled = search.result.rounds_reached - {overlapping_faults.__name__}
     chosen = faults_of(spec for spec in space.rounds if spec.name not in settled)
     misses = _decided_coverage(search).misses
     for fault in faults_of(search.known_rounds.values()):

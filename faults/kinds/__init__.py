@@ -26,7 +26,7 @@ Adding a fault
    cases, ``--faults``, descriptions, the control API, reports and shrinking then accept it.
 3. Export the class from `bench.api`.
 4. Inject it in a round in `bench.rounds`, whose `needs` name the kind. A search then plays it, and reports
-   if it never hits. For the node's fuzzer, add a pattern to `bench.scenarios.random_schedules` instead, which
+   if it never hits. For the node's fuzzer, add a pattern to `tools.fuzz_node.schedules` instead, which
    changes the schedules of existing seeds.
 
 If no mechanism has the effect yet, add a field to `faults.nodes.NodeState` or `faults.links.LinkState`, or a method in

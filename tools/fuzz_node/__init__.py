@@ -2,7 +2,7 @@
 
     seed ──> random case ──> violation ──> smallest case ──> stored run, with a report
 
-* `cases` generates the case of each seed.
+* `cases` generates the case of each seed, with a random schedule from `schedules`.
 * `simulation` runs cases, with the `invariants`.
 * `shrink` tries the smaller cases that `reductions` proposes.
 * `__main__` is the command.

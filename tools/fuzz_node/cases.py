@@ -4,10 +4,10 @@ import random
 from typing import Any
 
 from bench.core.case import Case, NodeSettings, Settings
-from bench.scenarios.random_schedules import generate
+from tools.fuzz_node.schedules import generate
 
 LENGTHS_S = (9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 9.0, 24.0)
-"""Most schedules are short; some are long (`bench.scenarios.random_schedules.LONG_S`)."""
+"""Most schedules are short; some are long (`tools.fuzz_node.schedules.LONG_S`)."""
 WORKLOAD_WEIGHTS = (
     ("mixed", 6),
     ("register", 3),

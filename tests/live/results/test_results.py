@@ -174,7 +174,7 @@ def test_a_failed_wait_fails_a_run(tmp_path: Path) -> None:
     assert run.verdict is Verdict.FAILED, explain(run.stored)
 
 
-@pytest.mark.parametrize("first", ["harmless", "random_schedule", "conflicting_tails"])
+@pytest.mark.parametrize("first", ["harmless", "overlapping_faults", "conflicting_tails"])
 @pytest.mark.long
 def test_no_node_of_a_system_without_a_disk_ever_restarts(first: str, tmp_path: Path) -> None:
     system = describe(tmp_path, "forgets", 'unsupported = ["restart"]')

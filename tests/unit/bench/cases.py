@@ -12,9 +12,9 @@ from bench.core.case import Case, Rounds
 from bench.core.evidence import Evidence
 from bench.core.verdict import Finding, Verdict
 from bench.ending.ending import Ending
-from bench.scenarios.random_schedules import generate
 from bench.simulated.backend import SimulatedCluster
 from bench.workloads import WORKLOADS
+from tools.fuzz_node.schedules import generate
 
 PASSED = Finding("outcome", Verdict.VALID, "no violation")
 

@@ -55,6 +55,6 @@ def test_the_built_in_rounds_and_scenarios_use_only_the_api(file: Path) -> None:
         for module in ours
         if module != "bench.api" and not module.startswith(("bench.rounds", test_basics.__name__))
     }
-    # That round takes its faults from the simulator's generator, which is pure data.
-    generator = {"bench.scenarios.random_schedules", "bench.core.schedule", "faults.kinds"}
-    assert others == (generator if file.name == "random_faults.py" else set())
+    # That round builds a schedule, which is pure data.
+    schedules = {"bench.core.operations", "bench.core.schedule", "faults"}
+    assert others == (schedules if file.name == "random_faults.py" else set())

@@ -8,7 +8,6 @@ import pytest
 from bench.core.case import Case
 from bench.core.operations import Join
 from bench.core.schedule import Admin, Schedule
-from bench.scenarios.random_schedules import LONG_S, generate
 from faults.errors import UserError
 from faults.kinds import (
     Crash,
@@ -16,6 +15,7 @@ from faults.kinds import (
 )
 from faults.links import Link
 from tools.fuzz_node.cases import case_of
+from tools.fuzz_node.schedules import LONG_S, generate
 
 NODES = ("n1", "n2", "n3")
 

@@ -82,7 +82,7 @@ def test_rounds_keep_definition_order() -> None:
 
 
 def test_imported_rounds_are_not_collected() -> None:
-    borrowed = "from bench.rounds.random_faults import random_schedule\n"
+    borrowed = "from bench.rounds.random_faults import overlapping_faults\n"
     assert list(gather(module_of(borrowed, FIRST))) == ["first"]
 
 

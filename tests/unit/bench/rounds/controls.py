@@ -64,7 +64,7 @@ CONTROLS = {
     "uncommitted_change": Control("two_changes_at_once"),
     "rolling_restart[crash]": Control("applied_index_split", settings=COMPACTING),
     "kill_loop": Control("applied_index_split", settings=COMPACTING),
-    "random_schedule": Control("ack_on_append"),
+    "overlapping_faults": Control("ack_on_append", settings=COMPACTING),
 }
 
 

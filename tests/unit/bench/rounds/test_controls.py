@@ -18,7 +18,7 @@ from tests.unit.bench.rounds.controls import COMPACTING, CONTROLS, SIMULATED, Co
 
 SIZES = (3, 4, 5)
 SEEDS = range(10)
-SAMPLE = {"weakest_majority[cut]", "power_loss", "conflicting_tails", "late_append"}
+SAMPLE = {"weakest_majority[cut]", "power_loss", "conflicting_tails", "late_append", "overlapping_faults"}
 
 
 @pytest.mark.parametrize("nodes", long_except({3}, SIZES))

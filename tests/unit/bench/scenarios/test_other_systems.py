@@ -61,7 +61,7 @@ def test_conflicting_tails_needs_no_leases() -> None:
         assert completes(cluster, "conflicting_tails")
 
 
-LEADERLESS = ["contention", "random_schedule", "old_leader_reads[cut]", "conflicting_tails"]
+LEADERLESS = ["contention", "overlapping_faults", "old_leader_reads[cut]", "conflicting_tails"]
 
 
 @pytest.mark.parametrize("name", LEADERLESS)

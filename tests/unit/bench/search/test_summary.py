@@ -246,7 +246,8 @@ def test_a_resumed_search_goes_on_with_other_rounds(tmp_path: Path) -> None:
         list(search.run(workers, limit_s=0))
         assert search.activities.count_begun(ROUNDS) == 4
         played += [event.activity for event in workers.events if ROUNDS[event.activity].place == "any"]
-    assert len(set(played)) == len(played) >= 8  # The other four open their cases.
+    assert len(played) >= 8  # The other four open their cases.
+    assert {name for name in played if played.count(name) > 1} <= {"overlapping_faults"}  # Its weight earns two plays.
 
 
 class FirstRoundFails(CaseRunner):

@@ -6,7 +6,6 @@ random faults mostly hit nodes that do not matter. The times in the patterns are
 
 import random
 from collections.abc import Callable
-from functools import cache
 from typing import Any
 
 from bench.core.operations import Join, Leave, TakeSnapshot, Transfer
@@ -34,8 +33,6 @@ LONG_S = 20.0
 DENSE_S = 60.0
 """From this length on, the number of patterns is scaled by `length_s / DEFAULT_LENGTH_S`."""
 DEFAULT_LENGTH_S = 9.0
-SAMPLED_SCHEDULES = 30
-"""Enough schedules to contain each kind of fault."""
 
 
 def generate(rng: random.Random, nodes: int, *, length_s: float = DEFAULT_LENGTH_S) -> Schedule:
@@ -66,13 +63,6 @@ def generate(rng: random.Random, nodes: int, *, length_s: float = DEFAULT_LENGTH
     ]
     faults.sort(key=lambda fault: fault.at_s)
     return Schedule(nodes=names, members=names[:member_count], length_s=length_s, faults=tuple(faults))
-
-
-@cache
-def needs_drawn_by(draw: Callable[[random.Random, int], Schedule]) -> frozenset[str]:
-    """Return the capabilities that the schedules of a function such as `generate` can need."""
-    schedules = [draw(random.Random(seed), 5) for seed in range(SAMPLED_SCHEDULES)]
-    return frozenset(need for schedule in schedules for action in schedule.faults for need in action.all_needs)
 
 
 class _Sampler:
