@@ -12,6 +12,6 @@ def as_listed(body: Rounds, _seed: int, has_time: Callable[[], bool], _plays: ob
 
 
 def planned_round(pair: str, seed: int = 0) -> PlannedRound:
-    """Return the round of a text such as "power_loss" or "power_loss + after_compaction"."""
+    """Return the round of a text such as "power_loss" or "power_loss + after_restart"."""
     name, _, circumstance = pair.partition(" + ")
     return PlannedRound(name, seed, circumstance=circumstance)

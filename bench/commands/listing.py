@@ -17,7 +17,9 @@ from bench.search.selection import find_rounds
 
 @click.command("list", epilog=f"Example: {PROGRAM} list 'late_*'")
 @click.argument("names", nargs=-1)
-@click.option("--all", "every", is_flag=True, help="List each variant, such as half_dead[deaf], on a line of its own.")
+@click.option(
+    "--all", "every", is_flag=True, help="List each variant, such as slow_disk[leader], on a line of its own."
+)
 @click.option("--bugs", is_flag=True, help="List the known bugs instead, which `replay NAME` runs and explains.")
 def list_command(names: tuple[str, ...], every: bool, bugs: bool) -> None:
     """List the rounds of a search, or the known bugs.

@@ -245,7 +245,7 @@ class PlannedRound(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit
 
     @property
     def pair(self) -> str:
-        """The name with its circumstance, if it has one, as in "power_loss + after_compaction"."""
+        """The name with its circumstance, if it has one, as in "power_loss + after_restart"."""
         return f"{self.name} + {self.circumstance}" if self.circumstance else self.name
 
     def __str__(self) -> str:

@@ -14,7 +14,7 @@ from typing import Literal, NamedTuple
 from bench.core.timeline import FaultBegan, select
 from bench.round_engine.cluster import RoundCluster
 from bench.round_engine.context import RoundContext
-from faults.kinds import Delay, Pause, Strand
+from faults.kinds import Delay, Strand
 from faults.links import Link
 
 ELECTIONS_UNTIL_NEEDED = 3
@@ -63,24 +63,6 @@ def in_circumstance(name: str, cluster: RoundCluster, context: RoundContext) -> 
 # Before the round
 
 
-@circumstance("workload")
-def after_calm(cluster: RoundCluster, context: RoundContext) -> Iterator[None]:
-    """No client has sent a request for ten election timeouts, so the timers of an idle cluster have fired."""
-    with context.load.paused():
-        cluster.wait(cluster.plan.settings.deadline_s)
-    yield
-
-
-@circumstance("cut", "leader")
-def after_election(_cluster: RoundCluster, context: RoundContext) -> Iterator[None]:
-    """The leader has just been elected, and its predecessor is only now returning."""
-    old = context.choose_leader()
-    context.partition(old)
-    context.wait_for_failover(old)
-    context.partition()
-    yield
-
-
 @circumstance("crash", "restart", places=("any", "last"))
 def after_restart(cluster: RoundCluster, context: RoundContext) -> Iterator[None]:
     """All followers have just restarted, so they have only what was on their disks."""
@@ -91,24 +73,7 @@ def after_restart(cluster: RoundCluster, context: RoundContext) -> Iterator[None
     yield
 
 
-@circumstance("workload")
-def after_compaction(_cluster: RoundCluster, context: RoundContext) -> Iterator[None]:
-    """The nodes have just compacted their logs."""
-    context.load.compact()
-    yield
-
-
 # During the round
-
-
-@circumstance("pause", *SPARES_A_NODE, weight=2)
-def node_away(cluster: RoundCluster, context: RoundContext) -> Iterator[None]:
-    """A follower is paused until the round needs it. If the round never does, it often returns to a compacted log."""
-    node = context.divide().followers[0]
-    with cluster.absence(node, Pause(node), ELECTIONS_UNTIL_NEEDED * context.election_s):
-        yield
-        if cluster.absent_node and cluster.has_majority(node) and context.chance(0.5, "workload"):
-            context.load.compact()
 
 
 @circumstance("delay")
@@ -128,13 +93,6 @@ def late_connection(cluster: RoundCluster, context: RoundContext) -> Iterator[No
     node = context.divide().followers[0]
     with cluster.absence(node, Strand(sources=(node,)), ELECTIONS_UNTIL_NEEDED * context.election_s):
         cluster.wait(context.election_s)  # The time to give those connections up, and to open new ones.
-        yield
-
-
-@circumstance("workload", weight=2)
-def few_writes(_cluster: RoundCluster, context: RoundContext) -> Iterator[None]:
-    """Only the slow clients run, so no compaction hides what the round does to the logs."""
-    with context.load.slowed():
         yield
 
 
@@ -165,15 +123,6 @@ def then_restart(cluster: RoundCluster, context: RoundContext) -> Iterator[None]
         context.wait_for_service(writes=1)
         _heal_and_catch_up(cluster, context)
         context.load.compare_replicas()
-
-
-@circumstance("cut", "workload", weight=2, places=("first", "any"))
-def then_lead(cluster: RoundCluster, context: RoundContext) -> Iterator[None]:
-    """The node that had the most faults becomes the leader, as soon as they are healed."""
-    yield
-    node = _most_disturbed(cluster, context)
-    cluster.end_faults()
-    context.let_lead(node)
 
 
 @circumstance("cut", "workload", weight=2, places=("first", "any"))

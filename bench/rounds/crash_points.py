@@ -125,12 +125,12 @@ class Trap:
 
 
 def crash_point_round(sources: str, **weights: int) -> Callable[[Callable[..., None]], Callable[..., None]]:
-    """Return the decorator for a round with one variant for each of `FAULTS_AT_POINTS`."""
+    """Return the decorator for a round with one variant for each fault in `weights`."""
     return fault_round(
         needs=lambda fault: ["cut", "crash", "file_calls", "odd_size", fault],
-        each={"fault": list(FAULTS_AT_POINTS)},
+        each={"fault": list(weights)},
         sources=sources,
-        weight=lambda fault: weights.get(fault, 1),
+        weight=lambda fault: weights[fault],
     )
 
 
@@ -147,7 +147,7 @@ def crash_while_serving(cluster: Cluster, context: RoundContext, fault: str) -> 
     context.continue_without(sides.near)
 
 
-@crash_point_round("VelesDB#898, ZooKeeper's purge", crash=6, power_loss=3)
+@crash_point_round("VelesDB#898, ZooKeeper's purge", crash=6, power_loss=3, full_disk=1)
 def crash_while_starting(cluster: Cluster, context: RoundContext, fault: str) -> None:
     """Restart a node, stop it again at one of the file calls of its recovery, and make the majority depend on it."""
     sides = context.divide()
@@ -160,7 +160,9 @@ def crash_while_starting(cluster: Cluster, context: RoundContext, fault: str) ->
     context.continue_without(sides.near)
 
 
-@crash_point_round("ZOOKEEPER-2872 (with a power loss), ZOOKEEPER-3104, etcd#7628, RATIS-2507", crash=2, power_loss=4)
+@crash_point_round(
+    "ZOOKEEPER-2872 (with a power loss), ZOOKEEPER-3104, etcd#7628, RATIS-2507", crash=2, power_loss=4, full_disk=1
+)
 def crash_while_catching_up(cluster: Cluster, context: RoundContext, fault: str) -> None:
     """Keep a node away until it needs a snapshot, and stop it at a file call while it installs that snapshot.
 

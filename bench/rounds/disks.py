@@ -136,7 +136,7 @@ def kill_loop(cluster: Cluster, context: RoundContext) -> None:
 
 @fault_round(
     needs=["damaged_files", "crash", "cut"],
-    each={"damage": list(Damage)},
+    each={"damage": [Damage.FLIP, Damage.ZERO]},
     sources="Consul's flipped bit",
     weight=0,
     place="last",
@@ -144,7 +144,7 @@ def kill_loop(cluster: Cluster, context: RoundContext) -> None:
 def damaged_file(cluster: Cluster, context: RoundContext, damage: Damage) -> None:
     """Damage a file of one node, commit writes without it, and then give it the chance to serve and to lead.
 
-    The damage is a flipped bit, a block of zeros or a truncation. The node may refuse to start, but it must not return
+    The damage is a flipped bit or a block of zeros. The node may refuse to start, but it must not return
     or spread wrong data.
     """
     cluster.wait_for_writes(30)

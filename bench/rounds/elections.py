@@ -196,31 +196,12 @@ def term_changes_during_sync(cluster: Cluster, context: RoundContext) -> None:
     cluster.wait_for_writes(1, on=cluster.others(leader))
 
 
-@fault_round(
-    needs=ELECTS,
-    each={"leader": ["deaf", "mute", "bridged"]},
-    sources=lambda leader: {
-        "deaf": "cockroach#92089, valkey#3861",
-        "mute": "",
-        "bridged": "Cloudflare's outage of 2020",
-    }[leader],
-    weight=lambda leader: 2 if leader == "deaf" else 1,
-)
-def half_dead(cluster: Cluster, context: RoundContext, leader: str) -> None:
-    """Cut only a part of the leader's links. The cluster must still acknowledge writes.
-
-    A `deaf` leader can send but not receive, and a `mute` one can receive but not send. A `bridged` leader is cut off
-    from a minority, while the remaining nodes reach both.
-    """
+@fault_round(needs=ELECTS, sources="cockroach#92089, valkey#3861", weight=2)
+def half_dead(cluster: Cluster, context: RoundContext) -> None:
+    """Let the leader send but not receive. The cluster must still acknowledge writes."""
     sides = context.divide()
-    alone = [sides.leader]
-    others = cluster.others(sides.leader)
-    links = {
-        "deaf": cuts.one_way(others, alone),
-        "mute": cuts.one_way(alone, others),
-        "bridged": cuts.split(alone, sides.far or sides.shared),
-    }[leader]
-    if leader == "deaf" and context.chance(0.7, "port_cuts"):
+    links = cuts.one_way(cluster.others(sides.leader), [sides.leader])
+    if context.chance(0.7, "port_cuts"):
         # A rule on its ports spares the connections that the leader opens, which a one-way cut would stall too.
         for port in cluster.network.ports(sides.leader):
             cluster.network.cut(links, port=port)

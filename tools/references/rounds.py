@@ -22,7 +22,7 @@ python -m bench explore --system etcd --rounds 'late_*'       # search with only
 
 Each round on this page has these facts:
 
-- **Variants** are versions of the round that differ in one choice. `half_dead[deaf]` names one, and `half_dead` all.
+- **Variants** are versions of the round that differ in one choice. `slow_disk[leader]` names one, and `slow_disk` all.
 - **Needs** are the [capabilities](#capabilities) that the system must have. Otherwise a search leaves the round out.
 - **Weight** is the round's share of a search's time, relative to the other rounds.
 - **Published bugs** are the reports that the round is modelled on, by project and issue number. The round may

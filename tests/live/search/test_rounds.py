@@ -58,7 +58,7 @@ CONTROLS = {
     "unsynced_vote": Control("vote_is_not_synced", pre_votes="yes"),
     "leader_syncs_last": Control("leader_does_not_sync"),
     "late_vote": Control("late_vote_counts"),
-    "half_dead[deaf]": Control("deaf_leader_stays", Verdict.OUTAGE),
+    "half_dead": Control("deaf_leader_stays", Verdict.OUTAGE),
     "leader_without_majority": Control("deaf_leader_stays", Verdict.OUTAGE, nodes=4, pre_votes="yes"),
     "minority_dies": Control("quorum_too_large", Verdict.OUTAGE, nodes=5),
     "removed_and_back": Control("removal_is_permanent", Verdict.OUTAGE, pre_votes="yes"),

@@ -19,8 +19,8 @@ def test_all_lists_every_variant() -> None:
 
 
 def test_a_family_has_one_row_with_the_number_of_its_variants() -> None:
-    (row,) = rows("half_dead", "half_*")
-    assert row.startswith(f"half_dead ({len(rows('--all', 'half_dead'))}) ")
+    (row,) = rows("slow_disk", "slow_*")
+    assert row.startswith(f"slow_disk ({len(rows('--all', 'slow_disk'))}) ")
 
 
 def test_a_file_gives_its_own_rounds(tmp_path: Path) -> None:

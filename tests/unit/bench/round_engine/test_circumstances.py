@@ -1,5 +1,6 @@
 """Circumstances in the simulator: each has its effect, harms no correct node, and leaves the round its majority."""
 
+from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
@@ -9,7 +10,9 @@ from bench.core.capabilities import NOT_SIMULATED
 from bench.core.case import Case
 from bench.core.verdict import Verdict, Visibility
 from bench.report.terminal import explain
-from bench.round_engine.circumstances import CIRCUMSTANCES
+from bench.round_engine.circumstances import CIRCUMSTANCES, Circumstance
+from bench.round_engine.cluster import RoundCluster
+from bench.round_engine.context import RoundContext
 from bench.rounds import ROUNDS
 from bench.runs.runner import Run
 from faults.errors import UserError
@@ -45,7 +48,16 @@ def test_the_correct_node_passes(pair: str, tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(("nodes", "stays_away"), [(3, False), (5, True)])
 @pytest.mark.usefixtures("few_reads")
-def test_a_node_stays_away_only_while_the_others_have_a_majority(nodes: int, stays_away: bool, tmp_path: Path) -> None:
+def test_a_node_stays_away_only_while_the_others_have_a_majority(
+    nodes: int, stays_away: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def node_away(cluster: RoundCluster, context: RoundContext) -> Iterator[None]:
+        """A pause stands in for `late_connection`, because the simulator has no connections."""
+        node = context.divide().followers[0]
+        with cluster.absence(node, Pause(node), 3 * context.election_s):
+            yield
+
+    monkeypatch.setitem(CIRCUMSTANCES, "node_away", Circumstance(node_away, ("pause",), 1, ("any",)))
     run = play_correct("old_leader_reads[cut] + node_away", nodes, tmp_path)
     evidence = run.stored.evidence()
     pause, cut, *_ = fault_periods(evidence.timeline)
@@ -69,13 +81,13 @@ def test_a_circumstance_shows_a_bug_that_its_round_alone_misses(pair: str, tmp_p
 
 @pytest.mark.usefixtures("few_reads")
 def test_a_case_keeps_its_circumstance_and_replays_it(tmp_path: Path) -> None:
-    case = case_of("harmless").with_body(rounds=(planned_round("harmless + then_lead"),))
+    case = case_of("harmless").with_body(rounds=(planned_round("harmless + then_restart"),))
     first, second = (simulate(Case.from_json(case.to_json()), tmp_path) for _ in range(2))
     assert first.digest == second.digest
-    assert first.coverage.hit["cut"] > 0
+    assert first.coverage.hit["crash"] + first.coverage.hit["power_loss"] > 1  # The ending kills once.
 
 
 def test_an_unknown_circumstance_is_named(tmp_path: Path) -> None:
-    case = case_of("harmless").with_body(rounds=(planned_round("harmless + then_leads"),))
-    with pytest.raises(UserError, match=r"then_leads.*then_lead"):
+    case = case_of("harmless").with_body(rounds=(planned_round("harmless + then_restarts"),))
+    with pytest.raises(UserError, match=r"then_restarts.*then_restart"):
         simulate(case, tmp_path)

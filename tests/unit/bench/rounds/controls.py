@@ -56,7 +56,7 @@ CONTROLS = {
     "figure_8": Control("commit_old_term"),
     "late_append": Control("match_not_reset", nodes=5),
     "term_changes_during_sync": Control("stamp_new_term", settings=COMPACTING),
-    "half_dead[deaf]": Control("deaf_leader"),
+    "half_dead": Control("deaf_leader"),
     "leader_without_majority": Control("deaf_leader", nodes=5),
     "interrupted_handover": Control("transfer_without_catchup", needs_invariants=True),
     "leadership_transfer[healthy] + many_writes": Control("transfer_without_catchup", needs_invariants=True),
