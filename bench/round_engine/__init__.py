@@ -3,7 +3,6 @@
 * `fault_round`: the decorator that declares a round.
 * `runner`: the loop that plays one round after the other, and heals the cluster in between.
 * `circumstances`: further events before, during or after any round.
-* `search_context`: what a search gives its running case, and the events that the case reports.
 * `cluster` and `context`: the `Cluster` and the `RoundContext` that a round gets.
 * `load`: the clients that run through all rounds. `keys` chooses what they write.
 """

@@ -8,7 +8,7 @@ The checks also run meanwhile (`bench.backend.lookout`).
 
 import contextlib
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
 from typing import NamedTuple
 
@@ -26,7 +26,7 @@ from bench.core.errors import (
     WaitTimeoutError,
 )
 from bench.core.operations import Access
-from bench.core.timeline import Occasion, Overloaded, RoundEnded, RoundsPlanned, RoundsStopped, select
+from bench.core.timeline import Occasion, RoundEnded, RoundsPlanned, RoundsStopped
 from bench.core.verdict import Verdict
 from bench.core.workload import Workload
 from bench.ending.convergence import differing_views
@@ -36,30 +36,18 @@ from bench.round_engine.circumstances import in_circumstance
 from bench.round_engine.cluster import RoundCluster
 from bench.round_engine.context import Experience, RoundContext, usual_election_s
 from bench.round_engine.load import BackgroundClients, Load, Mix
-from bench.round_engine.search_context import ENDING, CaseEvent, SearchContext
 from bench.user_code.tracebacks import without_pytest
 from faults.disk.file_calls import FileCall
 from faults.errors import UserError
 from faults.kinds import Crash
 from faults.phrases import listed
-from faults.unpatched import time
 
-OVERHEAD_SHARE = 0.2
-"""The share of a case's time for its start and ending. Longer cases would try fewer sizes and settings."""
-MAX_WRITES = 20_000
-"""A longer history takes too long to check."""
-MIN_ROUNDS = 14
-"""Otherwise a system with a quick start and slow elections would play little but first and last rounds."""
-LAST_ROUND_S = 5.0
-"""The time before the end of a search at which a case turns to its last round, which is about a round's length."""
 LAST_COMPARISON = 12
 """The size of the comparison of replicas after the last round, as a multiple of that after any other."""
 WARM_UP_WRITES = 3
 """The writes per node before the first round. They give the latency, and show whether followers serve."""
 VIEWS_MARGIN_S = 1.0
 """A wait rounds the time that nodes and links need to return, which the check does not."""
-REST_S = 5.0
-"""The pause of a case on an overloaded machine, which is as long as one measurement of the load."""
 STOPPED_AT_VIOLATION = "the run stopped at its violation"
 SHORT_SETTLING_ELECTIONS = 3
 """The time that a healed cluster gets to serve, if a longer wait would prove nothing new."""
@@ -82,13 +70,10 @@ class RoundRunner:
     def __init__(self, cluster: Cluster, workload: Workload, size: LoadSize) -> None:
         self._backend = cluster.backend
         self._lookout = cluster.backend.lookout
-        self._search: SearchContext | None = None
         self._workload = workload
         self._clients = BackgroundClients(cluster, workload, size)
         self._cluster = RoundCluster(cluster, self._clients)
         self._experience = Experience()
-        self._start_s = cluster.now_s
-        """The time that the cluster took to start."""
         self.why_not_serving = ""
         """Why the cluster can play no further round, or ""."""
         self._starts_nodes = self._backend.is_forming
@@ -137,40 +122,26 @@ class RoundRunner:
 
     # A case
 
-    def play_case(self, body: Rounds, rounds: Mapping[str, RoundFunction], search: SearchContext | None) -> None:
+    def play_case(self, body: Rounds, rounds: Mapping[str, RoundFunction]) -> None:
         """Play the case's rounds and its ending."""
-        self._search = search
-        if search:
-            self._cluster.on_long_wait = partial(self._on_long_wait, search)
-        self._backend.timeline.record(RoundsPlanned(self._cluster.now_s, 1 if search else len(body.rounds)))
         why_stop = ""
         why_skipped = ""
-        repeatable = body.rounds[1:] if self._starts_nodes else body.rounds
-        for planned in self._within(search, body) if search else body.rounds + repeatable * (body.repeat - 1):
+        for planned in self._plan_rounds(body):
             if why_stop:
                 why_skipped = why_stop
                 break
-            self._report(planned.name, pair=planned.pair if planned.circumstance else "")
-            since_s = self._cluster.now_s
             missed = self.play(planned, rounds[planned.name])
-            # The search charges a round for its finding. With the wait for an outage too, it would hardly play again.
-            has_stalled = bool(missed) and self._verdict is Verdict.OUTAGE
-            self._report(planned.name, 0.0 if has_stalled else self._cluster.now_s - since_s)
             if missed or self.why_not_serving:
                 self._lookout.look()
             else:
                 self._lookout.look_if_due()
             why_stop = self.why_not_serving
-            # An outage that made this round time out would do the same to the next ones.
-            is_blocked = bool(search and missed and self._verdict is Verdict.OUTAGE)
-            is_decided = self._verdict is Verdict.INVALID or is_blocked or self._is_set_aside
-            if self._verdict and (is_decided or body.repeat > 1):
+            if self._verdict and (self._is_decided(missed) or body.repeat > 1):
                 why_stop = f"the run was already {self._verdict}"
         if not why_stop:  # The ending reads a node's own copy only if statuses show that the node has caught up.
             with self._clients.mixed(Mix(fast=False)):  # These many reads would each queue behind the fast clients.
                 self._clients.compare_replicas(0.0, LAST_COMPARISON)
         self._lookout.look()
-        self._report(ENDING)
         self._end_case(why_skipped)
 
     @property
@@ -178,82 +149,33 @@ class RoundRunner:
         """The verdict of the worst violation so far, if there is one."""
         return next((found.verdict for found in self._lookout.violations), None)
 
-    @property
-    def _is_set_aside(self) -> bool:
-        """Whether there are violations, and the search has set all of them aside."""
-        names = {str(found.situation) for found in self._lookout.violations}
-        return bool(names and self._search and names.issubset(self._search.set_aside))
+    # The decisions that a subclass may override
 
-    def _on_long_wait(self, search: SearchContext) -> None:
-        self._lookout.look_if_due()
-        may_have_failed = self._verdict or not self._cluster.injector.active()
-        if may_have_failed and not self._is_set_aside and time.time() >= search.ends_at:
-            self._report(ENDING)  # No round follows. A search that is overdue interrupts a round, but no ending.
-        # After an outage, the cluster must get its time to return, or nothing would be read back.
-        is_final = self._lookout.certain == self._lookout.violations and self._verdict is not Verdict.OUTAGE
-        if is_final and self._is_set_aside:
-            self._cluster.on_long_wait = None
-            raise WaitTimeoutError(f"gave up a wait, because the run was already {self._verdict}")
+    def _plan_rounds(self, body: Rounds) -> Iterable[PlannedRound]:
+        """Record how many rounds must play, and return the rounds."""
+        self._backend.timeline.record(RoundsPlanned(self._cluster.now_s, len(body.rounds)))
+        repeatable = body.rounds[1:] if self._starts_nodes else body.rounds
+        return body.rounds + repeatable * (body.repeat - 1)
 
-    def _report(self, activity: str, seconds: float | None = None, pair: str = "") -> None:
-        """Report to the search that an activity begins, or has taken `seconds`."""
-        search = self._search
-        if search is None:
-            return
-        event = CaseEvent(self._backend.plan.seed, activity, seconds=seconds, pair=pair)
-        counting = (found for found in self._lookout.violations if str(found.situation) not in search.set_aside)
-        if worst := next(counting, None):
-            event = event._replace(verdict=worst.verdict, is_known=search.has_found(str(worst.situation)))
-        search.report(event)
+    def _is_decided(self, _missed: str, /) -> bool:
+        """Return whether the violations so far make further rounds useless."""
+        return self._verdict is Verdict.INVALID
+
+    def _settles_briefly(self, missed: str) -> bool:
+        """Return whether a long wait for the healed cluster would prove nothing new."""
+        return bool(missed) and self._lookout.has_failed and self._verdict is not Verdict.CRASH
 
     def _end_case(self, why_skipped: str) -> None:
-        """Play the whole ending, or only its reads if the verdict is known and needs no explanation."""
+        """Play the whole ending, or only its reads after a proof."""
         timeline = self._backend.timeline
-        is_proof = self._verdict is Verdict.INVALID
-        if is_proof or self._is_set_aside:
-            why = f"the run was already {self._verdict}"
-            timeline.record(RoundsStopped(self._cluster.now_s, why, by_proof=is_proof, is_set_aside=not is_proof))
+        if self._verdict is Verdict.INVALID:
+            timeline.record(RoundsStopped(self._cluster.now_s, f"the run was already {self._verdict}", by_proof=True))
             # The reads tell a stale read from a lost write. A diverged cluster would stall every further step.
-            if is_proof or not self.why_not_serving:
-                Ending(self._backend, self._cluster.injector, self._workload).run()
+            Ending(self._backend, self._cluster.injector, self._workload).run()
             return
         if why_skipped:
             timeline.record(RoundsStopped(self._cluster.now_s, why_skipped))
         self.end()
-
-    def _within(self, search: SearchContext, body: Rounds) -> Iterator[PlannedRound]:
-        """Yield rounds until the start and the ending have become a small share of the time, and then the last one.
-
-        A case continues if the search has too little time left for another case. After the search's deadline, only a
-        case's first round begins.
-        """
-        for name, point in search.points:
-            self._experience.crash_points[name][point] += 1
-        # The ending kills all nodes, and waits for their start, their election and the final reads.
-        ending_s = 1 + self._start_s + 2 * self._election_s + self._clients.final_reads_s
-        worthwhile_s = (self._start_s + ending_s) / OVERHEAD_SHARE
-        played = 0
-
-        def has_time() -> bool:
-            left_s = search.ends_at - time.time()
-            is_short = played < MIN_ROUNDS or self._cluster.now_s < worthwhile_s - ending_s
-            has_room = len(self._cluster.history.writes) < MAX_WRITES
-            return (is_short or left_s < worthwhile_s) and has_room and left_s > LAST_ROUND_S
-
-        for planned in search.order(body, self._cluster.plan.seed, has_time, search.plays):
-            yield planned
-            played += 1
-            if time.time() >= search.ends_at:
-                return
-            if search.has_other_case(self._cluster.plan.seed):
-                self._rest_if_overloaded()
-
-    def _rest_if_overloaded(self) -> None:
-        """Leave the cores to the other cases for a while, because an overload casts doubt on their outages."""
-        since_s = self._cluster.now_s - REST_S
-        if any(overload.at_s > since_s for overload in select(self._backend.timeline, Overloaded)):
-            with self._backend.processes.supervised(), self._clients.mixed(Mix(fast=False)):
-                self._cluster.wait(REST_S)
 
     def end(self) -> None:
         """Play the ending. Repeat it after a restart of all nodes, because damage on a disk shows only then."""
@@ -284,11 +206,7 @@ class RoundRunner:
                 missed = self._call(planned, function, context)
                 if missed:  # A wait that has timed out may have proven an outage.
                     self._lookout.look()
-                # If the round has already waited in vain without any fault, the ending proves that outage sooner.
-                is_stuck = bool(self._search) and not cluster.injector.active()
-                has_failed = self._lookout.has_failed and self._verdict is not Verdict.CRASH
-                is_short = self._is_set_aside or bool(missed and (is_stuck or has_failed))
-                self._settle(planned.name, context.began_s, is_short=is_short)
+                self._settle(planned.name, context.began_s, is_short=self._settles_briefly(missed))
         except ViolationShownError:
             self._backend.timeline.record(self._end_of(planned, context, missed))
             raise

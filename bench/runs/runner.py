@@ -35,11 +35,10 @@ from bench.ending.ending import Ending, EndingMode
 from bench.ending.obligations import finished_ending
 from bench.ending.service_probes import ServiceProbes
 from bench.live.backend import LiveCluster
-from bench.round_engine.search_context import CaseEvent, SearchContext
 from bench.runs import checking, store
 from bench.runs.checking import OUTCOME
 from bench.runs.outcomes import FAILED_WAIT, NEVER_SERVED, STOPPED, TIME_LIMIT, Phase, classify, timeout_fails_test
-from bench.runs.specs import LIMIT_S, Announce, RunSpec, Test, prepare_case
+from bench.runs.specs import LIMIT_S, Announce, RunSpec, SearchHooks, Test, prepare_case
 from bench.runs.store import Findings, Recording, StoredRun
 from bench.systems.stacks.hook_files import SWITCH
 from bench.text import event_listing
@@ -102,7 +101,7 @@ def run_case(
     *,
     runs: Path,
     world: str,
-    search: SearchContext | None = None,
+    search: SearchHooks | None = None,
     on_failure: OnFailure | None = None,
     announce: Announce | None = None,
     until: Callable[[Run], object] | None = None,
@@ -119,7 +118,7 @@ def run_case(
         spec = replace(spec, is_wanted=lambda found: until(Run(spec.manifest.name, runs, tuple(found), 0.0, None)))
     if search:
         spec = replace(spec, announce=partial(_report_to, search, case.seed, announce), set_aside=search.set_aside)
-        spec = replace(spec, on_slow_start=lambda why: search.report(CaseEvent(case.seed, f"no round ({why})")))
+        spec = replace(spec, on_slow_start=partial(search.report_slow_start, case.seed))
     session = None
     try:
         with open_run(spec, runs, on_failure) as session:
@@ -132,7 +131,7 @@ def run_case(
 
 
 def _report_to(
-    search: SearchContext, seed: int, announce: Announce | None, folder: Path, evidence: Evidence, found: Finding
+    search: SearchHooks, seed: int, announce: Announce | None, folder: Path, evidence: Evidence, found: Finding
 ) -> None:
     if search.report_if_new(seed, found, evidence) and announce:
         announce(folder, evidence, found)

@@ -5,7 +5,7 @@ from collections.abc import Callable, Collection, Mapping, Sequence
 from dataclasses import dataclass, field, replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Annotated, Literal
+from typing import TYPE_CHECKING, Annotated, Literal, Protocol
 
 import msgspec
 from msgspec import Meta
@@ -15,7 +15,7 @@ from bench.checkers.fault_coverage import some_fault_hit
 from bench.cluster import Cluster
 from bench.cluster.nemesis import Nemesis
 from bench.core.body import ClusterSize, NodeNames
-from bench.core.case import Case, Plan, Rounds, Settings
+from bench.core.case import Case, LoadSize, Plan, Rounds, Settings
 from bench.core.evidence import Evidence
 from bench.core.schedule import Admin, Schedule
 from bench.core.steps import Steps, Wait
@@ -26,7 +26,6 @@ from bench.ending.ending import EndingMode
 from bench.live.capabilities import why_unsupported_here
 from bench.round_engine.circumstances import CIRCUMSTANCES
 from bench.round_engine.runner import RoundRunner
-from bench.round_engine.search_context import SearchContext
 from bench.rounds import Round
 from bench.runs import checking
 from bench.runs.check_table import AnyCheck
@@ -185,6 +184,16 @@ def _new_spec(
 # Cases
 
 
+class SearchHooks(Protocol):
+    """The interface between a run and its search, which `bench.search.context` implements."""
+
+    @property
+    def set_aside(self) -> tuple[str, ...]: ...
+    def round_runner(self, cluster: Cluster, workload: Workload, size: LoadSize) -> RoundRunner: ...
+    def report_slow_start(self, seed: int, why: str) -> None: ...
+    def report_if_new(self, seed: int, found: Finding, evidence: Evidence) -> bool: ...
+
+
 def prepare_case(
     case: Case,
     *,
@@ -192,7 +201,7 @@ def prepare_case(
     name: str = "case",
     visibility: Visibility = Visibility.TRACES,
     round_file: Path | None = None,
-    search: SearchContext | None = None,
+    search: SearchHooks | None = None,
     ending: EndingMode = EndingMode.QUICK,
     precondition: Precondition | None = None,
 ) -> tuple[RunSpec, Test]:
@@ -298,8 +307,9 @@ def _skipped_faults(schedule: Schedule, need: str, reason: str) -> Finding:
 
 
 def _play_rounds(
-    cluster: Cluster, body: Rounds, workload: Workload, known: Mapping[str, Round], search: SearchContext | None
+    cluster: Cluster, body: Rounds, workload: Workload, known: Mapping[str, Round], search: SearchHooks | None
 ) -> None:
-    runner = RoundRunner(cluster, workload, body.load)
+    make_runner = search.round_runner if search else RoundRunner
+    runner = make_runner(cluster, workload, body.load)
     bodies = {name: known_round.function for name, known_round in known.items()}
-    runner.play_case(body, bodies, search)
+    runner.play_case(body, bodies)

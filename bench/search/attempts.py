@@ -7,8 +7,8 @@ may not recur, so only the result of the same attempt can replace a reported vio
 from dataclasses import dataclass, field
 
 from bench.core.verdict import Verdict
-from bench.round_engine.search_context import CaseEvent
 from bench.search.case_result import CaseResult
+from bench.search.context import CaseEvent
 
 
 @dataclass

@@ -11,10 +11,10 @@ from bench.core.case import Case
 from bench.core.coverage import Coverage
 from bench.core.verdict import Finding, Verdict, distinct_violations, situation
 from bench.core.violation import KeptViolation
-from bench.round_engine.search_context import CaseEvent
 from bench.runs.recurrence import find_in, kept_violation
 from bench.runs.runner import Run
 from bench.runs.store import StoredRun
+from bench.search.context import CaseEvent
 from faults.errors import UserError
 
 

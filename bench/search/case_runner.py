@@ -15,11 +15,11 @@ from bench.core.verdict import Finding, Verdict, Visibility
 from bench.core.violation import KeptViolation
 from bench.ending.ending import EndingMode
 from bench.report.brief import early_brief
-from bench.round_engine.search_context import CHECKS, CaseEvent, SearchContext
 from bench.runs import store
 from bench.runs.recurrence import REPRODUCTION_TRIES, find_in, retry
 from bench.runs.runner import OnFailure, Run, run_case
 from bench.search.case_result import CaseResult
+from bench.search.context import CHECKS, CaseEvent, SearchContext
 from bench.search.load import ClusterCount, most_clusters
 from bench.search.pool import WorkerPool, processes, shared_events
 from bench.search.shrink import ROUNDS_PER_TRY, ShrinkProgress, shrink_case

@@ -9,8 +9,8 @@ from contextlib import ExitStack, contextmanager
 from typing import Any, TypeVar
 from urllib.parse import urlsplit
 
-from bench.round_engine.search_context import CaseEvent
 from bench.runs.manifest import code_digest
+from bench.search.context import CaseEvent
 from bench.search.pool import WorkerPool
 from faults.errors import UserError
 from faults.host import host

@@ -13,7 +13,6 @@ from bench.analysis.periods import likely_round
 from bench.checkers.liveness import recovery_deadline_s
 from bench.core.case import Case, Settings
 from bench.core.verdict import Verdict
-from bench.round_engine.search_context import CaseEvent, SearchContext
 from bench.rounds import Round
 from bench.runs import case_file, round_files
 from bench.runs.manifest import code_digest
@@ -21,6 +20,7 @@ from bench.search.attempts import CaseAttempt
 from bench.search.case_result import CaseResult, RunCase
 from bench.search.case_runner import CaseRunner
 from bench.search.cases import SearchSpace
+from bench.search.context import CaseEvent, SearchContext
 from bench.search.dask_cluster import dask_workers, why_incompatible
 from bench.search.order import Order
 from bench.search.pool import POLL_S, WorkerPool

@@ -14,7 +14,7 @@ from typing import get_args
 
 from bench.core.case import PlannedRound, Rounds
 from bench.round_engine.circumstances import CIRCUMSTANCES, Place
-from bench.round_engine.search_context import Plays
+from bench.search.context import Plays
 from bench.search.selection import FAULT_NAMES, RoundSpec, circumstances_of
 
 USUAL_S = 3.0

@@ -13,7 +13,7 @@ from multiprocessing.managers import SyncManager
 from typing import TypeVar, cast
 
 from bench.core.case import Case
-from bench.round_engine.search_context import CaseEvent
+from bench.search.context import CaseEvent
 from faults.errors import UserError
 from faults.processes.lifeline import die_with_parent
 from faults.processes.signals import postponed

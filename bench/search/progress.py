@@ -4,9 +4,9 @@ import time
 from collections import Counter
 from collections.abc import Collection, Iterator
 
-from bench.round_engine.search_context import ENDING, CaseEvent, Plays, with_events
 from bench.runs.runner import Run
 from bench.search.case_result import CaseResult
+from bench.search.context import ENDING, CaseEvent, Plays, with_events
 from bench.search.seeds import Ranges, difference, ranges_of, union
 
 LONG_PLAY_S = 20.0

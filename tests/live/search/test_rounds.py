@@ -9,9 +9,9 @@ from bench.core.case import Case, NodeSettings, PlannedRound, Rounds, Settings
 from bench.core.timeline import RoundEnded
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
-from bench.round_engine.search_context import SearchContext
 from bench.rounds import ROUNDS
 from bench.runs.runner import Run, run_case
+from bench.search.context import SearchContext
 from faults.processes import wall_clock
 from tests import members
 from tests.live.clusters import TOYS

@@ -10,9 +10,8 @@ import pytest
 from bench.cluster import Cluster
 from bench.core.timeline import EndingBegan, EndingFinished, Overloaded, StallOutcome
 from bench.core.verdict import Verdict, Visibility
-from bench.round_engine.runner import REST_S
-from bench.round_engine.search_context import CaseEvent, SearchContext
 from bench.runs.runner import Run, run_case
+from bench.search.context import REST_S, CaseEvent, SearchContext
 from bench.search.progress import Activities
 from node.raft import Raft
 from node.raft.errors import TransferError

@@ -17,10 +17,10 @@ from bench.core.verdict import Verdict
 from bench.core.workload import Workload
 from bench.report.terminal import explain
 from bench.round_engine.runner import RoundRunner
-from bench.round_engine.search_context import SearchContext
 from bench.rounds import ROUNDS
 from bench.runs.checking import recheck
 from bench.runs.runner import Run, run_case
+from bench.search.context import SearchContext
 from bench.search.selection import FAULT_NAMES
 from bench.simulated.backend import SimulatedCluster
 from bench.workloads import WORKLOADS

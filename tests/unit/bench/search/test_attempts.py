@@ -15,11 +15,11 @@ import pytest
 from bench.commands.summary import summary_text
 from bench.core.verdict import Finding, Verdict
 from bench.core.violation import Situation
-from bench.round_engine.search_context import CaseEvent
 from bench.rounds import ROUNDS
 from bench.search.case_result import CaseResult
 from bench.search.case_runner import CaseRunner
 from bench.search.cases import SearchSpace
+from bench.search.context import CaseEvent
 from bench.search.explore import Search
 from bench.search.pool import WorkerPool
 from bench.search.search_result import read

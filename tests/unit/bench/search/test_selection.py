@@ -13,9 +13,9 @@ import pytest
 from bench.core.capabilities import NOT_LIVE
 from bench.core.case import Case, Rounds
 from bench.core.verdict import Verdict
-from bench.round_engine.search_context import CaseEvent, SearchContext
 from bench.rounds import ROUNDS
 from bench.search.cases import SearchSpace
+from bench.search.context import CaseEvent, SearchContext
 from bench.search.load import WINDOW_S, ClusterCount
 from bench.search.order import Order
 from bench.search.search_result import BASIC_FAULTS, SearchResult

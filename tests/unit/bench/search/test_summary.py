@@ -19,13 +19,13 @@ from bench.core.case import Case, PlannedRound, Rounds
 from bench.core.coverage import Coverage, RoundResult
 from bench.core.timeline import RoundEnded
 from bench.core.verdict import Finding, Verdict
-from bench.round_engine.search_context import CaseEvent
 from bench.rounds import ROUNDS
 from bench.rounds.observations import GETS_SNAPSHOT
 from bench.runs.runner import Run
 from bench.search.case_result import CaseResult
 from bench.search.case_runner import CaseRunner
 from bench.search.cases import SearchSpace
+from bench.search.context import CaseEvent
 from bench.search.explore import Search
 from bench.search.pool import WorkerPool
 from bench.search.summary import best_changes, not_tested, round_rows, total_coverage, where_it_showed

@@ -1,0 +1,236 @@
+"""The link between a search and one of its running cases, and the search's policy within a case."""
+
+import math
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from dataclasses import dataclass, field
+from typing import NamedTuple
+
+from bench.cluster.cluster import Cluster
+from bench.core.case import LoadSize, PlannedRound, Rounds
+from bench.core.errors import WaitTimeoutError
+from bench.core.evidence import Evidence
+from bench.core.timeline import Overloaded, RoundEnded, RoundsPlanned, RoundsStopped, select
+from bench.core.verdict import Anomaly, Finding, Verdict
+from bench.core.workload import Workload
+from bench.ending.ending import Ending
+from bench.round_engine.load import Mix
+from bench.round_engine.runner import RoundFunction, RoundRunner
+from faults.unpatched import time
+
+CHECKS = "the checks"
+ENDING = "the ending"
+OVERHEAD_SHARE = 0.2
+"""The share of a case's time for its start and ending. Longer cases would try fewer sizes and settings."""
+MAX_WRITES = 20_000
+"""A longer history takes too long to check."""
+MIN_ROUNDS = 14
+"""Otherwise a system with a quick start and slow elections would play little but first and last rounds."""
+LAST_ROUND_S = 5.0
+"""The time before the end of a search at which a case turns to its last round, which is about a round's length."""
+REST_S = 5.0
+"""The pause of a case on an overloaded machine, which is as long as one measurement of the load."""
+
+
+class CaseEvent(NamedTuple):
+    """A report from the running case of `seed`."""
+
+    seed: int
+    activity: str
+    """The name of a round, `CHECKS`, `ENDING`, or the reason for a slow start."""
+    verdict: str = ""
+    """The verdict of the case's violation so far, if it has one that is not set aside."""
+    seconds: float | None = None
+    """The length of a round that has ended. With None, the activity begins."""
+    pair: str = ""
+    """The round with its circumstance, if it has one."""
+    violation: Finding | None = None
+    """A violation that the case has just proven."""
+    rounds: tuple[RoundEnded, ...] = ()
+    """The rounds up to that violation, so that it can be replayed even if the case never ends."""
+    is_known: bool = False
+    """Whether the search already has the violation behind `verdict`, from this case or another."""
+    attempt: str = ""
+    """An ID that distinguishes the runs of one seed on Dask."""
+    explanation: str = ""
+    """The text that explains the violation which the case has just reported."""
+
+    @property
+    def finding(self) -> str:
+        """The name of the `violation`, or ""."""
+        return str(self.violation.situation) if self.violation else ""
+
+
+Plays = Mapping[str, tuple[int, float]]
+"""The number of plays of each activity, and their seconds. A pair of a round and a circumstance has no seconds."""
+
+
+def with_events(earlier: Plays, events: Iterable[CaseEvent]) -> Plays:
+    """Return the plays after these events. A play counts when it begins, and its seconds when it ends."""
+    plays = dict(earlier)
+    for event in events:
+        number, seconds = plays.get(event.activity, (0, 0.0))
+        plays[event.activity] = (number + 1, seconds) if event.seconds is None else (number, seconds + event.seconds)
+        if event.pair and event.seconds is None:
+            plays[event.pair] = (plays.get(event.pair, (0, 0.0))[0] + 1, 0.0)
+    return plays
+
+
+RoundOrder = Callable[[Rounds, int, Callable[[], bool], Callable[[], Plays]], Iterator[PlannedRound]]
+"""Chooses a case's rounds, each after the previous one has ended.
+
+Its arguments are the body, the seed, a test for time for another round, and `SearchContext.plays`.
+"""
+
+
+@dataclass(frozen=True)
+class SearchContext:
+    """A search's deadline, its order of rounds, and what its other cases have played.
+
+    A case plays rounds until its start and ending take only a fifth of its time.
+    """
+
+    order: RoundOrder
+    ends_at: float = math.inf
+    """The time after which only a case's first round begins, in seconds since the epoch."""
+    points: tuple[tuple[str, str], ...] = ()
+    """The round and the crash point of each fault that earlier cases have placed at one."""
+    events: list[CaseEvent] = field(default_factory=list)
+    """The queue that all cases on this machine append to. They also read it, so that they play different rounds."""
+    position: int = 0
+    earlier: Plays = field(default_factory=dict)
+    """The plays before `position` in the queue, and those before --resume."""
+    found: frozenset[str] = frozenset()
+    """The names of the violations before `position`."""
+    set_aside: tuple[str, ...] = ()
+
+    def round_runner(self, cluster: Cluster, workload: Workload, size: LoadSize) -> RoundRunner:
+        return SearchRoundRunner(cluster, workload, size, self)
+
+    def report_slow_start(self, seed: int, why: str) -> None:
+        self.report(CaseEvent(seed, f"no round ({why})"))
+
+    def report(self, event: CaseEvent) -> None:
+        self.events.append(event)
+
+    def report_if_new(self, seed: int, found: Finding, evidence: Evidence) -> bool:
+        """Report a certain violation, unless it is known or may be set aside. Return whether it was reported."""
+        name = str(found.situation)
+        # The ending may rename an anomaly.
+        may_be_set_aside = found.anomaly and any(other.startswith(tuple(Anomaly)) for other in self.set_aside)
+        if name in self.set_aside or may_be_set_aside or self.has_found(name):
+            return False
+        rounds = tuple(evidence.records(RoundEnded))
+        self.report(CaseEvent(seed, CHECKS, found.verdict, 0.0, violation=found, rounds=rounds))
+        return True
+
+    def has_found(self, name: str) -> bool:
+        return name in self.found or any(event.finding == name for event in self.events[self.position :])
+
+    def has_other_case(self, seed: int) -> bool:
+        """Return whether another case has run on this machine since that of `seed` began."""
+        return any(event.seed != seed and event.seconds is None for event in self.events[self.position :])
+
+    def plays(self) -> Plays:
+        return with_events(self.earlier, self.events[self.position :])
+
+
+class SearchRoundRunner(RoundRunner):
+    """A runner that takes its rounds from a search, reports them, and spends no time on known violations."""
+
+    def __init__(self, cluster: Cluster, workload: Workload, size: LoadSize, search: SearchContext) -> None:
+        self._search = search
+        self._start_s = cluster.now_s
+        """The time that the cluster took to start."""
+        super().__init__(cluster, workload, size)
+
+    def play(self, planned: PlannedRound, function: RoundFunction) -> str:
+        self._report(planned.name, pair=planned.pair if planned.circumstance else "")
+        since_s = self._cluster.now_s
+        missed = super().play(planned, function)
+        # The search charges a round for its finding. With the wait for an outage too, it would hardly play again.
+        has_stalled = bool(missed) and self._verdict is Verdict.OUTAGE
+        self._report(planned.name, 0.0 if has_stalled else self._cluster.now_s - since_s)
+        return missed
+
+    def _plan_rounds(self, body: Rounds) -> Iterator[PlannedRound]:
+        """Yield rounds until the start and the ending have become a small share of the time, and then the last one.
+
+        A case continues if the search has too little time left for another case. After the search's deadline, only a
+        case's first round begins.
+        """
+        search = self._search
+        self._cluster.on_long_wait = self._on_long_wait
+        self._backend.timeline.record(RoundsPlanned(self._cluster.now_s, 1))
+        for name, point in search.points:
+            self._experience.crash_points[name][point] += 1
+        # The ending kills all nodes, and waits for their start, their election and the final reads.
+        ending_s = 1 + self._start_s + 2 * self._election_s + self._clients.final_reads_s
+        worthwhile_s = (self._start_s + ending_s) / OVERHEAD_SHARE
+        played = 0
+
+        def has_time() -> bool:
+            left_s = search.ends_at - time.time()
+            is_short = played < MIN_ROUNDS or self._cluster.now_s < worthwhile_s - ending_s
+            has_room = len(self._cluster.history.writes) < MAX_WRITES
+            return (is_short or left_s < worthwhile_s) and has_room and left_s > LAST_ROUND_S
+
+        for planned in search.order(body, self._cluster.plan.seed, has_time, search.plays):
+            yield planned
+            played += 1
+            if time.time() >= search.ends_at:
+                return
+            if search.has_other_case(self._cluster.plan.seed):
+                self._rest_if_overloaded()
+
+    def _rest_if_overloaded(self) -> None:
+        """Leave the cores to the other cases for a while, because an overload casts doubt on their outages."""
+        since_s = self._cluster.now_s - REST_S
+        if any(overload.at_s > since_s for overload in select(self._backend.timeline, Overloaded)):
+            with self._backend.processes.supervised(), self._clients.mixed(Mix(fast=False)):
+                self._cluster.wait(REST_S)
+
+    def _is_decided(self, missed: str, /) -> bool:
+        # An outage that made this round time out would do the same to the next ones.
+        is_blocked = bool(missed) and self._verdict is Verdict.OUTAGE
+        return super()._is_decided(missed) or is_blocked or self._is_set_aside
+
+    def _settles_briefly(self, missed: str) -> bool:
+        # If the round has already waited in vain without any fault, the ending proves that outage sooner.
+        is_stuck = bool(missed) and not self._cluster.injector.active()
+        return super()._settles_briefly(missed) or is_stuck or self._is_set_aside
+
+    def _end_case(self, why_skipped: str) -> None:
+        self._report(ENDING)
+        if self._verdict is Verdict.INVALID or not self._is_set_aside:
+            super()._end_case(why_skipped)
+            return
+        why = f"the run was already {self._verdict}"
+        self._backend.timeline.record(RoundsStopped(self._cluster.now_s, why, is_set_aside=True))
+        if not self.why_not_serving:
+            Ending(self._backend, self._cluster.injector, self._workload).run()
+
+    @property
+    def _is_set_aside(self) -> bool:
+        """Whether there are violations, and the search has set all of them aside."""
+        names = {str(found.situation) for found in self._lookout.violations}
+        return bool(names and names.issubset(self._search.set_aside))
+
+    def _on_long_wait(self) -> None:
+        self._lookout.look_if_due()
+        may_have_failed = self._verdict or not self._cluster.injector.active()
+        if may_have_failed and not self._is_set_aside and time.time() >= self._search.ends_at:
+            self._report(ENDING)  # No round follows. A search that is overdue interrupts a round, but no ending.
+        # After an outage, the cluster must get its time to return, or nothing would be read back.
+        is_final = self._lookout.certain == self._lookout.violations and self._verdict is not Verdict.OUTAGE
+        if is_final and self._is_set_aside:
+            self._cluster.on_long_wait = None
+            raise WaitTimeoutError(f"gave up a wait, because the run was already {self._verdict}")
+
+    def _report(self, activity: str, seconds: float | None = None, pair: str = "") -> None:
+        """Report to the search that an activity begins, or has taken `seconds`."""
+        search = self._search
+        event = CaseEvent(self._backend.plan.seed, activity, seconds=seconds, pair=pair)
+        counting = (found for found in self._lookout.violations if str(found.situation) not in search.set_aside)
+        if worst := next(counting, None):
+            event = event._replace(verdict=worst.verdict, is_known=search.has_found(str(worst.situation)))
+        search.report(event)
