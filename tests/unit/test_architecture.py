@@ -5,7 +5,6 @@ from __future__ import annotations
 import ast
 import importlib
 import inspect
-from collections import defaultdict
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -14,7 +13,6 @@ import networkx
 import pytest
 
 from bench.cluster import Cluster
-from tests.unit.sources import statements
 
 ROOT = Path(__file__).parents[2]
 UNIT_TESTS = Path(__file__).parent
@@ -77,15 +75,6 @@ def test_only_the_cluster_has_over_30_public_methods() -> None:
     large = {kind for kind in kinds if kind.__module__.startswith("bench") and len(public_methods(kind)) > 30}
     assert Cluster in large
     assert [kind for kind in large if not issubclass(kind, Cluster)] == []
-
-
-def test_no_two_classes_have_the_same_name() -> None:
-    files_by_name = defaultdict(list)
-    for file in (*ROOT.glob("bench/**/*.py"), *ROOT.glob("faults/**/*.py")):
-        for node in statements(ast.parse(file.read_text())):
-            if isinstance(node, ast.ClassDef):
-                files_by_name[node.name].append(str(file.relative_to(ROOT)))
-    assert {name: files for name, files in files_by_name.items() if len(files) > 1} == {}
 
 
 def folders_with_tests() -> set[Path]:
