@@ -16,7 +16,7 @@ from typing import Protocol, TypeVar, runtime_checkable
 from bench.analysis.roster import Roster
 from bench.backend.lookout import Lookout
 from bench.backend.view_log import ViewLog
-from bench.core.case import Plan
+from bench.core.case import UP_DEADLINE_S, Plan
 from bench.core.errors import ClusterStoppedError, NoSuchNodeError, UnknownNodeError, UnsupportedError, ViolationError
 from bench.core.evidence import Evidence
 from bench.core.expected import Expected
@@ -33,8 +33,6 @@ from faults.links import CLIENT
 
 T = TypeVar("T")
 
-UP_DEADLINE_S = 60.0
-"""Databases can start slowly, especially on a busy machine."""
 RETRY_RATE = Rate(0.2)
 """The pace at which `requesting` repeats a request that has not succeeded."""
 

@@ -3,7 +3,8 @@
 from collections.abc import Sequence
 from functools import partial
 
-from bench.backend.protocol import UP_DEADLINE_S, Backend, with_same_role
+from bench.backend.protocol import Backend, with_same_role
+from bench.core.case import UP_DEADLINE_S
 from bench.core.errors import DidNotStartError, WaitTimeoutError
 from bench.core.timeline import FileDamaged, Remark, select
 from faults.errors import UserError

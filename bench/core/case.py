@@ -42,6 +42,8 @@ PositiveSeconds = Annotated[float, msgspec.Meta(gt=0, le=86_400)]
 Patience = Annotated[float, msgspec.Meta(ge=0.01, le=100)]
 Count = Annotated[int, msgspec.Meta(ge=1, le=2**31)]
 
+UP_DEADLINE_S = 60.0
+"""Databases can start slowly, especially on a busy machine."""
 OUTAGE_AFTER_S = 10.0
 """The default of `Settings.outage_after_s`."""
 

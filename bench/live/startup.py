@@ -4,8 +4,9 @@ import contextlib
 from collections.abc import Callable, Collection, Iterator
 from pathlib import Path
 
-from bench.backend.protocol import UP_DEADLINE_S, Backend, DeferredStart, Lifecycle
+from bench.backend.protocol import Backend, DeferredStart, Lifecycle
 from bench.checkers.liveness import recovery_deadline_s
+from bench.core.case import UP_DEADLINE_S
 from bench.core.errors import DidNotStartError, WaitTimeoutError
 from bench.core.status import elected_leader
 from bench.core.timeline import Remark

@@ -17,8 +17,7 @@ from typing import Literal
 
 from msgspec.structs import replace
 
-from bench.backend.protocol import UP_DEADLINE_S
-from bench.core.case import Plan
+from bench.core.case import UP_DEADLINE_S, Plan
 from bench.core.errors import DidNotStartError, NoDigestError, UnsupportedError
 from bench.core.operations import AdminRequest, Outcome, Perform, Response, TakeSnapshot, Transfer
 from bench.core.status import DEFAULT_KEY, NodeStatus, members_of
