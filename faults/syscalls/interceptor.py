@@ -58,7 +58,7 @@ from faults.network.sockets import (
     parse_sockaddr,
     protocol_of,
 )
-from faults.processes import proc, supervisor
+from faults.processes import launcher, proc
 from faults.processes.keeper import descendants
 from faults.syscalls import seccomp, synchronous
 from faults.syscalls.aio import AioErrors
@@ -231,7 +231,7 @@ class SyscallInterceptor:
             self._handle(listener, call)
 
     def _note_signal(self, call: Syscall) -> None:
-        if os.fsencode(supervisor.__file__) in proc.read(f"{call.thread}/cmdline"):
+        if os.fsencode(launcher.__file__) in proc.read(f"{call.thread}/cmdline"):
             return  # It only repeats the signal that has ended one of its programs.
         number = call.arguments[seccomp.SIGNAL_CALLS[call.name]]
         if call.name == "kill" and call.arguments[0] in descendants(call.thread):

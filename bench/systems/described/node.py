@@ -30,7 +30,7 @@ from faults.errors import UserError
 from faults.host import host
 from faults.links import Address
 from faults.network.http_client import HttpResponse
-from faults.processes import supervisor
+from faults.processes import launcher
 from faults.processes.managed import run_program, wipe
 from faults.unpatched import time
 
@@ -173,7 +173,7 @@ class DescribedNode(ProgramProcess):
         env = {name: fill(value, fields) for name, value in description.env.items()}
         self._env = {**os.environ, "PATH": search_path(fields), **env}
         commands = [self._argv(command, fields) for command in description.commands]
-        argv = commands[0] if len(commands) == 1 else supervisor.command_for(commands)
+        argv = commands[0] if len(commands) == 1 else launcher.command_for(commands)
         is_new = not plan.data.exists()
         for needed in plan.data, plan.shared:
             needed.mkdir(parents=True, exist_ok=True)

@@ -13,7 +13,7 @@ import psutil
 from bench.systems.stacks import go, jvm, native, nodejs, python
 from bench.systems.stacks.threads import NoStacksError, Thread
 from faults.host import host
-from faults.processes import proc, supervisor, tracing
+from faults.processes import launcher, proc, tracing
 
 WRAPPERS = re.compile(r"(ba|da|z)?sh|busybox|cat|env|sleep|tail|tee|timeout")
 """The programs that only start a node's own, or wait beside it."""
@@ -68,7 +68,7 @@ def own_processes(pids: Iterable[int]) -> list[int]:
     for pid in pids:
         argv = proc.read(f"{pid}/cmdline").decode(errors="replace").split("\0")
         name = proc.read(f"{pid}/comm").decode(errors="replace").strip()
-        if any(argv) and not WRAPPERS.fullmatch(name) and supervisor.__file__ not in argv:
+        if any(argv) and not WRAPPERS.fullmatch(name) and launcher.__file__ not in argv:
             own.append(pid)
     return own[:MAX_PROCESSES]
 

@@ -20,7 +20,7 @@ from bench.live.waiting import wait_until
 from bench.systems.spec import SystemSpec
 from faults.kinds import Crash, Shutdown
 from faults.links import Address, Link, Route
-from faults.processes import proc, supervisor
+from faults.processes import launcher, proc
 from faults.processes.managed import ManagedProcess, launch_program, run_program
 from tests.docs import ROOT
 from tests.live.clusters import find_by_env, has_exited, unopened
@@ -159,10 +159,10 @@ def test_a_script_that_forks_all_the_time_can_be_paused(workdir: Path) -> None:
         node.kill()
 
 
-@pytest.mark.parametrize("supervised", [False, True])
-def test_programs_start_with_default_signals(workdir: Path, supervised: bool) -> None:
+@pytest.mark.parametrize("via_launcher", [False, True])
+def test_programs_start_with_default_signals(workdir: Path, via_launcher: bool) -> None:
     argv = ["/bin/grep", "-E", "Sig(Ign|Blk)", "/proc/self/status"]
-    done = run_program(supervisor.command_for([argv]) if supervised else argv, env={}, folder=workdir, timeout_s=20)
+    done = run_program(launcher.command_for([argv]) if via_launcher else argv, env={}, folder=workdir, timeout_s=20)
     blocked, ignored = (int(mask, 16) for mask in done.stdout.split()[1:4:2])
     assert blocked == 0
     assert ignored == 0

@@ -12,7 +12,7 @@ from pathlib import Path
 import pytest
 
 from bench.live.waiting import wait_until
-from faults.processes import supervisor
+from faults.processes import launcher
 from faults.processes.managed import ManagedProcess, launch_program
 from faults.syscalls.interceptor import SyscallInterceptor
 
@@ -44,7 +44,7 @@ def in_shell(script: str, shell: str = "sh") -> Wrap:
 
 
 def as_second_program(argv: list[str]) -> list[str]:
-    return supervisor.command_for([["/bin/sleep", "60"], argv])
+    return launcher.command_for([["/bin/sleep", "60"], argv])
 
 
 WRAPPERS = {
