@@ -129,33 +129,12 @@ def _run_member(config: Config, raft: RaftConfig, stop_signals: set[signal.Signa
     ]
     hosts = allowed_hosts(config, listeners)
     http_address = config.http_advertise or f"{config.host}:{listeners[1].getsockname()[1]}"
-    parts = flaws.load(raft.flaw)
-    machine = StateMachine(parts.store)
-    core = _open_raft(parts.raft, raft, storage, machine)
-    driver = Driver(
-        parts.server(
-            core,
-            machine,
-            policy=raft.snapshots,
-            process=os.getpid(),
-            now=time.monotonic(),
-            pending=parts.pending,
-        ),
-        storage=storage,
-        outcomes=lambda: dict(machine.outcomes),
-        trace=Trace(raft.trace_file, raft.trace_zero_s),
-        raft_address=str(raft.advertise),
-        http_address=str(http_address),
-        transport=partial(
-            Transport, dial=raft.dial, stable_after_s=raft.timing.heartbeat_interval_s, limits=raft.transport
-        ),
-        on_failure=lambda: os.kill(os.getpid(), signal.SIGTERM),
-    )
+    driver, store = _create_driver(raft, storage, str(http_address))
     # Requests from peers never wait, so they need no worker thread.
     servers = [
         HttpServer(peer_app(driver, hosts=hosts), listeners[0], threads=0),
         HttpServer(
-            client_app(driver, machine.store, partial(fetch_identity, dial=raft.dial), hosts=hosts),
+            client_app(driver, store, partial(fetch_identity, dial=raft.dial), hosts=hosts),
             listeners[1],
             threads=CLIENT_THREADS,
         ),
@@ -182,6 +161,33 @@ def _run_member(config: Config, raft: RaftConfig, stop_signals: set[signal.Signa
         _abort()
     storage.close()
     return 0
+
+
+def _create_driver(raft: RaftConfig, storage: Storage, http_address: str) -> tuple[Driver, KeyValueStore]:
+    """Return a driver for the stored state, and the store to which it applies entries."""
+    parts = flaws.load(raft.flaw)
+    machine = StateMachine(parts.store)
+    core = _open_raft(parts.raft, raft, storage, machine)
+    driver = Driver(
+        parts.server(
+            core,
+            machine,
+            policy=raft.snapshots,
+            process=os.getpid(),
+            now=time.monotonic(),
+            pending=parts.pending,
+        ),
+        storage=storage,
+        outcomes=lambda: dict(machine.outcomes),
+        trace=Trace(raft.trace_file, raft.trace_zero_s),
+        raft_address=str(raft.advertise),
+        http_address=http_address,
+        transport=partial(
+            Transport, dial=raft.dial, stable_after_s=raft.timing.heartbeat_interval_s, limits=raft.transport
+        ),
+        on_failure=lambda: os.kill(os.getpid(), signal.SIGTERM),
+    )
+    return driver, machine.store
 
 
 def _abort() -> NoReturn:
