@@ -82,16 +82,23 @@ class RoundsPlanned(Record, frozen=True):
     count: int
 
 
+class StopCause(StrEnum):
+    """A failure that decides a run before its last round."""
+
+    ERROR = "error"
+    """A round has raised an error, which is then the run's outcome."""
+    INVALID = "invalid"
+    """The run is already INVALID, so the ending skips its restart of all nodes."""
+    SET_ASIDE = "set_aside"
+    """The search has set the run's violation aside. A cluster that does not serve then gets no ending."""
+
+
 class RoundsStopped(Record, frozen=True):
     """The decision to end a case before it has played all its rounds, or the restart that follows them."""
 
     why: str
-    by_error: bool = False
-    """Whether a round has raised an error, which is then the run's outcome."""
-    by_proof: bool = False
-    """Whether the run is already INVALID, so that the ending skips its restart of all nodes."""
-    is_set_aside: bool = False
-    """Whether the search has set the run's violation aside. A cluster that does not serve then gets no ending."""
+    cause: StopCause | None = None
+    """None if the run is still undecided, so that the skipped part is missing from its result."""
 
     @property
     def phrase(self) -> str:

@@ -430,11 +430,11 @@ def _is_broken(failures: Sequence[Operation], evidence: Evidence) -> bool:
 def _cause_of_early_end(evidence: Evidence) -> str:
     """Return the failure that has decided the run, so that the bench has skipped the rest on purpose, or ""."""
     for stopped in evidence.records(timeline.RoundsStopped):
-        if stopped.by_error:
+        if stopped.cause is timeline.StopCause.ERROR:
             return "the error of a round"
-        if stopped.by_proof:
+        if stopped.cause is timeline.StopCause.INVALID:
             return "an INVALID"
-        if stopped.is_set_aside:
+        if stopped.cause is timeline.StopCause.SET_ASIDE:
             return "a finding that is set aside"
     return ""
 

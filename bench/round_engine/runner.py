@@ -26,7 +26,7 @@ from bench.core.errors import (
     WaitTimeoutError,
 )
 from bench.core.operations import Access
-from bench.core.timeline import Occasion, RoundEnded, RoundsPlanned, RoundsStopped
+from bench.core.timeline import Occasion, RoundEnded, RoundsPlanned, RoundsStopped, StopCause
 from bench.core.verdict import Verdict
 from bench.core.workload import Workload
 from bench.ending.convergence import differing_views
@@ -169,7 +169,7 @@ class RoundRunner:
         """Play the whole ending, or only its reads after a proof."""
         timeline = self._backend.timeline
         if self._verdict is Verdict.INVALID:
-            timeline.record(RoundsStopped(self._cluster.now_s, f"the run was already {self._verdict}", by_proof=True))
+            timeline.record(RoundsStopped(self._cluster.now_s, f"the run was already {self._verdict}", StopCause.INVALID))
             # The reads tell a stale read from a lost write. A diverged cluster would stall every further step.
             Ending(self._backend, self._cluster.injector, self._workload).run()
             return

@@ -22,7 +22,7 @@ from bench.core.case import Case, Rounds
 from bench.core.coverage import Coverage
 from bench.core.errors import UnsupportedError, ViolationShownError, WaitTimeoutError
 from bench.core.evidence import Evidence
-from bench.core.timeline import EndingBegan, Occasion, Record, Remark, RoundsStopped, StacksDumped, select
+from bench.core.timeline import EndingBegan, Occasion, Record, Remark, RoundsStopped, StacksDumped, StopCause, select
 from bench.core.verdict import (
     Finding,
     Verdict,
@@ -473,7 +473,7 @@ class Session:
 
 
 def _is_set_aside(timeline: Iterable[Record]) -> bool:
-    return any(stopped.is_set_aside for stopped in select(timeline, RoundsStopped))
+    return any(stopped.cause is StopCause.SET_ASIDE for stopped in select(timeline, RoundsStopped))
 
 
 def _is_disk_full(error: BaseException) -> bool:
