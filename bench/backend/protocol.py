@@ -10,20 +10,18 @@ import itertools
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from contextlib import AbstractContextManager
 from dataclasses import dataclass
-from enum import Enum, auto
+from functools import cached_property
 from typing import Protocol, TypeVar, runtime_checkable
 
-from bench.analysis.roster import Roster
 from bench.backend.lookout import Lookout
+from bench.backend.state import ClusterState, Lifecycle
 from bench.backend.view_log import ViewLog
-from bench.core.case import UP_DEADLINE_S, Plan
-from bench.core.errors import ClusterStoppedError, NoSuchNodeError, UnknownNodeError, UnsupportedError, ViolationError
-from bench.core.evidence import Evidence
-from bench.core.expected import Expected
+from bench.core.case import UP_DEADLINE_S
+from bench.core.errors import NoSuchNodeError, UnknownNodeError, UnsupportedError, ViolationError
 from bench.core.history import History, HistoryRecord
 from bench.core.operations import Access, Operation, Request
 from bench.core.status import UNKNOWN_ROLE, NodeStatus, leader_among
-from bench.core.timeline import Occasion, Record, StacksDumped, Timeline
+from bench.core.timeline import Occasion, Record, StacksDumped, Timeline, ViewsPolled
 from bench.core.workload import FULL_SPEED, ClientGenerator, ClientState, Rate, Workload, until_done
 from bench.text.phrases import Blockers, no_node_has_role
 from faults.disk.file_calls import FileCall
@@ -35,32 +33,6 @@ T = TypeVar("T")
 
 RETRY_RATE = Rate(0.2)
 """The pace at which `requesting` repeats a request that has not succeeded."""
-
-
-class Lifecycle(Enum):
-    """The stage of a cluster's life. A simulated cluster is always READY, because its start is part of the test."""
-
-    NEW = auto()
-    STARTING = auto()
-    """It is open, and its nodes have not yet been ready for faults."""
-    READY = auto()
-    STOPPED = auto()
-    """It was ready, and is closing or closed."""
-    ABORTED = auto()
-    """It was never ready, and is closing or closed."""
-
-    @property
-    def has_been_ready(self) -> bool:
-        return self in (Lifecycle.READY, Lifecycle.STOPPED)
-
-    @property
-    def is_open(self) -> bool:
-        return self in (Lifecycle.STARTING, Lifecycle.READY)
-
-    def require_open(self) -> None:
-        """Raise ClusterStoppedError unless the cluster is open."""
-        if not self.is_open:
-            raise ClusterStoppedError("the cluster has been stopped and accepts no more requests")
 
 
 @runtime_checkable
@@ -186,7 +158,7 @@ class DeferredStart:
 
     def begin(self) -> None:
         """Prepare an open cluster for that test."""
-        self._backend.is_forming = True
+        self._backend.state.is_forming = True
 
     def finish(self) -> None:
         """Complete the start, if one is under way. The faults must be healed. Raises WaitTimeoutError."""
@@ -198,7 +170,7 @@ class DeferredStart:
             if node in members or not backend.processes.starts[node]:
                 backend.processes.start(node)
         self._wait()
-        backend.is_forming = False
+        backend.state.is_forming = False
 
     def _wait(self) -> None:
         """Give the running nodes the time to form their cluster. Raises WaitTimeoutError only if its setup fails."""
@@ -217,90 +189,68 @@ class Backend(abc.ABC):
     """The workload that the user has picked or written, if any."""
     roles: Mapping[str, str] = {}
     """The role of each node, if nodes differ."""
-    without_clients: Collection[str] = ()
-    """The nodes to which no client connects."""
-    guarantees: Mapping[str, str] = {}
-    expected: tuple[Expected, ...] = ()
     max_value_bytes: int | None = None
     forgets_after_s: float | None = None
     """The time after which a node has given up a silent peer, if the description states it."""
     kept_entries = 0
     """The log entries that a node keeps behind its snapshot, if the description states them."""
-    lifecycle = Lifecycle.READY
     diagnoses = False
     """Whether an ending that stalls waits longer and restarts all nodes, to find out what ends the outage."""
-    is_forming = False
-    """Whether the test starts the nodes itself, and they are not yet known to have formed a cluster."""
     stacks = Stacks()
 
-    def __init__(
-        self,
-        plan: Plan,
-        history: History,
-        timeline: Timeline,
-        mechanisms: Mechanisms,
-        *,
-        needs: Collection[str] = (),
-        left_out: Collection[str] = (),
-    ) -> None:
-        self.plan = plan
-        self.nodes = plan.nodes
-        self.history = history
-        self.timeline = timeline
-        self.clock = DeadlineClock(self._read_clock)
-        self.lookout = Lookout(timeline, self.evidence)
-        self.views = ViewLog(self)
-        self.deferred_start = DeferredStart(self)
+    def __init__(self, state: ClusterState, mechanisms: Mechanisms, clock: DeadlineClock | None = None) -> None:
+        """Combine finished parts. Only a backend whose machine can stall needs a `clock`."""
+        self.state = state
+        self.plan = state.plan
+        self.nodes = state.plan.nodes
+        self.history = state.history
+        self.timeline = state.timeline
+        self.guarantees = state.guarantees
+        self.expected = state.expected
+        self.without_clients = state.without_clients
+        self.left_out = state.left_out
+        self.supports = state.supports
+        self.require = state.require
+        self.evidence = state.evidence
+        self.roster = state.roster
+        self.with_clients = state.with_clients
+        self.clock = clock or DeadlineClock(lambda: (state.now_s, 0.0))
+        self.lookout = Lookout(state.timeline, state.evidence)
+        self.views = ViewLog(state)
         self.mechanisms = mechanisms
         self.processes = mechanisms.processes
         self.disks = mechanisms.disks
         self.links = mechanisms.links
-        self.needs = needs
-        """The capabilities that the run will use."""
-        self.left_out = left_out
-        """The capabilities that the run must not use."""
         self.client_groups: list[ClientGroup] = []
         self.client_numbers = itertools.count()
         self.client_timeouts_s: dict[int, float] = {}
         """The timeout of each live client that does not use the one in the settings."""
-        self.violation: ViolationError | None = None
-        """The first violated invariant, kept in case the scenario catches it. Only the fuzzer has invariants."""
 
     def received_snapshots(self, node: str) -> int:
         """Return how often the node has reported a snapshot from a peer, in its log or in its trace."""
         return 0
 
-    def evidence(self) -> Evidence:
-        """Return the evidence so far. That of a live cluster lacks the traces, which its nodes write to disk."""
-        settings = self.plan.settings
-        return Evidence(
-            tuple(self.history), {}, tuple(self.timeline), settings, self.guarantees, self.expected, self.plan.spares
-        )
+    @property
+    def lifecycle(self) -> Lifecycle:
+        return self.state.lifecycle
 
-    @abc.abstractmethod
+    @property
+    def is_forming(self) -> bool:
+        return self.state.is_forming
+
+    @property
+    def violation(self) -> ViolationError | None:
+        return self.state.violation
+
     def why_unsupported(self, need: str) -> str | None:
-        """Return why the cluster lacks a capability (`bench.core.capabilities`), or None if it has it."""
-
-    def supports(self, need: str) -> bool:
-        is_allowed = need not in self.left_out or need in self.needs
-        return is_allowed and self.why_unsupported(need) is None
-
-    def require(self, *needs: str) -> None:
-        """Raise UnsupportedError if the cluster lacks one of the capabilities."""
-        for need in needs:
-            if not self.supports(need):
-                raise UnsupportedError(self.why_unsupported(need) or f"the case leaves out {need}")
+        return self.state.why_unsupported(need)
 
     # Time
 
     @property
-    @abc.abstractmethod
     def now_s(self) -> float:
         """Seconds since the start of the run."""
-
-    def _read_clock(self) -> tuple[float, float]:
-        """Return `now_s`, and the seconds of stalls to subtract from it."""
-        return self.now_s, 0.0
+        return self.timeline.clock()
 
     def deadline_s(self, timeout_s: float) -> float:
         """Return the `awake_s` at the end of a wait that begins now, or once nodes and links had time to return."""
@@ -323,6 +273,10 @@ class Backend(abc.ABC):
     def opened(self) -> AbstractContextManager[object]:
         """Set up the cluster without starting any node, and stop everything when the block ends."""
         return contextlib.nullcontext()
+
+    @cached_property
+    def deferred_start(self) -> DeferredStart:
+        return DeferredStart(self)
 
     def start_all(self) -> None:
         """Start every node and wait until each has the configuration, which an early partition could withhold."""
@@ -370,13 +324,10 @@ class Backend(abc.ABC):
     def leader(self, key: str = "") -> NodeStatus | None:
         return leader_among(self.statuses(key).values())
 
-    def roster(self) -> Roster:
-        """Return the roster according to the evidence so far."""
-        return Roster(tuple(self.timeline), list(self.history.admin.values()), self.plan.spares)
-
-    def with_clients(self, nodes: Iterable[str]) -> list[str]:
-        """Return those of the nodes to which clients connect."""
-        return [node for node in nodes if node not in self.without_clients]
+    def poll_views(self) -> ViewsPolled:
+        """Return the present views, and record them if they have changed."""
+        since_s = self.now_s
+        return self.views.note(self.statuses().values(), since_s)
 
     def resolve(self, name: str, key: str = "") -> str:
         """Return the node that a name or role means now, with `key` as for `status`. Raises NoSuchNodeError."""

@@ -884,7 +884,7 @@ class Cluster:
         observers = named or [other for other in running if other != node]
 
         def holds() -> bool:
-            views = [view for view in self.backend.views.poll().views if view.node in observers]
+            views = [view for view in self.backend.poll_views().views if view.node in observers]
             found = {node in view.members for view in views if view.members is not None}
             return len(views) == len(set(observers)) and found == {is_listed}
 

@@ -39,7 +39,7 @@ def _may_have_old_leader(backend: Backend, statuses: Mapping[str, NodeStatus | N
 
 def differing_views(backend: Backend) -> list[Disagreement]:
     """Poll the nodes, and return how the views of the running members differ."""
-    polled = backend.views.poll()
+    polled = backend.poll_views()
     return disagreements(polled, list(filter(backend.processes.is_running, backend.roster().with_clients)))
 
 

@@ -9,7 +9,7 @@ from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import closing
 from dataclasses import replace
-from functools import partial
+from functools import cached_property, partial
 from itertools import chain
 from pathlib import Path
 from typing import Any, TypeVar
@@ -19,13 +19,12 @@ import msgspec
 from bench.analysis.backoff import backoff_end_s
 from bench.analysis.periods import awake_between
 from bench.backend.injector import Injector, OnError
-from bench.backend.protocol import Backend, ClientGroup, Lifecycle, Watch, new_history_and_timeline
+from bench.backend.protocol import Backend, ClientGroup, DeadlineClock, Watch
 from bench.backend.shards import find_shards
+from bench.backend.state import Lifecycle
 from bench.cluster import Cluster
 from bench.core.case import Plan
 from bench.core.errors import ClusterStoppedError, DidNotStartError, WaitTimeoutError
-from bench.core.evidence import Evidence
-from bench.core.history import History
 from bench.core.operations import Join, Operation, Outcome, Request, Response
 from bench.core.status import DEFAULT_KEY, NodeStatus, members_of, to_record
 from bench.core.timeline import (
@@ -42,18 +41,17 @@ from bench.core.timeline import (
     Record,
     Remark,
     Started,
-    Timeline,
     select,
 )
 from bench.core.workload import ClientState, Rate
-from bench.live.application import LiveApplication, resolve_launch
-from bench.live.capabilities import why_unsupported_here
+from bench.live.application import LiveApplication
+from bench.live.application_factory import ApplicationFactory
 from bench.live.clients import LiveClientGroup, stop_all
 from bench.live.connections import Connections
 from bench.live.disks import LiveDisks
 from bench.live.external_clients import ExternalClients
 from bench.live.files import RunFiles
-from bench.live.layout import API_BASE, OWN_API_BASE, lay_out, lay_out_application
+from bench.live.layout import API_BASE, OWN_API_BASE, lay_out
 from bench.live.links import LiveLinks
 from bench.live.log import ErrorScanner, last_lines, log_warning, merged_log_handler, reports_received_snapshot
 from bench.live.membership import Membership
@@ -64,6 +62,7 @@ from bench.live.ports import Ports
 from bench.live.processes import LiveProcesses
 from bench.live.stacks import LiveStacks
 from bench.live.startup import LiveDeferredStart, await_healthy_nodes, form_cluster
+from bench.live.state import LiveState
 from bench.live.statuses import StatusLog
 from bench.live.versions import first_versions
 from bench.live.waiting import wait_until
@@ -72,11 +71,10 @@ from bench.systems.protocol import Connection, NodePlan
 from bench.systems.spec import SystemSpec
 from faults import stalls
 from faults.host import host
-from faults.kinds.mechanisms import Launch, Mechanisms
+from faults.kinds.mechanisms import Mechanisms
 from faults.links import Address, Link
-from faults.network.toxiproxy import ToxiproxyServer, servers_by_source, start_servers
+from faults.network.toxiproxy import servers_by_source, start_servers
 from faults.processes.managed import allow_open_files
-from faults.syscalls.interceptor import SyscallInterceptor
 from faults.unpatched import direct_loopback, reference_counted, time
 
 T = TypeVar("T")
@@ -120,14 +118,10 @@ class LiveBackend(Backend):
         self.operations = system.definition.operations
         self.chosen_workload = system.definition.chosen_workload
         self.roles = system.definition.roles
-        self.without_clients = system.definition.without_clients
-        self.guarantees = system.definition.guarantees
-        self.expected = system.definition.expected
         self.max_value_bytes = system.definition.max_value_bytes
         self.forgets_after_s = system.definition.forgets_after_s
         self.kept_entries = system.definition.kept_entries()
         self._received_snapshots: Counter[str] = Counter()
-        self.lifecycle = Lifecycle.NEW
         self._toxiproxy_binary = server
         self.warnings: list[str] = []
         """Problems of the bench itself to show to the user, such as a Toxiproxy restart."""
@@ -144,55 +138,45 @@ class LiveBackend(Backend):
         """The time until which TCP may stay silent after the last heal."""
         self._load_noted_s = -LOAD_INTERVAL_S  # The meter's first reading only begins its measurement.
         self._cpu_meter = host.CpuMeter()
-        self._stalls_noted = len(stalls.periods())
-        self._stalls_lock = threading.Lock()
         self._nodes: dict[str, LiveNode] = {}
         """Empty until the cluster is opened, which assigns the ports. The parts share this dictionary."""
-        self._applications: dict[str, LiveApplication] = {}
-        self._dials: dict[str, Mapping[Address, Address]] = {}
-        """`NodePlan.dial` for each name that an application has had."""
         self._ports = Ports()
-
-        history, timeline = new_history_and_timeline(recording, lambda: self.now_s)
-        timeline.listeners.append(self._on_record)
         self._log = merged_log_handler(recording.log, recording.zero_s)
-        self._log.addFilter(self._on_log_line)
-        mechanisms = self._create_parts(plan, history, timeline)
-        super().__init__(plan, history, timeline, mechanisms, needs=needs, left_out=left_out)
-        self.deferred_start: LiveDeferredStart = LiveDeferredStart(self, system, self._on_deferred, self._on_ready)
 
-    def _create_parts(self, plan: Plan, history: History, timeline: Timeline) -> Mechanisms:
-        """Create the observers and the mechanisms. Those that get this backend must not use it yet."""
+        self.state: LiveState = LiveState(plan, system, recording, needs, left_out)
+        super().__init__(self.state, self._create_parts(self.state), DeadlineClock(self.state.read_clock))
+        self.timeline.listeners.append(self._on_record)
+
+    def _create_parts(self, state: LiveState) -> Mechanisms:
+        """Create the observers and the mechanisms, each from earlier ones. `opened` adds the callbacks."""
         system = self.system
-        self._errors = ErrorScanner(system.definition.log_patterns, self.expected, timeline)
-        self._connections = Connections(self._connect)
-        self._statuses = StatusLog(self, lambda node, index: system.digest(self._nodes[node].plan, index))
-        self._membership = Membership(plan, self, joins_before_start=system.definition.joins_before_start)
-        self.external = ExternalClients(history, timeline, system.definition.http_api)
-        self.links: LiveLinks = LiveLinks(self._nodes, self._applications, system, timeline, plan.seed, self.external)
+        files = self.recording
+        nodes = self._nodes
+        timeline = state.timeline
+        applications: dict[str, LiveApplication] = {}
+        self._errors = ErrorScanner(system.definition.log_patterns, state.expected, timeline)
+        self._statuses = StatusLog(timeline, lambda node, index: system.digest(nodes[node].plan, index))
+        self._membership = Membership(state, joins_before_start=system.definition.joins_before_start)
+        self.external = ExternalClients(state.history, timeline, system.definition.http_api)
+        self.links: LiveLinks = LiveLinks(nodes, applications, system, timeline, state.plan.seed, self.external)
+        factory = ApplicationFactory(
+            state, system, files, self._log, self._ports, self.links, self.external, self._toxiproxy_binary
+        )
         self.processes: LiveProcesses = LiveProcesses(
-            self._nodes,
-            self._applications,
-            self._new_application,
-            plan,
-            self._spec,
-            timeline,
-            self.links,
-            self._membership,
-            self,
-            self._log,
+            state, nodes, applications, factory, self._spec, self.links, self._membership, self._log
         )
-        self.disks: LiveDisks = LiveDisks(
-            self._nodes, system, plan, history, timeline, self._intercept_writes, self._membership.on_wipe
-        )
-        self.stacks: LiveStacks = LiveStacks(self, self._nodes, system, self.recording.folder)
-        self.memory_limit = MemoryLimit(history, timeline, self._nodes, self.recording.folder)
+        self.disks: LiveDisks = LiveDisks(state, nodes, system, self._membership.on_wipe)
+        self.stacks: LiveStacks = LiveStacks(state, self.processes, nodes, system, files.folder)
+        self.memory_limit = MemoryLimit(state.history, timeline, nodes, files.folder)
         return Mechanisms(self.processes, self.disks, self.links)
 
     @contextlib.contextmanager
     def opened(self) -> Iterator[None]:
         system = self.system
         files = self.recording
+        self._log.addFilter(self._on_log_line)
+        self.disks.restart = self._intercept_writes
+        self._connections = Connections(self._connect)
         system.prepare()
         with _process_settings(), closing(self._log), closing(self._ports) as ports, contextlib.ExitStack() as exits:
             exits.enter_context(stalls.watched())
@@ -207,63 +191,34 @@ class LiveBackend(Backend):
             exited_helpers = exits.enter_context(system.running_helpers(plans[self.nodes[0]]))
             exits.callback(stop_all, self.client_groups)
             exits.enter_context(self._setup)
-            exits.callback(self.processes.close)
+            exits.enter_context(self.processes.opened(partial(self._membership.add_if_wiped, self), self.statuses))
             exits.callback(self.links.proxies.close)
             exits.callback(self._connections.close)
             start_servers(servers.values())
             self.links.proxies.sync_with_nodes()
             exits.callback(self.links.api.close)
             for source in servers:
-                self._serve_api(source)
+                self.links.api.serve(self.links.proxies, source, ports.first_free(API_BASE).port)
             watchdog = Watchdog(lambda: chain(self._maintain(), exited_helpers()), self._on_failure, files.folder)
             exits.callback(watchdog.close)
-            exits.enter_context(self._statuses.polling())
+            exits.enter_context(self._statuses.polling(self))
             exits.enter_context(self.stacks.at_outages())
             exits.enter_context(self._monitoring)
-            self.lifecycle = Lifecycle.STARTING
+            self.state.lifecycle = Lifecycle.STARTING
             try:
                 yield
             finally:
-                self.lifecycle = Lifecycle.STOPPED if self.lifecycle.has_been_ready else Lifecycle.ABORTED
+                self.state.lifecycle = Lifecycle.STOPPED if self.lifecycle.has_been_ready else Lifecycle.ABORTED
 
     def _create_nodes(self, plans: Mapping[str, NodePlan]) -> None:
         for name in self.nodes:
-            plan = replace(plans[name], disk_can_fill="full_disk" in self.needs)
+            plan = replace(plans[name], disk_can_fill="full_disk" in self.state.needs)
             on_hang = partial(self.stacks.dump_node, Occasion.STOP, name)
             self._nodes[name] = LiveNode(
                 plan, self.plan, self.system, self.timeline, self.processes.faults, lambda: self.lifecycle, on_hang
             )
         for name, version in first_versions(self._spec, self.nodes):
             self.processes.set_version(name, version)
-
-    def _new_application(self, name: str, launch: Launch) -> LiveApplication:
-        self.lifecycle.require_open()
-        launch = resolve_launch(name, launch, self.processes.plans)
-        if name not in self._dials:
-            self._add_links_of(name)
-
-        def new_interceptor() -> SyscallInterceptor:
-            interceptor = SyscallInterceptor(self._dials[name], datagram_filters=self.links.datagram_filters(name))
-            self.links.follow_connections(interceptor)
-            return interceptor
-
-        home = self.recording.node_folder(name)
-        return LiveApplication(name, launch, home, new_interceptor, self._log, self.timeline, self.processes.faults)
-
-    def _add_links_of(self, application: str) -> None:
-        plans = self.processes.plans
-        dial, routes = lay_out_application(application, plans, self._ports, self.system.definition.fixed_ports)
-        for number, route in enumerate(routes):
-            if route.port_name in plans[route.link.target].externals:  # The history lacks these requests.
-                routes[number] = self.external.via_relay(route)
-        api = self._ports.first_free(OWN_API_BASE)
-        server = ToxiproxyServer(self._toxiproxy_binary, api, routes, self.recording.toxiproxy_log)
-        self._serve_api(application)
-        self.links.add_application(application, server)
-        self._dials[application] = dial
-
-    def _serve_api(self, source: str) -> None:
-        self.links.api.serve(self.links.proxies, source, self._ports.first_free(API_BASE).port)
 
     def stop_recording(self) -> None:
         """End the run, although the cluster keeps running."""
@@ -275,29 +230,6 @@ class LiveBackend(Backend):
         log_warning(self._log, "the scenario has ended; its cluster keeps running")
 
     # Observation
-
-    @property
-    def now_s(self) -> float:
-        return time.monotonic() - self.recording.zero_s
-
-    def _read_clock(self) -> tuple[float, float]:
-        monotonic_s, stalled_s = stalls.CLOCK.read()
-        return monotonic_s - self.recording.zero_s, stalled_s
-
-    def evidence(self) -> Evidence:
-        if self.lifecycle.is_open:
-            self._record_stalls()  # The caller may have woken up before the watchdog.
-        return super().evidence()
-
-    def _record_stalls(self) -> None:
-        zero_s = self.recording.zero_s
-        with self._stalls_lock:
-            for stall in stalls.periods()[self._stalls_noted :]:
-                self._stalls_noted += 1
-                self.timeline.record(BenchStalled(stall.until_s - zero_s, stall.since_s - zero_s, stall.lasted_s))
-
-    def why_unsupported(self, need: str) -> str | None:
-        return why_unsupported_here(need, self._spec) or self.system.definition.why_unsupported(need)
 
     def status(self, node: str, key: str = "") -> NodeStatus | None:
         since_s = self.now_s
@@ -323,7 +255,7 @@ class LiveBackend(Backend):
 
     def poll_statuses(self, *, at_once: bool = False) -> None:
         if at_once:
-            self._statuses.poll(self.nodes, at_once=True)
+            self._statuses.poll(self, self.nodes, at_once=True)
 
     def monitor(self, speedup: int = 1) -> Prometheus:
         """Start a Prometheus that scrapes the nodes. Raises UserError, or ValueError on a second call."""
@@ -357,7 +289,7 @@ class LiveBackend(Backend):
     # Callbacks of the parts
 
     def _maintain(self) -> Iterator[str]:
-        self._record_stalls()
+        self.state.record_stalls()
         for program in (*self._nodes.values(), *self.processes.applications.values()):
             program.watch()
         self.processes.adopt_signals()
@@ -432,7 +364,7 @@ class LiveBackend(Backend):
         number = self.history.invoked(client, node, request, self.now_s)
         if self.is_forming and not self.processes.exists(node):  # An adapter can connect only after a first start.
             return self.history.completed(number, Response(Outcome.FAILED, f"{node} is not running"), self.now_s)
-        response = self._membership.call(request, lambda step: self._connections.call(client, node, step))
+        response = self._membership.call(self, request, lambda step: self._connections.call(client, node, step))
         if isinstance(request, Join) and request.node in self._nodes:
             self._nodes[request.node].watch()  # An exit that is noticed after the join would count as a member's.
         return self.history.completed(number, response, self.now_s)
@@ -496,6 +428,10 @@ class LiveBackend(Backend):
 
     # The first start
 
+    @cached_property
+    def deferred_start(self) -> LiveDeferredStart:
+        return LiveDeferredStart(self, self.system, self._on_deferred, self._on_ready)
+
     def await_started(self) -> float:
         began_s = self.clock.awake_s
         self._form_cluster()
@@ -515,15 +451,15 @@ class LiveBackend(Backend):
         """Protect the files of the first start, which many systems never sync: the kernel would long have done so."""
         if self.lifecycle.has_been_ready and not self.is_forming:
             return
-        self.is_forming = False
+        self.state.is_forming = False
         for node in self._nodes.values():
             node.assume_synced()
             if incarnation := node.incarnation:
                 incarnation.printed()  # Reads the lines of the start, which a fault could otherwise overtake.
         began_s = next((start.at_s for start in select(self.timeline, Started)), self.now_s)
-        self._record_stalls()
+        self.state.record_stalls()
         self._record_ready(awake_between(self.timeline, began_s, self.now_s))
-        self.lifecycle = Lifecycle.READY
+        self.state.lifecycle = Lifecycle.READY
         find_shards(self)
 
     def _record_ready(self, startup_s: float) -> None:

@@ -5,9 +5,8 @@ import stat
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 
-from bench.core.case import Plan
-from bench.core.history import History
-from bench.core.timeline import FileDamaged, NotFollowed, Timeline, UnsyncedDataLost, select
+from bench.backend.state import ClusterState
+from bench.core.timeline import FileDamaged, NotFollowed, UnsyncedDataLost, select
 from bench.live.node import LiveNode
 from bench.systems.protocol import System
 from faults.disk.damage import damage_file
@@ -38,27 +37,19 @@ def power_loss_hits(node: str, loss: DataLoss, *, is_unused: bool) -> Hits:
 
 
 class LiveDisks(Disks):
-    """The folders of `nodes`.
+    """The folders of `nodes`. `on_wipe` is called after each wipe."""
 
-    `restart` is called for a node whose present process cannot get a full disk, and `on_wipe` after each wipe.
-    """
+    restart: Callable[[str], None]
+    """Restarts a node whose present process cannot get a full disk. It is set when the cluster opens."""
 
     def __init__(
-        self,
-        nodes: Mapping[str, LiveNode],
-        system: System,
-        plan: Plan,
-        history: History,
-        timeline: Timeline,
-        restart: Callable[[str], None],
-        on_wipe: Callable[[str], None],
+        self, state: ClusterState, nodes: Mapping[str, LiveNode], system: System, on_wipe: Callable[[str], None]
     ) -> None:
         self._nodes = nodes
         self._system = system
-        self._plan = plan
-        self._history = history
-        self._timeline = timeline
-        self._restart = restart
+        self._plan = state.plan
+        self._history = state.history
+        self._timeline = state.timeline
         self._on_wipe = on_wipe
         self._not_followed: set[str] = set()
 
@@ -87,7 +78,7 @@ class LiveDisks(Disks):
         live.plan = replace(live.plan, disk_can_fill=True)
         interceptor = live.interceptor if live.pid is not None else None
         if interceptor and interceptor.space is None:
-            self._restart(node)
+            self.restart(node)
 
     def expect_power_loss(self, node: str) -> None:
         self._nodes[node].synced.expect_power_loss()

@@ -8,7 +8,7 @@ the same way: the cluster removes the node, its data is deleted, the cluster add
 from collections.abc import Callable
 
 from bench.backend.protocol import Backend
-from bench.core.case import Plan
+from bench.backend.state import ClusterState
 from bench.core.errors import WaitTimeoutError
 from bench.core.operations import Join, Leave, Outcome, Request, Response
 from bench.core.status import NodeStatus
@@ -20,10 +20,10 @@ from faults.nodes import DOWN
 class Membership:
     """Adds nodes to the cluster, and notes those that it evicts. `bench.analysis.roster` decides who is a member."""
 
-    def __init__(self, plan: Plan, backend: Backend, *, joins_before_start: bool) -> None:
-        self._backend = backend
+    def __init__(self, state: ClusterState, *, joins_before_start: bool) -> None:
+        self._state = state
         self._joins_before_start = joins_before_start
-        self.waiting = set(plan.nodes) - set(plan.members) if joins_before_start else set()
+        self.waiting = set(state.plan.nodes) - set(state.plan.members) if joins_before_start else set()
         """The nodes that must not start until they are added."""
         self._unconfirmed = set(self.waiting)
         """The nodes whose join has not been confirmed."""
@@ -33,27 +33,26 @@ class Membership:
         """The members that the leader's last status omits, although no request has removed them."""
 
     def _may_have_to_join(self, node: str) -> bool:
-        return node in self._unconfirmed or self._backend.roster().was_asked_to_leave(node, self._backend.now_s)
+        return node in self._unconfirmed or self._state.roster().was_asked_to_leave(node, self._state.now_s)
 
     def note(self, status: NodeStatus) -> None:
         """Record the members that a leader has removed without a request, and their return."""
-        backend = self._backend
-        if status.role == "Leader" and backend.lifecycle.has_been_ready and not backend.is_forming:
+        state = self._state
+        if status.role == "Leader" and state.lifecycle.has_been_ready and not state.is_forming:
             listed = (status.name, *status.members)
-            missing = (node for node in backend.with_clients(backend.plan.members) if node not in listed)
+            missing = (node for node in state.with_clients(state.plan.members) if node not in listed)
             previous = self._evicted
             self._evicted = {node for node in missing if node in previous or not self._may_have_to_join(node)}
             for node in sorted(previous ^ self._evicted):
-                backend.timeline.record(Evicted(backend.now_s, node, is_back=node in previous))
+                state.timeline.record(Evicted(state.now_s, node, is_back=node in previous))
 
-    def call(self, request: Request, send: Callable[[Request], Response]) -> Response:
+    def call(self, backend: Backend, request: Request, send: Callable[[Request], Response]) -> Response:
         """Send a request, with the further steps that a join needs."""
         if isinstance(request, Join) and self._joins_before_start and self._may_have_to_join(request.node):
-            return self._add(request.node, send)
+            return self._add(backend, request.node, send)
         return send(request)
 
-    def _add(self, node: str, send: Callable[[Request], Response]) -> Response:
-        backend = self._backend
+    def _add(self, backend: Backend, node: str, send: Callable[[Request], Response]) -> Response:
         # The node may still be a member that the quorum needs, so it runs until it has certainly left.
         response = send(Leave(node))
         if response.outcome is not Outcome.OK:
@@ -74,19 +73,19 @@ class Membership:
         backend.processes.start(node)
         timeout_s = backend.plan.settings.client_timeout_s * backend.plan.settings.wait_factor
         try:
-            wait_until(lambda: self._votes(node), "it votes", timeout_s)
+            wait_until(lambda: self._votes(backend, node), "it votes", timeout_s)
         except WaitTimeoutError as error:
             return Response(Outcome.UNKNOWN, f"{node} was added, but {error}")
         self._unconfirmed.discard(node)
         return response
 
-    def _votes(self, node: str) -> bool:
+    def _votes(self, backend: Backend, node: str) -> bool:
         """Return whether the node reports a leader, and itself as a member."""
-        status = self._backend.status(node)
+        status = backend.status(node)
         return status is not None and bool(status.leader) and node in status.members
 
     def _hold_back(self, node: str) -> None:
-        self._backend.timeline.record(HeldBack(self._backend.now_s, node, "it must first be added again"))
+        self._state.timeline.record(HeldBack(self._state.now_s, node, "it must first be added again"))
         self.waiting.add(node)
         self._unconfirmed.add(node)
 
@@ -95,16 +94,11 @@ class Membership:
             self._hold_back(node)
             self._wiped.add(node)
 
-    def prepare_start(self, node: str) -> bool:
-        """Add the node again if it was wiped, and return whether it may start."""
-        if node in self._wiped and self._backend.processes.faults.states[node].may_start:
-            self._add_wiped(node)
-        return node not in self.waiting
-
-    def _add_wiped(self, node: str) -> None:
-        """Add the node through the leader. Without a majority in time it stays down, and the timeline says so."""
+    def add_if_wiped(self, backend: Backend, node: str) -> None:
+        """Add a wiped node through the leader. Without a majority in time it stays down, and the timeline says so."""
+        if node not in self._wiped or not backend.processes.faults.states[node].may_start:
+            return
         self._wiped.discard(node)
-        backend = self._backend
         if backend.roster().lacks_majority():
             return
         client = next(backend.client_numbers)

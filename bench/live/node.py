@@ -7,7 +7,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from pathlib import Path
 
-from bench.backend.protocol import Lifecycle
+from bench.backend.state import Lifecycle
 from bench.checkers.majorities import DYING_S
 from bench.core.case import Plan
 from bench.core.errors import DidNotStartError

@@ -12,13 +12,14 @@ from typing import Literal, TypeVar
 
 from bench.analysis.other_clients import stop_requests
 from bench.backend.injector import Injector
-from bench.backend.protocol import Backend, Watch
+from bench.backend.protocol import Watch
+from bench.backend.state import ClusterState
 from bench.checkers.crashes import is_crash
-from bench.core.case import Plan
 from bench.core.errors import NodeCrashedError
 from bench.core.steps import Inject, command_of_signal
-from bench.core.timeline import Exited, HeldBack, Signalled, Timeline, VersionSet
+from bench.core.timeline import Exited, HeldBack, Signalled, VersionSet
 from bench.live.application import LiveApplication
+from bench.live.application_factory import ApplicationFactory
 from bench.live.links import LiveLinks
 from bench.live.log import last_lines
 from bench.live.membership import Membership
@@ -46,7 +47,6 @@ MAX_RESTARTS = 2
 class LiveProcesses(Processes):
     """The processes of `nodes` and `applications`, whose output goes to `log`.
 
-    The `backend` has the capabilities and the evidence. `new_application` creates an application and its links.
     A node is restarted after a waived exit. A crash ends one wait, except while `supervised` or `unsupervised`.
     """
 
@@ -55,34 +55,40 @@ class LiveProcesses(Processes):
 
     def __init__(
         self,
+        state: ClusterState,
         nodes: Mapping[str, LiveNode],
         applications: dict[str, LiveApplication],
-        new_application: Callable[[str, Launch], LiveApplication],
-        plan: Plan,
+        application_factory: ApplicationFactory,
         system: SystemSpec,
-        timeline: Timeline,
         links: LiveLinks,
         membership: Membership,
-        backend: Backend,
         log: logging.Handler,
     ) -> None:
-        super().__init__(plan.nodes, plan.members)
+        super().__init__(state.plan.nodes, state.plan.members)
         self._nodes = nodes
         self._applications = applications
-        self._new_application = new_application
+        self._application_factory = application_factory
         self._system = system
-        self._timeline = timeline
+        self._timeline = state.timeline
         self._links = links
         self._membership = membership
-        self._backend = backend
+        self._state = state
         self._log = log
         self._outputs: dict[str, NodeOutput] = {}
-        self.triggers = Triggers(nodes, self.faults, timeline)
+        self.triggers = Triggers(nodes, self.faults, state.timeline)
         self._on_crash: OnCrash = "raise"
         self._unraised: list[Exited] = []
         self._restarts = Counter[str]()
         self._announced: dict[str, RunningNode] = {}
         self._unannounced: list[Signalled] = []
+
+    def opened(
+        self, before_start: Callable[[str], None], poll_statuses: Callable[[], object]
+    ) -> contextlib.AbstractContextManager[object]:
+        """Let nodes start during the block, and kill them at its end. Both callbacks may send requests."""
+        self._before_start = before_start
+        self._poll_statuses = poll_statuses
+        return contextlib.closing(self)
 
     def __getitem__(self, node: str) -> LiveNode:
         return self._nodes[node]
@@ -113,7 +119,7 @@ class LiveProcesses(Processes):
         return str(self[node].plan.peer)
 
     def _cannot_restart(self, node: str) -> bool:
-        return self.starts[node] > 0 and not self.exists(node) and not self._backend.supports("restart")
+        return self.starts[node] > 0 and not self.exists(node) and not self._state.supports("restart")
 
     def _incarnations(self, nodes: Iterable[str]) -> list[RunningNode]:
         """Return the unreaped processes of these nodes."""
@@ -127,14 +133,15 @@ class LiveProcesses(Processes):
             self._start_application(self._applications[node])
             return
         if self._cannot_restart(node):
-            self._timeline.record(HeldBack(self._backend.now_s, node, "the system cannot restart a node"))
+            self._timeline.record(HeldBack(self._state.now_s, node, "the system cannot restart a node"))
             return
-        if not self._membership.prepare_start(node):
+        self._before_start(node)
+        if node in self._membership.waiting:
             return
         with self.faults.lock:
             if self.exists(node) or not self.faults.states[node].may_start:
                 return
-            self._backend.lifecycle.require_open()
+            self._state.lifecycle.require_open()
             self._kill_or_reap(node)
             self.starts[node] += 1
             self._restarts[node] = 0
@@ -167,7 +174,7 @@ class LiveProcesses(Processes):
 
     def _end(self, stop: Callable[[], T]) -> T:
         """Scan for bypasses while the node's connections are open, and then stop it."""
-        if not (self._backend.lifecycle.is_open and self._links.scans_rarely):
+        if not (self._state.lifecycle.is_open and self._links.scans_rarely):
             self._links.scan_bypasses()
         self._links.proxies.count_bytes()
         result = stop()
@@ -204,7 +211,7 @@ class LiveProcesses(Processes):
         return self._outputs.setdefault(name, output)
 
     def add_application(self, name: str, launch: Launch) -> None:
-        application = self._new_application(name, launch)
+        application = self._application_factory.create(name, launch, self.plans, self.faults)
         with self.faults.lock:
             self.faults.extend([name])
             self._applications[name] = application
@@ -214,7 +221,7 @@ class LiveProcesses(Processes):
             application.reap()
             if application.incarnation or application.is_finished or not application.faults.may_start:
                 return
-            self._backend.lifecycle.require_open()
+            self._state.lifecycle.require_open()
             self.starts[application.name] += 1
             application.start()
 
@@ -270,7 +277,7 @@ class LiveProcesses(Processes):
     def set_version(self, node: str, system: str | None = None) -> None:
         version = fetch_version(self._system, system)
         self[node].plan = replace(self[node].plan, version=version)
-        self._timeline.record(VersionSet(self._backend.now_s, node, version.name))
+        self._timeline.record(VersionSet(self._state.now_s, node, version.name))
 
     # Signals from outside
 
@@ -294,7 +301,7 @@ class LiveProcesses(Processes):
 
     def _adopt_signal(self, node: str) -> None:
         """Begin or end the fault that a signal of the user's stands for. While `supervised`, none lasts."""
-        lifecycle = self._backend.lifecycle
+        lifecycle = self._state.lifecycle
         signalled = self[node].signal_from_outside() if lifecycle.is_open and lifecycle.has_been_ready else None
         if signalled is None:
             return
@@ -343,7 +350,7 @@ class LiveProcesses(Processes):
         result = condition()
         if result or self._on_crash == "ignore":
             return result
-        if not self._backend.lifecycle.has_been_ready:
+        if not self._state.lifecycle.has_been_ready:
             for node in exited:
                 self.responds(node)  # Raises DidNotStartError.
         self._reap(exited)
@@ -372,12 +379,12 @@ class LiveProcesses(Processes):
                 exited = self._kill_or_reap(node) if self[node].has_exited else None
                 if exited is None:
                     continue
-                if self._backend.roster().awaits_removal(exited.at_s):
-                    self._backend.statuses()  # The leader's members show whether another client has removed the node.
-                roster = self._backend.roster()
+                if self._state.roster().awaits_removal(exited.at_s):
+                    self._poll_statuses()  # The leader's members show whether another client has removed the node.
+                roster = self._state.roster()
                 if node not in roster.members or roster.was_asked_to_leave(node, exited.at_s):
                     continue  # The ending starts it if it turns out to be a member.
-                evidence = self._backend.evidence()
+                evidence = self._state.evidence()
                 may_be_requested = stop_requests(exited, evidence) or roster.awaits_removal(exited.at_s)
                 if self._on_crash != "restart" and may_be_requested:
                     continue  # It stays down, as after `shut_down`. The checks decide whether it has crashed.

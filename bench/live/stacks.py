@@ -7,7 +7,8 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
-from bench.backend.protocol import Backend, Stacks
+from bench.backend.protocol import Stacks
+from bench.backend.state import ClusterState
 from bench.checkers.liveness import ACCESSES, healthy_majority_is_available
 from bench.core.timeline import Occasion, StacksDumped, select
 from bench.core.verdict import Verdict
@@ -17,6 +18,7 @@ from bench.systems.stacks.hook_files import hooks_requested, why_no_hook
 from bench.systems.stacks.python import has_event_loop
 from bench.systems.stacks.runtimes import threads_of
 from bench.systems.stacks.threads import NoStacksError, as_text, counted_stacks, from_text
+from faults.kinds.mechanisms import Processes
 
 POLL_S = 0.25
 CHECK_SHARE = 0.1
@@ -28,8 +30,11 @@ MAX_OUTAGES = 5
 class LiveStacks(Stacks):
     """Dumps `nodes` into their folders below the run's `folder`, and records a summary in the timeline."""
 
-    def __init__(self, backend: Backend, nodes: Mapping[str, LiveNode], system: System, folder: Path) -> None:
-        self._backend = backend
+    def __init__(
+        self, state: ClusterState, processes: Processes, nodes: Mapping[str, LiveNode], system: System, folder: Path
+    ) -> None:
+        self._state = state
+        self._processes = processes
         self._nodes = nodes
         self._system = system
         self._folder = folder
@@ -37,19 +42,18 @@ class LiveStacks(Stacks):
         """The starts of the outages that have their stacks."""
 
     def dump(self, occasion: Occasion, nodes: Sequence[str] = ()) -> list[StacksDumped]:
-        backend = self._backend
-        is_known = any(dumped.occasion is occasion for dumped in select(backend.timeline, StacksDumped))
+        is_known = any(dumped.occasion is occasion for dumped in select(self._state.timeline, StacksDumped))
         if occasion is Occasion.HEALTH and is_known:
             return []
         # A dump may stop a process for a moment, which must not end a pause or look like the user's signal.
-        with backend.processes.faults.lock, ThreadPoolExecutor(thread_name_prefix="stacks") as threads:
-            running = [node for node in nodes or self._nodes if backend.processes.is_running(node)]
+        with self._processes.faults.lock, ThreadPoolExecutor(thread_name_prefix="stacks") as threads:
+            running = [node for node in nodes or self._nodes if self._processes.is_running(node)]
             return list(threads.map(partial(self.dump_node, occasion), running))
 
     def dump_node(self, occasion: Occasion, name: str) -> StacksDumped:
         """Dump one node, while some thread holds the lock of the faults."""
         node = self._nodes[name]
-        at_s = self._backend.now_s
+        at_s = self._state.now_s
         try:
             text = self._system.stacks(node.plan)
             may_stop = occasion is not Occasion.HEALTH
@@ -62,7 +66,7 @@ class LiveStacks(Stacks):
             problem = why_no_hook() if has_event_loop(threads) and not hooks_requested() else ""
             path = str(file.relative_to(self._folder))
             dumped = StacksDumped(at_s, name, occasion, counted_stacks(threads), path, problem)
-        self._backend.timeline.record(dumped)
+        self._state.timeline.record(dumped)
         return dumped
 
     @contextlib.contextmanager
@@ -78,12 +82,12 @@ class LiveStacks(Stacks):
             thread.join()
 
     def _watch(self, ended: threading.Event) -> None:
-        backend = self._backend
+        state = self._state
         pause_s = POLL_S
         while not ended.wait(pause_s) and len(self._outages_s) < MAX_OUTAGES:
-            since_s = backend.now_s
-            findings = healthy_majority_is_available(backend.evidence()) if self._do_requests_fail() else []
-            pause_s = max(POLL_S, (backend.now_s - since_s) / CHECK_SHARE)
+            since_s = state.now_s
+            findings = healthy_majority_is_available(state.evidence()) if self._do_requests_fail() else []
+            pause_s = max(POLL_S, (state.now_s - since_s) / CHECK_SHARE)
             outages_s = {finding.since_s for finding in findings if finding.verdict is Verdict.OUTAGE}
             if outages_s - self._outages_s:
                 self._outages_s |= outages_s
@@ -91,10 +95,10 @@ class LiveStacks(Stacks):
 
     def _do_requests_fail(self) -> bool:
         """Return whether all writes or all fresh reads have failed for nearly a deadline. This is cheap."""
-        backend = self._backend
-        since_s = backend.now_s - backend.plan.settings.deadline_s + POLL_S
-        waiting = [op for op in backend.history.in_flight() if op.invoked_s < since_s]
-        recent = [*backend.history.completed_since(since_s), *waiting]
+        state = self._state
+        since_s = state.now_s - state.plan.settings.deadline_s + POLL_S
+        waiting = [op for op in state.history.in_flight() if op.invoked_s < since_s]
+        recent = [*state.history.completed_since(since_s), *waiting]
         for access in ACCESSES:
             were_served = [op.is_final for op in recent if op.request.access is access]
             if were_served and not any(were_served):

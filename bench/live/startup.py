@@ -4,7 +4,8 @@ import contextlib
 from collections.abc import Callable, Collection, Iterator
 from pathlib import Path
 
-from bench.backend.protocol import Backend, DeferredStart, Lifecycle
+from bench.backend.protocol import Backend, DeferredStart
+from bench.backend.state import Lifecycle
 from bench.checkers.liveness import recovery_deadline_s
 from bench.core.case import UP_DEADLINE_S
 from bench.core.errors import DidNotStartError, WaitTimeoutError
@@ -102,7 +103,9 @@ class LiveDeferredStart(DeferredStart):
         """Note the progress of the start. Call this whenever the test waits."""
         backend = self._backend
         if backend.is_forming and backend.lifecycle.is_open and self._has_responded:
-            backend.lifecycle = Lifecycle.READY  # From now on, an exit is a crash and no mistake in the description.
+            backend.state.lifecycle = (
+                Lifecycle.READY
+            )  # From now on, an exit is a crash and no mistake in the description.
             if self._has_formed():
                 self._on_formed()
 

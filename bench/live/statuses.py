@@ -3,12 +3,13 @@
 import contextlib
 import threading
 from collections.abc import Callable, Sequence
+from functools import partial
 
 from msgspec.structs import replace
 
 from bench.backend.protocol import Backend
 from bench.core.errors import NoDigestError
-from bench.core.timeline import DigestFailed, StateDigest, Status, StatusUnreadable
+from bench.core.timeline import DigestFailed, StateDigest, Status, StatusUnreadable, Timeline
 from faults.errors import UserError
 from faults.links import CLIENT, UP, Link
 
@@ -25,8 +26,8 @@ PAUSE_FACTOR = 10
 class StatusLog:
     """The recorder of a cluster's statuses. `digest` returns a node's digest at an index, if it can. Thread-safe."""
 
-    def __init__(self, backend: Backend, digest: Callable[[str, int], str | None]) -> None:
-        self._backend = backend
+    def __init__(self, timeline: Timeline, digest: Callable[[str, int], str | None]) -> None:
+        self._timeline = timeline
         self._digest = digest
         self._last: dict[tuple[str, str], tuple[Status, object]] = {}
         """The last recorded status of each node and key without its times, and the incarnation that reported it."""
@@ -52,7 +53,7 @@ class StatusLog:
             if last != (content, incarnation) or leader != self._leader:
                 self._last[status.node, status.key] = (content, incarnation)
                 self._leader = leader
-                self._backend.timeline.record(status)
+                self._timeline.record(status)
             if last:
                 previous, _ = last
                 if (previous.role, previous.term) != (status.role, status.term):
@@ -63,19 +64,18 @@ class StatusLog:
         with self._lock:
             if self._unreadable.get(node, False) != bool(error):
                 self._unreadable[node] = bool(error)
-                self._backend.timeline.record(StatusUnreadable(self._backend.now_s, node, error))
+                self._timeline.record(StatusUnreadable(self._timeline.clock(), node, error))
 
     def note_change(self) -> None:
         """Poll often from now on, as after a fault, and slow down while nothing changes."""
-        self._changed_s = self._backend.now_s
+        self._changed_s = self._timeline.clock()
 
-    def polling(self) -> contextlib.AbstractContextManager[None]:
+    def polling(self, backend: Backend) -> contextlib.AbstractContextManager[None]:
         """Poll the nodes in the background until the block ends."""
-        shortest_s = MIN_PAUSE_S if self._backend.supports("terms") else MAX_PAUSE_S
-        return self._backend.repeating(shortest_s, self._poll_if_due)
+        shortest_s = MIN_PAUSE_S if backend.supports("terms") else MAX_PAUSE_S
+        return backend.repeating(shortest_s, partial(self._poll_if_due, backend))
 
-    def _poll_if_due(self) -> None:
-        backend = self._backend
+    def _poll_if_due(self, backend: Backend) -> None:
         began_s = backend.now_s
         quiet_s = began_s - self._changed_s
         pause_s = min(max(PAUSE_SHARE * quiet_s, PAUSE_FACTOR * self._took_s), MAX_PAUSE_S)
@@ -85,13 +85,12 @@ class StatusLog:
         states = backend.links.faults.states
         nodes = [node for node in backend.nodes if states[Link(CLIENT, node)] == states[Link(node, CLIENT)] == UP]
         with contextlib.suppress(UserError):  # The ending's own poll reports a bug in the description.
-            self.poll(nodes)
+            self.poll(backend, nodes)
         self._polled_s = backend.now_s
         self._took_s = self._polled_s - began_s
 
-    def poll(self, nodes: Sequence[str], *, at_once: bool = False) -> None:
+    def poll(self, backend: Backend, nodes: Sequence[str], *, at_once: bool = False) -> None:
         """Query the statuses and, if due or `at_once`, the digests at the highest index that all nodes have applied."""
-        backend = self._backend
         since_s = backend.now_s
         statuses = [backend.status(node) for node in nodes]
         if len(nodes) == len(backend.nodes):
@@ -108,13 +107,12 @@ class StatusLog:
             self._digests_due_s = backend.now_s + PAUSE_FACTOR * (backend.now_s - began_s)
 
     def _record_digest(self, node: str, index: int) -> None:
-        backend = self._backend
         try:
             digest = self._digest(node, index)
         except NoDigestError as error:
             if node not in self._have_failed:
                 self._have_failed.add(node)
-                backend.timeline.record(DigestFailed(backend.now_s, node, str(error)))
+                self._timeline.record(DigestFailed(self._timeline.clock(), node, str(error)))
         else:
             if digest is not None:
-                backend.timeline.record(StateDigest(backend.now_s, node, index, digest))
+                self._timeline.record(StateDigest(self._timeline.clock(), node, index, digest))

@@ -250,7 +250,7 @@ class RoundContext:
 
         def agree() -> bool:
             running = list(filter(cluster.is_running, nodes))
-            polled = cluster.backend.views.poll()
+            polled = cluster.backend.poll_views()
             views = tuple(view for view in polled.views if view.node in running)
             return len(views) == len(running) and not disagreements(replace(polled, views=views), running)
 
@@ -271,7 +271,7 @@ class RoundContext:
         side = set(map(cluster.resolve, away))
 
         def have_dropped() -> bool:
-            views = [view for view in cluster.backend.views.poll().views if view.members is not None]
+            views = [view for view in cluster.backend.poll_views().views if view.members is not None]
             across = [node for view in views for node in view.members or () if (node in side) != (view.node in side)]
             return bool(views) and not across
 

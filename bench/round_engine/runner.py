@@ -169,7 +169,9 @@ class RoundRunner:
         """Play the whole ending, or only its reads after a proof."""
         timeline = self._backend.timeline
         if self._verdict is Verdict.INVALID:
-            timeline.record(RoundsStopped(self._cluster.now_s, f"the run was already {self._verdict}", StopCause.INVALID))
+            timeline.record(
+                RoundsStopped(self._cluster.now_s, f"the run was already {self._verdict}", StopCause.INVALID)
+            )
             # The reads tell a stale read from a lost write. A diverged cluster would stall every further step.
             Ending(self._backend, self._cluster.injector, self._workload).run()
             return
@@ -251,7 +253,7 @@ class RoundRunner:
     def _record_failure(self, planned: PlannedRound, context: RoundContext, error: Exception) -> None:
         why = "its assertion failed" if isinstance(error, AssertionError) else f"it raised {type(error).__name__}"
         self._backend.timeline.record(self._end_of(planned, context, why))
-        self._backend.timeline.record(RoundsStopped(self._cluster.now_s, f"in {planned.name}, {why}", by_error=True))
+        self._backend.timeline.record(RoundsStopped(self._cluster.now_s, f"in {planned.name}, {why}", StopCause.ERROR))
 
     def _collecting_file_calls(self, context: RoundContext) -> contextlib.AbstractContextManager[None]:
         def collect(node: str, call: FileCall) -> bool:

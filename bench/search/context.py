@@ -9,7 +9,7 @@ from bench.cluster.cluster import Cluster
 from bench.core.case import LoadSize, PlannedRound, Rounds
 from bench.core.errors import WaitTimeoutError
 from bench.core.evidence import Evidence
-from bench.core.timeline import Overloaded, RoundEnded, RoundsPlanned, RoundsStopped, select
+from bench.core.timeline import Overloaded, RoundEnded, RoundsPlanned, RoundsStopped, StopCause, select
 from bench.core.verdict import Anomaly, Finding, Verdict
 from bench.core.workload import Workload
 from bench.ending.ending import Ending
@@ -205,7 +205,7 @@ class SearchRoundRunner(RoundRunner):
             super()._end_case(why_skipped)
             return
         why = f"the run was already {self._verdict}"
-        self._backend.timeline.record(RoundsStopped(self._cluster.now_s, why, is_set_aside=True))
+        self._backend.timeline.record(RoundsStopped(self._cluster.now_s, why, StopCause.SET_ASIDE))
         if not self.why_not_serving:
             Ending(self._backend, self._cluster.injector, self._workload).run()
 

@@ -3,18 +3,17 @@
 import math
 from collections.abc import Callable, Collection, Sequence
 from contextlib import AbstractContextManager
-from dataclasses import replace
 from typing import Any, TypeVar
 
 import msgspec
 
 from bench.backend.injector import Injector, OnError
 from bench.backend.protocol import Backend, ClientGroup, Recorder, new_history_and_timeline
+from bench.backend.state import ClusterState
 from bench.cluster import Cluster
 from bench.core.capabilities import NOT_SIMULATED
 from bench.core.case import Plan
 from bench.core.errors import WaitTimeoutError
-from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Request
 from bench.core.status import NodeStatus
 from bench.core.timeline import Status
@@ -65,8 +64,8 @@ class SimulatedBackend(Backend):
         """
         if reason := SystemSpec.parse(plan.system).why_not_simulated:
             raise UserError(f"{reason}; add --world live")
-        history, timeline = new_history_and_timeline(recorder, lambda: self.now_s)
-        self.world = VirtualWorld(
+        history, timeline = new_history_and_timeline(recorder, lambda: world.engine.now)
+        world: VirtualWorld = VirtualWorld(
             plan.seed,
             plan.nodes,
             settings=plan.settings,
@@ -74,20 +73,26 @@ class SimulatedBackend(Backend):
             history=history,
             observer=observer,
         )
-        self.processes: SimulatedProcesses = SimulatedProcesses(self.world, plan, self)
+        self.world = world
+        traces = {name: node.records for name, node in world.nodes.items()}
+        state = ClusterState(
+            plan,
+            history,
+            timeline,
+            why_not_simulated,
+            guarantees=self.guarantees,
+            needs=needs,
+            left_out=left_out,
+            traces=traces,
+        )
+        self.processes: SimulatedProcesses = SimulatedProcesses(world, state)
         disks = SimulatedDisks(self.world.nodes, plan.settings.node.snapshot_threshold)
         mechanisms = Mechanisms(self.processes, disks, SimulatedLinks(self.world))
-        super().__init__(plan, history, timeline, mechanisms, needs=needs, left_out=left_out)
+        super().__init__(state, mechanisms)
         self._last_reported: dict[str, Status] = {}
+        self.processes.backend = self
 
     # Inspection
-
-    @property
-    def now_s(self) -> float:
-        return self.world.engine.now
-
-    def why_unsupported(self, need: str) -> str | None:
-        return why_not_simulated(need)
 
     def status(self, node: str, key: str = "") -> NodeStatus | None:
         """Return the status that the node would report over HTTP."""
@@ -143,10 +148,6 @@ class SimulatedBackend(Backend):
         return Status(
             now_s, node, now_s, role, status.term, status.applied_index, digest, members.voters, members.learners
         )
-
-    def evidence(self) -> Evidence:
-        traces = {name: tuple(node.records) for name, node in self.world.nodes.items()}
-        return replace(super().evidence(), traces=traces)
 
     def check_final_state(self) -> None:
         settled_s = self.world.network.settled_s()

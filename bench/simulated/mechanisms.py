@@ -10,8 +10,8 @@ from dataclasses import replace
 from pathlib import Path
 
 from bench.backend.protocol import Backend, requesting
+from bench.backend.state import ClusterState
 from bench.checkers.traces.clocks import drift_is_bounded
-from bench.core.case import Plan
 from bench.core.errors import UnsupportedError, ViolationError
 from bench.core.operations import Join, Outcome
 from bench.core.timeline import Exited, Killed, Started, Stopped
@@ -74,13 +74,16 @@ class SimulatedDisks(Disks):
 
 
 class SimulatedProcesses(Processes):
-    """The nodes of a `world`. The `backend` sends their joins, and lets time pass while one stops."""
+    """The nodes of a `world`."""
 
-    def __init__(self, world: VirtualWorld, plan: Plan, backend: Backend) -> None:
-        super().__init__(plan.nodes, plan.members)
+    backend: Backend
+    """The finished backend, which queries the nodes, sends their joins, and lets time pass while one stops."""
+
+    def __init__(self, world: VirtualWorld, state: ClusterState) -> None:
+        super().__init__(state.plan.nodes, state.plan.members)
         self._world = world
         self._nodes = world.nodes
-        self._backend = backend
+        self._state = state
         self._base_rates = {name: node.clock.rate for name, node in self._nodes.items()}
         self._check_drift()
         self._boot_random = self._world.engine.random("boots")
@@ -93,24 +96,24 @@ class SimulatedProcesses(Processes):
         return node in self._booting or self._nodes[node].running
 
     def responds(self, node: str) -> bool:
-        return self._backend.status(node) is not None
+        return self.backend.status(node) is not None
 
     def set_version(self, node: str, system: str | None = None) -> None:
-        self._backend.require("upgrades")
+        self._state.require("upgrades")
 
     def address(self, node: str) -> str:
         return self._nodes[node].address
 
     def reap(self) -> list[str]:
-        down = [node for node in self._backend.nodes if not self.exists(node)]
+        down = [node for node in self._nodes if not self.exists(node)]
         for node in down:
             if self.faults.states[node] == HEALTHY and self._is_recorded_as_running(node):
-                self._backend.timeline.record(Exited(self._backend.now_s, node, printed="it stopped by itself"))
+                self._state.timeline.record(Exited(self._state.now_s, node, printed="it stopped by itself"))
         return down
 
     def _is_recorded_as_running(self, node: str) -> bool:
         """Return whether the timeline has a start of the node, and no stop after it."""
-        for record in reversed(self._backend.timeline):
+        for record in reversed(self._state.timeline):
             if isinstance(record, Started | Stopped) and record.node == node:
                 return isinstance(record, Started)
         return False
@@ -127,7 +130,7 @@ class SimulatedProcesses(Processes):
             killed = True
             pending.close()
             simulated.crash(torn=True)
-            self._backend.timeline.record(Killed(self._backend.now_s, node, during_fsync=True))
+            self._state.timeline.record(Killed(self._state.now_s, node, during_fsync=True))
             crashed.enter_context(self.faults.applied([node], DOWN))
 
         simulated.disk.transactional = False
@@ -149,13 +152,13 @@ class SimulatedProcesses(Processes):
     def joined_at_wrong_address(self, node: str, for_s: float) -> Iterator[Callable[[], bool]]:
         join = Join(node, self._new_address(node))
         with self._joining(join, for_s, unreachable=frozenset((join.address,))):
-            yield lambda: any(op.request == join and op.outcome is not Outcome.FAILED for op in self._backend.history)
+            yield lambda: any(op.request == join and op.outcome is not Outcome.FAILED for op in self._state.history)
 
     @contextlib.contextmanager
     def _joining(self, join: Join, for_s: float, unreachable: frozenset[str]) -> Iterator[None]:
         """Request the join during the block. Only then do the `unreachable` addresses lead to its node."""
         try:
-            with requesting(self._backend, "leader", join, self._backend.now_s + for_s):
+            with requesting(self.backend, "leader", join, self._state.now_s + for_s):
                 yield
         finally:
             self._world.addresses[join.node] |= unreachable
@@ -196,13 +199,13 @@ class SimulatedProcesses(Processes):
         if self.exists(node):
             self._booting.pop(node, None)
             self._nodes[node].crash()
-            self._backend.timeline.record(Killed(self._backend.now_s, node))
+            self._state.timeline.record(Killed(self._state.now_s, node))
 
     def stop_gracefully(self, nodes: Sequence[str]) -> None:
         for node in nodes:
             self._nodes[node].stop()
         what = f"{', '.join(nodes)} has handed over and stopped"
-        self._backend.wait_until(lambda: not any(map(self.exists, nodes)), what)
+        self.backend.wait_until(lambda: not any(map(self.exists, nodes)), what)
 
     def exists(self, node: str) -> bool:
         return node in self._booting or self._nodes[node].process is not None
@@ -210,7 +213,7 @@ class SimulatedProcesses(Processes):
     def start(self, node: str) -> None:
         if self.exists(node) or not self.faults.states[node].may_start:
             return
-        plan = self._backend.plan
+        plan = self._state.plan
         bootstrap = node in self.founders and node == plan.members[0]
         start_s = plan.settings.node.start_s
         if not start_s:
@@ -230,8 +233,8 @@ class SimulatedProcesses(Processes):
 
     def _start_process(self, node: str, bootstrap: bool) -> None:
         self.starts[node] += 1
-        self._backend.timeline.record(Started(self._backend.now_s, node))
-        first = self._world.initial_configuration(self._backend.plan.members) if bootstrap else None
+        self._state.timeline.record(Started(self._state.now_s, node))
+        first = self._world.initial_configuration(self._state.plan.members) if bootstrap else None
         with self.running_nodes():
             self._nodes[node].start(first)
 
@@ -244,8 +247,8 @@ class SimulatedProcesses(Processes):
         try:
             yield
         except ViolationError as error:
-            error.finding = replace(error.finding, at_s=self._backend.now_s)
-            self._backend.violation = self._backend.violation or error
+            error.finding = replace(error.finding, at_s=self._state.now_s)
+            self._state.violation = self._state.violation or error
             raise
         except Exception as error:
             if not self._crash_at(error):
@@ -260,6 +263,6 @@ class SimulatedProcesses(Processes):
             return False
         node = owners[0].raft.id if isinstance(owners[0], SimulatedProcess) else owners[0].name
         printed = f"{type(error).__name__} in {where.name}, line {where.lineno}: {error}".removesuffix(": ")
-        self._backend.timeline.record(Exited(self._backend.now_s, node, printed=printed))
+        self._state.timeline.record(Exited(self._state.now_s, node, printed=printed))
         self._nodes[node].crash()
         return True

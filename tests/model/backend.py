@@ -11,8 +11,16 @@ from msgspec.structs import replace
 
 from bench.analysis.backoff import backoff_end_s
 from bench.backend.injector import Injector, OnError
-from bench.backend.protocol import Backend, ClientGroup, DeferredStart, Recorder, new_history_and_timeline
+from bench.backend.protocol import (
+    Backend,
+    ClientGroup,
+    DeadlineClock,
+    DeferredStart,
+    Recorder,
+    new_history_and_timeline,
+)
 from bench.backend.shards import find_shards
+from bench.backend.state import ClusterState
 from bench.cluster import Cluster
 from bench.core.capabilities import NOT_LIVE
 from bench.core.case import Plan
@@ -70,9 +78,7 @@ class ModelBackend(Backend):
     def __init__(self, design: Design, plan: Plan, recorder: Recorder | None, **options: Any) -> None:
         definition = SystemSpec.parse(plan.system).definition
         self._design = design
-        self._why_unsupported = functools.cache(definition.why_unsupported)
-        self.guarantees = definition.guarantees
-        self.expected = definition.expected
+        why_unsupported = functools.cache(lambda need: UNSUPPORTED.get(need) or definition.why_unsupported(need))
         self.forgets_after_s = definition.forgets_after_s
         self.engine = Engine(plan.seed)
         self._stalled_s = 0.0
@@ -80,19 +86,28 @@ class ModelBackend(Backend):
         history, timeline = new_history_and_timeline(recorder, lambda: self.now_s)
         self._links = _Links(plan.nodes, self.engine)
         mechanisms = Mechanisms(_Processes(plan, self), _Disks(), self._links)
-        super().__init__(plan, history, timeline, mechanisms, **options)
+        state = ClusterState(
+            plan,
+            history,
+            timeline,
+            why_unsupported,
+            guarantees=definition.guarantees,
+            expected=definition.expected,
+            **options,
+        )
+        super().__init__(state, mechanisms, DeadlineClock(self._read_clock))
         self.deferred_start = _DeferredStart(self)
         self._errors = ErrorScanner(definition.log_patterns, self.expected, timeline)
-        self._statuses = StatusLog(self, self._digest)
-        self._membership = Membership(plan, self, joins_before_start=False)
+        self._statuses = StatusLog(timeline, self._digest)
+        self._membership = Membership(state, joins_before_start=False)
         self._external = ExternalClients(history, timeline, definition.http_api)
-
-    def why_unsupported(self, need: str) -> str | None:
-        return UNSUPPORTED.get(need) or self._why_unsupported(need)
 
     @contextmanager
     def opened(self) -> Iterator[None]:
-        with self.repeating(TICK_S, self._tick), self.repeating(MAX_PAUSE_S, lambda: self._statuses.poll(self.nodes)):
+        with (
+            self.repeating(TICK_S, self._tick),
+            self.repeating(MAX_PAUSE_S, lambda: self._statuses.poll(self, self.nodes)),
+        ):
             yield
 
     def start_all(self) -> None:
@@ -187,7 +202,7 @@ class ModelBackend(Backend):
 
     def poll_statuses(self, *, at_once: bool = False) -> None:
         if at_once:
-            self._statuses.poll(self.nodes, at_once=True)
+            self._statuses.poll(self, self.nodes, at_once=True)
 
     # Clients
 

@@ -10,7 +10,8 @@ from unittest.mock import MagicMock
 
 import pytest
 
-from bench.backend.protocol import Lifecycle, Watch
+from bench.backend.protocol import Watch
+from bench.backend.state import ClusterState, Lifecycle
 from bench.core.errors import NodeCrashedError
 from bench.core.history import History
 from bench.core.timeline import Exited, FileDamaged, Killed, Started, Timeline, Triggered, select
@@ -23,7 +24,6 @@ from bench.live.ports import Ports
 from bench.live.processes import MAX_RESTARTS, LiveProcesses
 from bench.live.triggers import Triggers
 from bench.live.waiting import wait_until
-from bench.simulated.backend import SimulatedBackend
 from bench.systems.protocol import NodePlan
 from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
 from bench.systems.wire.http_api import HttpApi
@@ -58,24 +58,16 @@ class OneNode:
             layout, plan(1), self.system, self.timeline, self.faults, lambda: Lifecycle.READY, lambda: None
         )
         self.nodes = {"n1": self.node}
+        self.state = ClusterState(plan(1), History(), self.timeline, lambda _: None, guarantees={})
 
     def processes(self) -> LiveProcesses:
-        backend = SimulatedBackend(plan(1))  # It supplies the capabilities and the evidence, and starts no node.
-        self.timeline.listeners.append(backend.timeline.record)
-        membership = Membership(backend.plan, backend, joins_before_start=False)
+        membership = Membership(self.state, joins_before_start=False)
         links = MagicMock(datagram_filters=lambda _: {})
-        return LiveProcesses(
-            self.nodes,
-            {},
-            MagicMock(),
-            backend.plan,
-            DEFAULT_SYSTEM,
-            self.timeline,
-            links,
-            membership,
-            backend,
-            logging.NullHandler(),
+        processes = LiveProcesses(
+            self.state, self.nodes, {}, MagicMock(), DEFAULT_SYSTEM, links, membership, logging.NullHandler()
         )
+        processes.opened(before_start=MagicMock(), poll_statuses=MagicMock())  # The fixture kills the node.
+        return processes
 
 
 @pytest.fixture
@@ -116,7 +108,7 @@ def test_a_supervised_node_that_keeps_crashing_gets_a_few_restarts(one: OneNode)
 
 def test_disks_damage_restore_and_wipe_a_folder(one: OneNode) -> None:
     wiped, file = list[str](), one.node.plan.data / "log"
-    disks = LiveDisks(one.nodes, one.system, plan(1), History(), one.timeline, pytest.fail, wiped.append)
+    disks = LiveDisks(one.state, one.nodes, one.system, wiped.append)
     file.parent.mkdir(exist_ok=True)
     file.write_bytes(b"entries")
     disks.copy("n1")

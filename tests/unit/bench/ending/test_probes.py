@@ -16,7 +16,7 @@ from bench.core.verdict import Verdict
 from bench.core.workload import OpGenerator, Workload, each_served
 from bench.ending.ending import Ending
 from bench.ending.obligations import obligations_are_met
-from bench.simulated.backend import SimulatedBackend
+from bench.simulated.backend import SimulatedBackend, why_not_simulated
 from bench.workloads import WORKLOADS
 from bench.workloads.key_value.durability import acknowledged_writes_survive
 from bench.workloads.key_value.requests import Freshness, Get, Put
@@ -35,9 +35,6 @@ class Distorted(SimulatedBackend):
     def distort(self, distortion: Distortion) -> None:
         self.distortion = distortion
         self.earlier_writes = len(self.history.writes)
-
-    def why_unsupported(self, need: str) -> str | None:
-        return "it has none" if need == "traces" else super().why_unsupported(need)
 
     def status(self, node: str, key: str = "") -> NodeStatus | None:
         status = super().status(node, key)
@@ -76,6 +73,7 @@ CORRECT = [commits_with_the_next_write, elects_on_demand, followers_stay_one_beh
 
 def distorted(distortion: Distortion) -> Cluster:
     backend = Distorted(plan(3, seed=1))
+    backend.state.why_unsupported = lambda need: "it has none" if need == "traces" else why_not_simulated(need)
     cluster = Cluster(backend)
     backend.start_all()
     cluster.put("x", "1")

@@ -15,16 +15,16 @@ def test_a_spare_may_start_only_after_a_leave_and_a_join_that_succeeds() -> None
 
     sent: list[Request] = []
     backend = SimulatedBackend(plan(1, spare=1))
-    membership = Membership(backend.plan, backend, joins_before_start=True)
-    assert membership.call(Join("n2"), refuse_join).outcome is Outcome.FAILED
+    membership = Membership(backend.state, joins_before_start=True)
+    assert membership.call(backend, Join("n2"), refuse_join).outcome is Outcome.FAILED
     assert sent == [Leave("n2"), Join("n2")]
-    assert [membership.prepare_start(node) for node in ("n1", "n2")] == [True, False]
+    assert membership.waiting == {"n2"}
 
 
 def test_a_request_to_remove_an_evicted_member_is_not_its_return() -> None:
     backend = SimulatedBackend(plan(2))
-    backend.plan = plan(2, system="etcd")
-    membership = Membership(backend.plan, backend, joins_before_start=False)
+    backend.state.plan = plan(2, system="etcd")
+    membership = Membership(backend.state, joins_before_start=False)
     without_n2 = NodeStatus("n1", "Leader", addresses={"n1": "n1:1"})
     membership.note(without_n2)
     backend.history.invoked(0, "n1", Leave("n2"), backend.now_s)

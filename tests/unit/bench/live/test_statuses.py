@@ -27,7 +27,7 @@ def status(at_s: float, node: str = "n1", role: str = "Leader", term: int = 2, d
 )
 def test_a_status_is_recorded_if_it_adds_evidence(later: list[Status], incarnation: int, recorded_s: list[int]) -> None:
     backend = SimulatedCluster(plan(2)).backend
-    log = StatusLog(backend, lambda *_: None)
+    log = StatusLog(backend.timeline, lambda *_: None)
     log.note(status(1), 0)
     for each in later:
         log.note(each, incarnation)
@@ -39,10 +39,10 @@ def test_digests_are_taken_once_at_an_index_that_all_nodes_have_applied() -> Non
         cluster.wait_until_converged()
         lagging = cluster.status("n3")
         assert lagging is not None
-        log = StatusLog(cluster.backend, lambda node, _: None if node == "n2" else "a")
+        log = StatusLog(cluster.backend.timeline, lambda node, _: None if node == "n2" else "a")
         with cluster.network.isolated("n3"):
             cluster.put("k", "kept")
             for at_once, rounds in (False, 1), (False, 1), (True, 2):
-                log.poll(cluster.nodes, at_once=at_once)
+                log.poll(cluster.backend, cluster.nodes, at_once=at_once)
                 digests = [(record.node, record.index) for record in select(cluster.timeline, StateDigest)]
                 assert digests == [("n1", lagging.applied_index), ("n3", lagging.applied_index)] * rounds

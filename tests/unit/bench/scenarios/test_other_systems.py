@@ -14,7 +14,7 @@ from bench.core.status import NodeStatus
 from bench.round_engine.runner import RoundRunner
 from bench.rounds import ROUNDS
 from bench.scenarios import test_basics
-from bench.simulated.backend import SimulatedBackend
+from bench.simulated.backend import SimulatedBackend, why_not_simulated
 from bench.workloads import default_workload
 from tests.plans import plan
 
@@ -35,9 +35,7 @@ class WithoutLeases(SimulatedBackend):
     def __init__(self, *arguments: Any, **more: Any) -> None:
         super().__init__(*arguments, **more)
         self._led: dict[str, int] = {}
-
-    def why_unsupported(self, need: str) -> str | None:
-        return "its leaders have no leases" if need == "lease" else super().why_unsupported(need)
+        self.state.why_unsupported = lambda need: "it has no leases" if need == "lease" else why_not_simulated(need)
 
     def status(self, node: str, key: str = "") -> NodeStatus | None:
         status = super().status(node)
@@ -66,10 +64,11 @@ LEADERLESS = ["contention", "overlapping_faults", "old_leader_reads[cut]", "conf
 
 @pytest.mark.parametrize("name", LEADERLESS)
 def test_round_that_does_not_declare_a_leader_runs_without_one(name: str) -> None:
-    class WithoutLeader(SimulatedBackend):
-        def why_unsupported(self, need: str) -> str | None:
-            lacks = need in ("leader", "terms", "applied_index", "lease", "join", "leave", "transfer")
-            return "it reports no leader" if lacks else super().why_unsupported(need)
+    def why_unsupported(need: str) -> str | None:
+        lacks = need in ("leader", "terms", "applied_index", "lease", "join", "leave", "transfer")
+        return "it reports no leader" if lacks else why_not_simulated(need)
 
-    with Cluster(WithoutLeader(plan(3, seed=1, profile="low-latency"))) as cluster:
+    backend = SimulatedBackend(plan(3, seed=1, profile="low-latency"))
+    backend.state.why_unsupported = why_unsupported
+    with Cluster(backend) as cluster:
         assert completes(cluster, name)

@@ -1,0 +1,96 @@
+"""The state that a backend shares with its parts. It is created before them, and depends on none."""
+
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from dataclasses import KW_ONLY, dataclass, field
+from enum import Enum, auto
+
+from bench.analysis.roster import Roster
+from bench.core.case import Plan
+from bench.core.errors import ClusterStoppedError, UnsupportedError, ViolationError
+from bench.core.evidence import Evidence, TraceRecord
+from bench.core.expected import Expected
+from bench.core.history import History
+from bench.core.timeline import Timeline
+
+
+class Lifecycle(Enum):
+    """The stage of a cluster's life. A simulated cluster is always READY, because its start is part of the test."""
+
+    NEW = auto()
+    STARTING = auto()
+    """It is open, and its nodes have not yet been ready for faults."""
+    READY = auto()
+    STOPPED = auto()
+    """It was ready, and is closing or closed."""
+    ABORTED = auto()
+    """It was never ready, and is closing or closed."""
+
+    @property
+    def has_been_ready(self) -> bool:
+        return self in (Lifecycle.READY, Lifecycle.STOPPED)
+
+    @property
+    def is_open(self) -> bool:
+        return self in (Lifecycle.STARTING, Lifecycle.READY)
+
+    def require_open(self) -> None:
+        """Raise ClusterStoppedError unless the cluster is open."""
+        if not self.is_open:
+            raise ClusterStoppedError("the cluster has been stopped and accepts no more requests")
+
+
+@dataclass(eq=False, repr=False)
+class ClusterState:
+    """The plan, capabilities, evidence and lifecycle of one cluster. No method waits or contacts a node."""
+
+    plan: Plan
+    history: History
+    timeline: Timeline
+    why_unsupported: Callable[[str], str | None]
+    """Returns why the cluster lacks a capability (`bench.core.capabilities`), or None if it has it."""
+    _: KW_ONLY
+    guarantees: Mapping[str, str]
+    expected: tuple[Expected, ...] = ()
+    without_clients: Collection[str] = ()
+    """The nodes to which no client connects."""
+    needs: Collection[str] = ()
+    """The capabilities that the run will use."""
+    left_out: Collection[str] = ()
+    """The capabilities that the run must not use."""
+    traces: Mapping[str, Sequence[TraceRecord]] = field(default_factory=dict)
+    """The growing trace of each simulated node. Live nodes write theirs to disk."""
+    lifecycle: Lifecycle = Lifecycle.READY
+    is_forming: bool = False
+    """Whether the test starts the nodes itself, and they are not yet known to have formed a cluster."""
+    violation: ViolationError | None = None
+    """The first violated invariant, kept in case the scenario catches it. Only the fuzzer has invariants."""
+
+    @property
+    def now_s(self) -> float:
+        return self.timeline.clock()
+
+    def supports(self, need: str) -> bool:
+        is_allowed = need not in self.left_out or need in self.needs
+        return is_allowed and self.why_unsupported(need) is None
+
+    def require(self, *needs: str) -> None:
+        """Raise UnsupportedError if the cluster lacks one of the capabilities."""
+        for need in needs:
+            if not self.supports(need):
+                raise UnsupportedError(self.why_unsupported(need) or f"the case leaves out {need}")
+
+    def evidence(self) -> Evidence:
+        """Return the evidence so far."""
+        plan = self.plan
+        history = tuple(self.history)
+        timeline = tuple(self.timeline)
+        traces = {node: tuple(records) for node, records in self.traces.items()}
+        return Evidence(history, traces, timeline, plan.settings, self.guarantees, self.expected, plan.spares)
+
+    def roster(self) -> Roster:
+        """Return the roster according to the evidence so far."""
+        return Roster(tuple(self.timeline), list(self.history.admin.values()), self.plan.spares)
+
+    def with_clients(self, nodes: Iterable[str]) -> list[str]:
+        """Return those of the nodes to which clients connect."""
+        return [node for node in nodes if node not in self.without_clients]
