@@ -204,8 +204,13 @@ def _grouped(outages: Sequence[Outage], evidence: Evidence) -> Iterable[list[Out
 
 def _is_in_stalled_ending(outage: Outage, evidence: Evidence) -> bool:
     at_s = outage.finding.at_s or 0
+    return reaches_stalled_ending(evidence, at_s, at_s)
+
+
+def reaches_stalled_ending(evidence: Evidence, since_s: float, until_s: float) -> bool:
+    """Return whether `service_recovers` reports this outage. That finding also says what has ended it."""
     stalled = (ended for ended in evidence.records(EndingFinished) if ended.outcome in OUTAGES_OF_STALLS)
-    return any(ended.since_s <= at_s <= ended.at_s for ended in stalled)
+    return any(since_s <= ended.at_s and ended.since_s <= until_s for ended in stalled)
 
 
 def stalls_of_the_bench(evidence: Evidence) -> list[Finding]:

@@ -18,16 +18,16 @@ from bench.analysis.periods import (
 )
 from bench.analysis.roster import Roster
 from bench.checkers.liveness import (
-    OUTAGES_OF_STALLS,
     SPLIT_VIEWS,
     first_unwaived,
     healed_s,
+    reaches_stalled_ending,
     recovery_deadline_s,
 )
 from bench.checkers.symptoms import Outage
 from bench.core.evidence import Evidence
 from bench.core.operations import Access
-from bench.core.timeline import EndingBegan, EndingFinished, Ready, ViewsPolled
+from bench.core.timeline import EndingBegan, Ready, ViewsPolled
 from bench.core.verdict import Finding, Verdict
 
 CHECK = "views_converge"
@@ -84,7 +84,7 @@ def _outages(evidence: Evidence, ready: Ready, calm_since_s: float, calm_until_s
         since_s = max(split_s, calm_since_s)
         until_s = min(agreed_s, calm_until_s)
         due_s = since_s + recovery_deadline_s(evidence.settings)
-        if until_s < due_s or _reaches_stalled_ending(evidence, since_s, until_s):
+        if until_s < due_s or reaches_stalled_ending(evidence, since_s, until_s):
             continue
         if ready.has_workload and not _has_written(evidence, since_s, (since_s + due_s) / 2):
             continue  # An idle cluster need not make progress, and one that refuses writes has another finding.
@@ -108,12 +108,6 @@ def _splits(polls: Sequence[ViewsPolled], members: Sequence[str]) -> Iterator[tu
             split_s = None
     if split_s is not None:
         yield split_s, math.inf
-
-
-def _reaches_stalled_ending(evidence: Evidence, since_s: float, until_s: float) -> bool:
-    """Return whether `service_recovers` reports this outage. That finding also says what has ended it."""
-    stalled = (ended for ended in evidence.records(EndingFinished) if ended.outcome in OUTAGES_OF_STALLS)
-    return any(since_s <= ended.at_s and ended.since_s <= until_s for ended in stalled)
 
 
 def _has_written(evidence: Evidence, since_s: float, until_s: float) -> bool:
