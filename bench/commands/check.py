@@ -19,15 +19,17 @@ from bench.checkers.jepsen import NO_RW_REGISTER
 from bench.checkers.linearizability import Budget, LinearizabilityResult, check_linearizable
 from bench.checkers.models import ILLEGAL, READS, Call, Model, as_model, format_value, register
 from bench.checkers.sets_and_counters import check_in_one_pass
-from bench.commands.options import DEFAULT_NAME, GoDuration, name_option, refuse, runs_path, system_option
-from bench.commands.output import VERDICT_COLOURS, console, describe_split_brain, print_lines
+from bench.commands.common.options import GoDuration, name_option, refuse, system_option
 from bench.control import registry
 from bench.control.client import find, send_command
+from bench.control.registry import DEFAULT_NAME
 from bench.core.encodings import decode
 from bench.core.verdict import Verdict, distinct_violations
 from bench.report import terminal
+from bench.report.console import VERDICT_COLOURS, console, describe_split_brain, print_lines
 from bench.runs import by_hand, store
 from bench.runs.checking import recheck
+from bench.runs.folders import runs_path
 from bench.runs.manifest import RunKind, code_digest
 from bench.runs.store import RunState, StoredRun
 from bench.systems.spec import SystemSpec

@@ -8,14 +8,14 @@ from rich.console import Console
 from rich.text import Text
 
 from bench import PROGRAM
-from bench.commands.options import runs_folder
-from bench.commands.output import console, print_lines, write_report
-from bench.commands.prerequisites import fetch_programs
+from bench.commands.common.prerequisites import fetch_programs
 from bench.core.verdict import Verdict
 from bench.report import terminal
+from bench.report.console import console, print_lines, write_report
 from bench.runs import store
 from bench.runs.checkup.results import StepResult
 from bench.runs.checkup.steps import REPLAY_TRIES, Replay, check_up
+from bench.runs.folders import runs_folder
 from bench.runs.runner import Run
 from bench.search.changes import description_changes, measured_failovers_s, settings_changes, snapshots_seen
 from bench.search.settings_probe import probe_settings

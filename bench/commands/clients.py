@@ -2,7 +2,7 @@
 
 import click
 
-from bench.commands.options import cluster_command
+from bench.commands.common.options import cluster_command
 from bench.control.client import send_command
 from bench.text.phrases import short
 from bench.workloads import WORKLOADS

@@ -10,10 +10,12 @@ from rich.markup import escape
 from rich.table import Table
 
 from bench import PROGRAM
-from bench.commands.options import patience_option, refuse, runs_folder, state_folder, system_option
-from bench.commands.output import console
+from bench.commands.common.options import patience_option, refuse, system_option
+from bench.control import registry
 from bench.core.timeline import NoPacketDrops
 from bench.live.monitoring.prometheus import find_prometheus
+from bench.report.console import console
+from bench.runs.folders import runs_folder
 from bench.runs.manifest import code_digest
 from bench.runs.store import require_local_disk
 from bench.systems.spec import NAMES, SystemSpec
@@ -132,5 +134,5 @@ def _environment() -> list[Prerequisite]:
     return [
         _probe("version", lambda: f"sources {code_digest()[:8]}, Python {platform.python_version()}"),
         _probe("runs folder", lambda: require_local_disk(runs_folder().absolute())),
-        _probe("state folder", state_folder),
+        _probe("state folder", registry.require_state_folder),
     ]

@@ -6,11 +6,12 @@ from pathlib import Path
 import click
 
 from bench import PROGRAM
-from bench.commands.options import cluster_command, name_suffix, refuse
-from bench.commands.output import console, print_lines
+from bench.commands.common.options import cluster_command, refuse
 from bench.control import registry
 from bench.control.client import send_command
+from bench.control.registry import name_suffix
 from bench.live.waiting import wait_until
+from bench.report.console import console, print_lines
 from bench.report.terminal import result_by_hand, storage_summary
 from bench.runs import store
 from bench.runs.manifest import RunKind

@@ -9,7 +9,7 @@ from typing import Any
 import click
 import msgspec
 
-from bench.commands.options import GoDuration, cluster_command, mode_option
+from bench.commands.common.options import GoDuration, cluster_command, mode_option
 from bench.control import handover
 from bench.control.client import find, send_command
 from bench.systems.spec import SystemSpec
@@ -184,7 +184,7 @@ def restart_command(
     (`member leave`) and add it again under a new ID.
     """
     if system is not None:
-        from bench.commands.prerequisites import fetch_programs  # Slow to import.
+        from bench.commands.common.prerequisites import fetch_programs  # Slow to import.
 
         version = SystemSpec.parse(system).absolute()
         fetch_programs(version)

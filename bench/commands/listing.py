@@ -8,7 +8,7 @@ from rich.markup import escape
 from rich.table import Table
 
 from bench import PROGRAM
-from bench.commands.output import console
+from bench.report.console import console
 from bench.rounds import ROUNDS, Round
 from bench.runs import round_files
 from bench.scenarios.known_bugs import BUGS, THIRD_PARTY_BUGS

@@ -8,12 +8,13 @@ from pathlib import Path
 import click
 
 from bench import PROGRAM
-from bench.commands.options import cluster_command, refuse, runs_path
+from bench.commands.common.options import cluster_command, refuse
 from bench.control import registry
 from bench.control.client import find, send_command
 from bench.core.evidence import Evidence
 from bench.live.log import parse_line
 from bench.runs import store
+from bench.runs.folders import runs_path
 from bench.text import phrases
 from bench.text.events import of_faults
 from faults.errors import UserError, printable, require_known

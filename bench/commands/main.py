@@ -14,7 +14,7 @@ from typing import Any
 import click
 
 from bench import PROGRAM, __version__
-from bench.commands.errors import reporting_errors
+from bench.commands.common.errors import reporting_errors
 from faults.errors import UserError
 
 GROUPS = {
@@ -60,7 +60,7 @@ GROUPS = {
         "measure": ("measure", "Measure failover, elections, start and write latency."),
     },
     "Search": {
-        "explore": ("explore", "Search for bugs by injecting faults under load."),
+        "explore": ("explore.command", "Search for bugs by injecting faults under load."),
         "shrink": ("shrink", "Reduce a failing case."),
         "replay": ("replay", "Run a case again and explain it."),
         "list": ("listing", "List the rounds, or the known bugs."),

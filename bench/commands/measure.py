@@ -11,11 +11,12 @@ from rich.markup import escape
 from rich.table import Column, Table
 
 from bench import PROGRAM
-from bench.commands.options import profile_option, refuse, runs_folder
-from bench.commands.output import console
-from bench.commands.prerequisites import fetch_programs
+from bench.commands.common.options import profile_option, refuse
+from bench.commands.common.prerequisites import fetch_programs
 from bench.report.benchmarks import Series, svg
+from bench.report.console import console
 from bench.runs.benchmarks import LEADER_FAULTS, MEASUREMENTS, sample_interleaved
+from bench.runs.folders import runs_folder
 from bench.runs.manifest import this_machine
 from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
 

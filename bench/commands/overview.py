@@ -4,9 +4,9 @@ from pathlib import Path
 
 from rich.console import Console
 
-from bench.commands.options import runs_path
-from bench.commands.output import print_lines
 from bench.report import terminal
+from bench.report.console import print_lines
+from bench.runs.folders import runs_path
 from bench.search.search_result import SearchResult
 from bench.search.seeds import count, format_ranges
 from faults.phrases import counted

@@ -15,28 +15,20 @@ import click
 from rich.console import Console
 
 from bench import PROGRAM
-from bench.commands.ci_output import as_json
-from bench.commands.keep import Keeper, keep_option
-from bench.commands.options import (
-    CaseOptions,
-    case_options,
-    json_option,
-    refuse,
-    runs_folder,
-    runs_path,
-    world_for,
-    world_option,
-)
-from bench.commands.output import console, print_lines, write_report
-from bench.commands.prerequisites import fetch_programs
-from bench.commands.progress import showing
+from bench.commands.common.options import CaseOptions, case_options, json_option, refuse, world_for, world_option
+from bench.commands.common.prerequisites import fetch_programs
+from bench.commands.explore.junit import as_json
+from bench.control.keep import Keeper
 from bench.core.case import Case, Rounds
 from bench.core.steps import Steps
 from bench.core.verdict import Finding, Verdict, Visibility, worst
 from bench.ending.ending import EndingMode
 from bench.report.brief import brief, notable
+from bench.report.console import console, print_lines, write_report
+from bench.report.progress import showing
 from bench.report.run_view import view_of
 from bench.runs import case_file, store
+from bench.runs.folders import runs_folder, runs_path
 from bench.runs.recurrence import (
     REPRODUCTION_TRIES,
     SKIP,
@@ -69,7 +61,7 @@ set_aside_option = click.option(
 @case_options
 @world_option
 @click.option("--tries", type=click.IntRange(1), help="Live only: run it N times and count failures.")
-@keep_option
+@click.option("--keep", is_flag=True, help="Stop at the failure, and leave the cluster running with its faults.")
 @click.option("--diagnose", is_flag=True, help="Play on after a failure, and see if waiting or a restart ends it.")
 @click.option("--keep-all", is_flag=True, help="Also keep the tries that pass, for comparison.")
 @click.option("--repeat", type=click.IntRange(1, 100), help="Play the rounds or the schedule up to N times in a run.")
@@ -306,7 +298,7 @@ def _keep_case(out: Console, runner: CaseRunner, case: Case, tries: int) -> Iter
 
 
 def _try_scenario(file: Path, options: CaseOptions, tries: int, *, keep: bool) -> Iterator[Run]:
-    from bench.commands.scenario_replay import replay_scenario  # Pytest is slow to import.
+    from bench.runs.scenario_replay import replay_scenario  # Pytest is slow to import.
 
     unused = ("--repeat", "--jobs", "--rounds", "--black-box", "--disk", "--world", "--set-aside", "--diagnose")
     refuse("is not for a scenario; leave it out", *unused)

@@ -10,13 +10,13 @@ import click
 from rich.console import Console
 
 from bench import FUZZER, PROGRAM
-from bench.commands.options import CaseOptions, GoDuration, case_options
-from bench.commands.output import console, print_lines, write_report
-from bench.commands.progress import showing
+from bench.commands.common.options import CaseOptions, GoDuration, case_options
 from bench.commands.replay import find_case, folder_of, follow, prepare_runner, print_run, round_file_option
 from bench.core.case import Case
 from bench.core.schedule import Schedule
 from bench.report import terminal
+from bench.report.console import console, print_lines, write_report
+from bench.report.progress import showing
 from bench.runs import store
 from bench.runs.recurrence import find_in, with_rate
 from bench.search.case_result import CaseResult

@@ -8,11 +8,12 @@ from pathlib import Path
 import click
 
 from bench import PROGRAM
-from bench.commands.errors import SIGNAL_EXIT_BASE
-from bench.commands.options import cluster_command, name_suffix
+from bench.commands.common.options import cluster_command
 from bench.control import handover
 from bench.control.client import find, send_command
+from bench.control.registry import name_suffix
 from faults.errors import UserError, printable
+from faults.processes.signals import SIGNAL_EXIT_BASE
 
 POLL_S = 0.1
 

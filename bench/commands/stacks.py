@@ -4,7 +4,7 @@ import sys
 
 import click
 
-from bench.commands.options import cluster_command
+from bench.commands.common.options import cluster_command
 from bench.control.client import send_command
 
 

@@ -5,10 +5,11 @@ import json
 import click
 
 from bench import PROGRAM
-from bench.commands.options import cluster_command, name_suffix, refuse
-from bench.commands.output import cluster_table, console
+from bench.commands.common.options import cluster_command, refuse
 from bench.control import registry
 from bench.control.client import find, send_command
+from bench.control.registry import name_suffix
+from bench.report.console import cluster_table, console
 from faults.errors import UserError
 
 

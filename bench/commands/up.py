@@ -22,35 +22,34 @@ import psutil
 from rich.console import Console
 
 from bench import PROGRAM
-from bench.commands.options import (
+from bench.commands.common.options import (
     cluster_command,
     disk_option,
     flaw_option,
-    name_suffix,
     patience_option,
     profile_option,
-    runs_folder,
-    state_folder,
     system_option,
 )
-from bench.commands.output import cluster_table, console, print_last, print_lines, watch, write_report
-from bench.commands.prerequisites import fetch_programs
-from bench.commands.timeouts import ignored_variables, settings_from_environment
+from bench.commands.common.prerequisites import fetch_programs
 from bench.control import registry
 from bench.control.client import send_command
 from bench.control.command_log import ExternalCommands, record_last_state
+from bench.control.registry import name_suffix
 from bench.core.case import format_duration
 from bench.core.errors import WaitTimeoutError
 from bench.core.timeline import Bypassed, NoPacketDrops, select
 from bench.live.backend import LiveCluster
 from bench.live.capabilities import why_no_prometheus
 from bench.live.monitoring.files import MAX_SPEEDUP
+from bench.report.console import cluster_table, console, print_last, print_lines, watch, write_report
 from bench.report.terminal import result_by_hand, storage_summary
 from bench.runs import by_hand, store
 from bench.runs.checking import NO_ENDING
+from bench.runs.folders import runs_folder
 from bench.runs.manifest import RunKind
 from bench.runs.runner import open_run
 from bench.runs.specs import Requirements, RunSpec, spec_of
+from bench.runs.timeout_variables import ignored_variables, settings_from_environment
 from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
 from faults.disk.data_loss import DiskModel
 from faults.errors import UserError, printable
@@ -154,7 +153,7 @@ def up_command(
     system = _chosen_system(system, command)
     registry.check_free(name)
     runs = store.require_local_disk(runs_folder().absolute())
-    state_folder()
+    registry.require_state_folder()
     click.get_current_context().with_resource(registry.announced(name))
     if alerts_faster != 1 and not prometheus:
         raise click.UsageError("--alerts-faster needs Prometheus; add --prometheus")

@@ -17,10 +17,13 @@ import msgspec
 import platformdirs
 
 from bench import PROGRAM
+from bench.runs.folders import require_writable
 from faults.errors import UserError
 from faults.install.go_build import user_folder
 
 STATE_DIR_VARIABLE = "BENCH_STATE_DIR"
+DEFAULT_NAME = "default"
+"""The name of a cluster without --name."""
 LOCK_TIMEOUT_S = 0.5
 """Not zero, because `is_taken` holds the lock briefly."""
 NAME = re.compile(r"[a-z0-9][a-z0-9-]{0,31}")
@@ -41,6 +44,16 @@ class RegistryEntry:
 def state_folder() -> Path:
     """Return BENCH_STATE_DIR, or the user's default state folder. Raises UserError."""
     return Path(os.environ.get(STATE_DIR_VARIABLE) or user_folder(platformdirs.user_state_path))
+
+
+def require_state_folder() -> Path:
+    """Create and return the `state_folder`. Raises UserError if it is not writable."""
+    return require_writable(state_folder(), STATE_DIR_VARIABLE)
+
+
+def name_suffix(name: str) -> str:
+    """Return the " --name NAME" suffix for a suggested command, or "" for the default cluster."""
+    return "" if name == DEFAULT_NAME else f" --name {name}"
 
 
 @contextlib.contextmanager

@@ -7,9 +7,9 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from bench.commands.options import runs_path
 from bench.core.case import PROFILES
 from bench.ending.ending import EndingMode
+from bench.runs.folders import runs_path
 from bench.scenarios.known_bugs import BUGS
 from bench.search.seeds import select_seeds
 from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec

@@ -41,7 +41,7 @@ from faults.processes.syscall_probe import why_unavailable
 from faults.unpatched import existing_folder
 
 if TYPE_CHECKING:
-    from bench.commands.keep import Keeper
+    from bench.control.keep import Keeper
 
 STDERR = 2
 MARKER = "the cluster marker"
@@ -267,7 +267,7 @@ class ClusterRun:
 
     def _keep_for_prompt(self) -> Finding | None:
         """If the run has failed, leave its cluster as it is until the teardown, and return the failure."""
-        from bench.commands.keep import kept  # Slow to import.
+        from bench.control.keep import kept  # Slow to import.
         from bench.control.serving import StopRequests
 
         self._session.play_ending()
@@ -309,7 +309,7 @@ def announcing(owner: pytest.Item | pytest.Module, world: str) -> Iterator[Annou
 
 
 def keeper_of(config: pytest.Config) -> "Keeper":
-    from bench.commands.keep import Keeper  # Slow to import.
+    from bench.control.keep import Keeper  # Slow to import.
 
     def pause() -> contextlib.AbstractContextManager[None]:
         config.stash[TIME_LIMITS].cancel()

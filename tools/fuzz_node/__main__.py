@@ -12,16 +12,17 @@ import click
 from rich.console import Console
 
 from bench import FUZZER, PROGRAM
-from bench.commands.errors import reporting_errors
-from bench.commands.options import GoDuration, refuse, runs_folder
-from bench.commands.output import console, print_lines
-from bench.commands.progress import showing
+from bench.commands.common.errors import reporting_errors
+from bench.commands.common.options import GoDuration, refuse
 from bench.commands.replay import print_run
 from bench.core.case import Case
 from bench.core.schedule import Schedule
 from bench.core.verdict import Verdict, worst
+from bench.report.console import console, print_lines
+from bench.report.progress import showing
 from bench.report.terminal import repeat_command
 from bench.runs import case_file
+from bench.runs.folders import runs_folder
 from bench.scenarios.known_bugs import BUGS
 from bench.search.seeds import select_seeds
 from bench.systems.spec import SystemSpec

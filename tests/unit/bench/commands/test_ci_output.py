@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from bench.commands.ci_output import JunitCase, writing_junit
+from bench.commands.explore.junit import JunitCase, writing_junit
 from bench.commands.main import cli
 from bench.core.verdict import Finding, Verdict
 from tests.unit.bench.searches import FAILING_SEARCH, SHORT_SEARCH, simulate_clusters

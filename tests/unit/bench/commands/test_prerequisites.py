@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.commands.prerequisites import fetch_programs
+from bench.commands.common.prerequisites import fetch_programs
 from bench.systems.spec import DEFAULT_SYSTEM
 
 BUILDS = """#!/bin/sh

@@ -12,7 +12,6 @@ import pytest
 from click.testing import CliRunner, Result
 
 from bench.cluster import Cluster
-from bench.commands import output
 from bench.commands.main import cli
 from bench.core.case import Case
 from bench.core.evidence import Evidence
@@ -74,7 +73,7 @@ def start_up_run(runs: Path) -> store.Recording:
 
 
 def test_runs_are_listed_newest_first_in_a_hundred_columns(runs: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(output, "PIPE_WIDTH", 100)
+    monkeypatch.setattr("bench.report.console.PIPE_WIDTH", 100)
     first, second, third = (
         stored_run(runs),
         stored_run(runs, doomed, name=LONG),

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from bench.api import Evidence, Finding
-from bench.commands.errors import reporting_errors
+from bench.commands.common.errors import reporting_errors
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
 from bench.runs.runner import Run

@@ -12,7 +12,7 @@ from xml.etree import ElementTree
 
 import pytest
 
-from bench.commands.summary import summary_text
+from bench.commands.explore.summary import summary_text
 from bench.core.verdict import Finding, Verdict
 from bench.core.violation import Situation
 from bench.rounds import ROUNDS

@@ -14,7 +14,7 @@ from typing import cast
 import pytest
 
 from bench.checkers.fault_coverage import REAL_PARTITIONS
-from bench.commands.summary import summary_text, write_summary_page
+from bench.commands.explore.summary import summary_text, write_summary_page
 from bench.core.case import Case, PlannedRound, Rounds
 from bench.core.coverage import Coverage, RoundResult
 from bench.core.timeline import RoundEnded

@@ -7,7 +7,7 @@ import io
 import pytest
 from rich.console import Console
 
-from bench.commands.output import cluster_table, console, print_lines
+from bench.report.console import cluster_table, console, print_lines
 from faults.links import peer_links
 
 

@@ -8,8 +8,8 @@ import math
 import pytest
 from rich.console import Console
 
-from bench.commands.progress import Progress, showing
 from bench.live.waiting import wait_until
+from bench.report.progress import Progress, showing
 
 
 @pytest.mark.parametrize(
@@ -32,7 +32,7 @@ def test_the_time_left_is_the_limit_or_an_earlier_estimate(deadline_s: float, sh
 def test_progress_appears_while_one_step_takes_long(
     is_terminal: bool, monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    monkeypatch.setattr("bench.commands.progress.PIPED_EVERY_S", 0.01)
+    monkeypatch.setattr("bench.report.progress.PIPED_EVERY_S", 0.01)
     monkeypatch.setenv("TERM", "xterm")
     screen = io.StringIO()
 

@@ -7,33 +7,26 @@ import sys
 from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING
 
-import click
-
 from bench import PROGRAM
 from bench.cluster import Cluster
-from bench.commands.errors import SIGNAL_EXIT_BASE
-from bench.commands.options import DEFAULT_NAME, name_suffix, state_folder
-from bench.commands.output import cluster_table, console, print_last, print_lines
 from bench.control import registry
+from bench.control.registry import DEFAULT_NAME, name_suffix
 from bench.core.timeline import Occasion
 from bench.core.verdict import Finding, Verdict
 from bench.live.backend import LiveCluster
 from bench.live.node import LiveNode
 from bench.report import terminal
+from bench.report.console import cluster_table, console, print_last, print_lines
 from bench.report.stacks import stuck_nodes
 from bench.runs import store
 from bench.runs.runner import Run
 from bench.systems.stacks.runtimes import attach_commands
-from faults.processes.signals import handled
+from faults.processes.signals import SIGNAL_EXIT_BASE, handled
 
 if TYPE_CHECKING:
     from bench.control.serving import StopRequests
 
 SUGGESTED_COMMANDS = ("status", "stacks", "logs", "status --open", "heal", "down")
-
-keep_option = click.option(
-    "--keep", is_flag=True, help="Stop at the failure, and leave the cluster running with its faults."
-)
 
 
 class Keeper:
@@ -45,7 +38,7 @@ class Keeper:
     def __init__(
         self, paused: Callable[[], contextlib.AbstractContextManager[object]] = contextlib.nullcontext
     ) -> None:
-        state_folder()
+        registry.require_state_folder()
         self._paused = paused
         self.has_kept = False
         self.exit_signal: int | None = None

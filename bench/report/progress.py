@@ -2,7 +2,6 @@
 
 import math
 import threading
-import time
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import dataclass, field
@@ -10,7 +9,8 @@ from dataclasses import dataclass, field
 from rich.console import Console
 from rich.text import Text
 
-from bench.commands.output import console, print_lines
+from bench.report.console import console, print_lines
+from faults.unpatched import time
 
 REDRAW_EVERY_S = 0.5
 PIPED_EVERY_S = 30.0

@@ -13,19 +13,11 @@ import click
 from rich.console import Console
 
 from bench import PROGRAM
-from bench.commands.ci_output import JunitCase, as_json, writing_junit
-from bench.commands.errors import print_error
-from bench.commands.options import (
-    CaseOptions,
-    GoDuration,
-    case_options,
-    flaw_option,
-    json_option,
-    refuse,
-)
-from bench.commands.output import console, print_lines
+from bench.commands.common.errors import print_error
+from bench.commands.common.options import CaseOptions, GoDuration, case_options, flaw_option, json_option, refuse
+from bench.commands.explore.junit import JunitCase, as_json, writing_junit
+from bench.commands.explore.summary import result_text, summary_as_json, write_summary_page
 from bench.commands.overview import overview_as_json, print_overview
-from bench.commands.progress import showing
 from bench.commands.replay import (
     follow,
     keep_report,
@@ -34,10 +26,11 @@ from bench.commands.replay import (
     set_aside_option,
 )
 from bench.commands.shrink import QUICK_S, SHRINK_S, offer_test, shrink_and_save
-from bench.commands.summary import result_text, summary_as_json, write_summary_page
 from bench.core.case import Settings
 from bench.core.verdict import Verdict, Visibility
 from bench.report import terminal
+from bench.report.console import console, print_lines
+from bench.report.progress import showing
 from bench.round_engine.circumstances import CIRCUMSTANCES
 from bench.runs.round_files import known_rounds
 from bench.runs.store import CASE, SMALLEST

@@ -1,10 +1,7 @@
 """Options shared by several commands."""
 
 import functools
-import os
-import tempfile
 from collections.abc import Callable
-from pathlib import Path
 from typing import Any, NamedTuple, TypeVar, get_args
 
 import click
@@ -12,21 +9,16 @@ import durationpy
 from click.core import ParameterSource
 
 from bench import PROGRAM
-from bench.control import registry
+from bench.control.registry import DEFAULT_NAME
 from bench.core.case import PROFILES
 from bench.core.verdict import Visibility
 from bench.scenarios.known_bugs import BUGS
 from bench.systems.spec import DEFAULT_SYSTEM, NAMES, SystemSpec
 from faults.disk.data_loss import DiskModel
-from faults.errors import UserError, require_known, require_utf8
+from faults.errors import UserError, require_known
 from faults.links import Mode
 
 F = TypeVar("F", bound=Callable[..., Any])
-
-RUNS = "BENCH_RUNS"
-"""The environment variable that names the runs folder."""
-DEFAULT_NAME = "default"
-"""The name of a cluster without --name."""
 
 
 name_option = click.option(
@@ -66,11 +58,6 @@ world_option = click.option(
     help="Live is real processes behind Toxiproxy. Simulated is the same node code in virtual time, which is "
     "fast, and deterministic for a given seed.",
 )
-
-
-def name_suffix(name: str) -> str:
-    """Return the " --name NAME" suffix for a suggested command, or "" for the default cluster."""
-    return "" if name == DEFAULT_NAME else f" --name {name}"
 
 
 PROFILE_TIMINGS = ", ".join(f"{name} {timings}" for name, timings in PROFILES.items())
@@ -202,36 +189,3 @@ class GoDuration(click.ParamType[int]):
         if milliseconds < 0 and not self._signed:
             self.fail(f"{value!r} is negative", param, ctx)
         return milliseconds
-
-
-def runs_folder() -> Path:
-    """Create and return the runs folder: BENCH_RUNS, or ./runs. Raises UserError."""
-    return _require_writable(runs_path(), RUNS)
-
-
-def runs_path() -> Path:
-    """Return the runs folder without creating it."""
-    return Path(os.environ.get(RUNS) or "runs")
-
-
-def state_folder() -> Path:
-    """Create and return the registry of running clusters: BENCH_STATE_DIR, or a per-user folder. Raises UserError."""
-    return _require_writable(registry.state_folder(), registry.STATE_DIR_VARIABLE)
-
-
-def _require_writable(folder: Path, variable: str) -> Path:
-    """Create the folder and test it with a write. Raises UserError.
-
-    Checking permissions is not enough: writes to a read-only disk or /proc fail despite them.
-    """
-    require_utf8(folder.absolute())
-    try:
-        folder.mkdir(parents=True, exist_ok=True)
-        with tempfile.TemporaryFile(dir=folder) as file:
-            file.write(b"?")
-    except OSError as error:
-        reason = "not a folder" if folder.exists() and not folder.is_dir() else error.strerror
-        raise UserError(
-            f"cannot write to {folder.absolute()} ({reason}); set {variable} to a writable folder"
-        ) from error
-    return folder

@@ -9,10 +9,7 @@ from collections.abc import Iterator
 import click
 
 from faults.errors import UserCodeError, UserError, describe_os_error, printable
-from faults.processes.signals import interrupting, preserving_interrupt
-
-SIGNAL_EXIT_BASE = 128
-"""Added to the signal number for the exit status, as shells do. Status 1 would mean INVALID."""
+from faults.processes.signals import SIGNAL_EXIT_BASE, interrupting, preserving_interrupt
 
 
 @contextlib.contextmanager

@@ -1,0 +1,1 @@
+"""The options, error reporting and preparations that several commands share."""

@@ -1,0 +1,38 @@
+"""The location of the runs folder. Unlike `store`, this module is quick to import."""
+
+import os
+import tempfile
+from pathlib import Path
+
+from faults.errors import UserError, require_utf8
+
+RUNS = "BENCH_RUNS"
+"""The environment variable that names the runs folder."""
+
+
+def runs_folder() -> Path:
+    """Create and return the runs folder: BENCH_RUNS, or ./runs. Raises UserError."""
+    return require_writable(runs_path(), RUNS)
+
+
+def runs_path() -> Path:
+    """Return the runs folder without creating it."""
+    return Path(os.environ.get(RUNS) or "runs")
+
+
+def require_writable(folder: Path, variable: str) -> Path:
+    """Create the folder and test it with a write. Raises UserError.
+
+    Checking permissions is not enough: writes to a read-only disk or /proc fail despite them.
+    """
+    require_utf8(folder.absolute())
+    try:
+        folder.mkdir(parents=True, exist_ok=True)
+        with tempfile.TemporaryFile(dir=folder) as file:
+            file.write(b"?")
+    except OSError as error:
+        reason = "not a folder" if folder.exists() and not folder.is_dir() else error.strerror
+        raise UserError(
+            f"cannot write to {folder.absolute()} ({reason}); set {variable} to a writable folder"
+        ) from error
+    return folder
