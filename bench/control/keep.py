@@ -16,10 +16,11 @@ from bench.core.verdict import Finding, Verdict
 from bench.live.backend import LiveCluster
 from bench.live.node import LiveNode
 from bench.report import terminal
-from bench.report.console import cluster_table, console, print_last, print_lines
+from bench.report.console import cluster_table, console, print_last, print_lines, write_report
 from bench.report.stacks import stuck_nodes
 from bench.runs import store
-from bench.runs.runner import Run
+from bench.runs.recurrence import retry
+from bench.runs.runner import OnFailure, Run
 from bench.systems.stacks.runtimes import attach_commands
 from faults.processes.signals import SIGNAL_EXIT_BASE, handled
 
@@ -56,11 +57,19 @@ class Keeper:
             print_last(f"{reason}; checking the run")
         self.exit_signal = None if stop_requests.signal_number == signal.SIGINT else stop_requests.signal_number
 
-    def exit_if_signalled(self, run: Run) -> None:
-        """Exit if a signal has asked for that. Call it once the run is stored."""
-        if self.exit_signal:
+
+def replay_until_kept(record: Callable[[OnFailure], Run], tries: int, on_miss: Callable[[Run], None]) -> Iterator[Run]:
+    """Yield the runs of `record` until one fails, and keep that cluster. Exit if SIGTERM or SIGHUP ends it."""
+    keeper = Keeper()
+    # A case in which no request was acknowledged cannot play here.
+    for run in retry(lambda: record(keeper), tries, until=lambda run: keeper.has_kept or not run.coverage.acknowledged):
+        write_report(run.folder)
+        if keeper.exit_signal:
             print_last(f"{run.verdict}; evidence in\n  {run.folder}")
-            sys.exit(SIGNAL_EXIT_BASE + self.exit_signal)
+            sys.exit(SIGNAL_EXIT_BASE + keeper.exit_signal)
+        if not keeper.has_kept:
+            on_miss(run)
+        yield run
 
 
 @contextlib.contextmanager

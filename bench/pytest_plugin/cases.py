@@ -11,14 +11,13 @@ from msgspec.structs import replace
 
 from bench.core.case import Case, LoadSize, PlannedRound, Rounds
 from bench.core.errors import UnsupportedError
-from bench.core.steps import Steps
 from bench.core.verdict import Verdict, count_waivers
 from bench.core.violation import Precondition
 from bench.pytest_plugin import reporting, runs
 from bench.pytest_plugin.options import OPTIONS
 from bench.runs import case_file
 from bench.runs.recurrence import REPRODUCTION_TRIES, Answer, Recurrence, find_in, retry, why_not_tested
-from bench.runs.runner import Run, run_case
+from bench.runs.runner import Run, run_case, worst_run
 from bench.runs.specs import LEFT_OUT
 from bench.systems.described.threads import mute_drivers
 from bench.systems.spec import DEFAULT_SYSTEM, NAMES, SystemSpec
@@ -36,8 +35,7 @@ def replay_case(item: pytest.Item, system: str | Path) -> None:
         runs.require_chosen_system(item.config, spec)
         own_rounds = item.path.with_name("rounds.py")
         round_file = own_rounds if isinstance(case.body, Rounds) and own_rounds.exists() else None
-        needs_processes = options.keep or spec.why_not_simulated or case.violation or isinstance(case.body, Steps)
-        world = options.world or ("live" if needs_processes else "simulated")
+        world = options.world or case_file.default_world(case, keep=options.keep)
         runs.fetch(item.config, spec, world)
         play = partial(_play, item, world, item.path.name.removesuffix(".case.json"), round_file)
         keeps = _keeps(item.config, world)
@@ -182,7 +180,7 @@ def _ends_test(run: Run) -> bool:
 
 def _conclude(item: pytest.Item, played: Sequence[Run], preferred: Iterable[Run] = ()) -> None:
     """Report a preferred run, or else the worst. Raises pytest's failure or UnsupportedError."""
-    decisive = next(iter(preferred), min(played, key=lambda run: run.verdict.rank))
+    decisive = next(iter(preferred), worst_run(played))
     reporting.attach_waivers(item, count_waivers(finding for run in played for finding in run.findings))
     try:
         runs.report(item, decisive.folder, decisive.findings, may_fail=True)

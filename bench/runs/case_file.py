@@ -7,7 +7,7 @@ from msgspec.structs import replace
 from bench import FUZZER, PROGRAM
 from bench.checkers.preconditions import assumed_precondition
 from bench.core.case import Case
-from bench.core.steps import SetVersion
+from bench.core.steps import SetVersion, Steps
 from bench.core.verdict import Visibility
 from bench.runs import by_hand, store
 from bench.runs.manifest import RunKind
@@ -88,6 +88,19 @@ def find(source: str, system: SystemSpec | None, runs: Path) -> tuple[Case, str,
     if manifest is None:
         return case, file.stem, Visibility.TRACES
     return case, manifest.name, manifest.visibility
+
+
+def live_run_of(source: str, runs: Path) -> store.StoredRun | None:
+    """Return the finished live run that `source` names, or whose folder has that file. Raises UserError."""
+    folder = Path(source).parent if Path(source).is_file() else store.find(runs, source).folder
+    run = store.read(folder) if (folder / store.VERDICT).exists() else None
+    return run if run and run.manifest.world == "live" else None
+
+
+def default_world(case: Case, *, keep: bool) -> str:
+    """Return "simulated", which is faster, unless the case or keeping its cluster needs real processes."""
+    needs_processes = keep or case.violation or isinstance(case.body, Steps)
+    return "live" if needs_processes or SystemSpec.parse(case.system).why_not_simulated else "simulated"
 
 
 def _needs_invariants(case: Case) -> bool:

@@ -12,6 +12,7 @@ from functools import partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
+from bench import PROGRAM
 from bench.backend import lookout
 from bench.checkers.client_errors import unless_client_error
 from bench.checkers.fault_coverage import coverage_of
@@ -151,6 +152,16 @@ class Run:
     missed: str = ""
     """How the run has missed the precondition of its `RunSpec`, or ""."""
 
+    @classmethod
+    def of_stored(cls, stored: StoredRun) -> Run:
+        """Return the result of a finished run. Raises UserError."""
+        findings = stored.findings()
+        if not (findings and findings.all):
+            raise UserError(f"{stored.id} has no result; check it with: {PROGRAM} check {stored.id}")
+        manifest = stored.manifest
+        coverage = coverage_of(stored.evidence())
+        return cls(manifest.name, stored.folder, findings.all, manifest.seconds or 0.0, manifest.digest, coverage)
+
     @property
     def verdict(self) -> Verdict:
         return combined(self.findings)
@@ -169,6 +180,10 @@ class Run:
     def stored(self) -> StoredRun:
         """The run as it is on disk. Raises UserError if its folder was removed."""
         return store.read(self.folder)
+
+
+def worst_run(runs: Iterable[Run]) -> Run:
+    return min(runs, key=lambda run: run.verdict.rank)
 
 
 class Session:

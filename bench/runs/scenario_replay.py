@@ -2,12 +2,15 @@
 
 import os
 import sys
+from collections.abc import Iterator
 from contextlib import nullcontext, redirect_stdout
+from functools import partial
 from pathlib import Path
 
 import pytest
 
 from bench.runs import store
+from bench.runs.recurrence import retry
 from bench.runs.runner import Run
 from bench.systems.spec import SystemSpec
 from faults.errors import UserError
@@ -18,7 +21,15 @@ QUIET = ("-qq", "--no-summary", "--capture=no")
 """The command explains the run itself."""
 
 
-def replay_scenario(file: Path, system: SystemSpec, runs: Path, *, patience: float | None, keep: bool) -> Run:
+def replay_scenario(
+    file: Path, system: SystemSpec, runs: Path, tries: int, *, patience: float | None, keep: bool
+) -> Iterator[Run]:
+    """Yield the run of each try. With `keep`, the first one that fails is the last."""
+    play = partial(_run_test, file, system, runs.absolute(), patience=patience, keep=keep)
+    return retry(play, tries, until=lambda run: keep and run.verdict.exit_status)
+
+
+def _run_test(file: Path, system: SystemSpec, runs: Path, *, patience: float | None, keep: bool) -> Run:
     """Run the file's test on real processes, and return its run. Raises UserError if it is skipped or cannot start."""
     root = file.parents[1]  # All findings have one file name, so the module's name must include the folder.
     options = [f"--rootdir={root}", f"--confcutdir={root}", f"--cluster-system={system}", f"--cluster-runs={runs}"]
@@ -33,18 +44,11 @@ def replay_scenario(file: Path, system: SystemSpec, runs: Path, *, patience: flo
         patch.delenv("PYTEST_PLUGINS", raising=False)
         status = pytest.main([str(file), *ISOLATED, *PLUGINS, *QUIET, *options], plugins=[result])
     if result.folder and status in (pytest.ExitCode.OK, pytest.ExitCode.TESTS_FAILED):
-        run = _read_run(result.folder)
+        run = Run.of_stored(store.read(result.folder))
         if run.verdict.exit_status or not result.problems:
             return run
     why = result.problems[0] if result.problems else f"pytest stored no run, and exited with {status}"
     raise UserError(f"cannot replay {file.parent.name} on {system}: {why}")
-
-
-def _read_run(folder: Path) -> Run:
-    stored = store.read(folder)
-    findings = stored.findings()
-    assert findings is not None
-    return Run(stored.manifest.name, folder, findings.all, stored.manifest.seconds or 0.0, digest=None)
 
 
 class _TestResult:

@@ -5,17 +5,13 @@ from __future__ import annotations
 from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field, replace
 
-from bench import PROGRAM
-from bench.checkers.fault_coverage import coverage_of
 from bench.core.case import Case
 from bench.core.coverage import Coverage
 from bench.core.verdict import Finding, Verdict, distinct_violations, situation
 from bench.core.violation import KeptViolation
 from bench.runs.recurrence import find_in, kept_violation
 from bench.runs.runner import Run
-from bench.runs.store import StoredRun
 from bench.search.context import CaseEvent
-from faults.errors import UserError
 
 
 @dataclass(frozen=True)
@@ -41,18 +37,6 @@ class CaseResult:
     def of(cls, case: Case, run: Run) -> CaseResult:
         violations = distinct_violations(run.findings)
         return cls(case, run.decisive, other_violations=tuple(violations[1:]), run=run)
-
-    @classmethod
-    def of_stored(cls, case: Case, stored: StoredRun) -> CaseResult:
-        """Return the result of a finished run of the case. Raises UserError."""
-        findings = stored.findings()
-        if not (findings and findings.all):
-            raise UserError(f"{stored.id} has no result; check it with: {PROGRAM} check {stored.id}")
-        manifest = stored.manifest
-        coverage = coverage_of(stored.evidence())
-        return cls.of(
-            case, Run(manifest.name, stored.folder, findings.all, manifest.seconds or 0, manifest.digest, coverage)
-        )
 
     @classmethod
     def of_event(cls, case: Case, event: CaseEvent, set_aside: tuple[str, ...]) -> CaseResult:

@@ -113,7 +113,7 @@ def test_a_try_with_stack_hooks_is_inconclusive(tmp_path: Path, monkeypatch: pyt
 def test_a_failed_run_that_passes_its_replay_is_inconclusive(
     file: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("bench.commands.replay.fetch_programs", lambda _: None)
+    monkeypatch.setattr("bench.commands.common.cases.fetch_programs", lambda _: None)
     system = write_description(DESIGN, tmp_path)
     case = Case(system=str(system), workload="keys", body=Steps(steps=STEPS[Bug.LOSES_WRITES]))
     failed = play(case, Bug.LOSES_WRITES, AS_FOUND)

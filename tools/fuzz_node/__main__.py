@@ -12,9 +12,9 @@ import click
 from rich.console import Console
 
 from bench import FUZZER, PROGRAM
+from bench.commands.common.cases import print_run
 from bench.commands.common.errors import reporting_errors
 from bench.commands.common.options import GoDuration, refuse
-from bench.commands.replay import print_run
 from bench.core.case import Case
 from bench.core.schedule import Schedule
 from bench.core.verdict import Verdict, worst

@@ -2,7 +2,7 @@
 
 import functools
 from collections.abc import Callable
-from typing import Any, NamedTuple, TypeVar, get_args
+from typing import Any, TypeVar, get_args
 
 import click
 import durationpy
@@ -11,7 +11,6 @@ from click.core import ParameterSource
 from bench import PROGRAM
 from bench.control.registry import DEFAULT_NAME
 from bench.core.case import PROFILES
-from bench.core.verdict import Visibility
 from bench.scenarios.known_bugs import BUGS
 from bench.systems.spec import DEFAULT_SYSTEM, NAMES, SystemSpec
 from faults.disk.data_loss import DiskModel
@@ -49,15 +48,6 @@ def cluster_command(
         return name_option(command)
 
     return declare
-
-
-world_option = click.option(
-    "--world",
-    type=click.Choice(["live", "simulated"]),
-    show_default="simulated for the bundled node, live for other systems",
-    help="Live is real processes behind Toxiproxy. Simulated is the same node code in virtual time, which is "
-    "fast, and deterministic for a given seed.",
-)
 
 
 PROFILE_TIMINGS = ", ".join(f"{name} {timings}" for name, timings in PROFILES.items())
@@ -116,39 +106,6 @@ patience_option = click.option(
     metavar="FACTOR",
     help="Multiply every deadline for the cluster by this, for a slow system or machine.",
 )
-json_option = click.option("--json", "wants_json", is_flag=True, help="Print the result as JSON.")
-
-
-class CaseOptions(NamedTuple):
-    """The options of all commands that run cases. Those that the user has not given are None."""
-
-    system: SystemSpec | None
-    visibility: Visibility | None
-    jobs: int | None
-    patience: float | None
-    disk: DiskModel | None
-
-
-def case_options(function: Callable[..., None]) -> Callable[..., None]:
-    """Add the `CaseOptions` to a command, which receives them as its first argument."""
-
-    @functools.wraps(function)
-    def call(**values: Any) -> None:
-        options = CaseOptions(*(values.pop(name) for name in CaseOptions._fields))
-        function(options, **values)
-
-    command: Callable[..., None] = call
-    black_box = "Check only what clients and status requests can see, as for a third-party system."
-    jobs = "The number of cases at a time. By default, as many as keep the cores busy."
-    for option in (
-        disk_option,
-        patience_option,
-        click.option("--jobs", type=click.IntRange(1, 256), help=jobs),
-        click.option("--black-box", "visibility", type=Visibility, flag_value=Visibility.BLACK_BOX, help=black_box),
-        system_option,
-    ):
-        command = option(command)
-    return command
 
 
 def refuse(why: str, *options: str) -> None:
@@ -158,17 +115,6 @@ def refuse(why: str, *options: str) -> None:
         option = parameter.opts[0]
         if option in options and context.get_parameter_source(parameter.name or "") is ParameterSource.COMMANDLINE:
             raise UserError(f"{option} {why}")
-
-
-def world_for(world: str | None, system: SystemSpec) -> str:
-    """Return the user's world, or else the only or the faster one. Raises UserError if it does not fit the options."""
-    if world is None:
-        world = "live" if system.why_not_simulated else "simulated"
-    if world == "simulated":
-        if system.why_not_simulated:
-            raise UserError(f"{system.why_not_simulated}; add --world live")
-        refuse("is for real processes; add --world live", "--disk", "--keep-all")
-    return world
 
 
 class GoDuration(click.ParamType[int]):

@@ -13,19 +13,24 @@ import click
 from rich.console import Console
 
 from bench import PROGRAM
-from bench.commands.common.errors import print_error
-from bench.commands.common.options import CaseOptions, GoDuration, case_options, flaw_option, json_option, refuse
-from bench.commands.explore.junit import JunitCase, as_json, writing_junit
-from bench.commands.explore.summary import result_text, summary_as_json, write_summary_page
-from bench.commands.overview import overview_as_json, print_overview
-from bench.commands.replay import (
-    follow,
-    keep_report,
+from bench.commands.common.cases import (
+    CaseOptions,
+    as_json,
+    case_options,
+    json_option,
     prepare_runner,
-    print_case_result,
     set_aside_option,
 )
-from bench.commands.shrink import QUICK_S, SHRINK_S, offer_test, shrink_and_save
+from bench.commands.common.errors import print_error
+from bench.commands.common.options import GoDuration, flaw_option, refuse
+from bench.commands.explore.junit import JunitCase, writing_junit
+from bench.commands.explore.summary import (
+    overview_as_json,
+    print_overview,
+    result_text,
+    summary_as_json,
+    write_summary_page,
+)
 from bench.core.case import Settings
 from bench.core.verdict import Verdict, Visibility
 from bench.report import terminal
@@ -38,14 +43,13 @@ from bench.search.case_result import CaseResult
 from bench.search.case_runner import CaseRunner
 from bench.search.cases import SearchSpace
 from bench.search.explore import Search
-from bench.search.pool import TimeUpError
+from bench.search.replay import keep_report, print_case_result
 from bench.search.seeds import count, ranges_of, select_seeds
 from bench.search.selection import CHECKSUM_ROUNDS, faults_left_out, select_rounds
-from bench.search.shrink import size
+from bench.search.shrinker import offer_test, shrink_failures
 from bench.systems.spec import DEFAULT_SYSTEM
 from faults.errors import UserError
 from faults.phrases import counted
-from faults.processes.signals import preserving_interrupt
 
 
 @click.command("explore", epilog=f"Example: {PROGRAM} explore --flaw ack_on_append")
@@ -174,10 +178,7 @@ def _run(
     try:
         _explore(out, search, dask, limit_s, verbose=verbose)
         ended_s = time.monotonic()
-        deadline_s = min(ended_s + SHRINK_S, began_s + limit_s)
-        for kind in sorted(search.result.kinds, key=lambda kind: size(search.result.failures[kind].case)):
-            left_s = deadline_s - time.monotonic()
-            _shrink(out, search, kind, deadline_s, shrinks=shrinks and left_s > QUICK_S)
+        shrink_failures(out, search, began_s + limit_s - ended_s if shrinks else 0)
     finally:
         _print_result(out, search, (ended_s or time.monotonic()) - began_s, verbose=verbose, wants_json=wants_json)
         if ended_s is None and search.result.done:
@@ -253,28 +254,6 @@ def _where_to_look(search: Search, kind: str) -> str:
     assert run is not None
     label = f"report of {kind}" if search.proven else "report"
     return f"{label}: {terminal.relative_path(run.stored.report)}\n{offer_test(search.result.failures[kind])}"
-
-
-def _shrink(out: Console, search: Search, kind: str, deadline_s: float, *, shrinks: bool) -> None:
-    """Shrink a stored run with this kind of violation. Without such a run, replay its case first."""
-    if search.result.failures[kind].is_shrunk:
-        return
-    if search.stored_failure(kind) is None:
-        if not shrinks:  # Replays take too long for an explanation alone.
-            return
-        if search.has_stopped and kind in search.proven:  # Another case's INVALID has interrupted this one.
-            return
-        with suppress(TimeUpError):
-            list(follow(out, search.replay(kind, lambda: time.monotonic() > deadline_s)))
-    failure = search.stored_failure(kind)
-    if failure is None:
-        print_lines(out, f"not shrinking {kind}: it did not recur under that name in a replay")
-        return
-    if shrinks and len(search.result.kinds) > 1:
-        print_lines(out, f"shrinking {kind}")
-    with preserving_interrupt():  # Ctrl-C saves the smallest case so far, and then ends the command.
-        smallest, replay = shrink_and_save(out, search.runner, failure, deadline_s - time.monotonic() if shrinks else 0)
-        search.keep_smallest(kind, replace(smallest, is_shrunk=shrinks), replay)
 
 
 def _print_result(out: Console, search: Search, seconds: float, *, verbose: bool, wants_json: bool) -> None:

@@ -1,16 +1,16 @@
-"""Machine-readable results: JSON, and JUnit XML for CI servers."""
+"""The result of a search as JUnit XML, for CI servers."""
 
 import contextlib
 import errno
 import xml.etree.ElementTree as ET
 from collections.abc import Callable, Iterable, Iterator
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import click
 
 from bench import PROGRAM
-from bench.core.verdict import Verdict, situation
+from bench.core.verdict import Verdict
 from bench.report import terminal
 from bench.runs.runner import Run
 from bench.runs.store import write_atomically
@@ -26,8 +26,6 @@ JUNIT_ELEMENTS = {
 """The JUnit element for each verdict. A test case with no such element passed."""
 JUNIT_COUNTERS = {"tests": "testcase", "failures": "failure", "errors": "error", "skipped": "skipped"}
 """The attributes of a suite, each with the element that it counts."""
-FINDING_FIELDS = ("check", "verdict", "reason", "details", "notes", "waived", "detected_by")
-"""The fields of a finding that the JSON output has."""
 REPLACE_ERRNOS = (errno.EBUSY, errno.EACCES, errno.EPERM)
 """If an atomic replace fails with one of these, as on a bind mount, the file is written in place."""
 
@@ -60,18 +58,6 @@ def writing_junit(file: Path | None, cases: Callable[[], Iterable[JunitCase]]) -
         unfinished.clear()
     finally:
         _write(path, _junit([*cases(), *unfinished]))
-
-
-def as_json(run: Run) -> dict[str, Any]:
-    return {
-        "verdict": run.verdict,
-        "situation": str(situation(run.decisive)) if run.verdict.is_violation else None,
-        "seconds": round(run.seconds, 3),
-        "digest": run.digest,
-        "folder": str(run.folder),
-        "repeat_command": terminal.repeat_command(run.stored) if run.folder.exists() else "",
-        "findings": [{name: getattr(finding, name) for name in FINDING_FIELDS} for finding in run.findings],
-    }
 
 
 def _is_stream(file: Path) -> bool:

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from rich.console import Console
 
-from bench.commands.replay import print_run
+from bench.commands.common.cases import print_run
 from bench.core.case import Case, Settings
 from bench.core.operations import Join
 from bench.core.schedule import Admin, AnyAction, Clients, Schedule

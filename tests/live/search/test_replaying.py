@@ -30,8 +30,8 @@ RELIABLE_CASE = ROOT / "bench" / "scenarios" / "known_bugs" / "cases" / "forget_
 FORGETFUL = TOYS / "forgetful.toml"
 MAIN = """
 import os, runpy
-from bench.commands import shrink
-shrink.RATE_TRIES = 1
+from bench.search import shrinker
+shrinker.RATE_TRIES = 1
 os.dup2(1, 2)
 runpy.run_module("bench", run_name="__main__")
 """

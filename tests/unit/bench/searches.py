@@ -52,7 +52,7 @@ def simulate_clusters(monkeypatch: pytest.MonkeyPatch, finding_of: Callable[[int
 
     monkeypatch.setattr("bench.search.case_runner.run_case", run_simulated)
     monkeypatch.setattr(CaseRunner, "workers", lambda _: nullcontext(this_process()))
-    monkeypatch.setattr("bench.commands.replay.fetch_programs", lambda _: None)
-    monkeypatch.setattr("bench.commands.shrink.RATE_TRIES", 1)
+    monkeypatch.setattr("bench.commands.common.cases.fetch_programs", lambda _: None)
+    monkeypatch.setattr("bench.search.shrinker.RATE_TRIES", 1)
     monkeypatch.setattr("bench.search.shrink.ROUNDS_PER_TRY", 1)
     monkeypatch.setattr("bench.search.shrink.candidate_steps", lambda *_: [])

@@ -27,7 +27,7 @@ def test_the_hooks_follow_the_variable_or_else_the_violation(
     def report_hooks(*_: object) -> None:
         raise UserError(f"hooks: {hooks_requested()}")
 
-    monkeypatch.setattr("bench.commands.replay.fetch_programs", lambda _: None)
+    monkeypatch.setattr("bench.commands.common.cases.fetch_programs", lambda _: None)
     monkeypatch.setattr("bench.search.case_runner.CaseRunner.run", report_hooks)
     violation = KeptViolation(verdict=verdict, situation=Situation("no writes"), shown=6, tries=6)
     case = Case(system="etcd", body=Rounds(rounds=(PlannedRound("long_cut"),)), violation=violation)

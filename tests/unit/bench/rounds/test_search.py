@@ -112,7 +112,7 @@ def test_a_search_with_a_finding_explains_it_at_once_and_ends_with_one_screen(op
 
 
 def test_after_ctrl_c_each_finding_replays_a_case_of_its_own(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("bench.commands.explore.command.shrink_and_save", Mock(side_effect=KeyboardInterrupt))
+    monkeypatch.setattr("bench.search.shrinker.Shrinker.shrink", Mock(side_effect=KeyboardInterrupt))
     result = bench(tmp_path, f"{EXPLORE} --seeds 1 --rounds rounds.py,two_panics --for 1ms")
     first, second = json.loads(result.stdout)["summary"]["violations"]
     assert first["replay"] != second["replay"]

@@ -1,0 +1,226 @@
+"""The time budget of shrinking, and the choice of a reliable case among those that `shrink` has reduced."""
+
+import time
+from collections.abc import Generator
+from contextlib import closing, suppress
+from dataclasses import replace
+from pathlib import Path
+
+from rich.console import Console
+
+from bench import PROGRAM
+from bench.core.case import Case
+from bench.report import terminal
+from bench.report.console import print_lines, write_report
+from bench.report.progress import showing
+from bench.runs import case_file, store
+from bench.runs.folders import runs_path
+from bench.runs.recurrence import find_in, with_rate
+from bench.runs.runner import Run
+from bench.search.case_result import CaseResult
+from bench.search.case_runner import CaseRunner
+from bench.search.explore import Search
+from bench.search.pool import TimeUpError
+from bench.search.replay import follow
+from bench.search.shrink import ShrinkProgress, fallbacks, has_several_rounds, size
+from faults.errors import UserError
+from faults.phrases import counted, listed
+from faults.processes.signals import preserving_interrupt
+
+SHRINK_S = 240.0
+"""The default time limit. At most half of a limit is for reducing a case, and the rest for measuring its rate."""
+QUICK_S = 50.0
+"""The default time for reducing a case that is down to one round, or to steps."""
+RATE_TRIES = 6
+"""The replays that measure how often a case fails."""
+CERTAIN_TRIES = 4
+"""If this many replays all fail, the remaining ones would not shorten the test."""
+RELIABLE = 0.5
+"""The share of its replays in which a smaller case must fail."""
+
+
+def failure_to_shrink(out: Console, runner: CaseRunner, case: Case, source: str) -> CaseResult:
+    """Return the failure of the source's run if that played exactly this case, or of a replay. Raises UserError."""
+    kept = case.violation
+    stored = case_file.live_run_of(source, runs_path())
+    earlier = CaseResult.of(case, Run.of_stored(stored)) if stored and stored.case() == case else None
+    if earlier and (failed := earlier.find_repeat_of(kept)):
+        return failed
+    *_, last = follow(out, runner.reproduce(case))
+    if failed := last.find_repeat_of(kept):
+        return failed
+    problem = f"{kept.situation} did not recur" if kept else f"the case is {last.finding.verdict}"
+    raise UserError(f"nothing to shrink: {problem}; see: {PROGRAM} replay")
+
+
+def shrink_failures(out: Console, search: Search, limit_s: float) -> None:
+    """Shrink one case of each kind of violation, the smallest first. Without time for that, only save it."""
+    deadline_s = time.monotonic() + min(limit_s, SHRINK_S)
+    failures = search.result.failures
+    for kind in sorted(search.result.kinds, key=lambda kind: size(failures[kind].case)):
+        if not failures[kind].is_shrunk:
+            _shrink_kind(out, search, kind, deadline_s)
+
+
+def _shrink_kind(out: Console, search: Search, kind: str, deadline_s: float) -> None:
+    """Shrink a stored run with this kind of violation. Without such a run, replay its case first."""
+    shrinks = deadline_s - time.monotonic() > QUICK_S
+    if search.stored_failure(kind) is None:
+        if not shrinks:  # Replays take too long for an explanation alone.
+            return
+        if search.has_stopped and kind in search.proven:  # Another case's INVALID has interrupted this one.
+            return
+        with suppress(TimeUpError):
+            list(follow(out, search.replay(kind, lambda: time.monotonic() > deadline_s)))
+    failure = search.stored_failure(kind)
+    if failure is None:
+        print_lines(out, f"not shrinking {kind}: it did not recur under that name in a replay")
+        return
+    if shrinks and len(search.result.kinds) > 1:
+        print_lines(out, f"shrinking {kind}")
+    with preserving_interrupt():  # Ctrl-C saves the smallest case so far, and then ends the command.
+        smallest, replay = Shrinker(out, search.runner, failure).shrink(deadline_s - time.monotonic() if shrinks else 0)
+        search.keep_smallest(kind, replace(smallest, is_shrunk=shrinks), replay)
+
+
+class Shrinker:
+    """Shrinks the case of a stored run, and saves each better case beside that run."""
+
+    def __init__(self, out: Console, runner: CaseRunner, failed: CaseResult) -> None:
+        self._out = out
+        self._runner = runner
+        self._found = failed
+        self._smallest = failed
+
+    def shrink(self, limit_s: float, *, is_quick: bool = True) -> tuple[CaseResult, str]:
+        """Return the result of the best case after `limit_s` or Ctrl-C, and the command that replays it."""
+        found = self._found
+        self._save(found)
+        if limit_s > 0:
+            deadline_s = time.monotonic() + limit_s
+            with suppress(KeyboardInterrupt):
+                progress = self._reduce(found, limit_s / 2, is_quick=is_quick)
+                self._save_most_reliable(fallbacks(progress), deadline_s)
+        smallest = self._smallest
+        assert smallest.run is not None
+        assert found.run is not None
+        if smallest.case.violation and smallest.run is not found.run:  # Its ID then stands for the smallest case.
+            store.write_atomically(smallest.run.folder / store.CASE, smallest.case.to_json())
+        write_report(smallest.run.folder)
+        return smallest, terminal.replay_command_for(_file_of(found), found.run.stored.manifest)
+
+    def _save(self, better: CaseResult) -> None:
+        self._smallest = replace(better, case=better.case.shrunk_from(self._found.case))
+        store.write_atomically(_file_of(self._found), self._smallest.case.to_json())
+
+    def _reduce(self, failed: CaseResult, limit_s: float, *, is_quick: bool) -> ShrinkProgress:
+        """Save ever smaller cases until the time limit."""
+        best = ShrinkProgress(failed)
+        began_s = time.monotonic()
+
+        def is_time_up() -> bool:
+            spent_s = time.monotonic() - began_s
+            return spent_s > limit_s or (is_quick and spent_s > QUICK_S and not has_several_rounds(best.case))
+
+        try:
+            with (
+                suppress(TimeUpError),
+                closing(self._runner.shrink(failed, is_time_up)) as steps,
+                showing(self._out, f"shrinking: {_describe_size(failed.case)}", limit_s) as progress,
+            ):
+                progress.detail = "Ctrl-C keeps the smallest case so far"
+                for best in steps:
+                    self._save(best.smallest)
+                    tries = counted(best.tries, "try", "tries")
+                    progress.done = f"shrinking: {_describe_size(best.case)} after {tries}"
+        finally:
+            end = "nothing more can be removed" if best.minimal else "`shrink --for 10m` may reduce it further"
+            tries = counted(best.tries, "try", "tries")
+            sizes = f"{_describe_size(best.case)}, from {failed.case.body.size}"
+            print_lines(self._out, f"shrunk to {sizes} in {tries}; {end}")
+        return best
+
+    def _save_most_reliable(self, candidates: list[CaseResult], deadline_s: float) -> None:
+        """Save the first case that fails in half of its replays, or else the one that fails most, with its rate."""
+        measured: dict[Case, CaseResult] = {}
+        best = None
+        with suppress(TimeUpError):
+            for candidate in candidates:
+                is_last = candidate is candidates[-1]
+                with closing(self._measure(candidate, deadline_s, may_give_up=not is_last)) as results:
+                    for result in results:
+                        measured[candidate.case] = result
+                        best = max(reversed(measured.values()), key=_rate)
+                        self._save(best)
+                if is_last or _rate(result) >= RELIABLE:
+                    break
+                print_lines(self._out, f"the case of {_describe_rate(result)}; going back to a larger one")
+        if best is None:
+            print_lines(self._out, "no replay ended in time, so the case has no rate; `shrink --for 10m` measures it")
+            return
+        faults = best.wanted.situation.faults
+        needs = f"; its faults: {listed(faults)}" if faults else ""
+        print_lines(self._out, f"the smallest case, of {_describe_rate(best)}{needs}")
+
+    def _measure(
+        self, failed: CaseResult, deadline_s: float, *, may_give_up: bool
+    ) -> Generator[CaseResult, None, None]:
+        """Replay a case. After each replay, yield one of its failures with the rate so far. Raises TimeUpError."""
+        wanted = failed.wanted
+        case = failed.case.kept_for(wanted)
+        runs = []
+        shown = 0
+        cases = [case] * RATE_TRIES
+        # In order, because a replay that fails ends sooner, so the first results would overstate the rate.
+        results = self._runner.run_all(cases, in_order=True, is_time_up=lambda: time.monotonic() > deadline_s)
+        left_s = deadline_s - time.monotonic()
+        with closing(results), showing(self._out, "replaying the smallest case", left_s) as progress:
+            for result in results:
+                assert result.run is not None
+                runs.append(result.run)
+                if finding := find_in(result.run, wanted):
+                    failed = replace(result, finding=finding, other_violations=())
+                    shown += 1
+                progress.done = f"replaying the smallest case: {shown} of {len(runs)} failed"
+                progress.share = len(runs) / RATE_TRIES
+                yield replace(failed, case=with_rate(case, runs))
+                is_hopeless = may_give_up and len(runs) - shown > (1 - RELIABLE) * RATE_TRIES
+                if is_hopeless or shown == len(runs) == CERTAIN_TRIES:
+                    return
+
+
+def offer_test(failed: CaseResult) -> str:
+    """Return the line with the command for a failure's test. Save its case if the run's ID stands for another one."""
+    assert failed.run is not None
+    stored = failed.run.stored
+    if failed.finding == failed.run.decisive:
+        return terminal.as_test_line(stored.id)
+    file = _file_of(failed)
+    store.write_atomically(file, failed.case.to_json())
+    return terminal.as_test_line(str(terminal.relative_path(file)))
+
+
+def _file_of(failed: CaseResult) -> Path:
+    """Return the path for the smallest case of a failure. A run can have several kinds of violation."""
+    run = failed.run
+    assert run is not None
+    file = run.folder / store.SMALLEST
+    return (
+        file if failed.finding == run.decisive else file.with_stem(f"{file.stem}-{run.findings.index(failed.finding)}")
+    )
+
+
+def _rate(measured: CaseResult) -> float:
+    violation = measured.case.violation
+    assert violation is not None
+    return violation.shown / violation.tries
+
+
+def _describe_rate(measured: CaseResult) -> str:
+    violation = measured.case.violation
+    assert violation is not None
+    return f"{measured.case.body.size}, failed again in {violation.shown} of {counted(violation.tries, 'replay')}"
+
+
+def _describe_size(case: Case) -> str:
+    return f"{case.body.size} on {counted(len(case.body.names.nodes), 'node')}"
