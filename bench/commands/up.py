@@ -7,9 +7,7 @@ import errno
 import os
 import signal
 import socket
-import subprocess
 import sys
-import tempfile
 import time
 from collections.abc import Callable, Iterator
 from dataclasses import replace
@@ -34,10 +32,9 @@ from bench.commands.common.prerequisites import fetch_programs
 from bench.control import registry
 from bench.control.client import send_command
 from bench.control.command_log import ExternalCommands, record_last_state
+from bench.control.lifecycle import FIRST_WRITE_KEY, setup_problems, start_detached
 from bench.control.registry import name_suffix
-from bench.core.case import format_duration
-from bench.core.errors import WaitTimeoutError
-from bench.core.timeline import Bypassed, NoPacketDrops, select
+from bench.core.case import Settings, format_duration
 from bench.live.backend import LiveCluster
 from bench.live.capabilities import why_no_prometheus
 from bench.live.monitoring.files import MAX_SPEEDUP
@@ -62,14 +59,8 @@ if TYPE_CHECKING:
 
 OUTPUT_CLOSED = "ended because its output was closed"
 ALL_INTERFACES = "0.0.0.0"
-FIRST_WRITE_KEY = "bench-first"
-REPLICATION_DEADLINE_S = 5.0
-"""The wait for the first write to reach another node, after which `up` warns and continues."""
 REFRESH_S = 0.3
 """The pause between two updates of the table."""
-DETACH_DEADLINE_S = 600
-"""The wait for the background process to register its cluster, after which it is terminated."""
-DETACH_POLL_S = 0.02
 MAX_AUTO_CHECK_BYTES = 16 * 1024 * 1024
 """The most evidence that is checked on exit; checking it takes a few seconds."""
 MAX_AUTO_REPORT_BYTES = 64 * 1024 * 1024
@@ -157,32 +148,25 @@ def up_command(
     click.get_current_context().with_resource(registry.announced(name))
     if alerts_faster != 1 and not prometheus:
         raise click.UsageError("--alerts-faster needs Prometheus; add --prometheus")
-    if prometheus:
-        # With --detach, the background process warns, and its output is shown.
-        prometheus = _has_prometheus(warn=not detach)
+    if prometheus and (missing := why_no_prometheus()):
+        prometheus = False
+        if not detach:  # Otherwise the background process warns, and its output is shown.
+            print_lines(console(stderr=True), f"bench: running without Prometheus: {missing}")
     if spare:
         _require(system, "join", "--spare is for nodes that may join")
     if flaw:
         _require(system, "flaws", "--flaw is for the bundled node")
-    required = Requirements(name=f"up-{name}", nodes=nodes, spare=spare, needs=("full_disk",) if full_disk else ())
     settings = settings_from_environment(system.definition, profile)
-    if settings:
-        required = replace(required, settings=settings)
+    needs = ("full_disk",) if full_disk else ()
+    required = Requirements(name=f"up-{name}", nodes=nodes, spare=spare, needs=needs, settings=settings or Settings())
     if detach:
         _detach(name, system)
         return
-    _warn_of_ignored_variables(system)
-    fetch_s = _fetch(system)
+    fetch_s = _prepare(system)
     with registry.reserved(name), _listen(listen) if listen else contextlib.nullcontext() as listener:
+        timeouts = None if settings else profile
         spec = spec_of(
-            required,
-            RunKind.UP,
-            system=system,
-            nodes=nodes,
-            profile=None if settings else profile,
-            flaw=flaw,
-            patience=patience,
-            disk=disk,
+            required, RunKind.UP, system=system, nodes=nodes, profile=timeouts, flaw=flaw, patience=patience, disk=disk
         )
         _run(spec, runs, UpOptions(name, detached, alerts_faster if prometheus else None, listener), fetch_s)
 
@@ -195,9 +179,13 @@ def _chosen_system(system: SystemSpec | None, command: str | None) -> SystemSpec
     return SystemSpec.of_command(command)
 
 
-def _warn_of_ignored_variables(system: SystemSpec) -> None:
+def _prepare(system: SystemSpec) -> float:
+    """Warn of ignored variables, install the programs that the cluster needs, and return the seconds that this took."""
     if ignored := ", ".join(ignored_variables(system.definition)):
         click.echo(f"bench: warning: ignoring {ignored}: `up` takes only timeouts that the system uses", err=True)
+    started_s = time.monotonic()
+    fetch_programs(system)
+    return time.monotonic() - started_s
 
 
 def _listen(address: Address) -> socket.socket:
@@ -214,25 +202,11 @@ def _listen(address: Address) -> socket.socket:
     return listener
 
 
-def _has_prometheus(*, warn: bool) -> bool:
-    missing = why_no_prometheus()
-    if missing is not None and warn:
-        print_lines(console(stderr=True), f"bench: running without Prometheus: {missing}")
-    return missing is None
-
-
 def _require(system: SystemSpec, capability: str, problem: str) -> None:
     """Raise a usage error that begins with `problem` if the system lacks a capability."""
     reason = system.definition.why_unsupported(capability)
     if reason is not None:
         raise click.UsageError(f"{problem}: {reason}")
-
-
-def _fetch(system: SystemSpec) -> float:
-    """Install the programs that the cluster needs, and return the seconds that this took."""
-    started_s = time.monotonic()
-    fetch_programs(system=system)
-    return time.monotonic() - started_s
 
 
 def _run(spec: RunSpec, runs: Path, options: UpOptions, fetch_s: float) -> None:
@@ -276,7 +250,7 @@ def _serve(cluster: LiveCluster, options: UpOptions, stop_requests: StopRequests
     leader = cluster.put(FIRST_WRITE_KEY, "write") if cluster.supports("put") else cluster.nodes[0]
     seconds = time.time() - psutil.Process().create_time() - fetch_s
     with out.status("checking replication"):
-        problems = list(_setup_problems(cluster, leader))
+        problems = list(setup_problems(cluster, leader))
     for problem in problems:
         click.echo(f"bench: warning: {problem}", err=True)
     if options.detached:
@@ -302,27 +276,6 @@ def _serve(cluster: LiveCluster, options: UpOptions, stop_requests: StopRequests
             if error.errno != errno.EIO:  # The terminal is gone.
                 raise
             return OUTPUT_CLOSED
-
-
-def _setup_problems(cluster: LiveCluster, writer: str) -> Iterator[str]:
-    """Check that cuts drop packets, that the first write reaches another node, and that nothing bypasses the links."""
-    yield from (record.effect for record in select(cluster.timeline, NoPacketDrops))
-    others = [node for node in cluster.plan.members if node not in (writer, *cluster.backend.without_clients)]
-    if others and cluster.backend.supports("put") and cluster.backend.supports("one_leader"):
-        reader = cluster.client(others[0])
-        try:
-            cluster.wait_until(lambda: reader.get(FIRST_WRITE_KEY).value, "replication", REPLICATION_DEADLINE_S)
-        except WaitTimeoutError:
-            read = reader.get(FIRST_WRITE_KEY)
-            if not read.ok:
-                yield f"replication was not verified: {read.node} serves no reads ({read.reason})"
-            elif not read.value:
-                problem = f"the cluster does not replicate: {read.node} lacks the write that {writer} acknowledged"
-                yield f"{problem}; check how nodes get their peers ({{peers}} is one argument, {{peers...}} several)"
-    cluster.backend.links.scan_bypasses()
-    if bypasses := list(select(cluster.timeline, Bypassed)):
-        bypassed = ", ".join(sorted({str(bypass.link) for bypass in bypasses}))
-        yield f"traffic bypasses the links {bypassed}, so faults miss it; {bypasses[0].link} uses {bypasses[0].detail}"
 
 
 def _print_instructions(cluster: LiveCluster, name: str, leader: str, seconds: float, out: Console) -> None:
@@ -368,42 +321,16 @@ def _detach(name: str, system: SystemSpec) -> None:
     # Fetch in the foreground, where the user sees the progress.
     fetch_programs(system=system)
     arguments = ["--detached" if word == "--detach" else word for word in sys.orig_argv[1:]]
-    argv = [sys.executable, *arguments]
-    # An unlinked file needs no cleanup, however the processes end.
-    with tempfile.TemporaryFile() as output:
-        child = subprocess.Popen(argv, stdin=subprocess.DEVNULL, stdout=output, stderr=output, start_new_session=True)
-        try:
-            with console().status("starting"):
-                folder = _wait_until_registered(child, name)
-        except BaseException:
-            child.terminate()
-            child.wait()
-            raise
-        output.seek(0)
-        text = output.read().decode(errors="replace").strip()
-        if folder is None:
-            status = child.wait()
-            click.echo(text or f"bench: the background process ended with exit status {status}", err=True)
-            sys.exit(2)
+    with console().status("starting"):
+        entry, text = start_detached([sys.executable, *arguments], name)
     if text:
         click.echo(text, err=True)
+    if entry is None:
+        sys.exit(2)
+    folder = Path(entry.folder)
     out = console()
     state = send_command(name, "status")
     out.print(cluster_table(state), soft_wrap=True)
     _print_configuration(folder, state["nodes"][0]["address"], out)
-    out.print(f"running in the background (pid {child.pid}); end it with: {PROGRAM} down{name_suffix(name)}")
+    out.print(f"running in the background (pid {entry.pid}); end it with: {PROGRAM} down{name_suffix(name)}")
     out.print(f"its output goes to {folder / store.OUTPUT}", soft_wrap=True)
-
-
-def _wait_until_registered(child: subprocess.Popen[bytes], name: str) -> Path | None:
-    """Wait until the child registers its cluster, and return the run's folder, or None if the child exits."""
-    deadline_s = time.monotonic() + DETACH_DEADLINE_S
-    while child.poll() is None:
-        entry = registry.look_up(name)
-        # Another cluster may have taken the name meanwhile.
-        if entry is not None and entry.pid == child.pid:
-            return Path(entry.folder)
-        if time.monotonic() > deadline_s:
-            child.terminate()
-        time.sleep(DETACH_POLL_S)
-    return None
