@@ -4,7 +4,6 @@ import gc
 import io
 import os
 import sys
-import time
 from collections.abc import Callable, Iterable
 from dataclasses import replace
 from pathlib import Path
@@ -13,12 +12,9 @@ from typing import TypeVar
 import click
 
 from bench import PROGRAM
-from bench.checkers.calls import describe_call
 from bench.checkers.edn import parse_edn
 from bench.checkers.jepsen import NO_RW_REGISTER
-from bench.checkers.linearizability import Budget, LinearizabilityResult, check_linearizable
-from bench.checkers.models import ILLEGAL, READS, Call, Model, as_model, format_value, register
-from bench.checkers.sets_and_counters import check_in_one_pass
+from bench.checkers.models import Call, Model, as_model, register
 from bench.commands.common.options import GoDuration, name_option, refuse, system_option
 from bench.control import registry
 from bench.control.client import find, send_command
@@ -30,18 +26,16 @@ from bench.report.console import VERDICT_COLOURS, console, describe_split_brain,
 from bench.runs import by_hand, store
 from bench.runs.checking import recheck
 from bench.runs.folders import runs_path
+from bench.runs.history_file import check_calls
 from bench.runs.manifest import RunKind, code_digest
 from bench.runs.store import RunState, StoredRun
 from bench.systems.spec import SystemSpec
-from bench.user_code.timeouts import TimeLimitError, time_limit
 from bench.workloads import default_workload, transactions
 from bench.workloads.key_value import history_formats
 from bench.workloads.key_value.linearizability import MODELS, calls_of
 from faults.errors import UserError, require_known
 
 T = TypeVar("T")
-MAX_CONFIGURATIONS = 2_000_000
-"""The number of search states that the linearizability check may cache: about half a GiB."""
 LIST_APPEND = "list-append"
 MODEL_NAMES = ", ".join([*MODELS, LIST_APPEND])
 
@@ -168,37 +162,8 @@ def _leaders_note(run: StoredRun) -> str:
 def _check_history(file: str, model: Model, seconds: float) -> Verdict:
     with console().status("checking"):
         calls = _read_history(file, own_functions=not model.operations)
-        result = _linearize(calls, model, seconds)
-    if result.verdict is Verdict.ERROR and not all(map(model.supports, calls)):
-        suitable = " or ".join(name for name, other in MODELS.items() if all(map(other.supports, calls)))
-        advice = f"use the model {suitable}" if suitable else "no built-in model supports this history"
-        result = LinearizabilityResult(Verdict.ERROR, f"{result.reason}: {advice}")
-    found = result.counterexample
-    details = found.lines(describe_call) if found else dict.fromkeys(map(describe_call, result.involved))
-    reason = result.reason
-    is_register = model.step is register.step or (model is MODELS["kv"] and all(map(register.supports, calls)))
-    if found and is_register and _precedes_writes(found.call, calls):
-        initial = format_value(model.initial) if model.step is register.step else "nil"
-        reason += f"; no write had completed before it, and the model begins with {initial}"
-        reason += "; for another first value, pass --model register --initial VALUE"
-    return _print_result(result.verdict, reason, details)
-
-
-def _precedes_writes(call: Call, calls: Iterable[Call]) -> bool:
-    """Return whether the call began before any write of its register was acknowledged."""
-    earlier = (other for other in calls if other.key == call.key and other.known and other.completed_s < call.invoked_s)
-    return all(map(register.read_only, earlier))
-
-
-def _observes_state(call: Call, model: Model) -> bool:
-    """Return whether the call returned a part of the state or, like an acquire, succeeds only in some states."""
-    is_read = call.function in READS or (model.read_only(call) and call.response is not False)
-    if is_read or any(model.step is built_in.step for built_in in MODELS.values()):
-        return is_read
-    if call.response not in (None, call.value):
-        return True
-    state = model.step(model.initial, call)
-    return state is ILLEGAL or model.step(state, call) is ILLEGAL
+        verdict, reason, details = check_calls(calls, model, seconds)
+    return _print_result(verdict, reason, details)
 
 
 def _check_transactions(file: str, isolation: str) -> Verdict:
@@ -214,26 +179,6 @@ def _print_result(verdict: Verdict, reason: str, details: Iterable[str]) -> Verd
         print_lines(out, f"  {line}")
     print_lines(out, f" {reason}", beside=f"[{VERDICT_COLOURS[verdict]}]{verdict}[/]")
     return verdict
-
-
-def _linearize(calls: list[Call], model: Model, seconds: float) -> LinearizabilityResult:
-    """Check linearizability. A user's model that hangs or exits makes the result an ERROR."""
-    budget = Budget(steps=sys.maxsize, in_memory=MAX_CONFIGURATIONS, seconds=seconds, clock=time.monotonic)
-    try:
-        with time_limit(seconds + 1):
-            result = check_in_one_pass(calls, model) or check_linearizable(calls, model, budget)
-            if result.verdict is not Verdict.VALID:
-                return result
-            if any(_observes_state(call, model) for call in calls if call.known):
-                return result
-        return LinearizabilityResult(Verdict.UNKNOWN, "no read succeeded, so no write was checked; add final reads")
-    except TimeLimitError:
-        reason = f"the model {model.name} does not return: it was stopped after {seconds:g} s"
-    except KeyboardInterrupt:
-        raise
-    except BaseException as error:  # noqa: BLE001
-        reason = f"the model {model.name} failed: {type(error).__name__}: {error}"
-    return LinearizabilityResult(Verdict.ERROR, reason)
 
 
 def _read_history(file: str, own_functions: bool = False) -> list[Call]:

@@ -1,0 +1,71 @@
+"""The linearizability check of a history from another tool."""
+
+import sys
+from collections.abc import Iterable
+
+from bench.checkers.calls import describe_call
+from bench.checkers.linearizability import Budget, LinearizabilityResult, check_linearizable
+from bench.checkers.models import ILLEGAL, READS, Call, Model, format_value, register
+from bench.checkers.sets_and_counters import check_in_one_pass
+from bench.core.verdict import Verdict
+from bench.user_code.timeouts import TimeLimitError, time_limit
+from bench.workloads.key_value.linearizability import MODELS
+from faults.unpatched import time
+
+MAX_CONFIGURATIONS = 2_000_000
+"""The number of search states that the linearizability check may cache: about half a GiB."""
+
+
+def check_calls(calls: list[Call], model: Model, seconds: float) -> tuple[Verdict, str, Iterable[str]]:
+    """Return the verdict, its reason with any advice on the model, and a line for each call that is involved."""
+    result = _linearize(calls, model, seconds)
+    if result.verdict is Verdict.ERROR and not all(map(model.supports, calls)):
+        suitable = " or ".join(name for name, other in MODELS.items() if all(map(other.supports, calls)))
+        advice = f"use the model {suitable}" if suitable else "no built-in model supports this history"
+        result = LinearizabilityResult(Verdict.ERROR, f"{result.reason}: {advice}")
+    found = result.counterexample
+    details = found.lines(describe_call) if found else dict.fromkeys(map(describe_call, result.involved))
+    reason = result.reason
+    is_register = model.step is register.step or (model is MODELS["kv"] and all(map(register.supports, calls)))
+    if found and is_register and _precedes_writes(found.call, calls):
+        initial = format_value(model.initial) if model.step is register.step else "nil"
+        reason += f"; no write had completed before it, and the model begins with {initial}"
+        reason += "; for another first value, pass --model register --initial VALUE"
+    return result.verdict, reason, details
+
+
+def _linearize(calls: list[Call], model: Model, seconds: float) -> LinearizabilityResult:
+    """Check linearizability. A user's model that hangs or exits makes the result an ERROR."""
+    budget = Budget(steps=sys.maxsize, in_memory=MAX_CONFIGURATIONS, seconds=seconds, clock=time.monotonic)
+    try:
+        with time_limit(seconds + 1):
+            result = check_in_one_pass(calls, model) or check_linearizable(calls, model, budget)
+            if result.verdict is not Verdict.VALID:
+                return result
+            if any(_observes_state(call, model) for call in calls if call.known):
+                return result
+        return LinearizabilityResult(Verdict.UNKNOWN, "no read succeeded, so no write was checked; add final reads")
+    except TimeLimitError:
+        reason = f"the model {model.name} does not return: it was stopped after {seconds:g} s"
+    except KeyboardInterrupt:
+        raise
+    except BaseException as error:  # noqa: BLE001
+        reason = f"the model {model.name} failed: {type(error).__name__}: {error}"
+    return LinearizabilityResult(Verdict.ERROR, reason)
+
+
+def _precedes_writes(call: Call, calls: Iterable[Call]) -> bool:
+    """Return whether the call began before any write of its register was acknowledged."""
+    earlier = (other for other in calls if other.key == call.key and other.known and other.completed_s < call.invoked_s)
+    return all(map(register.read_only, earlier))
+
+
+def _observes_state(call: Call, model: Model) -> bool:
+    """Return whether the call returned a part of the state or, like an acquire, succeeds only in some states."""
+    is_read = call.function in READS or (model.read_only(call) and call.response is not False)
+    if is_read or any(model.step is built_in.step for built_in in MODELS.values()):
+        return is_read
+    if call.response not in (None, call.value):
+        return True
+    state = model.step(model.initial, call)
+    return state is ILLEGAL or model.step(state, call) is ILLEGAL
