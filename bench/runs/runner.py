@@ -378,26 +378,17 @@ class Session:
     # The end
 
     def play_ending(self) -> bool:
-        """Play the ending whatever the test's outcome, unless it is done. Return whether it has finished.
-
-        There is none if the cluster never served, an invariant failed, time ran out, or the run stops at its failure.
-        """
-        if not (self._is_ending_due and self._spec.ending):
+        """Play the ending if it is due and possible, unless it is done. Return whether it has finished."""
+        if not (self._is_ending_due and self._spec.ending and self._can_play_ending()):
             return False
         backend = self._backend
         outcome = self._outcomes[-1]
-        has_failed = outcome.verdict.exit_status != 0
-        has_run = backend.lifecycle.has_been_ready and (not has_failed or bool(backend.roster()))
-        has_run |= backend.is_forming and not has_failed  # The ending completes the start.
-        is_broken = backend.violation is not None or outcome.rule in (TIME_LIMIT, NEVER_SERVED, STOPPED)
-        if not has_run or is_broken or (has_failed and self._keeps_faults) or _is_set_aside(backend.timeline):
-            return False
         with self._phase(Phase.ENDING):
             ending = Ending(backend, self._cluster.injector, self._spec.workload)
             if not ending.is_done():
                 if outcome.rule == FAILED_WAIT:
                     ending.probe_majority()
-                elif self._probes and not has_failed:
+                elif self._probes and not outcome.verdict.exit_status:
                     self._probes.outwait_patience()
                 if not backend.diagnoses:  # A certain failure shortens the ending.
                     backend.lookout.look()
@@ -405,6 +396,18 @@ class Session:
             backend.check_clients()
         self._is_ending_due = self._outcomes[-1] is outcome  # An ending that has raised an error is not tried again.
         return self._is_ending_due
+
+    def _can_play_ending(self) -> bool:
+        backend = self._backend
+        outcome = self._outcomes[-1]
+        was_cut_short = backend.violation is not None or outcome.rule in (TIME_LIMIT, NEVER_SERVED, STOPPED)
+        if was_cut_short or _is_set_aside(backend.timeline):
+            return False
+        if not outcome.verdict.exit_status:
+            return backend.lifecycle.has_been_ready or backend.is_forming  # The ending completes the start.
+        if self._keeps_faults:  # The user inspects the cluster as it has failed.
+            return False
+        return backend.lifecycle.has_been_ready and bool(backend.roster())
 
     def mark_end(self) -> None:
         """Record the time at which the run ends, and the hits of the faults that are still active."""
