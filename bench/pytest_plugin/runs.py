@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, Self
+from typing import TYPE_CHECKING, Any, Literal, Self
 
 import pytest
 
@@ -136,17 +136,17 @@ class ClusterRun:
         self._marker = {**(spec_of_marker.__kwdefaults__ or {}), **marker, "skip_untested": skip_untested}
         self._reported_waivers = Counter[str]()
         self._life = contextlib.ExitStack()
-        self._result: Run | None = None
-        self._is_stopping = False
-        self._is_in_test = True
-        """Whether a test or its check is unfinished. At the teardown, that means an interruption."""
+        self._stage: Literal["in test", "between tests", "kept for pdb", "stopped"] = "in test"
+        """A test lasts until its check ends, so "in test" at the teardown means an interruption."""
         self._test_began_s = 0.0
         self._reported: list[Finding] = []
         """The failures and warnings of the earlier tests on a shared cluster."""
-        self.has_ended = False
-        """Whether a test has ended the run. Its cluster may still be up for pytest's debugger."""
         self._is_for_pdb = self._spec.manifest.world == "live" and owner.config.getoption("usepdb")
         self._keeper = keeper_of(owner.config) if self._options.keep and not self._is_for_pdb else None
+
+    @property
+    def has_ended(self) -> bool:
+        return self._stage in ("kept for pdb", "stopped")
 
     @contextlib.contextmanager
     def started(self) -> Iterator[Self]:
@@ -162,23 +162,25 @@ class ClusterRun:
                 report_or_discard(self._config, self._finish())
                 raise
             yield self
-            if not self._is_stopping:
-                self._finish_at_teardown()
+            self._finish_at_teardown()
 
     def _finish_at_teardown(self) -> None:
-        if self._is_in_test:
-            self._session.abort(KeyboardInterrupt())
-            with contextlib.suppress(KeyboardInterrupt):  # Pytest is exiting, and would not catch a second Ctrl-C.
+        match self._stage:
+            case "in test":
+                self._session.abort(KeyboardInterrupt())
+                with contextlib.suppress(KeyboardInterrupt):  # Pytest is exiting, and would not catch a second Ctrl-C.
+                    report_or_discard(self._config, self._finish())
+            case "kept for pdb":
                 report_or_discard(self._config, self._finish())
-            return
-        run = self._finish()
-        report_or_discard(self._config, run)
-        if not self.has_ended:  # The teardown of other fixtures can still use a shared cluster.
-            _fail_or_warn(by_precedence(self._unreported(run))[0], run.folder, has_report=False)
+            case "between tests":  # The teardown of other fixtures can still use a shared cluster.
+                run = self._finish()
+                report_or_discard(self._config, run)
+                _fail_or_warn(by_precedence(self._unreported(run))[0], run.folder, has_report=False)
 
     def before_test(self, item: pytest.Item) -> None:
         """Skip a test that needs what the cluster lacks. Fail one whose marker asks for another cluster."""
-        self._is_in_test = True
+        if not self.has_ended:
+            self._stage = "in test"
         with as_test_outcome():
             self._marker_of(item)
             for marker in item.iter_markers("cluster"):
@@ -205,13 +207,14 @@ class ClusterRun:
     @existing_folder()
     def after_test(self, item: pytest.Item, error: BaseException | None) -> None:
         """Check the cluster. Raises pytest's skip or failure if that changes the test's result."""
-        self._is_in_test = False
         with as_test_outcome():
             try:
                 if not self.has_ended:
+                    self._stage = "between tests"
                     self._conclude(item, error)
             except KeyboardInterrupt:
-                self._is_in_test = True
+                if self._stage != "stopped":
+                    self._stage = "in test"
                 raise
             if isinstance(error, UnsupportedError):
                 raise error
@@ -230,17 +233,17 @@ class ClusterRun:
         self._reported_waivers = waivers
         if is_skipped and not first_violation(findings):
             findings = [outcome]
-        self.has_ended = self._result is not None
+        run = self._session.run if self.has_ended else None
         try:
             report(item, self._session.folder, findings, may_fail=may_fail)
         finally:
-            if self._result:
-                report_or_discard(self._config, self._result)
+            if run:
+                report_or_discard(self._config, run)
         decisive = by_precedence(findings)[0]
         if error is None and self._marker_of(item)["skip_untested"] and decisive.verdict is Verdict.UNKNOWN:
             raise UnsupportedError(f"inconclusive: {decisive.check}: {decisive.reason}")
-        if error is None and self._result and self._result.missed:
-            raise UnsupportedError(f"inconclusive: {self._result.missed}")
+        if error is None and run and run.missed:
+            raise UnsupportedError(f"inconclusive: {run.missed}")
 
     def _check_for_reuse(self, outcome: Finding, error: BaseException | None) -> list[Finding] | None:
         """Return the test's findings if the next test can use its cluster: only the test's own code may have failed."""
@@ -274,18 +277,17 @@ class ClusterRun:
         failure = self._session.failure_so_far()
         if failure is not None:
             self._session.mark_end()
-            self.has_ended = True
+            self._stage = "kept for pdb"
             with _uncaptured(self._config):
                 self._life.enter_context(kept(self.cluster, failure, StopRequests()))
         return failure
 
     def _finish(self) -> Run:
         """Stop the cluster, and return its checked run."""
-        self._is_stopping = True
+        self._stage = "stopped"
         self._life.close()
-        self._result = self._session.run
-        exit_if_terminated(self._keeper, self._result)
-        return self._result
+        exit_if_terminated(self._keeper, self._session.run)
+        return self._session.run
 
 
 @contextlib.contextmanager
