@@ -15,6 +15,5 @@ To add a command:
 A command on a running cluster runs in another process than the cluster. It calls `bench.control.client.send_command`,
 which a method of `bench.control.commands.Commands` serves; list a new method in `NAMES` there.
 
-Shared helpers: `options` (arguments), `output` and `progress` (terminal output), `ci_output` (JSON and JUnit), `errors`
-(messages and exit statuses), `prerequisites` (fetching programs), `timeouts` (the variables of `up`).
+Commands hold no policy, and do not import each other. They share `common`, and print with `bench.report.console`.
 """
