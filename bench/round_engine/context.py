@@ -138,6 +138,10 @@ class RoundContext:
         """
         self.observations[what] = seen and self.observations.get(what, True)
 
+    def received_snapshots(self, node: str) -> int:
+        """Return how often the node has reported a snapshot from a peer, in its log or in its trace."""
+        return self._cluster.backend.received_snapshots(node)
+
     # Random choices
 
     def chance(self, probability: float, *needs: str) -> bool:

@@ -109,15 +109,17 @@ class Load:
         """
         self._clients.compare_replicas(self._since_s)
 
-    def compact(self, times: float = 1.3, until: Callable[[], object] | None = None, extra_writes: int = 0) -> None:
-        """Write at full speed, enough for this many compactions and `extra_writes`, or `until` a condition is truthy.
+    def compact(self, times: float = 1.3, until: Callable[[], object] | None = None, *, trailing: bool = False) -> None:
+        """Write at full speed, enough for this many compactions, or `until` a condition is truthy.
 
+        With `trailing`, also write as many entries as a node keeps behind its snapshot.
         A system that compacts on request gets that request on each running node whenever a compaction is due.
         It writes for at most 30 s. Raises `WaitTimeoutError` if the writes stop.
         """
         cluster = self._cluster
         writes = cluster.history.writes
         interval = cluster.backend.disks.compacts_after() or GUESSED_INTERVAL
+        extra_writes = cluster.backend.kept_entries if trailing else 0
         goal = len(writes) + times * interval + extra_writes
         deadline_s = cluster.backend.clock.awake_s + MAX_COMPACTION_S
 

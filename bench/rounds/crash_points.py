@@ -240,7 +240,7 @@ def fall_behind(cluster: Cluster, context: RoundContext, node: str, restart_chan
     context.partition(node)
     cluster.wait_for_writes(1, on=others)
     since_s = cluster.now_s
-    context.load.compact(TWO_COMPACTIONS, extra_writes=cluster.backend.kept_entries)
+    context.load.compact(TWO_COMPACTIONS, trailing=True)
     cluster.wait(COMPACTION_DELAY_S)
     if context.chance(restart_chance, "crash", "restart"):  # Some systems keep compacted entries in memory.
         cluster.begin(Crash(tuple(others)))

@@ -79,7 +79,7 @@ class Lag:
         self._context = context
         self._node = node
         self._ended_s = cluster.now_s
-        self._reported = cluster.backend.received_snapshots(node)
+        self._reported = context.received_snapshots(node)
         self._newest_indexes: set[str] = set()
         for other in cluster.others(node):
             if snapshots := self._snapshot_indexes(other, since_s):
@@ -92,7 +92,7 @@ class Lag:
         """
         snapshots = self._snapshot_indexes(self._node, self._ended_s)
         has_copy = bool(snapshots and snapshots[0] & self._newest_indexes)
-        return has_copy or self._cluster.backend.received_snapshots(self._node) > self._reported
+        return has_copy or self._context.received_snapshots(self._node) > self._reported
 
     def observe_snapshot(self) -> None:
         self._context.observe(GETS_SNAPSHOT, self.got_snapshot())

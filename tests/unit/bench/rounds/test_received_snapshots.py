@@ -32,8 +32,8 @@ def test_a_silent_node_must_skip_to_the_snapshot_of_a_peer(indexes: list[int], *
     def snapshot(index: int) -> FileCall:
         return FileCall("rename", ("tmp", f"snapshot-2-{index}-1798776559000"))
 
-    cluster = Mock(now_s=2, others=lambda _: ["n1"], backend=Mock(received_snapshots=lambda _: 0))
-    context = Mock(file_calls=[(1, "n1", snapshot(index)) for index in (100, 200, 300)])
+    cluster = Mock(now_s=2, others=lambda _: ["n1"])
+    context = Mock(received_snapshots=lambda _: 0, file_calls=[(1, "n1", snapshot(index)) for index in (100, 200, 300)])
     lag = Lag(cluster, context, "n2", since_s=0)
     context.file_calls += [(3, "n2", snapshot(index)) for index in indexes]
     assert lag.got_snapshot() == is_received
