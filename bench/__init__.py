@@ -5,7 +5,7 @@ and checks the evidence. `bench.core.verdict.Verdict` lists the results.
 
 * `api`: everything that your tests import.
 * `core`: operations, cases, evidence, and verdicts. Start reading here.
-* `cluster`: the interface of tests. `ending`: heals and reads back after every run. `workloads`: what clients send.
+* `cluster`: the interface of tests. `recovery`: heals and reads back after every run. `workloads`: what clients send.
 * `backend`: the protocol that both kinds of clusters implement, and the injection of faults.
 * `live`, `simulated`: clusters of real processes, and clusters in virtual time.
 * `systems`: adapters for the systems under test, and the shipped descriptions.

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from bench.core.case import Case, NodeSettings, PlannedRound, Rounds, Settings
-from bench.ending.ending import EndingMode
+from bench.recovery.phase import RecoveryMode
 from bench.rounds import ROUNDS
 from bench.runs.manifest import RunKind
 from bench.runs.runner import OnFailure, Run, open_run, run_case
@@ -29,7 +29,7 @@ def run_test(
     system: str = "konsul",
     limit_s: float | None = None,
     on_failure: OnFailure | None = None,
-    ending: EndingMode = EndingMode.FULL,
+    recovery: RecoveryMode = RecoveryMode.FULL,
     **options: Any,
 ) -> Run:
     """Call `test` with a new cluster. `options` are those of `Requirements` and `spec_of`, and override its marker."""
@@ -41,7 +41,7 @@ def run_test(
     }
     required = {field.name: options.pop(field.name) for field in fields(Requirements) if field.name in options}
     spec = spec_of(Requirements(**required), RunKind.TEST, system=SystemSpec.parse(system), **options)
-    with open_run(replace(spec, limit_s=limit_s or spec.limit_s, ending=ending), runs, on_failure) as session:
+    with open_run(replace(spec, limit_s=limit_s or spec.limit_s, recovery=recovery), runs, on_failure) as session:
         session.play(test)
     return session.run
 

@@ -175,7 +175,7 @@ def _shown_s(finding: Finding) -> float:
     return finding.since_s or finding.at_s or math.inf
 
 
-def shows_in_ending(finding: Finding, rounds: Sequence[RoundEnded]) -> bool:
+def shows_in_recovery(finding: Finding, rounds: Sequence[RoundEnded]) -> bool:
     """Return whether the violation first showed after the last round. Any round, or none, may have caused it."""
     if not rounds:
         return False
@@ -185,16 +185,16 @@ def shows_in_ending(finding: Finding, rounds: Sequence[RoundEnded]) -> bool:
 
 
 def round_of(finding: Finding, rounds: Iterable[RoundEnded]) -> RoundEnded | None:
-    """Return the round that a report names for a violation, or None if that showed in the ending."""
+    """Return the round that a report names for a violation, or None if that showed in the recovery phase."""
     played = list(rounds)
-    return None if shows_in_ending(finding, played) else likely_round(finding, played)
+    return None if shows_in_recovery(finding, played) else likely_round(finding, played)
 
 
 def likely_round(finding: Finding, rounds: Iterable[RoundEnded]) -> RoundEnded | None:
     """Guess the round that caused a violation. Returns None if the violation showed before the first round.
 
     This is usually the round in which it showed. But a lost write shows only when it is read, which can be early in
-    the next round, or in the ending. The guess is then the round of the last operation that was still right.
+    the next round, or in the recovery phase. The guess is then the round of the last operation that was still right.
     """
     shown_s = _shown_s(finding)
     is_from_statuses = bool(finding.indexes or finding.terms) and not finding.operations

@@ -1,6 +1,6 @@
 """The protocol that the live and the simulated world implement.
 
-The nemesis, the ending and the user's `bench.cluster.Cluster` reach time, statuses and clients only through a
+The nemesis, the recovery phase and the user's `bench.cluster.Cluster` reach time, statuses and clients only through a
 `Backend`, and faults reach only its `processes`, `disks` and `links`.
 """
 
@@ -195,7 +195,7 @@ class Backend(abc.ABC):
     kept_entries = 0
     """The log entries that a node keeps behind its snapshot, if the description states them."""
     diagnoses = False
-    """Whether an ending that stalls waits longer and restarts all nodes, to find out what ends the outage."""
+    """Whether a recovery phase that stalls waits longer and restarts all nodes, to find out what ends the outage."""
     stacks = Stacks()
 
     def __init__(self, state: ClusterState, mechanisms: Mechanisms, clock: DeadlineClock | None = None) -> None:

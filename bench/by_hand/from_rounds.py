@@ -186,7 +186,7 @@ def _clients(finding: Finding, evidence: Evidence, case: Case, since_s: float, u
 
 
 def _steps(commands: Sequence[Commanded], until_s: float, evidence: Evidence, case: Case) -> tuple[Step, ...]:
-    """Return the `_timed_steps` without the last heals, which the ending makes anyway."""
+    """Return the `_timed_steps` without the last heals, which the recovery phase makes anyway."""
     ordered = sorted(commands, key=lambda record: record.since_s)
     while ordered and all(isinstance(command, steps.Heal | steps.Restart) for command in ordered[-1].commands):
         until_s = ordered.pop().since_s

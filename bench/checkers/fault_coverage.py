@@ -194,7 +194,7 @@ def _durations_ms(evidence: Evidence, rounds: Sequence[RoundEnded]) -> Counter[s
     if rounds:
         durations_ms["starts"] = round(1000 * rounds[0].since_s)
         durations_ms["rounds"] = round(1000 * (rounds[-1].at_s - rounds[0].since_s))
-        durations_ms["endings"] = round(1000 * (evidence.timeline[-1].at_s - rounds[-1].at_s))
+        durations_ms["recoveries"] = round(1000 * (evidence.timeline[-1].at_s - rounds[-1].at_s))
     return durations_ms
 
 
@@ -216,7 +216,7 @@ def _outages(evidence: Evidence, rounds: Sequence[RoundEnded]) -> Iterator[tuple
         since_s = max(gap.since_s, majority.since_s)
         until_s = min(gap.until_s, majority.until_s)
         if since_s < until_s:
-            name = next((ended.round.name for ended in rounds if since_s < ended.at_s), "the ending")
+            name = next((ended.round.name for ended in rounds if since_s < ended.at_s), "the recovery phase")
             yield until_s - since_s, name
 
 

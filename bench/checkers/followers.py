@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation
-from bench.core.timeline import EndingFinished, FaultBegan, Started, Status, Stopped
+from bench.core.timeline import FaultBegan, RecoveryFinished, Started, Status, Stopped
 
 SIDE_BY_SIDE_S = 0.25
 """Two nodes that serve one object within this time do so side by side. A failover takes longer."""
@@ -19,7 +19,7 @@ def followers_serve(refused: Operation, evidence: Evidence, healed_s: float) -> 
     """Return whether followers with the same role as the refusing node serve this kind of request.
 
     The description's `served_by` decides. Without it, the history does, but only from before the first fault and from
-    the endings, of which the last began at `healed_s`. In between, a node may have led without a status showing it.
+    the recovery phases, of which the last began at `healed_s`. In between, a node may have led without a status showing it.
     """
     if served_by := evidence.guarantees.get("served_by"):
         return served_by == "all"
@@ -42,9 +42,9 @@ def followers_serve(refused: Operation, evidence: Evidence, healed_s: float) -> 
 
 
 def _quiet_intervals(evidence: Evidence, healed_s: float) -> Iterator[tuple[float, float]]:
-    """Yield the time before the first fault, each earlier ending that did not stall, and the last ending."""
+    """Yield the time before the first fault, each earlier recovery phase that did not stall, and the last recovery phase."""
     yield 0.0, min(evidence.derive(_first_disturbance_s), healed_s)
-    for ended in evidence.records(EndingFinished):
+    for ended in evidence.records(RecoveryFinished):
         if not ended.stall:
             yield ended.since_s, ended.at_s
     yield healed_s, math.inf

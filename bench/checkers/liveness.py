@@ -2,7 +2,7 @@
 
 Faults can make any single request fail, so progress is due only from a majority that stays healthy past the deadline
 (see `majorities`). The history shows an outage if clients kept trying, and tried every node of that majority again
-after the deadline. `bench.ending.service_probes` sends the requests that the clients leave out. Traces also show an
+after the deadline. `bench.recovery.service_probes` sends the requests that the clients leave out. Traces also show an
 outage without clients.
 
 A small latency lengthens the deadline. A slow follower counts as down, and so does any node whose disk or links hang.
@@ -34,11 +34,11 @@ from bench.core.expected import Expected
 from bench.core.operations import Access, Operation
 from bench.core.timeline import (
     BenchStalled,
-    EndingBegan,
-    EndingFinished,
     FaultEnded,
     Probed,
     Ready,
+    RecoveryBegan,
+    RecoveryFinished,
     ShardsFound,
     Stall,
     StallOutcome,
@@ -58,7 +58,7 @@ NEVER_ENDED = "it had not ended when the run did"
 SETTLING_S = 10.0
 """Twice the time for which a busy machine or a real disk can stall."""
 MIN_SILENCE_S = 4.0
-"""An ending polls statuses between its requests. On a busy machine, that can outlast a deadline at a low patience."""
+"""A recovery phase polls statuses between its requests. On a busy machine, that can outlast a deadline at a low patience."""
 IDLE_SHARE = 0.35
 """The share of the deadline without any request after which the cluster counts as idle. Probes come more often."""
 WAIT_SHARE = 0.05
@@ -191,8 +191,8 @@ def _awake_s(majority: Majority, evidence: Evidence) -> float:
 
 def _grouped(outages: Sequence[Outage], evidence: Evidence) -> Iterable[list[Outage]]:
     """Group the outages by kind. Those that begin within a deadline, as of writes and of reads, are one event."""
-    # `service_recovers` reports the outages of a stalled ending, and also says what ended them.
-    unreported = [outage for outage in outages if not _is_in_stalled_ending(outage, evidence)]
+    # `service_recovers` reports the outages of a stalled recovery phase, and also says what ended them.
+    unreported = [outage for outage in outages if not _is_in_stalled_recovery(outage, evidence)]
     deadline_s = evidence.settings.deadline_s
     groups: dict[str, list[Outage]] = defaultdict(list)
     for outage in unreported:
@@ -202,14 +202,14 @@ def _grouped(outages: Sequence[Outage], evidence: Evidence) -> Iterable[list[Out
     return groups.values()
 
 
-def _is_in_stalled_ending(outage: Outage, evidence: Evidence) -> bool:
+def _is_in_stalled_recovery(outage: Outage, evidence: Evidence) -> bool:
     at_s = outage.finding.at_s or 0
-    return reaches_stalled_ending(evidence, at_s, at_s)
+    return reaches_stalled_recovery(evidence, at_s, at_s)
 
 
-def reaches_stalled_ending(evidence: Evidence, since_s: float, until_s: float) -> bool:
+def reaches_stalled_recovery(evidence: Evidence, since_s: float, until_s: float) -> bool:
     """Return whether `service_recovers` reports this outage. That finding also says what has ended it."""
-    stalled = (ended for ended in evidence.records(EndingFinished) if ended.outcome in OUTAGES_OF_STALLS)
+    stalled = (ended for ended in evidence.records(RecoveryFinished) if ended.outcome in OUTAGES_OF_STALLS)
     return any(since_s <= ended.at_s and ended.since_s <= until_s for ended in stalled)
 
 
@@ -226,33 +226,33 @@ def stalls_of_the_bench(evidence: Evidence) -> list[Finding]:
 def service_recovers(evidence: Evidence) -> Finding:
     """Check that all members converge and serve within the deadline, once the faults are healed.
 
-    A missed deadline is an outage only if the ending was sending requests. Otherwise it is ERROR.
+    A missed deadline is an outage only if the recovery phase was sending requests. Otherwise it is ERROR.
     """
     outages = []
     unproven = []
     in_time_s = []
-    for ended in evidence.records(EndingFinished):
+    for ended in evidence.records(RecoveryFinished):
         if ended.stall is None:
             in_time_s.append(awake_between(evidence.timeline, ended.since_s, ended.at_s))
         elif ended.outcome is StallOutcome.SERVED_WITHOUT_DAMAGED_NODES:
-            outages.append(_outage_of_ending(ended, ended.stall, evidence))
+            outages.append(_outage_of_recovery(ended, ended.stall, evidence))
         elif ended.outcome in OUTAGES_OF_STALLS and not _was_tried(ended, ended.stall, evidence):
             unproven.append(ended.stall)
         elif ended.outcome in OUTAGES_OF_STALLS:
-            outages.append(_outage_of_ending(ended, ended.stall, evidence))
+            outages.append(_outage_of_recovery(ended, ended.stall, evidence))
     reason = f"the healed cluster {_what_was_shown(evidence)} within {max(in_time_s, default=0):.1f} s"
-    otherwise = passed(RECOVERY, len(in_time_s), reason, "no ending finished with all nodes in time")
+    otherwise = passed(RECOVERY, len(in_time_s), reason, "no recovery phase finished with all nodes in time")
     if unproven:
         stall = unproven[0]
-        reason = f"{stall.reason}, but the ending sent no request meanwhile, so that shows no outage"
+        reason = f"{stall.reason}, but the recovery phase sent no request meanwhile, so that shows no outage"
         advice = "if the description has no workload, add one; otherwise, please report this bug"
         otherwise = Finding(RECOVERY, Verdict.ERROR, f"{reason}; {advice}", at_s=stall.at_s, details=stall.details)
     return first_unwaived(outages, evidence, otherwise)
 
 
 def _what_was_shown(evidence: Evidence) -> str:
-    """Return a phrase with only those things that the endings have compared and requested."""
-    lacks = {need for began in evidence.records(EndingBegan) for need in began.lacks}
+    """Return a phrase with only those things that the recovery phases have compared and requested."""
+    lacks = {need for began in evidence.records(RecoveryBegan) for need in began.lacks}
     if have_ignored_partition(evidence):
         lacks.add("members")
     compared = [f"its {part}" for part in ("members", "leader") if part not in lacks]
@@ -262,7 +262,7 @@ def _what_was_shown(evidence: Evidence) -> str:
     return ", and ".join(phrases) or "responded"
 
 
-def _was_tried(ended: EndingFinished, stall: Stall, evidence: Evidence) -> bool:
+def _was_tried(ended: RecoveryFinished, stall: Stall, evidence: Evidence) -> bool:
     """Return whether a request was under way within one deadline before the stall, or its node could accept none.
 
     In a system without data, the queries for the views are the requests.
@@ -279,7 +279,7 @@ def _was_tried(ended: EndingFinished, stall: Stall, evidence: Evidence) -> bool:
     return idle_s <= max(evidence.settings.deadline_s, MIN_SILENCE_S)
 
 
-def _outage_of_ending(ended: EndingFinished, stall: Stall, evidence: Evidence) -> Outage:
+def _outage_of_recovery(ended: RecoveryFinished, stall: Stall, evidence: Evidence) -> Outage:
     kind, phrase = OUTAGES_OF_STALLS.get(ended.outcome, WITHOUT_SOME_NODES)
     lasted_s = awake_between(evidence.timeline, ended.since_s, ended.at_s)
     if stall.is_about_views:
@@ -355,11 +355,11 @@ def _explained(outage: Outage, evidence: Evidence) -> Finding:
 
 
 def _needed_restart(since_s: float, ended_s: float, evidence: Evidence) -> bool:
-    """Return whether an outage lasted into an ending that got the cluster to serve only by restarting it."""
-    endings = (
-        ended for ended in evidence.records(EndingFinished) if ended.outcome is StallOutcome.SERVED_AFTER_RESTART
+    """Return whether an outage lasted into a recovery phase that got the cluster to serve only by restarting it."""
+    recoveries = (
+        ended for ended in evidence.records(RecoveryFinished) if ended.outcome is StallOutcome.SERVED_AFTER_RESTART
     )
-    return any(since_s <= ended.since_s <= ended_s for ended in endings)
+    return any(since_s <= ended.since_s <= ended_s for ended in recoveries)
 
 
 def _responses(evidence: Evidence, first: Collection[str], since_s: float, until_s: float) -> Iterator[str]:

@@ -23,7 +23,6 @@ from bench.core.expected import Expected
 from bench.core.timeline import (
     BenchFailed,
     BenchStalled,
-    EndingFinished,
     Evicted,
     Exited,
     HalfClosed,
@@ -31,6 +30,7 @@ from bench.core.timeline import (
     NoPacketDrops,
     Overloaded,
     PortTaken,
+    RecoveryFinished,
     RoundEnded,
     StallOutcome,
     Started,
@@ -129,10 +129,10 @@ def with_suggestion(finding: Finding, evidence: Evidence, *entries: Expected) ->
 
 
 def with_consequences(findings: Sequence[Finding], evidence: Evidence) -> list[Finding]:
-    """Make an outage of the ending a note on the violation that has led to it. One event gives one finding."""
-    endings_s = {ended.since_s for ended in evidence.records(EndingFinished)}
+    """Make an outage of the recovery phase a note on the violation that has led to it. One event gives one finding."""
+    recoveries_s = {ended.since_s for ended in evidence.records(RecoveryFinished)}
     outages = (finding for finding in findings if finding.verdict is Verdict.OUTAGE)
-    stall = next((outage for outage in outages if outage.since_s in endings_s), None)
+    stall = next((outage for outage in outages if outage.since_s in recoveries_s), None)
     cause = None if stall is None else _cause_of_stall(stall, findings, evidence)
     if stall is None or cause is None:
         return list(findings)
@@ -148,9 +148,9 @@ def with_consequences(findings: Sequence[Finding], evidence: Evidence) -> list[F
 
 
 def _cause_of_stall(stall: Finding, findings: Sequence[Finding], evidence: Evidence) -> Finding | None:
-    """Return the violation that explains an outage of the ending.
+    """Return the violation that explains an outage of the recovery phase.
 
-    That is a proof, a crash of a node that still exits during the ending, or another violation of the last round.
+    That is a proof, a crash of a node that still exits during the recovery phase, or another violation of the last round.
     """
     assert stall.since_s is not None
     last_round_s = max((ended.since_s for ended in evidence.records(RoundEnded)), default=0.0)
@@ -167,12 +167,14 @@ def _cause_of_stall(stall: Finding, findings: Sequence[Finding], evidence: Evide
 
 
 def with_unread_data(findings: Sequence[Finding], evidence: Evidence) -> list[Finding]:
-    """Add a note to the worst violation if the ending has given up, because a worse one may then have gone unseen."""
-    ended = max(evidence.records(EndingFinished), key=lambda ended: ended.at_s, default=None)
+    """Add a note to the worst violation if the recovery phase has given up, because a worse one may then have gone unseen."""
+    ended = max(evidence.records(RecoveryFinished), key=lambda ended: ended.at_s, default=None)
     worst = first_violation(findings)
     if worst is None or ended is None or ended.stall is None or ended.outcome not in EARLY_OUTCOMES:
         return list(findings)
-    note = f"the ending gave up {ended.at_s - ended.since_s:.0f} s after the heal, and may have missed lost data"
+    note = (
+        f"the recovery phase gave up {ended.at_s - ended.since_s:.0f} s after the heal, and may have missed lost data"
+    )
     if ended.outcome is StallOutcome.CUT_SHORT:
         note += f": {ended.stall.reason}"
     noted = replace(worst, notes=(*worst.notes, note), advice=(*worst.advice, DIAGNOSE))

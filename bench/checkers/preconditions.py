@@ -19,13 +19,13 @@ from bench.core.case import Case
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation
 from bench.core.steps import Heal, Inject, Restart
-from bench.core.timeline import EndingBegan, ShardsFound, Started
+from bench.core.timeline import RecoveryBegan, ShardsFound, Started
 from bench.core.verdict import Finding, Verdict, situation
 from bench.core.violation import KeptViolation, Precondition, Requests
 from faults.kinds import Cut, FailedFsync, FullDisk, Pause, Stop
 
 LOADS: dict[str, Requests] = {"no writes": "write load", "no leader": "write load", "no fresh reads": "read load"}
-"""The requests that show each kind of outage. The ending shows the other kinds."""
+"""The requests that show each kind of outage. The recovery phase shows the other kinds."""
 READS = (Access.FRESH_READ, Access.STALE_READ)
 
 
@@ -157,14 +157,14 @@ def _last_risk_s(precondition: Precondition, evidence: Evidence) -> float:
 
 
 def _reads_after(windows: set[_Interval], evidence: Evidence) -> Iterator[tuple[float, Operation]]:
-    """Yield the reads before the ending whose object's last write was acknowledged in a window, each with that time."""
-    ending_s = next((began.at_s for began in evidence.records(EndingBegan)), math.inf)
+    """Yield the reads before the recovery phase whose object's last write was acknowledged in a window, each with that time."""
+    recovery_s = next((began.at_s for began in evidence.records(RecoveryBegan)), math.inf)
     written_s: dict[str, float] = {}
     for op in sorted(evidence.history, key=lambda op: op.invoked_s):
         for name in op.request.objects:
             if op.request.access is Access.WRITE:
                 written_s[name] = op.completed_s if op.ok else math.inf
-            is_later_read = op.request.access in READS and written_s.get(name, math.inf) <= op.invoked_s < ending_s
+            is_later_read = op.request.access in READS and written_s.get(name, math.inf) <= op.invoked_s < recovery_s
             if is_later_read and any(window.has(written_s[name]) for window in windows):
                 yield written_s[name], op
 

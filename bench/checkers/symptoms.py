@@ -48,9 +48,9 @@ class Outage(NamedTuple):
     lasted_s: float
     """Infinite if it did not end by itself."""
     given_up_s: float = 0.0
-    """The time at which the ending finished, if the outage outlasted a restart of all nodes."""
+    """The time at which the recovery phase finished, if the outage outlasted a restart of all nodes."""
     outcome: StallOutcome | None = None
-    """The result of the ending's steps against it."""
+    """The result of the recovery phase's steps against it."""
 
     @property
     def interval(self) -> tuple[float, float]:

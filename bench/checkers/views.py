@@ -1,6 +1,6 @@
 """OUTAGE: the nodes of a healthy cluster kept different views of its members or its leader.
 
-This check covers the time between faults. In the ending, the same comparison is an obligation, which also earns VALID.
+This check covers the time between faults. In the recovery phase, the same comparison is a recovery check, which also earns VALID.
 """
 
 import math
@@ -21,13 +21,13 @@ from bench.checkers.liveness import (
     SPLIT_VIEWS,
     first_unwaived,
     healed_s,
-    reaches_stalled_ending,
+    reaches_stalled_recovery,
     recovery_deadline_s,
 )
 from bench.checkers.symptoms import Outage
 from bench.core.evidence import Evidence
 from bench.core.operations import Access
-from bench.core.timeline import EndingBegan, Ready, ViewsPolled
+from bench.core.timeline import Ready, RecoveryBegan, ViewsPolled
 from bench.core.verdict import Finding, Verdict
 
 CHECK = "views_converge"
@@ -50,9 +50,9 @@ def views_converge(evidence: Evidence) -> list[Finding]:
 
 
 def _undecided(evidence: Evidence) -> list[Finding]:
-    """List as not tested the views that have differed for a while at the end of a healed run without an ending."""
+    """List as not tested the views that have differed for a while at the end of a healed run without a recovery phase."""
     end_s = evidence.end_s
-    if any(evidence.records(EndingBegan)) or active_faults(evidence, end_s):
+    if any(evidence.records(RecoveryBegan)) or active_faults(evidence, end_s):
         return []
     starts_s = views.with_starts(evidence.timeline, Roster.of(evidence).with_clients)
     recent_s = end_s - evidence.settings.deadline_s / 2
@@ -84,7 +84,7 @@ def _outages(evidence: Evidence, ready: Ready, calm_since_s: float, calm_until_s
         since_s = max(split_s, calm_since_s)
         until_s = min(agreed_s, calm_until_s)
         due_s = since_s + recovery_deadline_s(evidence.settings)
-        if until_s < due_s or reaches_stalled_ending(evidence, since_s, until_s):
+        if until_s < due_s or reaches_stalled_recovery(evidence, since_s, until_s):
             continue
         if ready.has_workload and not _has_written(evidence, since_s, (since_s + due_s) / 2):
             continue  # An idle cluster need not make progress, and one that refuses writes has another finding.

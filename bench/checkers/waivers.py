@@ -260,7 +260,7 @@ WAIVERS = (
     ),
     Waiver(
         "damaged node",
-        "an outage in the ending",
+        "an outage in the recovery phase",
         "The cluster served once the bench had killed the nodes whose files it had damaged.",
         Outage,
         _damaged_node,

@@ -25,11 +25,11 @@ from bench.core.operations import Access, Invoke, Operation, Request, Transfer
 from bench.core.status import NodeStatus, elected_leader, leader_among
 from bench.core.timeline import KeysShared, RecordingBegan, Remark
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate
-from bench.ending.attempt import Attempt, new_ending
-from bench.ending.convergence import Convergence, differing_views
-from bench.ending.ending import Ending
-from bench.ending.probes import Probes
-from bench.ending.service_probes import PROOF_DEADLINES, healthy_for_s
+from bench.recovery.attempt import RecoveryAttempt, new_recovery
+from bench.recovery.convergence import Convergence, differing_views
+from bench.recovery.phase import RecoveryPhase
+from bench.recovery.probes import Probes
+from bench.recovery.service_probes import PROOF_DEADLINES, healthy_for_s
 from bench.text.phrases import describe_blockers
 from bench.workloads import FUNCTIONS, default_workload, find_workload, make_generator, needs_of
 from faults.arguments import converts_method_arguments
@@ -675,7 +675,7 @@ class Cluster:
         A variable whose value is None is unset.
 
         It can be cut off, delayed, paused, killed, started again and given a wrong clock like a node. It begins with
-        the cuts that `CLIENT` has, so that it cannot reach an unplugged node. It is no member, and the ending kills it.
+        the cuts that `CLIENT` has, so that it cannot reach an unplugged node. It is no member, and the recovery phase kills it.
         Raises UserError if the name is in use, or the program does not exist.
         """
         self.backend.require("applications")
@@ -739,15 +739,15 @@ class Cluster:
         The results go to the history, where the checks see them.
         """
         workload = default_workload(self.backend)
-        Attempt(self.backend, workload, new_ending(self.backend, workload)).read_what_is_served()
+        RecoveryAttempt(self.backend, workload, new_recovery(self.backend, workload)).read_what_is_served()
 
-    def play_ending(self) -> None:
+    def recover(self) -> None:
         """Stop background clients and applications, heal, wait for convergence, and read back every acknowledged write.
 
         Every run ends like this, so only a test that continues afterwards needs the call. If the cluster stalls, the
         run is an OUTAGE. The load of a round continues afterwards.
         """
-        Ending(self.backend, self.injector).run()
+        RecoveryPhase(self.backend, self.injector).run()
 
     # Waiting
 

@@ -114,7 +114,7 @@ class Nemesis:
 
     @contextmanager
     def _damaged(self, fault: DamagedFile) -> Iterator[None]:
-        """Keep the node down until the ending, unless the others commit a write without it during the fault.
+        """Keep the node down until the recovery phase, unless the others commit a write without it during the fault.
 
         It may have lost the end of its log, and could otherwise elect a leader that lacks acknowledged writes.
         """

@@ -29,7 +29,7 @@ from bench.commands.common.options import refuse
 from bench.control.keep import replay_until_kept
 from bench.core.case import Case
 from bench.core.verdict import Verdict, Visibility
-from bench.ending.ending import EndingMode
+from bench.recovery.phase import RecoveryMode
 from bench.report.console import console, print_lines, write_report
 from bench.report.progress import showing
 from bench.runs import case_file
@@ -145,7 +145,7 @@ class _Replay:
         if (self.world or case_file.default_world(case, keep=self.keep)) == "simulated":
             return self._simulate(case, name, options)
         runner = replace(prepare_runner(options, source if bug else name, self.round_file), keep_all=self.keep_all)
-        runner = replace(runner, ending=self._ending)
+        runner = replace(runner, recovery=self._recovery)
         if tries == 1:  # Several tries run in other processes, and each gets only a line.
             runner = replace(runner, explain=partial(print_lines, self.out))
         if case.violation and not (bug or self.keep):
@@ -163,8 +163,8 @@ class _Replay:
         return try_case(self.out, runner, case, tries)
 
     @property
-    def _ending(self) -> EndingMode:
-        return EndingMode.FULL if self.diagnose else EndingMode.QUICK
+    def _recovery(self) -> RecoveryMode:
+        return RecoveryMode.FULL if self.diagnose else RecoveryMode.QUICK
 
     def _simulate(self, case: Case, name: str, options: CaseOptions) -> Iterator[Run]:
         if reason := SystemSpec.parse(case.system).why_not_simulated:
@@ -175,7 +175,7 @@ class _Replay:
                 case,
                 runs=runs_folder(),
                 world="simulated",
-                ending=self._ending,
+                recovery=self._recovery,
                 name=name,
                 visibility=options.visibility or Visibility.TRACES,
                 round_file=Path(self.round_file).absolute() if self.round_file else None,

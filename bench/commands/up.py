@@ -41,7 +41,7 @@ from bench.live.monitoring.files import MAX_SPEEDUP
 from bench.report.console import cluster_table, console, print_last, print_lines, watch, write_report
 from bench.report.terminal import result_by_hand, storage_summary
 from bench.runs import by_hand, store
-from bench.runs.checking import NO_ENDING
+from bench.runs.checking import NO_RECOVERY
 from bench.runs.folders import runs_folder
 from bench.runs.manifest import RunKind
 from bench.runs.runner import open_run
@@ -218,7 +218,7 @@ def _run(spec: RunSpec, runs: Path, options: UpOptions, fetch_s: float) -> None:
     for number in SIGNALS:
         if signal.getsignal(number) is not signal.SIG_IGN:  # As under nohup.
             signal.signal(number, stop_requests.on_signal)
-    spec = replace(spec, skipped=(NO_ENDING,), ending=None, max_checked_bytes=MAX_AUTO_CHECK_BYTES)
+    spec = replace(spec, skipped=(NO_RECOVERY,), recovery=None, max_checked_bytes=MAX_AUTO_CHECK_BYTES)
     starting = out.status(f"starting {len(spec.manifest.plan.nodes)} nodes and Toxiproxy")
     with starting, open_run(spec, runs) as session:
         starting.stop()

@@ -88,9 +88,9 @@ class StopCause(StrEnum):
     ERROR = "error"
     """A round has raised an error, which is then the run's outcome."""
     INVALID = "invalid"
-    """The run is already INVALID, so the ending skips its restart of all nodes."""
+    """The run is already INVALID, so the recovery phase skips its restart of all nodes."""
     SET_ASIDE = "set_aside"
-    """The search has set the run's violation aside. A cluster that does not serve then gets no ending."""
+    """The search has set the run's violation aside. A cluster that does not serve then gets no recovery phase."""
 
 
 class RoundsStopped(Record, frozen=True):
@@ -547,19 +547,19 @@ class RecordingBegan(Record, frozen=True):
     client: int
 
 
-class EndingBegan(Record, frozen=True):
-    """The start of an ending, once all faults are healed. Its clients have the numbers from `first_client` on."""
+class RecoveryBegan(Record, frozen=True):
+    """The start of a recovery phase, once all faults are healed. Its clients have the numbers from `first_client` on."""
 
     workload: str
     first_client: int
     lacks: tuple[str, ...] = ()
-    """The capabilities that some obligation needs, and that the cluster lacks."""
+    """The capabilities that some recovery check needs, and that the cluster lacks."""
     precedes_restart: bool = False
-    """Whether a restart of all nodes, and another ending, are to follow."""
+    """Whether a restart of all nodes, and another recovery phase, are to follow."""
     functions: tuple[str, ...] = ()
     """The system's client functions for this kind of workload."""
     is_short: bool = False
-    """Whether the run has already failed, so that this ending only reads the data back, within a shorter deadline."""
+    """Whether the run has already failed, so that this recovery phase only reads the data back, within a shorter deadline."""
 
 
 class Probed(NodeRecord, frozen=True):
@@ -585,7 +585,7 @@ class BareMajority(Record, frozen=True):
 
 
 class Stall(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The state of a healed cluster that has missed a deadline of the ending."""
+    """The state of a healed cluster that has missed a deadline of the recovery phase."""
 
     at_s: float
     reason: str
@@ -596,7 +596,7 @@ class Stall(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class StallOutcome(StrEnum):
-    """The result of the ending's steps against a stall."""
+    """The result of the recovery phase's steps against a stall."""
 
     SERVED_WITHOUT_DAMAGED_NODES = auto()
     SERVED_AFTER_LONGER_WAIT = auto()
@@ -604,18 +604,18 @@ class StallOutcome(StrEnum):
     GAVE_UP_WITHOUT_RESTART = auto()
     """The system cannot restart its nodes, or the user has not asked for a diagnosis."""
     CUT_SHORT = auto()
-    """The run had already failed, so the ending had a shorter deadline. To miss that is no further outage."""
+    """The run had already failed, so the recovery phase had a shorter deadline. To miss that is no further outage."""
     RESTART_DID_NOT_HELP = auto()
     TIME_LIMIT = auto()
-    """The run reached its time limit before the ending had tried every step."""
+    """The run reached its time limit before the recovery phase had tried every step."""
     NO_MAJORITY = auto()
     """The bench itself has left too many nodes down, so it took no step."""
     DATA_IS_LOST = auto()
     """The nodes served, but the final reads waited for a write that was lost."""
 
 
-class EndingFinished(Record, frozen=True):
-    """The result of an ending that had healed all faults at `since_s`."""
+class RecoveryFinished(Record, frozen=True):
+    """The result of a recovery phase that had healed all faults at `since_s`."""
 
     since_s: float
     stall: Stall | None = None

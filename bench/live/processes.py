@@ -41,7 +41,7 @@ T = TypeVar("T")
 OnCrash = Literal["raise", "restart", "ignore"]
 
 MAX_RESTARTS = 2
-"""A node that keeps exiting stays down after this many restarts, until a fault or the ending starts it."""
+"""A node that keeps exiting stays down after this many restarts, until a fault or the recovery phase starts it."""
 
 
 class LiveProcesses(Processes):
@@ -315,13 +315,13 @@ class LiveProcesses(Processes):
                 self._end_unless_wanted(node, Pause)
             case _:
                 if not any(isinstance(injection.fault, Pause) for injection in self.injector.active(node)):
-                    return  # The ending has paused it, and ends that by itself.
+                    return  # The recovery phase has paused it, and ends that by itself.
                 self._timeline.record(signalled)
                 self.injector.heal([node], lambda fault: isinstance(fault, Pause))
         self._unannounced.append(signalled)
 
     def _end_unless_wanted(self, node: str, kind: type[Crash | Shutdown | Pause]) -> None:
-        if self._on_crash == "restart":  # Rounds and endings expect that only their own faults are active.
+        if self._on_crash == "restart":  # Rounds and recovery phases expect that only their own faults are active.
             self.injector.heal([node], lambda fault: isinstance(fault, kind))
 
     # Exits
@@ -383,7 +383,7 @@ class LiveProcesses(Processes):
                     self._poll_statuses()  # The leader's members show whether another client has removed the node.
                 roster = self._state.roster()
                 if node not in roster.members or roster.was_asked_to_leave(node, exited.at_s):
-                    continue  # The ending starts it if it turns out to be a member.
+                    continue  # The recovery phase starts it if it turns out to be a member.
                 evidence = self._state.evidence()
                 may_be_requested = stop_requests(exited, evidence) or roster.awaits_removal(exited.at_s)
                 if self._on_crash != "restart" and may_be_requested:

@@ -11,7 +11,7 @@ from bench.core.case import UP_DEADLINE_S
 from bench.core.errors import DidNotStartError, WaitTimeoutError
 from bench.core.status import elected_leader
 from bench.core.timeline import Remark
-from bench.ending.convergence import differing_views
+from bench.recovery.convergence import differing_views
 from bench.systems.protocol import System
 from faults.nodes import HEALTHY
 
@@ -127,7 +127,7 @@ class LiveDeferredStart(DeferredStart):
             raise
         except WaitTimeoutError as error:
             raise WaitTimeoutError(f"{error.problem} ({self._why_not_set_up}); check `init` and `ready`") from None
-        with contextlib.suppress(WaitTimeoutError):  # The ending shows whether this is an outage.
+        with contextlib.suppress(WaitTimeoutError):  # The recovery phase shows whether this is an outage.
             timeout_s = recovery_deadline_s(settings) / settings.wait_factor
             backend.wait_until(self._has_formed, "the cluster has formed", timeout_s)
         self._on_formed()

@@ -166,7 +166,7 @@ def _play(
             round_file=round_file,
             on_failure=keeper,
             precondition=precondition,
-            ending=config.stash[OPTIONS].ending,
+            recovery=config.stash[OPTIONS].recovery,
             announce=announce,
             until=until,
         )

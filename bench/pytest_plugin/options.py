@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 import pytest
 
 from bench.core.case import PROFILES
-from bench.ending.ending import EndingMode
+from bench.recovery.phase import RecoveryMode
 from bench.runs.folders import runs_path
 from bench.scenarios.known_bugs import BUGS
 from bench.search.seeds import select_seeds
@@ -30,7 +30,7 @@ class Options(NamedTuple):
     runs: Path
     stores_valid_runs: bool
     keep: bool
-    ending: EndingMode
+    recovery: RecoveryMode
 
 
 OPTIONS = pytest.StashKey[Options]()
@@ -69,7 +69,7 @@ def read(config: pytest.Config) -> Options:
             runs=folder_of("runs") / runs if runs else config.invocation_params.dir / runs_path(),
             stores_valid_runs=bool(runs),
             keep=keep,
-            ending=EndingMode.FULL if value_of("diagnose") else EndingMode.QUICK,
+            recovery=RecoveryMode.FULL if value_of("diagnose") else RecoveryMode.QUICK,
         )
     except ValueError as error:
         raise pytest.UsageError(f"raft-bench: {error}") from None

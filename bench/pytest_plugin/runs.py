@@ -154,7 +154,7 @@ class ClusterRun:
         on_failure = (lambda *_: None) if self._is_for_pdb else self._keeper  # `after_test` keeps it for the prompt.
         with mute_drivers(), self._life:
             announce = self._life.enter_context(announcing(self._owner, self._spec.manifest.world))
-            spec = replace(self._spec, ending=self._options.ending, announce=announce)
+            spec = replace(self._spec, recovery=self._options.recovery, announce=announce)
             self._session = self._life.enter_context(open_run(spec, self._options.runs, on_failure))
             try:
                 self.cluster = self._session.started_cluster()
@@ -248,7 +248,7 @@ class ClusterRun:
     def _check_for_reuse(self, outcome: Finding, error: BaseException | None) -> list[Finding] | None:
         """Return the test's findings if the next test can use its cluster: only the test's own code may have failed."""
         has_unraised_error = outcome.verdict.is_failure and error is None
-        if not self._is_shared or has_unraised_error or not self._session.play_ending():
+        if not self._is_shared or has_unraised_error or not self._session.recover():
             return None
         checked = check_last_test(self._spec.checks, self._session.evidence_so_far(), self._test_began_s)
         if combined(checked).is_failure:
@@ -273,7 +273,7 @@ class ClusterRun:
         from bench.control.keep import kept  # Slow to import.
         from bench.control.serving import StopRequests
 
-        self._session.play_ending()
+        self._session.recover()
         failure = self._session.failure_so_far()
         if failure is not None:
             self._session.mark_end()

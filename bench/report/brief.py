@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from bench.analysis.periods import round_of, shows_in_ending
+from bench.analysis.periods import round_of, shows_in_recovery
 from bench.checkers.liveness import NEVER_ENDED
 from bench.checkers.suspects import OLD_READS
 from bench.core.evidence import Evidence
@@ -118,8 +118,8 @@ def _case(view: RunView, finding: Finding, *, is_whole: bool) -> list[str]:
     rounds = list(view.evidence.records(RoundEnded))
     has_failed = finding.verdict.is_violation
     title, *items = terminal.faults(view.case, round_of(finding, rounds) if has_failed else None).splitlines()
-    if has_failed and shows_in_ending(finding, rounds):
-        title += "; the violation showed in the ending, after the last round"
+    if has_failed and shows_in_recovery(finding, rounds):
+        title += "; the violation showed in the recovery phase, after the last round"
     return [title, *(items if is_whole else _first(items, MAX_FAULTS, "  "))]
 
 
@@ -130,7 +130,7 @@ def _paths(view: RunView, replay: str) -> list[str]:
     if view.run.manifest.has_stack_hooks:
         lines.insert(0, hook_files.NOTE)
     if any(finding.rule == STOPPED for finding in view.findings):
-        lines.insert(0, "the run stopped at this violation, without an ending; --diagnose plays it to its end")
+        lines.insert(0, "the run stopped at this violation, without a recovery phase; --diagnose plays it to its end")
     if replay:
         lines.append(f"replay: {replay}")
     return lines

@@ -55,7 +55,7 @@ class Explanation:
 
     finding: Finding
     events: tuple[Event, ...]
-    """In time order, ending with the violation."""
+    """In time order, recovery phase with the violation."""
 
     @property
     def noun(self) -> str:

@@ -13,7 +13,7 @@ from bench.analysis.periods import fault_periods
 from bench.checkers.logs import COLOUR, LogPatterns
 from bench.checkers.notes import causes_since_s
 from bench.core.evidence import Evidence, LogLine
-from bench.core.timeline import EndingBegan, RoundEnded
+from bench.core.timeline import RecoveryBegan, RoundEnded
 from bench.core.verdict import Finding
 
 MAX_COMPARED_CHARS = 500
@@ -47,7 +47,7 @@ def suspected_fault_s(evidence: Evidence, finding: Finding | None, until_s: floa
     if finding and rounds:
         since_s = causes_since_s(finding, evidence)
         is_in_unfinished_round = any(rounds[-1].at_s <= period.since_s <= (finding.since_s or 0) for period in periods)
-        if is_in_unfinished_round and not any(evidence.records(EndingBegan)):
+        if is_in_unfinished_round and not any(evidence.records(RecoveryBegan)):
             since_s = rounds[-1].at_s
         periods = [period for period in periods if period.until_s >= since_s] or periods
     return periods[0].since_s if periods else None

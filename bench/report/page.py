@@ -27,7 +27,7 @@ from bench.core.verdict import (
     distinct_violations,
     first_violation,
 )
-from bench.ending.obligations import Duty, Row
+from bench.recovery.checklist import ChecklistRow, RecoveryCheck
 from bench.report import terminal
 from bench.report.drawing import svg
 from bench.report.link_lanes import link_clues
@@ -59,7 +59,7 @@ class FindingView(NamedTuple):
     active_faults: list[str]
     """Only for a failed test. For other findings, the notes name the faults that matter."""
     round: RoundEnded | None
-    is_in_ending: bool
+    is_in_recovery: bool
 
 
 def page(view: RunView) -> str:
@@ -68,7 +68,7 @@ def page(view: RunView) -> str:
     findings = by_precedence(terminal.applicable(view.findings))
     inconclusive = [finding for finding in findings if finding.verdict in (Verdict.ERROR, Verdict.UNKNOWN)]
     failures = distinct_violations(findings) or inconclusive
-    rows = terminal.applicable_obligations(view.evidence, view.findings)
+    rows = terminal.applicable_recovery_checks(view.evidence, view.findings)
     first = failures[0] if failures else None
     # A simulated node logs only its events, which the explanation has.
     excerpt = node_excerpt(view.log if manifest.world == "live" else (), view.evidence, first)
@@ -83,8 +83,8 @@ def page(view: RunView) -> str:
         header=terminal.header(manifest),
         failures=[_finding_view(finding, view) for finding in failures],
         others=[_finding_view(finding, view) for finding in findings if finding not in failures],
-        obligations=_by_subject(rows),
-        duties=[duty for duty in Duty if any(row.duty is duty for row in rows)],
+        recovery_checks=_by_subject(rows),
+        checks=[check for check in RecoveryCheck if any(row.check is check for row in rows)],
         rounds=list(view.evidence.records(RoundEnded)),
         waivers=terminal.waivers(count_waivers(view.findings)),
         flaw=_about(manifest.plan.flaw) if manifest.plan.flaw and manifest.plan.flaw in BUGS else "",
@@ -105,10 +105,10 @@ def page(view: RunView) -> str:
     )
 
 
-def _by_subject(rows: list[Row]) -> dict[str, dict[Duty, Row]]:
-    table: dict[str, dict[Duty, Row]] = {}
+def _by_subject(rows: list[ChecklistRow]) -> dict[str, dict[RecoveryCheck, ChecklistRow]]:
+    table: dict[str, dict[RecoveryCheck, ChecklistRow]] = {}
     for row in rows:
-        table.setdefault(row.subject, {})[row.duty] = row
+        table.setdefault(row.subject, {})[row.check] = row
     return table
 
 
@@ -132,7 +132,7 @@ def _finding_view(finding: Finding, view: RunView) -> FindingView:
     rule = BY_NAME.get(finding.rule) if finding.check == transitions.CHECK else None
     risk = rule.risk if rule else ""
     if not finding.verdict.is_violation or finding.at_s is None:
-        return FindingView(finding, description, risk, active_faults=[], round=None, is_in_ending=False)
+        return FindingView(finding, description, risk, active_faults=[], round=None, is_in_recovery=False)
     rounds = list(view.evidence.records(RoundEnded))
     return FindingView(
         finding,
@@ -140,7 +140,7 @@ def _finding_view(finding: Finding, view: RunView) -> FindingView:
         risk,
         active_faults=periods.active_faults(view.evidence, finding.at_s) if finding.verdict is Verdict.FAILED else [],
         round=periods.round_of(finding, rounds),
-        is_in_ending=periods.shows_in_ending(finding, rounds),
+        is_in_recovery=periods.shows_in_recovery(finding, rounds),
     )
 
 

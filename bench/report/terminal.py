@@ -24,7 +24,7 @@ from bench.core.verdict import (
     distinct_violations,
     first_violation,
 )
-from bench.ending.obligations import NEEDS_DIAGNOSIS, Row, State, obligations
+from bench.recovery.checklist import NEEDS_DIAGNOSIS, ChecklistRow, CheckState, recovery_checks
 from bench.report.causes import black_box_causes
 from bench.report.link_lanes import link_clues
 from bench.report.log_excerpts import log_excerpts
@@ -67,7 +67,7 @@ def explain(run: StoredRun, *, whole: bool = False) -> str:
         **link_clues(notable(everything), evidence),
         **stuck_nodes(notable(everything), evidence, None if whole else MAX_STACKS),
         "other checks": findings(others, evidence, system) if whole else [],
-        "obligations since the last fault": _obligations(evidence, everything) if whole else [],
+        "recovery checks since the last fault": _checklist(evidence, everything) if whole else [],
         "timeline, in seconds from the start": events if whole else _shortened(events, run),
     }
     paths = {
@@ -86,8 +86,10 @@ def explain(run: StoredRun, *, whole: bool = False) -> str:
     return "\n".join(rendered)
 
 
-def _obligations(evidence: Evidence, items: Sequence[Finding]) -> list[str]:
-    return [f"{row.state:12}{row.subject} {row.duty}: {row.detail}" for row in applicable_obligations(evidence, items)]
+def _checklist(evidence: Evidence, items: Sequence[Finding]) -> list[str]:
+    return [
+        f"{row.state:12}{row.subject} {row.check}: {row.detail}" for row in applicable_recovery_checks(evidence, items)
+    ]
 
 
 def notable(items: Sequence[Finding]) -> list[Finding]:
@@ -103,12 +105,12 @@ def applicable(items: Sequence[Finding]) -> list[Finding]:
     return [item for item in items if item.verdict is not Verdict.SKIPPED or item.rule == LEFT_OUT]
 
 
-def applicable_obligations(evidence: Evidence, items: Sequence[Finding]) -> list[Row]:
-    """Return the run's obligations. After a violation, an untested one remains only if `--diagnose` would test it."""
-    rows = obligations(evidence)
+def applicable_recovery_checks(evidence: Evidence, items: Sequence[Finding]) -> list[ChecklistRow]:
+    """Return the run's recovery checks. After a violation, an untested one remains only if `--diagnose` would test it."""
+    rows = recovery_checks(evidence)
     if first_violation(items) is None:
         return rows
-    return [row for row in rows if row.state is not State.NOT_TESTED or row.detail == NEEDS_DIAGNOSIS]
+    return [row for row in rows if row.state is not CheckState.NOT_TESTED or row.detail == NEEDS_DIAGNOSIS]
 
 
 def system_of(manifest: Manifest) -> str:

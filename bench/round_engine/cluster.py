@@ -50,8 +50,8 @@ class RoundCluster(Cluster):
         self.on_long_wait: Callable[[], None] | None = None
         """Called after every `LONG_WAIT_S` of a `wait_until`."""
 
-    def play_ending(self) -> None:
-        super().play_ending()
+    def recover(self) -> None:
+        super().recover()
         self._clients.restart()
 
     def wait_until(self, condition: Callable[[], T | None], what: str, timeout_s: Seconds | None = None) -> T:

@@ -43,7 +43,7 @@ COMPARED_ONE_BY_ONE = 8
 """The keys by which replicas are compared after a round, with and without a read of several keys."""
 RECENT_READS = 16
 OLDER_READS = 4
-"""The keys of this round, and of earlier ones, that `review` samples. The ending reads all."""
+"""The keys of this round, and of earlier ones, that `review` samples. The recovery phase reads all."""
 GUESSED_INTERVAL = 200
 """The writes between two compactions, if the description does not state them. Too few make a round miss."""
 LONG_INTERVAL = 1000
@@ -232,7 +232,7 @@ class BackgroundClients:
         return group
 
     def restart(self) -> None:
-        """Replace all clients, which an ending may have stopped."""
+        """Replace all clients, which a recovery phase may have stopped."""
         self._stop(lambda _: True)
         self._follow_mix()
 

@@ -1,7 +1,7 @@
 """The runner of a case's rounds on one cluster.
 
     start the load -> for each round: play, heal, wait for service and views, compare
-                   -> ending -> restart all nodes -> ending
+                   -> recovery phase -> restart all nodes -> recovery phase
 
 The checks also run meanwhile (`bench.backend.lookout`).
 """
@@ -29,9 +29,9 @@ from bench.core.operations import Access
 from bench.core.timeline import Occasion, RoundEnded, RoundsPlanned, RoundsStopped, StopCause
 from bench.core.verdict import Verdict
 from bench.core.workload import Workload
-from bench.ending.convergence import differing_views
-from bench.ending.ending import Ending
-from bench.ending.obligations import RESTART_OF_ALL
+from bench.recovery.checklist import RESTART_OF_ALL
+from bench.recovery.convergence import differing_views
+from bench.recovery.phase import RecoveryPhase
 from bench.round_engine.circumstances import in_circumstance
 from bench.round_engine.cluster import RoundCluster
 from bench.round_engine.context import Experience, RoundContext, usual_election_s
@@ -61,7 +61,7 @@ class RoundFunction(NamedTuple):
 
 
 class NeverServedError(UserError):
-    """A new cluster that acknowledged no write, so that no round can begin and nothing needs an ending."""
+    """A new cluster that acknowledged no write, so that no round can begin and nothing needs a recovery phase."""
 
 
 class RoundRunner:
@@ -123,7 +123,7 @@ class RoundRunner:
     # A case
 
     def play_case(self, body: Rounds, rounds: Mapping[str, RoundFunction]) -> None:
-        """Play the case's rounds and its ending."""
+        """Play the case's rounds and its recovery phase."""
         why_stop = ""
         why_skipped = ""
         for planned in self._plan_rounds(body):
@@ -138,7 +138,9 @@ class RoundRunner:
             why_stop = self.why_not_serving
             if self._verdict and (self._is_decided(missed) or body.repeat > 1):
                 why_stop = f"the run was already {self._verdict}"
-        if not why_stop:  # The ending reads a node's own copy only if statuses show that the node has caught up.
+        if (
+            not why_stop
+        ):  # The recovery phase reads a node's own copy only if statuses show that the node has caught up.
             with self._clients.mixed(Mix(fast=False)):  # These many reads would each queue behind the fast clients.
                 self._clients.compare_replicas(0.0, LAST_COMPARISON)
         self._lookout.look()
@@ -166,30 +168,30 @@ class RoundRunner:
         return bool(missed) and self._lookout.has_failed and self._verdict is not Verdict.CRASH
 
     def _end_case(self, why_skipped: str) -> None:
-        """Play the whole ending, or only its reads after a proof."""
+        """Play the whole recovery phase, or only its reads after a proof."""
         timeline = self._backend.timeline
         if self._verdict is Verdict.INVALID:
             timeline.record(
                 RoundsStopped(self._cluster.now_s, f"the run was already {self._verdict}", StopCause.INVALID)
             )
             # The reads tell a stale read from a lost write. A diverged cluster would stall every further step.
-            Ending(self._backend, self._cluster.injector, self._workload).run()
+            RecoveryPhase(self._backend, self._cluster.injector, self._workload).run()
             return
         if why_skipped:
             timeline.record(RoundsStopped(self._cluster.now_s, why_skipped))
         self.end()
 
     def end(self) -> None:
-        """Play the ending. Repeat it after a restart of all nodes, because damage on a disk shows only then."""
-        ending = Ending(self._backend, self._cluster.injector, self._workload)
+        """Play the recovery phase. Repeat it after a restart of all nodes, because damage on a disk shows only then."""
+        recovery = RecoveryPhase(self._backend, self._cluster.injector, self._workload)
         is_allowed = set(RESTART_OF_ALL).isdisjoint(self._backend.left_out)
         can_restart = is_allowed and all(map(self._backend.supports, RESTART_OF_ALL))
-        is_in_service = ending.run(precedes_restart=can_restart)
+        is_in_service = recovery.run(precedes_restart=can_restart)
         if is_in_service and can_restart:
             self._lookout.look()
             self._cluster.annotate("restarting all nodes, to read again what is on their disks")
             self._cluster.begin(Crash(tuple(self._backend.roster().members)))
-            ending.run()
+            recovery.run()
 
     # One round
 

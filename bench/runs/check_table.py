@@ -11,7 +11,7 @@ from bench.checkers import availability, client_errors, crashes, fault_coverage,
 from bench.checkers.traces import elections, transitions
 from bench.core.evidence import Evidence
 from bench.core.verdict import Check, Finding, Visibility
-from bench.ending import obligations
+from bench.recovery import checklist
 from bench.workloads import WORKLOADS
 from bench.workloads.key_value import unrecorded
 
@@ -50,7 +50,7 @@ def table(of_workload: Iterable[Check], of_test: Iterable[Check]) -> list[CheckR
         CheckRow(fault_coverage.some_fault_hit, Use.ON_REQUEST),
         CheckRow(fault_coverage.faults_hit),
         CheckRow(fault_coverage.no_bench_failure),
-        CheckRow(obligations.obligations_are_met),
+        CheckRow(checklist.recovery_checks_pass),
         CheckRow(availability.enough_operations_succeed),
         CheckRow(fault_coverage.unfollowed_calls, Use.NOT_TESTED),
         CheckRow(unrecorded.keys_of_other_clients, Use.NOT_TESTED),

@@ -43,15 +43,15 @@ OUTCOME = "outcome"
 CRASHED = "crashed"
 """The `rule` of the finding for a check that has a bug."""
 DID_NOT_END = Finding(OUTCOME, Verdict.ERROR, "the run did not end")
-NO_ENDING = Finding(
-    "ending",
+NO_RECOVERY = Finding(
+    "recovery",
     Verdict.SKIPPED,
     "the bench did not heal the faults and read everything back, so it can miss a lost write or a node that does not "
     "recover; `replay` and the test from `show --as-test` do both",
 )
 NO_DATA = Finding("the checks of data", Verdict.SKIPPED, "the description has no writes and reads")
 CHECKS_OF_DATA = (healthy_majority_is_available, *OF_WORKLOADS)
-NEED_THE_ENDING = (*WORKLOADS["eventual"].final_checks, no_message_is_lost)
+NEED_RECOVERY = (*WORKLOADS["eventual"].final_checks, no_message_is_lost)
 """The checks whose violation a later read can refute, because the data may only be late."""
 
 RunCheck = Callable[[AnyCheck, Evidence], list[Finding]]
@@ -130,7 +130,7 @@ def check_last_test(checks: Iterable[AnyCheck], evidence: Evidence, since_s: flo
 
 def violations_so_far(checks: Iterable[AnyCheck], evidence: Evidence, since_s: float) -> list[Finding]:
     """Return the violations of an unfinished run that had none before `since_s`, the worst first."""
-    checks = [check for check in checks if not needs_traces(check) and check not in NEED_THE_ENDING]
+    checks = [check for check in checks if not needs_traces(check) and check not in NEED_RECOVERY]
     try:
         if not _is_suspicious_since(checks, evidence, since_s):
             return []
@@ -208,7 +208,7 @@ def find(name: str, own: Iterable[AnyCheck] = ()) -> AnyCheck | None:
 
 
 def _other_workloads(evidence: Evidence, checks: Collection[AnyCheck]) -> Iterator[Finding]:
-    """Check the requests of workloads that `checks` do not cover. The ending sent no final reads for those."""
+    """Check the requests of workloads that `checks` do not cover. The recovery phase sent no final reads for those."""
     checked = [workload for workload in WORKLOADS.values() if any(check in checks for check in workload.all_checks)]
     if not checked:
         return
@@ -277,7 +277,7 @@ def recheck(run: StoredRun, own: Collection[Check] = ()) -> Recheck:
     if stored is not None and stored.all:
         online = stored.online
     elif run.manifest.kind is RunKind.UP and run.state is not RunState.ABORTED:
-        online = (NO_ENDING,)
+        online = (NO_RECOVERY,)
     else:
         online = (DID_NOT_END,)
     return Recheck(Findings(online=online, offline=offline), stored)
@@ -286,13 +286,13 @@ def recheck(run: StoredRun, own: Collection[Check] = ()) -> Recheck:
 def check_run(
     kind: RunKind, checks: Iterable[AnyCheck], evidence: Evidence, *, is_running: bool = False
 ) -> tuple[Finding, ...]:
-    """Return `check_all` for a run of this kind, allowing for a run by hand to have no ending."""
-    run_one = partial(_run_without_ending, is_running=is_running) if kind is RunKind.UP else None
+    """Return `check_all` for a run of this kind, allowing for a run by hand to have no recovery phase."""
+    run_one = partial(_run_without_recovery, is_running=is_running) if kind is RunKind.UP else None
     return check_all(checks, evidence, run_one)
 
 
-def _run_without_ending(check: AnyCheck, evidence: Evidence, *, is_running: bool) -> list[Finding]:
-    """Run a check on a run by hand. A check that cannot decide for lack of an ending counts as not tested."""
+def _run_without_recovery(check: AnyCheck, evidence: Evidence, *, is_running: bool) -> list[Finding]:
+    """Run a check on a run by hand. A check that cannot decide for lack of a recovery phase counts as not tested."""
     findings = run_check(check, evidence)
     if not any(finding.verdict is Verdict.UNKNOWN for finding in findings):
         return findings

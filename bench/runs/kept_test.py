@@ -29,7 +29,7 @@ from faults.phrases import counted
 CHECKED = "When the test ends, the cluster is healed and its whole history is checked."
 INCOMPLETE = "Another client, such as curl, also sent requests. Those that the bench did not record are missing here."
 NO_VIOLATION = (
-    "No check found a violation in that run, so this test cannot notice what you saw, unless its ending does. "
+    "No check found a violation in that run, so this test cannot notice what you saw, unless its recovery phase does. "
     "Add an assertion for what you expected."
 )
 MAY_FAIL = (
@@ -40,7 +40,7 @@ WITH_APPLICATIONS = (
     "An application gets the environment of pytest; pass what else it needs as `env`. "
     "Requests of clients that `spawn` did not start may be missing here."
 )
-NEEDS_NO_FAULT = "The bug needs no fault, and the requests of that ending, to keys such as end-1, may show it."
+NEEDS_NO_FAULT = "The bug needs no fault, and the requests of that recovery phase, to keys such as end-1, may show it."
 PLAYS_ROUNDS = "This test plays rounds of the search:"
 NO_RATE = "The failure was seen once, and no replay has repeated it yet, so this test may pass with the bug."
 SHRUNK = (

@@ -48,7 +48,7 @@ class Phase(StrEnum):
 
     START = "the start of the cluster"
     TEST = "the test"
-    ENDING = "the ending"
+    RECOVERY = "the recovery phase"
     STOP = "the stop of the cluster"
 
 
@@ -64,7 +64,7 @@ def classify(error: BaseException, phase: Phase, cluster: Cluster, manifest: Man
         case KeyboardInterrupt():
             return Finding(OUTCOME, Verdict.ERROR, "interrupted")
         case ViolationShownError():
-            reason = "the run stopped at its violation, without an ending"
+            reason = "the run stopped at its violation, without a recovery phase"
             return Finding(OUTCOME, Verdict.ERROR, reason, at_s=cluster.now_s, rule=STOPPED)
         case ViolationError():
             return _violation(cluster, error)
@@ -77,14 +77,14 @@ def classify(error: BaseException, phase: Phase, cluster: Cluster, manifest: Man
             return Finding(OUTCOME, Verdict.ERROR, str(error), at_s=cluster.now_s, rule=NEVER_SERVED)
         case UnsupportedError() if is_test:
             return Finding(OUTCOME, Verdict.SKIPPED, str(error))
-        case AssertionError() if phase in (Phase.TEST, Phase.ENDING) and is_raised_by_user(error):
+        case AssertionError() if phase in (Phase.TEST, Phase.RECOVERY) and is_raised_by_user(error):
             return _failed(cluster, error)
         case DidNotStartError() if any(select(cluster.timeline, PortTaken)):  # That is not the system's fault.
             return _error(cluster, error)
         case WaitTimeoutError() | NodeCrashedError() if is_test and cluster.backend.lifecycle.has_been_ready:
             return _failed_wait(cluster, error, manifest)
     finding = _error(cluster, error)
-    if phase in (Phase.ENDING, Phase.STOP):
+    if phase in (Phase.RECOVERY, Phase.STOP):
         return replace(finding, reason=f"{phase} did not finish: {finding.reason}")
     return finding
 

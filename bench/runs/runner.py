@@ -23,7 +23,7 @@ from bench.core.case import Case, Rounds
 from bench.core.coverage import Coverage
 from bench.core.errors import UnsupportedError, ViolationShownError, WaitTimeoutError
 from bench.core.evidence import Evidence
-from bench.core.timeline import EndingBegan, Occasion, Record, Remark, RoundsStopped, StacksDumped, StopCause, select
+from bench.core.timeline import Occasion, Record, RecoveryBegan, Remark, RoundsStopped, StacksDumped, StopCause, select
 from bench.core.verdict import (
     Finding,
     Verdict,
@@ -32,10 +32,10 @@ from bench.core.verdict import (
     count_waivers,
     first_violation,
 )
-from bench.ending.ending import Ending, EndingMode
-from bench.ending.obligations import finished_ending
-from bench.ending.service_probes import ServiceProbes
 from bench.live.backend import LiveCluster
+from bench.recovery.checklist import finished_recovery
+from bench.recovery.phase import RecoveryMode, RecoveryPhase
+from bench.recovery.service_probes import ServiceProbes
 from bench.runs import checking, store
 from bench.runs.checking import OUTCOME
 from bench.runs.outcomes import FAILED_WAIT, NEVER_SERVED, STOPPED, TIME_LIMIT, Phase, classify, timeout_fails_test
@@ -54,13 +54,17 @@ from faults.processes.signals import preserving_interrupt
 if TYPE_CHECKING:
     from bench.simulated.backend import SimulatedCluster
 
-LIMITS_S = {Phase.START: 120.0, Phase.ENDING: LIMIT_S, Phase.STOP: 120.0}
+LIMITS_S = {Phase.START: 120.0, Phase.RECOVERY: LIMIT_S, Phase.STOP: 120.0}
 """The time limit of each phase around the test, at a patience of 1."""
-UNFINISHED_ENDING = Finding(OUTCOME, Verdict.ERROR, "the ending did not finish; please report this bug")
+UNFINISHED_RECOVERY = Finding(OUTCOME, Verdict.ERROR, "the recovery phase did not finish; please report this bug")
 UNCONFIRMED = Finding(
-    OUTCOME, Verdict.ERROR, "the ending was cut short at a violation that the final checks lack; repeat with --diagnose"
+    OUTCOME,
+    Verdict.ERROR,
+    "the recovery phase was cut short at a violation that the final checks lack; repeat with --diagnose",
 )
-SKIPPED_ENDING = Finding(OUTCOME, Verdict.UNKNOWN, "the search skipped the ending, at a finding that is set aside")
+SKIPPED_RECOVERY = Finding(
+    OUTCOME, Verdict.UNKNOWN, "the search skipped the recovery phase, at a finding that is set aside"
+)
 
 OnFailure = Callable[[Cluster, Finding], None]
 
@@ -85,7 +89,7 @@ def open_run(spec: RunSpec, runs: Path | None, on_failure: OnFailure | None = No
                 running.callback(session.stop)
                 session.start()
                 yield session
-                session.play_ending()
+                session.recover()
                 session.mark_end()
                 if on_failure and (failure := session.failure_so_far()):
                     on_failure(session.started_cluster(), failure)
@@ -115,7 +119,7 @@ def run_case(
     """
     spec, test = prepare_case(case, world=world, search=search, **options)
     spec = replace(spec, announce=announce)
-    if until and spec.ending is EndingMode.QUICK:
+    if until and spec.recovery is RecoveryMode.QUICK:
         spec = replace(spec, is_wanted=lambda found: until(Run(spec.manifest.name, runs, tuple(found), 0.0, None)))
     if search:
         spec = replace(spec, announce=partial(_report_to, search, case.seed, announce), set_aside=search.set_aside)
@@ -187,7 +191,7 @@ def worst_run(runs: Iterable[Run]) -> Run:
 
 
 class Session:
-    """A run in progress. `open_run` calls its steps in order. Without a started cluster, no test or ending plays."""
+    """A run in progress. `open_run` calls its steps in order. Without a started cluster, no test or recovery phase plays."""
 
     run: Run
     """The result of a stored run, once the block of `open_run` has ended."""
@@ -202,14 +206,14 @@ class Session:
         self._start_error: BaseException | None = None
         self._skipped: Findings | None = None
         """The result of a run whose cluster lacks a capability that it needs."""
-        self._is_ending_due = False
+        self._is_recovery_due = False
         self._running = ExitStack()
         self._recording = recording
         self._simulated: SimulatedCluster | None = None
         self._probes: ServiceProbes | None = None
         self._cluster = self._new_cluster()
         self._backend = self._cluster.backend
-        self._backend.diagnoses = spec.ending is EndingMode.FULL and not keeps_faults
+        self._backend.diagnoses = spec.recovery is RecoveryMode.FULL and not keeps_faults
 
     def _new_cluster(self) -> Cluster:
         spec = self._spec
@@ -271,7 +275,7 @@ class Session:
             self._running.enter_context(self._cluster if self._spec.start == "ready" else self._backend.opened())
             if self._spec.start == "deferred":
                 self._backend.deferred_start.begin()
-            if self._spec.ending and self._spec.probes_service and self._backend.supports("workload"):
+            if self._spec.recovery and self._spec.probes_service and self._backend.supports("workload"):
                 workload = self._spec.workload or default_workload(self._backend)
                 self._probes = ServiceProbes(self._backend, workload, self._cluster.background_clients)
                 self._running.enter_context(self._backend.repeating(self._probes.poll_s, self._probes.poll))
@@ -348,14 +352,14 @@ class Session:
         """Call `test` with the cluster, within the run's time limit."""
         if self._start_error:
             return
-        self._is_ending_due = True
+        self._is_recovery_due = True
         with self._phase(Phase.TEST):
             test(self._cluster)
             self._confirm_success()
 
     def end_test(self, error: BaseException | None = None) -> Finding:
         """Return the outcome of a test that the caller has played itself, and that has raised `error`, if any."""
-        self._is_ending_due = True
+        self._is_recovery_due = True
         if error is not None:
             return self._add_error(error, Phase.TEST)
         with self._phase(Phase.TEST):
@@ -371,40 +375,42 @@ class Session:
         self._outcomes.append(Finding(OUTCOME, Verdict.VALID, "no step raised an error"))
 
     def _keeps_faults_after(self, error: BaseException) -> bool:
-        """Return whether faults outlast the blocks that this error ends. After a timeout, `play_ending` needs them."""
+        """Return whether faults outlast the blocks that this error ends. After a timeout, `recover` needs them."""
         is_failed_wait = isinstance(error, WaitTimeoutError) and timeout_fails_test(self._spec.manifest)
         return self._keeps_faults or is_failed_wait or isinstance(error, ViolationShownError)
 
     # The end
 
-    def play_ending(self) -> bool:
-        """Play the ending if it is due and possible, unless it is done. Return whether it has finished."""
-        if not (self._is_ending_due and self._spec.ending and self._can_play_ending()):
+    def recover(self) -> bool:
+        """Play the recovery phase if it is due and possible, unless it is done. Return whether it has finished."""
+        if not (self._is_recovery_due and self._spec.recovery and self._can_play_recovery()):
             return False
         backend = self._backend
         outcome = self._outcomes[-1]
-        with self._phase(Phase.ENDING):
-            ending = Ending(backend, self._cluster.injector, self._spec.workload)
-            if not ending.is_done():
+        with self._phase(Phase.RECOVERY):
+            recovery = RecoveryPhase(backend, self._cluster.injector, self._spec.workload)
+            if not recovery.is_done():
                 if outcome.rule == FAILED_WAIT:
-                    ending.probe_majority()
+                    recovery.probe_majority()
                 elif self._probes and not outcome.verdict.exit_status:
                     self._probes.outwait_patience()
-                if not backend.diagnoses:  # A certain failure shortens the ending.
+                if not backend.diagnoses:  # A certain failure shortens the recovery phase.
                     backend.lookout.look()
-                ending.run()
+                recovery.run()
             backend.check_clients()
-        self._is_ending_due = self._outcomes[-1] is outcome  # An ending that has raised an error is not tried again.
-        return self._is_ending_due
+        self._is_recovery_due = (
+            self._outcomes[-1] is outcome
+        )  # A recovery phase that has raised an error is not tried again.
+        return self._is_recovery_due
 
-    def _can_play_ending(self) -> bool:
+    def _can_play_recovery(self) -> bool:
         backend = self._backend
         outcome = self._outcomes[-1]
         was_cut_short = backend.violation is not None or outcome.rule in (TIME_LIMIT, NEVER_SERVED, STOPPED)
         if was_cut_short or _is_set_aside(backend.timeline):
             return False
         if not outcome.verdict.exit_status:
-            return backend.lifecycle.has_been_ready or backend.is_forming  # The ending completes the start.
+            return backend.lifecycle.has_been_ready or backend.is_forming  # The recovery phase completes the start.
         if self._keeps_faults:  # The user inspects the cluster as it has failed.
             return False
         return backend.lifecycle.has_been_ready and bool(backend.roster())
@@ -412,7 +418,7 @@ class Session:
     def mark_end(self) -> None:
         """Record the time at which the run ends, and the hits of the faults that are still active."""
         self._backend.lookout.stop()
-        self._is_ending_due = False
+        self._is_recovery_due = False
         if not self._start_error:
             with self._phase(Phase.STOP):
                 self._cluster.injector.end_scenario()
@@ -437,8 +443,8 @@ class Session:
             self._running.close()
 
     def abort(self, error: BaseException) -> None:
-        """Add the outcome of an exception that has cut the run short. No ending follows."""
-        self._is_ending_due = False
+        """Add the outcome of an exception that has cut the run short. No recovery phase follows."""
+        self._is_recovery_due = False
         if error is not self._start_error:
             self._add_error(error, Phase.TEST)
 
@@ -472,21 +478,21 @@ class Session:
         outcomes = [with_notes(outcome, evidence) for outcome in self._final_outcomes(evidence)]
         outcomes = [unless_client_error(outcome, evidence) for outcome in outcomes]
         checked = checking.check_run(self._spec.manifest.kind, self._spec.checks, evidence)
-        if any(began.is_short for began in evidence.records(EndingBegan)) and not first_violation(checked):
+        if any(began.is_short for began in evidence.records(RecoveryBegan)) and not first_violation(checked):
             outcomes.append(UNCONFIRMED)
         if combined(outcomes) is Verdict.SKIPPED and not first_violation(checked):
             checked = ()
         return Findings(online=(*self._spec.skipped, *outcomes), offline=checked)
 
     def _final_outcomes(self, evidence: Evidence) -> list[Finding]:
-        """Return the failures. Without any, return one outcome, which is VALID only after a test and its ending."""
+        """Return the failures. Without any, return one outcome, which is VALID only after a test and its recovery phase."""
         if failures := self._failures():
             return failures
         if not self._outcomes:
             return [checking.DID_NOT_END]
         outcome = min(self._outcomes, key=lambda outcome: outcome.verdict.rank)
-        if outcome.verdict is Verdict.VALID and self._spec.ending and not finished_ending(evidence):
-            return [SKIPPED_ENDING if _is_set_aside(evidence.timeline) else UNFINISHED_ENDING]
+        if outcome.verdict is Verdict.VALID and self._spec.recovery and not finished_recovery(evidence):
+            return [SKIPPED_RECOVERY if _is_set_aside(evidence.timeline) else UNFINISHED_RECOVERY]
         return [outcome]
 
 

@@ -22,8 +22,8 @@ from bench.core.steps import Steps, Wait
 from bench.core.verdict import Check, Finding, Verdict, Visibility
 from bench.core.violation import Precondition
 from bench.core.workload import Workload
-from bench.ending.ending import EndingMode
 from bench.live.capabilities import why_unsupported_here
+from bench.recovery.phase import RecoveryMode
 from bench.round_engine.circumstances import CIRCUMSTANCES
 from bench.round_engine.runner import RoundRunner
 from bench.rounds import Round
@@ -86,7 +86,7 @@ class RunSpec:
     """The run's name, world and plan."""
     checks: tuple[AnyCheck, ...]
     workload: Workload | None
-    """The source of the ending's requests. None stands for the system's first workload."""
+    """The source of the recovery phase's requests. None stands for the system's first workload."""
     case: Case | None = None
     """The case to store with the run."""
     precondition: Precondition | None = None
@@ -101,10 +101,10 @@ class RunSpec:
     """The time limit of the test, in real seconds."""
     start: Literal["ready", "deferred", "manual"] = "ready"
     """The test gets a ready cluster; or it starts the nodes (`DeferredStart`); or it also sets them up."""
-    ending: EndingMode | None = EndingMode.QUICK
+    recovery: RecoveryMode | None = RecoveryMode.QUICK
     """None if the cluster stops as the test has left it."""
     probes_service: bool = True
-    """False if the test's own load tries every node. A run without an ending gets no probes either."""
+    """False if the test's own load tries every node. A run without a recovery phase gets no probes either."""
     max_checked_bytes: float = math.inf
     """A run with more evidence is stored without a verdict, which the command `check` adds on request."""
     on_slow_start: Callable[[str], None] | None = None
@@ -112,9 +112,9 @@ class RunSpec:
     announce: Announce | None = None
     """Gets each violation as soon as it is certain, in any thread, with the run's folder and its evidence so far."""
     is_wanted: Callable[[Sequence[Finding]], object] | None = None
-    """Returns whether these certain violations include the one at which the run stops, without an ending."""
+    """Returns whether these certain violations include the one at which the run stops, without a recovery phase."""
     set_aside: Collection[str] = ()
-    """The names of the violations that do not shorten the ending."""
+    """The names of the violations that do not shorten the recovery phase."""
     observer: "Observer | None" = None
     """The observer of a simulated cluster, such as the fuzzer's invariants."""
 
@@ -202,7 +202,7 @@ def prepare_case(
     visibility: Visibility = Visibility.TRACES,
     round_file: Path | None = None,
     search: SearchHooks | None = None,
-    ending: EndingMode = EndingMode.QUICK,
+    recovery: RecoveryMode = RecoveryMode.QUICK,
     precondition: Precondition | None = None,
 ) -> tuple[RunSpec, Test]:
     """Return the specification of the case's run, and the function that plays the case.
@@ -233,7 +233,7 @@ def prepare_case(
     )
     spec = _new_spec(manifest, definition, [some_fault_hit], workload)
     limit_s = LIMIT_S * case.settings.wait_factor
-    spec = replace(spec, case=case, skipped=tuple(skipped), limit_s=limit_s, ending=ending)
+    spec = replace(spec, case=case, skipped=tuple(skipped), limit_s=limit_s, recovery=recovery)
     spec = replace(spec, precondition=case.violation.precondition if case.violation else precondition)
     match case.body:
         case Rounds() as body:
@@ -275,7 +275,7 @@ def _for_schedule(spec: RunSpec, schedule: Schedule, workload: Workload) -> RunS
         needs=(*needs_of(workload, retries=schedule.retries), *schedule.needs),
         limit_s=spec.limit_s + SCHEDULE_SLACK * schedule.length_s,
         start="manual",
-        ending=spec.ending if spec.manifest.world == "live" else EndingMode.FULL,  # Virtual time costs little.
+        recovery=spec.recovery if spec.manifest.world == "live" else RecoveryMode.FULL,  # Virtual time costs little.
         probes_service=False,
     )
 

@@ -13,7 +13,7 @@ from bench.core.case import Case, Rounds
 from bench.core.evidence import Evidence
 from bench.core.verdict import Finding, Verdict, Visibility
 from bench.core.violation import KeptViolation
-from bench.ending.ending import EndingMode
+from bench.recovery.phase import RecoveryMode
 from bench.report.brief import early_brief
 from bench.runs import store
 from bench.runs.recurrence import REPRODUCTION_TRIES, find_in, retry
@@ -48,7 +48,7 @@ class CaseRunner:
     """The user's own rounds."""
     search: SearchContext | None = None
     """The search that the cases belong to. Without it, a case plays all its rounds."""
-    ending: EndingMode = EndingMode.QUICK
+    recovery: RecoveryMode = RecoveryMode.QUICK
     wanted: KeptViolation | None = None
     """The violation at which a run stops, if its case stores none."""
     explain: Callable[[str], None] | None = None
@@ -64,7 +64,7 @@ class CaseRunner:
             name=self.name,
             visibility=self.visibility,
             round_file=self.round_file,
-            ending=self.ending,
+            recovery=self.recovery,
             search=self.search,
             on_failure=on_failure,
             announce=partial(self._announce, case.seed) if self.search or self.explain else None,

@@ -12,15 +12,15 @@ from bench.core.evidence import Evidence
 from bench.core.timeline import Overloaded, RoundEnded, RoundsPlanned, RoundsStopped, StopCause, select
 from bench.core.verdict import Anomaly, Finding, Verdict
 from bench.core.workload import Workload
-from bench.ending.ending import Ending
+from bench.recovery.phase import RecoveryPhase
 from bench.round_engine.load import Mix
 from bench.round_engine.runner import RoundFunction, RoundRunner
 from faults.unpatched import time
 
 CHECKS = "the checks"
-ENDING = "the ending"
+RECOVERY = "the recovery phase"
 OVERHEAD_SHARE = 0.2
-"""The share of a case's time for its start and ending. Longer cases would try fewer sizes and settings."""
+"""The share of a case's time for its start and recovery phase. Longer cases would try fewer sizes and settings."""
 MAX_WRITES = 20_000
 """A longer history takes too long to check."""
 MIN_ROUNDS = 14
@@ -36,7 +36,7 @@ class CaseEvent(NamedTuple):
 
     seed: int
     activity: str
-    """The name of a round, `CHECKS`, `ENDING`, or the reason for a slow start."""
+    """The name of a round, `CHECKS`, `RECOVERY`, or the reason for a slow start."""
     verdict: str = ""
     """The verdict of the case's violation so far, if it has one that is not set aside."""
     seconds: float | None = None
@@ -86,7 +86,7 @@ Its arguments are the body, the seed, a test for time for another round, and `Se
 class SearchContext:
     """A search's deadline, its order of rounds, and what its other cases have played.
 
-    A case plays rounds until its start and ending take only a fifth of its time.
+    A case plays rounds until its start and recovery phase take only a fifth of its time.
     """
 
     order: RoundOrder
@@ -115,7 +115,7 @@ class SearchContext:
     def report_if_new(self, seed: int, found: Finding, evidence: Evidence) -> bool:
         """Report a certain violation, unless it is known or may be set aside. Return whether it was reported."""
         name = str(found.situation)
-        # The ending may rename an anomaly.
+        # The recovery phase may rename an anomaly.
         may_be_set_aside = found.anomaly and any(other.startswith(tuple(Anomaly)) for other in self.set_aside)
         if name in self.set_aside or may_be_set_aside or self.has_found(name):
             return False
@@ -153,7 +153,7 @@ class SearchRoundRunner(RoundRunner):
         return missed
 
     def _plan_rounds(self, body: Rounds) -> Iterator[PlannedRound]:
-        """Yield rounds until the start and the ending have become a small share of the time, and then the last one.
+        """Yield rounds until the start and the recovery phase have become a small share of the time, and then the last one.
 
         A case continues if the search has too little time left for another case. After the search's deadline, only a
         case's first round begins.
@@ -163,14 +163,14 @@ class SearchRoundRunner(RoundRunner):
         self._backend.timeline.record(RoundsPlanned(self._cluster.now_s, 1))
         for name, point in search.points:
             self._experience.crash_points[name][point] += 1
-        # The ending kills all nodes, and waits for their start, their election and the final reads.
-        ending_s = 1 + self._start_s + 2 * self._election_s + self._clients.final_reads_s
-        worthwhile_s = (self._start_s + ending_s) / OVERHEAD_SHARE
+        # The recovery phase kills all nodes, and waits for their start, their election and the final reads.
+        recovery_s = 1 + self._start_s + 2 * self._election_s + self._clients.final_reads_s
+        worthwhile_s = (self._start_s + recovery_s) / OVERHEAD_SHARE
         played = 0
 
         def has_time() -> bool:
             left_s = search.ends_at - time.time()
-            is_short = played < MIN_ROUNDS or self._cluster.now_s < worthwhile_s - ending_s
+            is_short = played < MIN_ROUNDS or self._cluster.now_s < worthwhile_s - recovery_s
             has_room = len(self._cluster.history.writes) < MAX_WRITES
             return (is_short or left_s < worthwhile_s) and has_room and left_s > LAST_ROUND_S
 
@@ -195,19 +195,19 @@ class SearchRoundRunner(RoundRunner):
         return super()._is_decided(missed) or is_blocked or self._is_set_aside
 
     def _settles_briefly(self, missed: str) -> bool:
-        # If the round has already waited in vain without any fault, the ending proves that outage sooner.
+        # If the round has already waited in vain without any fault, the recovery phase proves that outage sooner.
         is_stuck = bool(missed) and not self._cluster.injector.active()
         return super()._settles_briefly(missed) or is_stuck or self._is_set_aside
 
     def _end_case(self, why_skipped: str) -> None:
-        self._report(ENDING)
+        self._report(RECOVERY)
         if self._verdict is Verdict.INVALID or not self._is_set_aside:
             super()._end_case(why_skipped)
             return
         why = f"the run was already {self._verdict}"
         self._backend.timeline.record(RoundsStopped(self._cluster.now_s, why, StopCause.SET_ASIDE))
         if not self.why_not_serving:
-            Ending(self._backend, self._cluster.injector, self._workload).run()
+            RecoveryPhase(self._backend, self._cluster.injector, self._workload).run()
 
     @property
     def _is_set_aside(self) -> bool:
@@ -219,7 +219,9 @@ class SearchRoundRunner(RoundRunner):
         self._lookout.look_if_due()
         may_have_failed = self._verdict or not self._cluster.injector.active()
         if may_have_failed and not self._is_set_aside and time.time() >= self._search.ends_at:
-            self._report(ENDING)  # No round follows. A search that is overdue interrupts a round, but no ending.
+            self._report(
+                RECOVERY
+            )  # No round follows. A search that is overdue interrupts a round, but no recovery phase.
         # After an outage, the cluster must get its time to return, or nothing would be read back.
         is_final = self._lookout.certain == self._lookout.violations and self._verdict is not Verdict.OUTAGE
         if is_final and self._is_set_aside:

@@ -6,7 +6,7 @@ from collections.abc import Collection, Iterator
 
 from bench.runs.runner import Run
 from bench.search.case_result import CaseResult
-from bench.search.context import ENDING, CaseEvent, Plays, with_events
+from bench.search.context import RECOVERY, CaseEvent, Plays, with_events
 from bench.search.seeds import Ranges, difference, ranges_of, union
 
 LONG_PLAY_S = 20.0
@@ -43,10 +43,10 @@ class Activities:
     def await_verdict(self) -> bool:
         """Return whether an interruption could hide a failure: a case reads its data back, or suspects a violation."""
         events = (event for event, _ in self._present.values() if not event.is_known)
-        return any(event.activity == ENDING or event.verdict for event in events)
+        return any(event.activity == RECOVERY or event.verdict for event in events)
 
     def describe(self) -> Iterator[str]:
-        """Yield what each running case plays, such as "the ending after OUTAGE (for 58 s)"."""
+        """Yield what each running case plays, such as "the recovery phase after OUTAGE (for 58 s)"."""
         for event, since_s in self._present.values():
             playing = event.pair or event.activity
             if event.verdict:
@@ -88,6 +88,6 @@ class Totals:
         return [played.run for played in self.played if played.run and played.is_decided == decided]
 
     def overhead_s(self) -> float:
-        """Return the mean time of a case's start and ending so far, or 0."""
+        """Return the mean time of a case's start and recovery phase so far, or 0."""
         times_ms = [played.run.coverage.milliseconds for played in self.played if played.run]
-        return sum(parts["starts"] + parts["endings"] for parts in times_ms) / 1000 / max(1, len(times_ms))
+        return sum(parts["starts"] + parts["recoveries"] for parts in times_ms) / 1000 / max(1, len(times_ms))

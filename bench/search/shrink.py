@@ -247,7 +247,7 @@ def _injects(all_steps: Sequence[Step], kinds: Sequence[str]) -> bool:
 
 def _fewer_steps(all_steps: Sequence[Step], verdict: Verdict) -> Iterator[tuple[Step, ...]]:
     """Yield the first of many steps, the steps without each kind of fault or command, and with a long wait halved."""
-    if len(all_steps) > MANY_STEPS:  # The ending may find the harm of the first ones, without the later ones.
+    if len(all_steps) > MANY_STEPS:  # The recovery phase may find the harm of the first ones, without the later ones.
         yield from (_tidied(all_steps[: len(all_steps) // parts]) for parts in (4, 2))
     kinds = dict.fromkeys(type(step.fault) for step in all_steps if isinstance(step, steps.Inject))
     for kind in kinds:

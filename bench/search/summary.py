@@ -4,7 +4,7 @@ from collections.abc import Iterator
 from functools import cache
 from typing import NamedTuple
 
-from bench.analysis.periods import round_of, shows_in_ending
+from bench.analysis.periods import round_of, shows_in_recovery
 from bench.checkers.fault_coverage import NOT_REACHED
 from bench.core.case import Rounds
 from bench.core.coverage import Coverage, never_reached
@@ -121,12 +121,12 @@ def _bugs_by_round() -> dict[str, list[str]]:
 
 
 def where_it_showed(failure: CaseResult) -> str:
-    """Return the name of the round in which the violation showed, "the ending", or "" if that is unknown."""
+    """Return the name of the round in which the violation showed, "the recovery phase", or "" if that is unknown."""
     if failure.run is None:
         return ""
     rounds = failure.run.coverage.rounds
-    if shows_in_ending(failure.finding, rounds):
-        return "the ending"
+    if shows_in_recovery(failure.finding, rounds):
+        return "the recovery phase"
     ended = round_of(failure.finding, rounds)
     return ended.round.name if ended else ""
 

@@ -18,7 +18,7 @@ from bench.core.operations import Operation, Request
 from bench.core.status import NodeStatus
 from bench.core.timeline import Status
 from bench.core.workload import ClientState, Rate
-from bench.ending.convergence import has_converged
+from bench.recovery.convergence import has_converged
 from bench.simulated.clients import SimulatedClientGroup
 from bench.simulated.mechanisms import SimulatedDisks, SimulatedLinks, SimulatedProcesses
 from bench.simulated.observer import Observer

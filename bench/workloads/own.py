@@ -17,7 +17,7 @@ from faults.errors import UserError
 OWN = "own"
 OWN_CHECK = "check"
 PROBE_KEY = re.compile(r"end(-\d+)?|probe-\d+-\d+")
-"""The keys that the ending writes and reads. A user's model has no rule for those requests."""
+"""The keys that the recovery phase writes and reads. A user's model has no rule for those requests."""
 
 
 @converts_arguments
@@ -63,7 +63,7 @@ def own_workload(names: Mapping[str, Any], where: str) -> Workload | None:
     reads: dict[float, list[Request]] = {}
 
     def reads_after(history: Sequence[Operation]) -> list[Request]:
-        """Call the user's function once for each ending, because it may choose at random."""
+        """Call the user's function once for each recovery phase, because it may choose at random."""
         last_s = history[-1].invoked_s if history else 0.0
         if last_s not in reads:
             reads[last_s] = [_as_request(read, where) for read in final_reads(list(history))]

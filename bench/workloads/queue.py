@@ -1,4 +1,4 @@
-"""The queue workload: clients enqueue and dequeue unique messages, and the ending drains the rest.
+"""The queue workload: clients enqueue and dequeue unique messages, and the recovery phase drains the rest.
 
 If taking and confirming are two steps, clients abandon some messages, and each must come again until it is confirmed.
 A dequeue in one step may have consumed any one message if its outcome is unknown, so clients send few of those.
@@ -28,7 +28,7 @@ DEQUEUES_PER_ENQUEUE = 0.8
 ABANDONED_SHARE = 0.15
 """The share of takes after which the client disconnects, to test redelivery."""
 WAIT_SHARE = 0.8
-"""The share of the settling time for which the ending waits for a message that an unknown dequeue may have consumed.
+"""The share of the settling time for which the recovery phase waits for a message that an unknown dequeue may have consumed.
 
 It is less than one, so that this wait does not become an outage.
 """

@@ -269,7 +269,7 @@ class DamagedFile(Stop, frozen=True):
     """A wildcard for the file's name or its path within the data folder. The seed chooses the file and the place."""
 
     kind = "damaged_files"
-    needs = ("crash",)  # The ending kills a damaged node that blocks the others.
+    needs = ("crash",)  # The recovery phase kills a damaged node that blocks the others.
 
     @property
     def state(self) -> str:

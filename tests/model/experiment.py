@@ -16,9 +16,9 @@ from bench.api import Cluster, Finding, Rate, Settings, Verdict, WaitTimeoutErro
 from bench.core.timeline import Signalled
 from bench.core.verdict import combined
 from bench.core.workload import OpGenerator
-from bench.ending.ending import EndingMode
 from bench.pytest_plugin import reporting, runs
 from bench.pytest_plugin.options import OPTIONS, read
+from bench.recovery.phase import RecoveryMode
 from bench.runs import checking, runner, store
 from bench.runs.checking import CRASHED
 from bench.runs.outcomes import TIME_LIMIT
@@ -68,7 +68,7 @@ class Step(NamedTuple):
     deadlines: float = 2.0
     """How long the test waits after the fault has begun."""
     heals: bool = True
-    """False leaves the fault to the ending."""
+    """False leaves the fault to the recovery phase."""
 
 
 class OtherClient(StrEnum):
@@ -94,8 +94,8 @@ class Noise(NamedTuple):
     machine_stalls: bool = False
     is_shared: bool = False
     """Whether the fixture is `shared_cluster`."""
-    ending: EndingMode = EndingMode.QUICK
-    """The full ending is that of --cluster-diagnose. Its further steps against a stall take five times as long."""
+    recovery: RecoveryMode = RecoveryMode.QUICK
+    """The full recovery phase is that of --cluster-diagnose. Its further steps against a stall take five times as long."""
 
 
 class Experiment(NamedTuple):
@@ -158,7 +158,7 @@ def _model_in_plugin(experiment: Experiment, config: pytest.Config, folder: Path
     """Make the plugin start the model in place of processes, and yield its runs in place of their reports."""
 
     def open_run(spec: RunSpec, *arguments: Any) -> contextlib.AbstractContextManager[runner.Session]:
-        return runner.open_run(replace(spec, ending=experiment.noise.ending, announce=None), *arguments)
+        return runner.open_run(replace(spec, recovery=experiment.noise.recovery, announce=None), *arguments)
 
     finished: list[runner.Run] = []
     model = in_place_of_processes(partial(ModelBackend, experiment.design))

@@ -3,7 +3,7 @@
 from hypothesis import HealthCheck, Phase, settings
 from hypothesis import strategies as st
 
-from bench.ending.ending import EndingMode
+from bench.recovery.phase import RecoveryMode
 from tests.model.experiment import FIELDS, Experiment, FaultKind, Noise, OtherClient, Step
 from tests.model.system import Bug, Design, Shape
 
@@ -29,7 +29,7 @@ noises = st.builds(
     has_slow_follower=st.booleans(),
     machine_stalls=st.booleans(),
     is_shared=st.booleans(),
-    ending=st.sampled_from([*[EndingMode.QUICK] * 15, EndingMode.FULL]),
+    recovery=st.sampled_from([*[RecoveryMode.QUICK] * 15, RecoveryMode.FULL]),
 )
 
 

@@ -140,7 +140,7 @@ class System:
         """Since when a healthy majority has kept a write of the test waiting."""
         self._effects: set[str] = set()
         self.is_in_test = True
-        """False during the ending, in which a healed cluster has a longer deadline."""
+        """False during the recovery phase, in which a healed cluster has a longer deadline."""
         self.is_under_load = False
         """Whether the test has background clients that write, however rarely."""
         self.has_misbehaved = False

@@ -1,4 +1,4 @@
-"""Every workload against every kind of broken node. The node breaks only at the ending's restart of all nodes."""
+"""Every workload against every kind of broken node. The node breaks only at the recovery phase's restart of all nodes."""
 
 import shutil
 from pathlib import Path
@@ -7,7 +7,7 @@ import pytest
 
 from bench.core.case import Case, PlannedRound, Rounds, Settings
 from bench.core.verdict import Verdict
-from bench.ending.obligations import State, obligations
+from bench.recovery.checklist import CheckState, recovery_checks
 from bench.report.terminal import explain
 from bench.runs.runner import Run, run_case
 from tests.model import lists
@@ -35,7 +35,7 @@ def harmless(cluster, context):
 
 @pytest.fixture(autouse=True)
 def light_load(monkeypatch: pytest.MonkeyPatch) -> None:
-    """The bugs show only in the ending, which reads back every key of the load."""
+    """The bugs show only in the recovery phase, which reads back every key of the load."""
     monkeypatch.setattr("bench.round_engine.load.WRITES_PER_S", 10)
     monkeypatch.setattr("bench.round_engine.load.READS_PER_S", 10)
     monkeypatch.setattr("bench.round_engine.runner.LAST_COMPARISON", 1)
@@ -71,11 +71,11 @@ def test_a_broken_node_is_found(workload: str, mode: str, verdict: str, tmp_path
 
 
 @pytest.mark.parametrize("workload", VERDICTS)
-def test_the_correct_store_meets_every_obligation(workload: str, tmp_path: Path) -> None:
+def test_the_correct_store_meets_every_recovery_check(workload: str, tmp_path: Path) -> None:
     run = play(workload, "", tmp_path)
 
     assert run.verdict is Verdict.VALID, explain(run.stored)
-    assert {row.state for row in obligations(run.stored.evidence())} == {State.MET}, explain(run.stored)
+    assert {row.state for row in recovery_checks(run.stored.evidence())} == {CheckState.MET}, explain(run.stored)
 
 
 @pytest.mark.parametrize("workload", ["eventual", "queue"])

@@ -9,7 +9,7 @@ import pytest
 from bench.cluster import Cluster
 from bench.core.case import Settings
 from bench.core.evidence import Evidence
-from bench.core.timeline import EndingBegan, EndingFinished, StallOutcome
+from bench.core.timeline import RecoveryBegan, RecoveryFinished, StallOutcome
 from bench.core.verdict import Finding, Verdict
 from bench.report.brief import early_brief
 from bench.report.terminal import explain
@@ -64,8 +64,8 @@ def crash(cluster: Cluster) -> None:
         cluster.wait(0.1)
 
 
-def ending_of(run: Run) -> EndingFinished:
-    (ended,) = run.stored.evidence().records(EndingFinished)
+def recovery_of(run: Run) -> RecoveryFinished:
+    (ended,) = run.stored.evidence().records(RecoveryFinished)
     return ended
 
 
@@ -101,26 +101,26 @@ def test_an_outage_of_reads_and_then_of_writes_is_announced_once(tmp_path: Path)
     assert names == ["no fresh reads"]
 
 
-def test_a_failed_run_lists_no_obligation_that_did_not_apply(tmp_path: Path) -> None:
+def test_a_failed_run_lists_no_recovery_check_that_did_not_apply(tmp_path: Path) -> None:
     text = explain(run_with(crash, tmp_path).stored, whole=True)
     assert "n1 is running" in text
     assert "only a run of rounds" not in text
 
 
 @FAILURES
-def test_a_run_stops_at_its_wanted_failure_without_an_ending(play: Play, verdict: str, tmp_path: Path) -> None:
+def test_a_run_stops_at_its_wanted_failure_without_a_recovery(play: Play, verdict: str, tmp_path: Path) -> None:
     run = run_with(play, tmp_path, is_wanted=bool)
     assert run.verdict == verdict
-    assert not any(run.stored.evidence().records(EndingBegan))
+    assert not any(run.stored.evidence().records(RecoveryBegan))
 
 
-def test_the_ending_after_an_outage_gives_up_after_one_deadline_and_says_so(tmp_path: Path) -> None:
+def test_the_recovery_after_an_outage_gives_up_after_one_deadline_and_says_so(tmp_path: Path) -> None:
     run = run_with(wedge, tmp_path)
-    assert ending_of(run).outcome is StallOutcome.CUT_SHORT
+    assert recovery_of(run).outcome is StallOutcome.CUT_SHORT
     assert f"gave up {DEADLINE_S} s after the heal, and may have missed lost data" in run.decisive.notes[-1]
 
 
-def test_a_short_ending_still_finds_a_lost_write(tmp_path: Path) -> None:
+def test_a_short_recovery_still_finds_a_lost_write(tmp_path: Path) -> None:
     def play(cluster: Cluster) -> None:
         forget(cluster)
         wedge(cluster)
@@ -128,22 +128,22 @@ def test_a_short_ending_still_finds_a_lost_write(tmp_path: Path) -> None:
         turn_off(cluster, "n1", "wedged")
 
     run = run_with(play, tmp_path)
-    assert next(run.stored.evidence().records(EndingBegan)).is_short
+    assert next(run.stored.evidence().records(RecoveryBegan)).is_short
     assert run.verdict is Verdict.INVALID
 
 
 @pytest.mark.parametrize("limit", ['"any"', "60"])
-def test_an_outage_that_may_be_expected_gets_the_whole_ending(limit: str, tmp_path: Path) -> None:
+def test_an_outage_that_may_be_expected_gets_the_whole_recovery(limit: str, tmp_path: Path) -> None:
     run = run_with(wedge, tmp_path, f"expected = [{{ outage = {limit} }}]")
-    assert ending_of(run).outcome is StallOutcome.SERVED_AFTER_RESTART
+    assert recovery_of(run).outcome is StallOutcome.SERVED_AFTER_RESTART
 
 
 @pytest.mark.parametrize("fields", [{"set_aside": ["no writes"]}, {"is_wanted": lambda _: False}])
-def test_an_outage_that_is_set_aside_or_not_wanted_shortens_no_ending(fields: dict[str, Any], tmp_path: Path) -> None:
+def test_an_outage_that_is_set_aside_or_not_wanted_shortens_no_recovery(fields: dict[str, Any], tmp_path: Path) -> None:
     run = run_with(wedge, tmp_path, **fields)
-    assert ending_of(run).outcome is StallOutcome.GAVE_UP_WITHOUT_RESTART
+    assert recovery_of(run).outcome is StallOutcome.GAVE_UP_WITHOUT_RESTART
 
 
-def test_a_short_ending_is_never_valid(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_a_short_recovery_is_never_valid(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(checking, "violations_so_far", lambda *_: [Finding("wrong", Verdict.INVALID, "a false alarm")])
     assert run_with(lambda _: None, tmp_path).decisive == UNCONFIRMED

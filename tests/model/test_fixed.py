@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from bench.core.case import Case, Settings
 from bench.core.operations import Access, Invoke
 from bench.core.steps import AwaitDeadline, Heal, Inject, Send, StartClients, Step, Steps, Wait
-from bench.ending.ending import EndingMode
+from bench.recovery.phase import RecoveryMode
 from bench.runs.recurrence import SKIP, Answer, Recurrence, kept_violation, with_rate
 from bench.runs.runner import Run, run_case
 from bench.systems.stacks.hook_files import SWITCH
@@ -56,7 +56,7 @@ def play(case: Case, bug: Bug | None, timing: Timing) -> Run:
     runs = Path(case.system).parent
     with in_place_of_processes(partial(ModelBackend, DESIGN._replace(bug=bug))), pytest.MonkeyPatch.context() as patch:
         patch.setattr("tests.model.backend.LATENCY_S", timing.latency_s)
-        return run_case(replace(case, settings=settings), runs=runs, world="live", ending=EndingMode.QUICK)
+        return run_case(replace(case, settings=settings), runs=runs, world="live", recovery=RecoveryMode.QUICK)
 
 
 def kept(bug: Bug, steps: tuple[Step, ...], folder: Path) -> Case:

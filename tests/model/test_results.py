@@ -16,7 +16,7 @@ from bench.core.timeline import (
     select,
 )
 from bench.core.verdict import Verdict
-from bench.ending.attempt import Attempt, StallError, new_ending
+from bench.recovery.attempt import RecoveryAttempt, StallError, new_recovery
 from bench.report.terminal import explain
 from bench.runs.runner import Run
 from bench.scenarios import test_basics
@@ -65,7 +65,7 @@ def fail_a_wait(cluster: Cluster) -> None:
     cluster.wait_for_leader(other_than="n1", timeout_s=0.1)
 
 
-@pytest.mark.parametrize("end", [Cluster.play_ending, fail_a_wait, segfault])
+@pytest.mark.parametrize("end", [Cluster.recover, fail_a_wait, segfault])
 def test_a_lost_write_is_found_however_the_scenario_ends(end: Play, tmp_path: Path) -> None:
     def play(cluster: Cluster) -> None:
         restart_all(cluster)
@@ -132,14 +132,14 @@ def test_a_node_that_returns_just_after_the_longer_wait_needs_no_restart(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def play(cluster: Cluster) -> None:
-        def return_and_read(reads: Attempt) -> None:
+        def return_and_read(reads: RecoveryAttempt) -> None:
             if "waited longer" in str([*select(cluster.timeline, Remark)]):
                 turn_off(cluster, "n3", "refuses")
             read(reads)
 
         turn_on(cluster, "n3", "refuses")
-        read = Attempt.read_what_is_served
-        monkeypatch.setattr(Attempt, "read_what_is_served", return_and_read)
+        read = RecoveryAttempt.read_what_is_served
+        monkeypatch.setattr(RecoveryAttempt, "read_what_is_served", return_and_read)
 
     assert_outage(run_register(tmp_path, play, keys=IMPATIENT), "late", "served only after")
 
@@ -199,7 +199,7 @@ def test_a_restarted_follower_that_serves_but_no_longer_replicates_is_an_outage(
 
 def test_followers_that_served_must_serve_again_even_after_the_last_recovery(tmp_path: Path) -> None:
     def play(cluster: Cluster) -> None:
-        cluster.play_ending()
+        cluster.recover()
         for follower in "n2", "n3":
             turn_on(cluster, follower, "wedged")
         cluster.client("n2").get("x")
@@ -247,7 +247,7 @@ def test_every_member_must_serve_or_redirect(
         if stall:
             keys = WORKLOADS["keys"]
             with pytest.raises(StallError, match=stall):
-                Attempt(cluster.backend, keys, new_ending(cluster.backend, keys), timeout_s=1).run()
+                RecoveryAttempt(cluster.backend, keys, new_recovery(cluster.backend, keys), timeout_s=1).run()
             for node, mode in modes.items():
                 turn_off(cluster, node, mode)
 

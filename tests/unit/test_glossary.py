@@ -7,7 +7,7 @@ import pytest
 
 from bench.core.operations import Outcome
 from bench.core.verdict import Anomaly, Verdict
-from bench.ending.obligations import State
+from bench.recovery.checklist import CheckState
 from bench.search.selection import FAULT_NAMES
 from faults.links import Mode
 from tests.docs import PAGES
@@ -18,7 +18,7 @@ TERMS_BY_SECTION = [
     ("Requests", Outcome),
     ("Faults", FAULT_NAMES),
     ("Faults", Mode),
-    ("Runs", State),
+    ("Runs", CheckState),
 ]
 
 

@@ -145,7 +145,7 @@ class KeyProbe:
 
     def expect_after_kill(self, advice_without_value: str) -> None:
         """Raise StepError unless the restarted nodes return the newest value."""
-        if self._cluster.supports("strong_consistency"):  # Otherwise only the ending's reads prove a loss.
+        if self._cluster.supports("strong_consistency"):  # Otherwise only the recovery phase's reads prove a loss.
             self._note_played(self._nodes[0], self._read(self.key))
 
         advice = ""

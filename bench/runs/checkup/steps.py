@@ -14,9 +14,9 @@ from bench.core.status import NodeStatus, leader_among
 from bench.core.steps import Restart, StartClients, Step, Steps, StopClients, Wait
 from bench.core.timeline import NotFollowed, Record, Remark, select
 from bench.core.verdict import Finding, Verdict, by_precedence, distinct_violations, first_violation, situation
-from bench.ending.ending import Ending, EndingMode
 from bench.live.backend import LiveCluster
 from bench.live.log import LAST_LINES
+from bench.recovery.phase import RecoveryMode, RecoveryPhase
 from bench.runs import checking, store
 from bench.runs.check_table import AnyCheck
 from bench.runs.checkup.keys import KeyProbe
@@ -77,8 +77,8 @@ def check_up(
     stored under `runs`. Raises UserError if the cluster cannot even be laid out.
     """
     spec = spec_of(REQUIRED, RunKind.CHECKUP, system=system, patience=patience)
-    # The steps start the nodes one stage at a time, and play the ending themselves.
-    spec = replace(spec, start="manual", ending=None)
+    # The steps start the nodes one stage at a time, and play the recovery phase themselves.
+    spec = replace(spec, start="manual", recovery=None)
     failure = None
     with open_run(spec, runs) as session:
         cluster = session.live_cluster()
@@ -104,7 +104,7 @@ def check_up(
 def _reproduce(case: Case, found: Finding, runs: Path) -> Replay:
     """Run the case until it shows the violation `found`, and store it with that violation and its rate."""
     wanted = kept_violation(found, Coverage())
-    play = partial(run_case, case, runs=runs, world="live", name=REQUIRED.name, ending=EndingMode.QUICK)
+    play = partial(run_case, case, runs=runs, world="live", name=REQUIRED.name, recovery=RecoveryMode.QUICK)
     tries = list(retry(play, REPLAY_TRIES, until=lambda run: find_in(run, wanted)))
     last = tries[-1]
     reproduced = find_in(last, wanted)
@@ -163,7 +163,7 @@ class _Steps:
             yield from self._members_step()
             yield self._perform("restarts", self._restart_with_keys)
             yield self._perform("passes the checks", self._load_and_check)
-        else:  # Only the ending can read such a workload back, and the ending needs the leader.
+        else:  # Only the recovery phase can read such a workload back, and the recovery phase needs the leader.
             yield self._perform("responds", self._await_service)
             yield self._perform("finds the leader", self._find_leader)
             yield from self._members_step()
@@ -355,8 +355,8 @@ class _Steps:
         return f"the nodes acknowledged {LOAD_WRITES} writes of the workload {workload.name}"
 
     def _check(self) -> str:
-        """Play the ending, which reads every write back, and run all checks. A stall is reported at once."""
-        Ending(self._backend, self._cluster.injector).run()
+        """Play the recovery phase, which reads every write back, and run all checks. A stall is reported at once."""
+        RecoveryPhase(self._backend, self._cluster.injector).run()
         self._backend.links.scan_bypasses()
         findings = checking.check_all(self._checks, self._backend.evidence())
         finding = by_precedence(findings)[0]

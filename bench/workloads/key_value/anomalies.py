@@ -2,10 +2,10 @@
 
 Most wrong reads return an old value, and the later reads of the key decide the name:
 
-* *lost write*: the key ends with the old value, in the ending or on the node that acknowledged the write.
+* *lost write*: the key ends with the old value, in the recovery phase or on the node that acknowledged the write.
 * *replicas differ*: the read's node ends with the old value, while others have a newer one.
 * *stale read*: the old value does not stay.
-* *lost write or stale read*: the key ends with the old value, but only on other nodes and before the ending. This
+* *lost write or stale read*: the key ends with the old value, but only on other nodes and before the recovery phase. This
   counts as a stale read if a fault kept the read's node behind, and the acknowledging node had no cause to lose data.
 """
 
@@ -34,11 +34,11 @@ def name_wrong_read(
     history: KeyHistory,
     read: KeyRead,
     missed: Effect | None = None,
-    ending_s: float = math.inf,
+    recovery_s: float = math.inf,
 ) -> Finding | None:
     """Return the finding for the read, or None if its anomaly has no name.
 
-    `missed` is a write that the read must reflect. From `ending_s` on, all faults were healed.
+    `missed` is a write that the read must reflect. From `recovery_s` on, all faults were healed.
     """
     wrong = _WrongRead(check, history, read)
     if read.value is not None and not wrong.sources:
@@ -53,9 +53,9 @@ def name_wrong_read(
         return wrong.as_non_monotonic_read() or wrong.as_changed_index()
     if finding := wrong.as_duplicate_write(overwrite):
         return finding
-    # An ending restarts stalled nodes. The reads before that say nothing about what they end with.
+    # A recovery phase restarts stalled nodes. The reads before that say nothing about what they end with.
     stops_s = [stop.at_s for stop in evidence.records(Stopped) if stop.at_s < read.operation.invoked_s]
-    miss = _MissedWrite(check, history, read, overwrite, max([ending_s, *stops_s]))
+    miss = _MissedWrite(check, history, read, overwrite, max([recovery_s, *stops_s]))
     return miss.as_lost_write(evidence) or miss.as_diverged_replicas() or miss.as_stale_read()
 
 
@@ -161,14 +161,14 @@ class _WrongRead:
 class _MissedWrite:
     """A read that missed a write, and the key's later reads. An `as_` method returns None unless its anomaly fits."""
 
-    def __init__(self, check: str, history: KeyHistory, read: KeyRead, missed: Effect, ending_s: float) -> None:
+    def __init__(self, check: str, history: KeyHistory, read: KeyRead, missed: Effect, recovery_s: float) -> None:
         self._check = check
         self._history = history
         self._read = read
         self._missed = missed
-        self._ending_s = ending_s
+        self._recovery_s = recovery_s
         self._later = _reads_since(read.operation.invoked_s, history, read)
-        self._final = _reads_since(max(ending_s, missed.write.completed_s), history, read)
+        self._final = _reads_since(max(recovery_s, missed.write.completed_s), history, read)
         """The reads after all faults were healed. Their order is arbitrary, so some may precede the wrong read."""
         self._last = {later.operation.node: later for later in self._final or self._later}
         """Each node's last read. If there are final reads, only those count."""
@@ -245,9 +245,9 @@ class _MissedWrite:
         return replace(violation(self._check, reason, write, op).named(Anomaly.STALE_READ), notes=(note,))
 
     def _ends_with_newer_value(self) -> bool:
-        """Return whether the ending has read a newer value. Its reads of converged nodes are local, and not fresh."""
+        """Return whether the recovery phase has read a newer value. Its reads of converged nodes are local, and not fresh."""
         last = self._history.reads[-1]
-        return last.operation.invoked_s >= self._ending_s and last.value in self._newer_values
+        return last.operation.invoked_s >= self._recovery_s and last.value in self._newer_values
 
     def _may_be_late(self) -> bool:
         """Return whether the read's node was last read before it had to have the newer value."""
@@ -255,7 +255,7 @@ class _MissedWrite:
             return False  # A stale read is wrong only on a node that had converged.
         newer_reads = (later.operation for later in self._later if later.value in self._newer_values)
         contradicted_s = min((read.completed_s for read in newer_reads), default=math.inf)
-        due_s = min(self._ending_s, contradicted_s + LAG_S)
+        due_s = min(self._recovery_s, contradicted_s + LAG_S)
         return self._last[self._read.operation.node].operation.invoked_s <= due_s
 
     def _last_confirmation(self) -> Operation | None:

@@ -19,7 +19,7 @@ from bench.analysis.other_clients import unrecorded_writes
 from bench.analysis.periods import fault_periods
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Outcome, Request
-from bench.core.timeline import Commanded, Converged, EndingFinished, FaultBegan, RoundEnded
+from bench.core.timeline import Commanded, Converged, FaultBegan, RecoveryFinished, RoundEnded
 from bench.core.verdict import Anomaly, Finding, Verdict, by_precedence
 from bench.workloads.key_value.anomalies import name_wrong_read
 from bench.workloads.key_value.histories import Effect, KeyHistory, KeyRead, Replicas, key_histories
@@ -126,22 +126,22 @@ def _last_acknowledged_s(evidence: Evidence) -> dict[str, float]:
 def wrong_reads(check: str, evidence: Evidence) -> list[Finding]:
     """Return the anomaly of each key's first read that misses an acknowledged write, in the order of time."""
     replicas = evidence.derive(Replicas)
-    ending_s = _ending_s(evidence)
+    recovery_s = _recovery_s(evidence)
     findings = []
     for history in key_histories(evidence).values():
         first_loss = next(_losses(history, _fresh_s(history, replicas)), None)
         if first_loss is None:
             continue
         missed, read = first_loss
-        if finding := name_wrong_read(check, evidence, history, read, missed, ending_s):
+        if finding := name_wrong_read(check, evidence, history, read, missed, recovery_s):
             findings.append(finding)
     return by_precedence(findings)
 
 
-def _ending_s(evidence: Evidence) -> float:
-    """Return the time from which all faults were healed, or infinity. A run may have stopped before its ending."""
-    if endings := list(evidence.records(EndingFinished)):
-        return max(ending.since_s for ending in endings)
+def _recovery_s(evidence: Evidence) -> float:
+    """Return the time from which all faults were healed, or infinity. A run may have stopped before its recovery phase."""
+    if recoveries := list(evidence.records(RecoveryFinished)):
+        return max(recovery.since_s for recovery in recoveries)
     last_fault_s = max((began.at_s for began in evidence.records(FaultBegan)), default=0.0)
     round_ends_s = [ended.at_s for ended in evidence.records(RoundEnded) if ended.at_s > last_fault_s]
     return min(max(round_ends_s, default=math.inf), _healed_by_hand_s(evidence))

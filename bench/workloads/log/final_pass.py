@@ -25,7 +25,7 @@ from faults.phrases import counted, listed
 
 CHECK = "acknowledged_entries_survive"
 MARKER = "end-"
-"""The prefix of the entries that an ending appends."""
+"""The prefix of the entries that a recovery phase appends."""
 
 
 class FinalPass:
@@ -80,7 +80,7 @@ class FinalPass:
 
 
 def _markers(evidence: Evidence) -> list[Operation]:
-    """Return the acknowledged appends of the endings."""
+    """Return the acknowledged appends of the recovery phases."""
     return [append for append in acknowledged_appends(evidence.history) if value_of(append).startswith(MARKER)]
 
 

@@ -87,7 +87,7 @@ class Transact(Request, frozen=True, gc=False):
 
 
 class FinalRead(Transact, frozen=True, gc=False):
-    """Reads of the ending, which must show all committed appends at any isolation level."""
+    """Reads of the recovery phase, which must show all committed appends at any isolation level."""
 
     final: bool = True
     """Distinguishes the class in a stored history."""
@@ -192,7 +192,7 @@ def transactions_are_isolated(evidence: Evidence) -> Finding:
 def committed_appends_survive(evidence: Evidence) -> Finding:
     """Check that every committed append is in a final read. Only strict serializability implies that."""
     check = "committed_appends_survive"
-    since_s = healed_s(evidence)  # An earlier ending says nothing about what has survived the restart after it.
+    since_s = healed_s(evidence)  # An earlier recovery phase says nothing about what has survived the restart after it.
     appends: list[tuple[Operation, MicroAppend]] = []
     last_read: dict[Atom, Operation] = {}
     survivors: set[MicroAppend] = set()
@@ -218,7 +218,7 @@ def committed_appends_survive(evidence: Evidence) -> Finding:
         return violation(check, reason, op, last_read[step.key]).named(Anomaly.LOST_WRITE)
     if missing or not appends:
         why = f"{counted(len(missing), 'committed append')} had no final read" if appends else "no append committed"
-        return Finding(check, Verdict.UNKNOWN, f"{why}; let the run reach its ending, after some transactions")
+        return Finding(check, Verdict.UNKNOWN, f"{why}; let the run reach its recovery phase, after some transactions")
     return Finding(check, Verdict.VALID, f"the final reads show all of {counted(len(appends), 'committed append')}")
 
 

@@ -59,7 +59,7 @@ def play(body: Callable[[Cluster], None], folder: Path) -> Run:
 # Verdicts, each of a run of its own
 
 
-def test_the_ending_asks_nothing_of_it_and_it_does_not_outlive_the_run(tmp_path: Path) -> None:
+def test_the_recovery_asks_nothing_of_it_and_it_does_not_outlive_the_run(tmp_path: Path) -> None:
     pids = []
 
     def body(cluster: Cluster) -> None:

@@ -348,7 +348,7 @@ def test_a_description_without_requests_does_not_pass(project: Project) -> None:
 
 @pytest.mark.long
 @needs_etcd
-@pytest.mark.timeout(300)  # Two endings wait for the lost messages.
+@pytest.mark.timeout(300)  # Two recovery phases wait for the lost messages.
 def test_a_queue_passes_unless_its_client_loses_messages(project: Project) -> None:
     shutil.copytree(SHIPPED["etcd"], project.folder / "db")
     project.run("bench doctor --system db --workload queue")

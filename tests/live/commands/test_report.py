@@ -113,8 +113,8 @@ def test_report_of_forty_rounds_opens_on_the_one_that_failed(browser: Chrome, tm
     assert errors(browser) == []
 
 
-def test_long_obligations_do_not_make_the_page_scroll_sideways(report: Chrome) -> None:
-    report.execute_script("arguments[0].append(' and so on'.repeat(50))", find(report, "#obligations td"))
+def test_long_recovery_checks_do_not_make_the_page_scroll_sideways(report: Chrome) -> None:
+    report.execute_script("arguments[0].append(' and so on'.repeat(50))", find(report, "#recovery-checks td"))
     assert report.execute_script("return document.documentElement.scrollWidth <= innerWidth")
 
 

@@ -13,9 +13,9 @@ import pytest
 
 from bench.cluster import Cluster
 from bench.core.verdict import Verdict
-from bench.ending.ending import EndingMode
 from bench.live.backend import LiveCluster
 from bench.live.waiting import wait_until
+from bench.recovery.phase import RecoveryMode
 from bench.report.terminal import explain
 from bench.runs.runner import Run
 from bench.workloads.key_value.requests import Put
@@ -174,9 +174,9 @@ def run_control(control: Control, folder: Path, *, has_bug: bool) -> Run:
     arguments = f"{{data}} --layout {control.layout}"
     if has_bug:
         arguments += f" --bug {control.bug}"
-    # A full ending would keep restarting a store that cannot start.
-    ending = EndingMode.QUICK if has_bug else EndingMode.FULL
-    return run_store(folder, control.play, arguments, control.keys, control.nodes, disk=control.disk, ending=ending)
+    # A full recovery phase would keep restarting a store that cannot start.
+    recovery = RecoveryMode.QUICK if has_bug else RecoveryMode.FULL
+    return run_store(folder, control.play, arguments, control.keys, control.nodes, disk=control.disk, recovery=recovery)
 
 
 @pytest.mark.parametrize("name", NAMES)

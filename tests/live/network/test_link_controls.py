@@ -97,15 +97,15 @@ CONTROLS = [
 
 
 def run_forwarder(folder: Path, play: Play, arguments: str = "") -> Run:
-    def play_with_ending(cluster: Cluster) -> None:
+    def play_with_recovery(cluster: Cluster) -> None:
         play(cluster)
-        cluster.play_ending()
+        cluster.recover()
 
     (system := folder / "forwarder.toml").write_text(f"""
         command = "{{python}} -S '{FORWARDER}' {{client.port}} {{peer.port}} {{members...}} {arguments}"
         put = {{ path = "/{{key}}", body = "{{value}}", failed_statuses = [409] }}
         get = {{ path = "/{{key}}" }}""")
-    return run_test(play_with_ending, folder / "runs", system=str(system), nodes=2)
+    return run_test(play_with_recovery, folder / "runs", system=str(system), nodes=2)
 
 
 @pytest.mark.parametrize(("bug", "play"), CONTROLS)

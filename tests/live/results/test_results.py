@@ -14,10 +14,10 @@ from bench.commands.main import cli
 from bench.core.case import Case, PlannedRound, Rounds
 from bench.core.schedule import AnyAction, Clients, Schedule
 from bench.core.timeline import (
-    EndingFinished,
     Exited,
     FileDamaged,
     Overloaded,
+    RecoveryFinished,
     Started,
     select,
 )
@@ -117,7 +117,7 @@ def test_a_node_that_crashes_during_a_case_is_restarted_at_once(tmp_path: Path) 
     (exited,), (*_, restarted), (recovery,) = (
         evidence.records(Exited),
         evidence.records(Started),
-        evidence.records(EndingFinished),
+        evidence.records(RecoveryFinished),
     )
     assert exited.at_s <= restarted.at_s < recovery.since_s - 0.5
 

@@ -24,7 +24,7 @@ def test_stalled(cluster):
         stopper = subprocess.Popen([{sys.executable!r}, "-c", STOP.format(os.getpid())])
         cluster.wait_until(lambda: stopper.poll() is not None, "the bench continues", timeout_s=5)
         cluster.wait_for_writes()
-    cluster.play_ending()
+    cluster.recover()
     assert any(stall.lasted_s > 5 for stall in select(cluster.timeline, BenchStalled))
     assert not any(select(cluster.timeline, BenchFailed))
 """

@@ -14,7 +14,7 @@ import psutil
 import pytest
 
 from bench.core.case import Case, LoadSize, PlannedRound, Rounds, Settings
-from bench.core.timeline import EndingFinished, StallOutcome
+from bench.core.timeline import RecoveryFinished, StallOutcome
 from bench.live.waiting import wait_until
 from bench.runs import case_file, store
 from tests import forked
@@ -103,7 +103,7 @@ def test_each_try_reports_why_its_cluster_did_not_start(bench: Start, tmp_path: 
     ],
 )
 @pytest.mark.long
-@pytest.mark.timeout(300)  # A node that keeps panicking stalls the ending of both cases.
+@pytest.mark.timeout(300)  # A node that keeps panicking stalls the recovery phase of both cases.
 def test_live_search_stops_only_at_invalid_unless_it_keeps_going(
     mode: str, options: tuple[str, ...], status: int, cases: int, bench: Start, tmp_path: Path
 ) -> None:
@@ -173,7 +173,7 @@ def test_no_run_of_shrinking_waits_out_an_outage(bench: Start, tmp_path: Path) -
     (rounds := tmp_path / "rounds.py").write_text(WEDGE)
     shrink = bench("shrink", file, "--system", describe(tmp_path), "--rounds", rounds, "--jobs", "1")
     output = final_output(shrink)
-    outcomes = [it.outcome for run in store.runs_in(tmp_path).runs for it in run.evidence().records(EndingFinished)]
+    outcomes = [it.outcome for run in store.runs_in(tmp_path).runs for it in run.evidence().records(RecoveryFinished)]
     assert set(outcomes) <= {None, StallOutcome.CUT_SHORT, StallOutcome.GAVE_UP_WITHOUT_RESTART}, output
     (smallest,) = map(case_file.read, tmp_path.rglob("smallest.json"))
     assert smallest.settings == settings

@@ -100,7 +100,7 @@ def play(name: str, bug: str, seed: int, runs: Path) -> Run:
     return run_case(case, runs=runs, world="live")
 
 
-@pytest.mark.timeout(600)  # The ending waits a minute for a cluster that never recovers.
+@pytest.mark.timeout(600)  # The recovery phase waits a minute for a cluster that never recovers.
 @pytest.mark.usefixtures("toxiproxy", "interceptor")
 @pytest.mark.parametrize("name", NAMES)
 def test_the_round_finds_its_bug(name: str, tmp_path: Path) -> None:

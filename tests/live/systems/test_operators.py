@@ -67,7 +67,7 @@ def test_a_node_is_unsealed_after_each_start_and_its_helper_outlives_it(tmp_path
 
 
 @pytest.mark.usefixtures("toxiproxy")
-@pytest.mark.parametrize("started", [["n1", "n2"], []], ids=["by the test", "by the ending"])
+@pytest.mark.parametrize("started", [["n1", "n2"], []], ids=["by the test", "by the recovery phase"])
 def test_a_cluster_is_initialised_after_a_deferred_start(started: list[str], tmp_path: Path) -> None:
     def play(cluster: Cluster) -> None:
         assert cluster.client("n1").put("a", "early").reason == "n1 is not running"
@@ -148,7 +148,7 @@ def test_a_node_that_the_recovery_leaves_behind_must_not_serve_wrong_data(why: s
         (astray := next(tmp_path.glob("runs/*/*/shared")) / "astray").touch()
         if why == "damaged":
             cluster.begin(DamagedFile("n2", Damage.FLIP, "open"))
-            cluster.play_ending()
+            cluster.recover()
             astray.unlink()
 
     members = ["n1", "n3"] if why == "evicted" else ["n1", "n2", "n3"]

@@ -10,8 +10,8 @@ import pytest
 from bench.analysis import views
 from bench.cluster import Cluster
 from bench.core.verdict import Verdict
-from bench.ending.convergence import differing_views
 from bench.live.backend import LiveCluster
+from bench.recovery.convergence import differing_views
 from bench.report.terminal import explain
 from bench.systems.spec import SystemSpec
 from faults.errors import UserError

@@ -88,7 +88,7 @@ def test_a_client_that_discovers_a_node_is_a_bypass_unless_it_maps_the_address(
             cluster.wait_until(send, "the bench notices the client")
             assert cluster.client("n1").put("c", "value").ok
             cluster.network.heal()
-        cluster.play_ending()
+        cluster.recover()
 
     done = run(tmp_path, play)
     assert done.verdict is (Verdict.VALID if maps_addresses else Verdict.ERROR), explain(done.stored)

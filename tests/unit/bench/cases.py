@@ -11,7 +11,7 @@ from bench.cluster.nemesis import Nemesis
 from bench.core.case import Case, Rounds
 from bench.core.evidence import Evidence
 from bench.core.verdict import Finding, Verdict
-from bench.ending.ending import Ending
+from bench.recovery.phase import RecoveryPhase
 from bench.simulated.backend import SimulatedCluster
 from bench.workloads import WORKLOADS
 from tools.fuzz_node.schedules import generate
@@ -24,14 +24,14 @@ def rounds_of(case: Case) -> Rounds:
     return case.body
 
 
-def play_with_ending(cluster: Cluster, case: Case) -> None:
+def play_with_recovery(cluster: Cluster, case: Case) -> None:
     Nemesis(cluster, case).play()
     cluster.backend.diagnoses = True
-    Ending(cluster.backend, cluster.injector, WORKLOADS[case.workload]).run()
+    RecoveryPhase(cluster.backend, cluster.injector, WORKLOADS[case.workload]).run()
 
 
 def assert_recovered(cluster: Cluster) -> None:
-    """Assert that no node has crashed and that the ending finished in time. Neither raises an error by itself."""
+    """Assert that no node has crashed and that the recovery phase finished in time. Neither raises an error by itself."""
     evidence = cluster.backend.evidence()
     for finding in (*no_node_crashes(evidence), service_recovers(evidence)):
         assert finding.verdict is Verdict.VALID, finding.reason
@@ -43,5 +43,5 @@ def under_random_faults(workload: str, *, seed: int) -> Evidence:
     case = Case(seed=seed, workload=workload, body=schedule).with_body(rate_per_s=20.0)
     cluster = SimulatedCluster(case.plan)
     with cluster.backend.opened():
-        play_with_ending(cluster, case)
+        play_with_recovery(cluster, case)
     return cluster.backend.evidence()

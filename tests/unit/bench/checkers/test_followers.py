@@ -5,12 +5,12 @@ import pytest
 from bench.checkers.followers import followers_serve
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome, Response
-from bench.core.timeline import EndingFinished, Killed, Status
+from bench.core.timeline import Killed, RecoveryFinished, Status
 from bench.workloads.key_value.requests import Get, Put
 from tests.unit.bench.operations import LOST, as_evidence, operation
 
 HEALED_S = 30
-FAULTS = (Killed(5, "n3"), EndingFinished(20, 15, None, None), Killed(21, "n3"))
+FAULTS = (Killed(5, "n3"), RecoveryFinished(20, 15, None, None), Killed(21, "n3"))
 REFUSED = Operation(0, "n3", Put("x", "1"), Response(Outcome.FAILED), 31, 32)
 
 
@@ -19,7 +19,7 @@ def write(node: str, at_s: float) -> Operation:
 
 
 @pytest.mark.parametrize(("at_s", "counts"), [(2, True), (10, False), (17, True), (25, False), (31, True)])
-def test_a_followers_write_counts_before_the_first_fault_and_in_each_ending(at_s: float, counts: bool) -> None:
+def test_a_followers_write_counts_before_the_first_fault_and_in_each_recovery(at_s: float, counts: bool) -> None:
     evidence = as_evidence([write("n2", at_s)], [Status(1, "n1", 1, "Leader", 1), *FAULTS])
 
     assert followers_serve(REFUSED, evidence, HEALED_S) == counts

@@ -23,12 +23,12 @@ from bench.core.timeline import (
     BenchFailed,
     BenchStalled,
     Bypassed,
-    EndingFinished,
     Exited,
     Killed,
     Logged,
     Ready,
     Record,
+    RecoveryFinished,
     ScenarioEnded,
     ShutDown,
     Stall,
@@ -64,7 +64,7 @@ from faults.links import CLIENT, Link, Mode, peer_links
 from node.flaws import Parts, load
 from node.raft import Raft
 from tests.plans import plan
-from tests.unit.bench.cases import play_with_ending
+from tests.unit.bench.cases import play_with_recovery
 from tests.unit.bench.checkers.expectations import entries, suggested
 from tests.unit.bench.records import active, in_order, links
 from tools.fuzz_node.cases import case_of
@@ -452,7 +452,7 @@ def test_until_restart_covers_no_outage_after_the_restart(
 ) -> None:
     expected = entries("expected = [{ outage = 'any', log = 'x', until = 'restart' }]")
     lines = [Logged(at_s, "n2", "x", matches=("x",)) for at_s in logged_s]
-    ended = EndingFinished(51.0, 10.0, Stall(30.0, "n2 did not respond", ("n2",)), outcome)
+    ended = RecoveryFinished(51.0, 10.0, Stall(30.0, "n2 did not respond", ("n2",)), outcome)
     evidence = Evidence(tuple(requests()), {}, (*lines, Started(40, "n2"), ended), expected=expected)
     assert service_recovers(evidence).verdict == verdict
 
@@ -582,11 +582,11 @@ def hang_disk(cluster: SimulatedCluster, leader: str) -> None:
     cluster.begin(SlowDisk(leader, 60_000))
 
 
-# Ending
+# Recovery phase
 
 
 def check_recovery(outcome: StallOutcome | None, expected: tuple[Expected, ...] = ()) -> Finding:
-    ended = EndingFinished(51.0, 10.0, Stall(30.0, "n2 did not respond") if outcome else None, outcome)
+    ended = RecoveryFinished(51.0, 10.0, Stall(30.0, "n2 did not respond") if outcome else None, outcome)
     timeline = (*active(Pause("n2"), 8, 10), ended)
     return service_recovers(Evidence(tuple(requests()), {}, timeline, expected=expected))
 
@@ -605,7 +605,7 @@ def check_recovery(outcome: StallOutcome | None, expected: tuple[Expected, ...] 
 def test_a_missed_deadline_is_an_outage_only_with_requests_or_a_node_that_is_down(
     history: list[Operation], records: list[Record], verdict: str
 ) -> None:
-    ended = EndingFinished(51.0, 10.0, Stall(30.0, "n2 lags", ("n2",)), StallOutcome.RESTART_DID_NOT_HELP)
+    ended = RecoveryFinished(51.0, 10.0, Stall(30.0, "n2 lags", ("n2",)), StallOutcome.RESTART_DID_NOT_HELP)
     assert service_recovers(Evidence(tuple(history), {}, (*records, ended))).verdict == verdict
 
 
@@ -721,7 +721,7 @@ def check_case(seed: int, flaw: str | None = None) -> Finding:
     case = case_of(seed, 5, flaw, length_s=30.0)
     cluster = SimulatedCluster(case.plan, observer=Observer())
     with contextlib.suppress(ViolationError), cluster.backend.opened():
-        play_with_ending(cluster, case)
+        play_with_recovery(cluster, case)
     return availability(cluster.backend.evidence())
 
 

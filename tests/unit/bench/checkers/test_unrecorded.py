@@ -189,7 +189,7 @@ def test_a_correct_cluster_is_not_invalid_if_one_of_its_clients_goes_unrecorded(
             cluster.wait(1)
             with cluster.network.isolated("leader"):
                 cluster.wait(3)
-        cluster.play_ending()
+        cluster.recover()
     evidence = cluster.backend.evidence()
     timeline = list(evidence.timeline)
     for number, op in enumerate(op for op in evidence.history if op.client == 0):

@@ -6,9 +6,18 @@ from bench.analysis.views import disagreements, summary, with_starts
 from bench.checkers.views import views_converge
 from bench.core.evidence import Evidence
 from bench.core.status import NodeStatus, view_of
-from bench.core.timeline import EndingBegan, EndingFinished, Ready, Record, ScenarioEnded, Started, View, ViewsPolled
+from bench.core.timeline import (
+    Ready,
+    Record,
+    RecoveryBegan,
+    RecoveryFinished,
+    ScenarioEnded,
+    Started,
+    View,
+    ViewsPolled,
+)
 from bench.core.verdict import Finding, Verdict
-from bench.ending.obligations import obligations_are_met
+from bench.recovery.checklist import recovery_checks_pass
 from faults.kinds import Cut, Pause
 from tests.unit.bench.records import NODES, active, in_order, links
 
@@ -74,12 +83,12 @@ def test_an_idle_store_need_not_agree() -> None:
     assert verdicts(has_workload=True) == [Verdict.SKIPPED]
 
 
-def ending_without_data(fault: Cut | Pause, polls: dict[int, tuple[View, ...]]) -> Finding:
-    """Check an ending that begins at 3 s, after the fault. `polls` has the views by time."""
+def recovery_without_data(fault: Cut | Pause, polls: dict[int, tuple[View, ...]]) -> Finding:
+    """Check a recovery phase that begins at 3 s, after the fault. `polls` has the views by time."""
     start = [*(Started(0, node) for node in NODES), *active(fault, 0.5, 3)]
-    began = EndingBegan(3, "keys", 0, lacks=("workload", "leader"))
+    began = RecoveryBegan(3, "keys", 0, lacks=("workload", "leader"))
     polled = [ViewsPolled(at_s, at_s, views) for at_s, views in polls.items()]
-    return obligations_are_met(Evidence((), {}, in_order(*start, began, *polled, EndingFinished(20, 3))))[0]
+    return recovery_checks_pass(Evidence((), {}, in_order(*start, began, *polled, RecoveryFinished(20, 3))))[0]
 
 
 @pytest.mark.parametrize(
@@ -91,11 +100,11 @@ def ending_without_data(fault: Cut | Pause, polls: dict[int, tuple[View, ...]]) 
     ],
 )
 def test_without_data_the_views_must_agree_for_a_period(polls: dict[int, tuple[View, ...]], is_valid: bool) -> None:
-    assert (ending_without_data(Pause("n3"), polls).verdict is Verdict.VALID) == is_valid
+    assert (recovery_without_data(Pause("n3"), polls).verdict is Verdict.VALID) == is_valid
 
 
 def test_lists_that_never_changed_during_a_partition_are_not_tested() -> None:
-    finding = ending_without_data(Cut(sources=("n3",)), {2: WHOLE, 4: WHOLE, 9: WHOLE})
+    finding = recovery_without_data(Cut(sources=("n3",)), {2: WHOLE, 4: WHOLE, 9: WHOLE})
 
     assert finding.verdict is Verdict.UNKNOWN
     assert "never changed" in finding.reason
@@ -103,4 +112,4 @@ def test_lists_that_never_changed_during_a_partition_are_not_tested() -> None:
 
 @pytest.mark.parametrize(("cut", "during"), [(Cut(sources=("n3",)), SPLIT), (Cut(links=links("n1->n3")), WHOLE)])
 def test_lists_count_if_they_changed_or_no_node_was_cut_off(cut: Cut, during: tuple[View, ...]) -> None:
-    assert ending_without_data(cut, {2: during, 4: WHOLE, 9: WHOLE}).verdict is Verdict.VALID
+    assert recovery_without_data(cut, {2: during, 4: WHOLE, 9: WHOLE}).verdict is Verdict.VALID

@@ -11,7 +11,6 @@ from bench.checkers.waivers import WAIVERS
 from bench.core.evidence import Evidence
 from bench.core.operations import Leave, Operation, Outcome, Request, Response
 from bench.core.timeline import (
-    EndingFinished,
     Evicted,
     Exited,
     FileDamaged,
@@ -21,6 +20,7 @@ from bench.core.timeline import (
     PortTaken,
     Ready,
     Record,
+    RecoveryFinished,
     RequestEffect,
     ShutDown,
     Stall,
@@ -77,9 +77,9 @@ def their(
 
 
 def stall(outcome: StallOutcome = StallOutcome.SERVED_AFTER_LONGER_WAIT) -> list[Record | Operation]:
-    """Return an ending in which n1 does not serve from 10 s to 50 s."""
+    """Return a recovery phase in which n1 does not serve from 10 s to 50 s."""
     refused = sent(29, Put("k", "1"), Response(Outcome.FAILED))
-    return [refused, EndingFinished(50, 10, Stall(30, "n1 did not respond", ("n1",)), outcome)]
+    return [refused, RecoveryFinished(50, 10, Stall(30, "n1 did not respond", ("n1",)), outcome)]
 
 
 def read(value: str | None) -> list[Operation]:

@@ -14,14 +14,14 @@ from bench.core.case import Case, NodeSettings, Settings
 from bench.core.operations import AdminRequest, Join, Leave, TakeSnapshot, Transfer
 from bench.core.schedule import Admin, AnyAction, Clients, Schedule
 from bench.core.status import NodeStatus
-from bench.core.timeline import Converged, EndingBegan, EndingFinished, Killed, StallOutcome, select
+from bench.core.timeline import Converged, Killed, RecoveryBegan, RecoveryFinished, StallOutcome, select
 from bench.core.verdict import Verdict, by_precedence
 from bench.runs.checking import check_all
 from bench.simulated.backend import SimulatedBackend
 from bench.workloads.key_value.durability import acknowledged_writes_survive
 from bench.workloads.key_value.requests import WriteRequest
 from faults.kinds import Crash
-from tests.unit.bench.cases import assert_recovered, play_with_ending
+from tests.unit.bench.cases import assert_recovered, play_with_recovery
 
 THREE = ("n1", "n2", "n3")
 BEFORE_S = 3.0
@@ -35,7 +35,7 @@ def run_faults(
     cluster = Cluster(backend := kind(case.plan))
     with cluster.backend.opened():
         backend.pass_time(BEFORE_S)
-        play_with_ending(cluster, case)
+        play_with_recovery(cluster, case)
         if recovers:
             assert_recovered(cluster)
     return backend
@@ -78,8 +78,10 @@ def test_admin_request_is_retried_until_its_interval_ends() -> None:
 
 def test_clients_stop_when_their_interval_ends() -> None:
     backend = run_faults(Clients(at_s=0.5, for_s=1.5, number=4))
-    (ending,) = select(backend.timeline, EndingBegan)
-    writes = [op for op in backend.history if isinstance(op.request, WriteRequest) and op.client < ending.first_client]
+    (recovery,) = select(backend.timeline, RecoveryBegan)
+    writes = [
+        op for op in backend.history if isinstance(op.request, WriteRequest) and op.client < recovery.first_client
+    ]
     invoked_s = [op.invoked_s - BEFORE_S for op in writes]
     assert 0.5 < min(invoked_s) < max(invoked_s) < 2.0
 
@@ -128,7 +130,7 @@ def test_unexpected_exit_is_a_crash() -> None:
 
 
 class LostMajority(SimulatedBackend):
-    """A cluster in which two nodes exit during the ending."""
+    """A cluster in which two nodes exit during the recovery phase."""
 
     def pass_time(self, until_s: float) -> None:
         super().pass_time(until_s)
@@ -166,5 +168,5 @@ def test_recovery_records_the_step_that_helped(
             return super().status(node) if is_over or node != "n2" else None
 
     backend = run_faults(Clients(at_s=0.5, for_s=1.5, number=2), kind=SilentNode, recovers=False)
-    assert [ended.outcome for ended in select(backend.timeline, EndingFinished)] == [outcome]
+    assert [ended.outcome for ended in select(backend.timeline, RecoveryFinished)] == [outcome]
     assert acknowledged_writes_survive(backend.evidence()).verdict is Verdict.VALID

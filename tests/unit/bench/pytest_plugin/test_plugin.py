@@ -29,7 +29,7 @@ def test_the_documented_tests_pass_with_each_seed_and_leave_no_runs(pytester: py
     assert not list(pytester.path.glob("runs/*/*"))
 
 
-@pytest.mark.parametrize("step", ["play_ending", "check_and_store"])
+@pytest.mark.parametrize("step", ["recover", "check_and_store"])
 @pytest.mark.parametrize("fixture", ["cluster", "shared_cluster"])
 def test_ctrl_c_during_the_checks_raises_nothing_out_of_pytest(
     pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch, fixture: str, step: str
@@ -154,7 +154,7 @@ def test_gets_a_new_one(shared_cluster): assert shared_cluster.read_newest("x") 
     result.stdout.fnmatch_lines(["*healed_and_idle PASSED*", "*gets_a_new_one PASSED*"])
 
 
-def test_a_shared_cluster_gets_an_ending_after_the_teardown_of_fixtures(pytester: pytest.Pytester) -> None:
+def test_a_shared_cluster_gets_a_recovery_after_the_teardown_of_fixtures(pytester: pytest.Pytester) -> None:
     tests = """
 @pytest.fixture
 def tidy(shared_cluster):
@@ -347,7 +347,7 @@ def test_bug(play_rounds):
 def test_a_failed_assertion_is_listed_below_a_worse_violation(pytester: pytest.Pytester) -> None:
     tests = """
 def late(evidence):
-    return Finding("late", Verdict.INVALID, "the ending lost a write", at_s=evidence.end_s + 1)
+    return Finding("late", Verdict.INVALID, "the recovery phase lost a write", at_s=evidence.end_s + 1)
 
 @pytest.mark.cluster(checks=[late])
 def test_it(cluster):
@@ -355,9 +355,9 @@ def test_it(cluster):
 """
     result = run(pytester, tests)
     result.stdout.fnmatch_lines(
-        ["E *AssertionError: mine", "INVALID late: the ending lost a write", "FAILED  outcome: *mine"]
+        ["E *AssertionError: mine", "INVALID late: the recovery phase lost a write", "FAILED  outcome: *mine"]
     )
-    assert "| INVALID | the ending lost a write |" in (pytester.path / "summary.md").read_text()
+    assert "| INVALID | the recovery phase lost a write |" in (pytester.path / "summary.md").read_text()
 
 
 def test_the_traceback_of_a_timeout_ends_in_the_test(pytester: pytest.Pytester) -> None:

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from bench.cluster import Cluster
-from bench.core.timeline import EndingBegan, EndingFinished, Overloaded, StallOutcome
+from bench.core.timeline import Overloaded, RecoveryBegan, RecoveryFinished, StallOutcome
 from bench.core.verdict import Verdict, Visibility
 from bench.runs.runner import Run, run_case
 from bench.search.context import REST_S, CaseEvent, SearchContext
@@ -46,10 +46,10 @@ def play_stuck(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[...,
 
 
 def outcomes(run: Run) -> list[StallOutcome | None]:
-    return [ended.outcome for ended in run.stored.evidence().records(EndingFinished)]
+    return [ended.outcome for ended in run.stored.evidence().records(RecoveryFinished)]
 
 
-def test_a_new_outage_is_reported_before_its_round_has_ended_and_gets_a_short_ending(
+def test_a_new_outage_is_reported_before_its_round_has_ended_and_gets_a_short_recovery(
     play_stuck: Callable[..., tuple[Run, SearchContext]],
 ) -> None:
     run, search = play_stuck()
@@ -72,7 +72,7 @@ def test_an_outage_that_is_set_aside_ends_its_case_at_once(
     run, _ = play_stuck(set_aside=(NAME,))
     assert str(run.decisive.situation) == NAME
     assert len(run.coverage.rounds) == 1
-    assert not list(run.stored.evidence().records(EndingBegan))
+    assert not list(run.stored.evidence().records(RecoveryBegan))
 
 
 @pytest.mark.parametrize("process", ["ends", "runs_on"])
@@ -105,14 +105,14 @@ def test_a_wait_goes_on_while_another_violation_is_undecided(tmp_path: Path) -> 
     assert [ended.missed for ended in run.coverage.rounds] == [""]
 
 
-def test_an_invalid_is_reported_before_the_ending_of_its_case(tmp_path: Path) -> None:
+def test_an_invalid_is_reported_before_the_recovery_of_its_case(tmp_path: Path) -> None:
     search = SearchContext(as_listed)
     case = case_of(FAILING, flaw="ack_on_append")
     run = run_case(case, runs=tmp_path, world="simulated", visibility=Visibility.BLACK_BOX, search=search)
-    proof, ending = search.events[-2:]
+    proof, recovery = search.events[-2:]
     assert run.verdict == Verdict.INVALID
     assert proof.verdict == Verdict.INVALID
-    assert ending.activity == "the ending"
+    assert recovery.activity == "the recovery phase"
     assert proof.finding
 
 

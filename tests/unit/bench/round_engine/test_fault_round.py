@@ -41,7 +41,7 @@ def test_one_fault_misses(cluster):
 @fault_round
 def test_recovers_and_leaves_clients(cluster):
     cluster.kill("follower")
-    cluster.play_ending()
+    cluster.recover()
     cluster.wait_for_writes()
     cluster.start_clients("register")
 

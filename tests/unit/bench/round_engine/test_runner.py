@@ -1,4 +1,4 @@
-"""A case of rounds in the simulator: its file, its load, its repetitions and its ending."""
+"""A case of rounds in the simulator: its file, its load, its repetitions and its recovery phase."""
 
 from __future__ import annotations
 
@@ -12,7 +12,7 @@ import pytest
 
 from bench.core.case import Case, LoadSize
 from bench.core.operations import Outcome
-from bench.core.timeline import EndingFinished, FaultBegan, Killed, Started
+from bench.core.timeline import FaultBegan, Killed, RecoveryFinished, Started
 from bench.core.verdict import Verdict
 from bench.core.workload import Workload
 from bench.report.terminal import explain
@@ -95,7 +95,7 @@ def test_the_readers_choose_the_newest_write_at_the_moment_of_their_request(play
     assert sum(busiest) > 0.8 * len(busiest)  # The others review older keys.
 
 
-def test_the_ending_reads_unknown_writes_too_and_again_after_a_restart_of_all_nodes(played: Run) -> None:
+def test_the_recovery_reads_unknown_writes_too_and_again_after_a_restart_of_all_nodes(played: Run) -> None:
     evidence = played.stored.evidence()
     writes = [op for op in evidence.history if isinstance(op.request, Put) and op.request.key.startswith("key-")]
     acknowledged, unknown = (
@@ -103,10 +103,10 @@ def test_the_ending_reads_unknown_writes_too_and_again_after_a_restart_of_all_no
         for outcome in (Outcome.OK, Outcome.UNKNOWN)
     )
     assert unknown - acknowledged
-    first, second = evidence.records(EndingFinished)
+    first, second = evidence.records(RecoveryFinished)
     assert {it.node for it in evidence.records(Killed) if first.at_s <= it.at_s <= second.since_s} == {"n1", "n2", "n3"}
-    for ending in first, second:
-        served = [op for op in evidence.history if op.ok and ending.since_s <= op.invoked_s <= ending.at_s]
+    for recovery in first, second:
+        served = [op for op in evidence.history if op.ok and recovery.since_s <= op.invoked_s <= recovery.at_s]
         assert {key for op in served for key in op.request.objects} >= acknowledged | unknown
 
 
@@ -154,7 +154,7 @@ def test_what_is_skipped_after_a_proof_is_not_tested(later: tuple[str, ...], tmp
 
     assert run.verdict is Verdict.INVALID
     assert any("an INVALID has ended the run before that restart" in it.reason for it in run.findings)
-    assert [it.reason for it in run.findings if it.check == "obligations_are_met" and it.verdict == "UNKNOWN"] == []
+    assert [it.reason for it in run.findings if it.check == "recovery_checks_pass" and it.verdict == "UNKNOWN"] == []
 
 
 @pytest.mark.parametrize("name", long_except(["conflicting_tails"], ROUNDS))
@@ -170,7 +170,7 @@ def test_a_round_injects_no_fault_that_is_left_out(name: str, tmp_path: Path) ->
 
 
 @pytest.mark.parametrize(("ends_at", "rounds"), [(0, 1), (math.inf, 3)])
-def test_the_end_of_a_search_stops_further_rounds_but_no_ending(ends_at: float, rounds: int, tmp_path: Path) -> None:
+def test_the_end_of_a_search_stops_further_rounds_but_no_recovery(ends_at: float, rounds: int, tmp_path: Path) -> None:
     case = case_of("harmless", "harmless", "harmless")
     run = run_case(
         case,
@@ -181,10 +181,10 @@ def test_the_end_of_a_search_stops_further_rounds_but_no_ending(ends_at: float, 
     )
     assert run.verdict is Verdict.VALID, explain(run.stored)
     assert [ended.missed for ended in run.coverage.rounds] == [""] * rounds
-    assert len(list(run.stored.evidence().records(EndingFinished))) == 2
+    assert len(list(run.stored.evidence().records(RecoveryFinished))) == 2
 
 
-def test_a_cluster_that_never_serves_says_why_and_gets_no_ending(
+def test_a_cluster_that_never_serves_says_why_and_gets_no_recovery(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def cut_all_links(cluster: SimulatedCluster, workload: Workload, size: LoadSize) -> RoundRunner:
@@ -195,7 +195,7 @@ def test_a_cluster_that_never_serves_says_why_and_gets_no_ending(
     run = simulate(case_of("harmless"), tmp_path)
     assert run.verdict is Verdict.ERROR
     assert re.match("the cluster never started: .*most common error: .*n1: .*led by nobody", run.decisive.reason)
-    assert not list(run.stored.evidence().records(EndingFinished))
+    assert not list(run.stored.evidence().records(RecoveryFinished))
 
 
 def test_rounds_leave_the_waits_of_their_cluster_as_they_were() -> None:

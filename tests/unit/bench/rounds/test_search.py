@@ -45,7 +45,7 @@ def test_the_summary_has_a_row_for_each_chosen_round_and_names_the_others(tmp_pa
     assert gaps["longer_log"] == gaps["crash"] == "left out by --faults"
     assert gaps["hopeless"] == "timed out after 0.1 s waiting until: two nodes lead"
     assert "not chosen" in gaps["all other rounds"]
-    assert summary["time_shares"].keys() == {"starts", "rounds", "endings"}
+    assert summary["time_shares"].keys() == {"starts", "rounds", "recoveries"}
     assert re.search(r"harmless +\d+ .* modelled on mydb#1", result.stderr)
     assert "mydb#1" in next(tmp_path.rglob("summary-*.html")).read_text()
 

@@ -24,7 +24,7 @@ def selected(visibility: Visibility, *own: Check) -> list[str]:
 def test_a_run_has_the_checks_of_every_run_around_those_of_its_workload_and_its_test() -> None:
     names = selected(Visibility.TRACES, mine)
     landmarks = ["no_node_crashes", "entries_were_appended", "service_recovers", "own:mine"]
-    landmarks += ["faults_hit", "obligations_are_met"]
+    landmarks += ["faults_hit", "recovery_checks_pass"]
     assert [name for name in names if name in landmarks] == landmarks
     assert {"some_fault_hit", "linearizable"}.isdisjoint(names)
 

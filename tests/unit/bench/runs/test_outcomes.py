@@ -19,7 +19,7 @@ from bench.core.errors import (
     UnsupportedError,
     ViolationError,
 )
-from bench.ending.ending import Ending
+from bench.recovery.phase import RecoveryPhase
 from bench.round_engine.runner import NeverServedError
 from bench.runs import store
 from bench.runs.checking import recheck
@@ -30,7 +30,7 @@ from bench.user_code.timeouts import TimeLimitError
 from faults.links import UP
 from tests.runs import run_test
 
-PHASES = ("open", "start", "test", "ending", "stop", "check")
+PHASES = ("open", "start", "test", "recovery", "stop", "check")
 ERRORS: list[tuple[Callable[[], BaseException], Verdict | None]] = [
     (lambda: ViolationError("logs_match", "they differ"), Verdict.INVALID),
     (lambda: AssertionError("no"), Verdict.FAILED),
@@ -81,7 +81,7 @@ def verdict_with(
             reach("start")
 
         def check_final_state(self) -> None:
-            reach("ending")
+            reach("recovery")
 
     def play(cluster: Cluster) -> None:
         cluster.put("x", "1")
@@ -111,11 +111,11 @@ def test_no_error_in_any_phase_leaves_a_run_valid(phase: str, tmp_path: Path, mo
             assert verdict is not Verdict.SKIPPED, repr(error)
 
 
-def test_a_run_whose_ending_was_left_out_is_an_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Ending, "is_done", lambda _: True)
+def test_a_run_whose_recovery_was_left_out_is_an_error(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(RecoveryPhase, "is_done", lambda _: True)
     result = run(lambda cluster: cluster.wait_for_leader(), tmp_path)
     assert result.verdict == Verdict.ERROR
-    assert result.decisive.reason == "the ending did not finish; please report this bug"
+    assert result.decisive.reason == "the recovery phase did not finish; please report this bug"
     assert recheck(result.stored).agrees
 
 

@@ -22,7 +22,7 @@ pytestmark = pytest.mark.usefixtures("light_load")
 
 
 def completes(cluster: Cluster, name: str) -> bool:
-    """Play a round and the ending, and return whether the round has completed."""
+    """Play a round and the recovery phase, and return whether the round has completed."""
     runner = RoundRunner(cluster, default_workload(cluster.backend), LoadSize())
     missed = runner.play(PlannedRound(name, seed=3), ROUNDS[name].function)
     runner.end()

@@ -32,7 +32,7 @@ LOST = replace(STALE, situation=Situation("lost write"))
 OUTAGE = Finding("service_recovers", Verdict.OUTAGE, "no write succeeded", situation=Situation("no writes"))
 UNDECIDED = Finding("linearizable", Verdict.ERROR, "the check did not end")
 PROVEN = CaseEvent(0, "the checks", Verdict.INVALID, 0.0, violation=STALE, attempt="first")
-SUSPECTED = CaseEvent(0, "the ending", Verdict.OUTAGE, attempt="first")
+SUSPECTED = CaseEvent(0, "the recovery phase", Verdict.OUTAGE, attempt="first")
 
 
 @pytest.fixture
@@ -97,13 +97,13 @@ def test_a_pass_clears_the_suspicion_of_its_own_attempt(search: Search) -> None:
 
 
 def test_an_interrupted_case_with_the_violation_of_another_raises_no_doubt(search: Search) -> None:
-    repeated = CaseEvent(1, "the ending", Verdict.INVALID, is_known=True)
+    repeated = CaseEvent(1, "the recovery phase", Verdict.INVALID, is_known=True)
     play(search, repeated, "first", STALE)
     assert not search.result.reason
 
 
-@pytest.mark.parametrize(("activity", "waits"), [("longer_log", False), ("the ending", True)])
-def test_a_search_that_is_overdue_waits_only_for_an_ending(search: Search, activity: str, waits: bool) -> None:
+@pytest.mark.parametrize(("activity", "waits"), [("longer_log", False), ("the recovery phase", True)])
+def test_a_search_that_is_overdue_waits_only_for_a_recovery(search: Search, activity: str, waits: bool) -> None:
     workers = pool(CaseEvent(0, activity))
     workers.events.append(CaseEvent(1, "the checks", Verdict.OUTAGE, 0.0, violation=OUTAGE))
     with closing(search.run(workers, limit_s=-21)) as batches:

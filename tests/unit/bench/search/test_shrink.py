@@ -34,7 +34,7 @@ Shrink = Callable[[Case, Fails], ShrinkProgress]
 
 
 def scripted(fails: Fails, folder: Path) -> CaseRunner:
-    """Return a runner with a lost write that shows only in the ending, and a crash in every run."""
+    """Return a runner with a lost write that shows only in the recovery phase, and a crash in every run."""
 
     class Scripted(CaseRunner):
         @contextmanager

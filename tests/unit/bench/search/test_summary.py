@@ -85,9 +85,13 @@ def test_a_crash_point_is_tried_only_if_its_round_reached_its_state(search: Sear
 
 @pytest.mark.parametrize(
     ("first", "at_s", "where", "credited"),
-    [("longer_log", 6, "the ending", []), ("longer_log", 4, ROUND, []), (ROUND, 6, "the ending", [ROUND])],
+    [
+        ("longer_log", 6, "the recovery phase", []),
+        ("longer_log", 4, ROUND, []),
+        (ROUND, 6, "the recovery phase", [ROUND]),
+    ],
 )
-def test_the_last_round_is_not_blamed_for_the_ending_or_for_other_rounds(
+def test_the_last_round_is_not_blamed_for_the_recovery_or_for_other_rounds(
     search: Search, first: str, at_s: float, where: str, credited: list[str]
 ) -> None:
     coverage = Coverage(rounds=(RoundEnded(2, 0, PlannedRound(first)), RoundEnded(5, 2, PlannedRound(ROUND))))
@@ -146,10 +150,10 @@ def test_a_case_in_flight_at_an_invalid_is_counted_as_interrupted(search: Search
 
 
 def test_a_check_that_only_some_cases_skip_is_counted(search: Search) -> None:
-    met = Finding("obligation", Verdict.VALID, "all nodes restarted")
-    skipped = Finding("obligation", Verdict.SKIPPED, "no restart")
+    met = Finding("recovery_check", Verdict.VALID, "all nodes restarted")
+    skipped = Finding("recovery_check", Verdict.SKIPPED, "no restart")
     play(search, [[met], [PASSED, skipped, skipped], [met]])
-    assert not_tested(search)["obligation"] == "no restart (in 1 of 3 cases)"
+    assert not_tested(search)["recovery_check"] == "no restart (in 1 of 3 cases)"
     assert PASSED.check not in not_tested(search)
 
 
@@ -187,10 +191,10 @@ def test_settings_come_first_only_with_evidence(search: Search, rounds: list[Rou
 
 def test_a_search_that_is_interrupted_after_a_violation_says_so_and_is_not_valid(search: Search) -> None:
     never_ending = cast("Executor", SimpleNamespace(submit=lambda *_: Future()))
-    workers = WorkerPool(never_ending, lambda _: 1, events=[CaseEvent(0, "the ending", Verdict.OUTAGE)])
+    workers = WorkerPool(never_ending, lambda _: 1, events=[CaseEvent(0, "the recovery phase", Verdict.OUTAGE)])
     with closing(search.run(workers)) as batches:
         next(batches)
-    assert list(search.activities.describe()) == ["the ending after OUTAGE"]
+    assert list(search.activities.describe()) == ["the recovery phase after OUTAGE"]
     assert search.result.verdict == Verdict.ERROR
     assert search.result.violated == ((0, 0),)
     assert "seed 0" in search.result.reason

@@ -45,7 +45,7 @@ def read_from_frozen_leader(cluster: Cluster) -> None:
         assert not cluster.client(old).put("x", "lost").ok, "a write without a majority"
         assert not cluster.client(old).get("x", consistent=True).ok, "a stale read"
     assert cluster.read_newest("x") == "new"
-    cluster.play_ending()
+    cluster.recover()
 
 
 def move_a_follower(cluster: Cluster) -> None:
@@ -53,7 +53,7 @@ def move_a_follower(cluster: Cluster) -> None:
     with cluster.inject(Move(node, for_s=30)):
         cluster.put("a", "kept")
         cluster.wait_until(lambda: cluster.caught_up(node), f"{node} has caught up at its new address")
-    cluster.play_ending()
+    cluster.recover()
 
 
 def join_at_wrong_address(cluster: Cluster) -> None:
@@ -63,7 +63,7 @@ def join_at_wrong_address(cluster: Cluster) -> None:
     with cluster.inject(JoinAtWrongAddress(node, for_s=30)):
         cluster.backend.pass_time(cluster.now_s + 2)
         cluster.put("a", "kept")
-    cluster.play_ending()
+    cluster.recover()
 
 
 @pytest.mark.parametrize(

@@ -21,7 +21,7 @@ ROOT = Path(__file__).parents[4]
 def digest(seed: int) -> str:
     with SimulatedCluster(plan(3, seed=seed, profile="low-latency")) as cluster:
         test_basics.test_kill_leader(cluster)
-        cluster.play_ending()
+        cluster.recover()
     return cluster.backend.world.run_digest.digest()
 
 

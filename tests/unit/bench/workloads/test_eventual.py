@@ -104,7 +104,7 @@ def test_the_final_reads_repeat_until_all_nodes_have_the_write_and_once_more() -
 
 
 LATER, SOON, DELETED = done(5, Put("x", "c"), 3), done(1.2, Put("x", "c"), 3), done(3, Delete("x"), 2)
-ENDINGS = {
+RECOVERIES = {
     # The history, the final value, and the verdict.
     "older write": ([A, LATER], "a", "INVALID"),
     "newer write": ([A, LATER], "c", "VALID"),
@@ -123,9 +123,9 @@ ENDINGS = {
 }
 
 
-@pytest.mark.parametrize("name", ENDINGS)
+@pytest.mark.parametrize("name", RECOVERIES)
 def test_a_write_must_not_lose_to_an_earlier_one_of_its_node(name: str) -> None:
-    history, value, verdict = ENDINGS[name]
+    history, value, verdict = RECOVERIES[name]
     assert newer_writes_win(as_evidence([*history, *reads(30, value, value)])).verdict == verdict
 
 
@@ -140,7 +140,7 @@ def test_a_write_must_not_lose_to_an_earlier_one_of_its_node(name: str) -> None:
     ],
 )
 def test_a_linearizable_write_must_not_lose_to_any_earlier_one(name: str, verdict: str) -> None:
-    history, value, _ = ENDINGS[name]
+    history, value, _ = RECOVERIES[name]
     evidence = as_evidence([*history, *reads(30, value, value)])
     assert newer_writes_win(replace(evidence, guarantees={"consistency": "linearizable-writes"})).verdict == verdict
 

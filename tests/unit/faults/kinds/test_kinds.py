@@ -103,7 +103,7 @@ def test_fault_begins_and_ends_in_the_simulator_or_is_refused(fault: AnyFault) -
         assert periods == [(fault, target, began_s, ended_s) for target in targets]
         assert set(backend.processes.faults.states.values()) == {HEALTHY}
         assert set(cluster.network.state().values()) == {UP}
-        cluster.play_ending()
+        cluster.recover()
         assert_recovered(cluster)
 
 

@@ -11,10 +11,10 @@ from bench.core.case import PlannedRound
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome, Response
 from bench.core.timeline import (
-    EndingFinished,
     Exited,
     Killed,
     Record,
+    RecoveryFinished,
     RoundEnded,
     ScenarioEnded,
     Stall,
@@ -106,7 +106,8 @@ def test_the_headline_names_the_anomaly(headline: str) -> None:
 
 
 @pytest.mark.parametrize(
-    "healed", [EndingFinished(42, 40, None, StallOutcome.RESTART_DID_NOT_HELP), RoundEnded(40, 0, PlannedRound("last"))]
+    "healed",
+    [RecoveryFinished(42, 40, None, StallOutcome.RESTART_DID_NOT_HELP), RoundEnded(40, 0, PlannedRound("last"))],
 )
 def test_reads_after_the_last_fault_decide_whether_a_write_is_lost(healed: Record) -> None:
     split_brain = fresh_read(31, "old"), fresh_read(32, "new", node="n1")
@@ -118,19 +119,19 @@ def test_reads_after_the_last_fault_decide_whether_a_write_is_lost(healed: Recor
 @pytest.mark.parametrize(("n1_value", "name"), [("new", "replicas differ: "), ("old", "lost write: ")])
 def test_the_order_of_the_final_reads_does_not_change_the_name(n1_read_s: float, n1_value: str, name: str) -> None:
     reads = fresh_read(n1_read_s, n1_value, node="n1"), fresh_read(42, "old")
-    (finding,) = findings_of([OLD, NEW, *sorted(reads, key=lambda read: read.invoked_s)], EndingFinished(44, 40))
+    (finding,) = findings_of([OLD, NEW, *sorted(reads, key=lambda read: read.invoked_s)], RecoveryFinished(44, 40))
     assert finding.reason.startswith(name)
 
 
-def test_a_read_before_a_write_of_the_ending_is_not_held_against_its_node() -> None:
+def test_a_read_before_a_write_of_the_recovery_is_not_held_against_its_node() -> None:
     history = [OLD, fresh_read(20, "old", node="n3"), NEW, fresh_read(31, "old")]
-    (finding,) = findings_of(history, EndingFinished(44, 10))
+    (finding,) = findings_of(history, RecoveryFinished(44, 10))
     assert "but n2 read 'old'" in finding.reason
 
 
-def test_a_read_before_a_restart_in_the_ending_is_not_final() -> None:
+def test_a_read_before_a_restart_in_the_recovery_is_not_final() -> None:
     reads = fresh_read(41, "new", node="n1"), fresh_read(43, "old")
-    (finding,) = findings_of([OLD, NEW, *reads], Killed(42, "n1"), Started(42.5, "n1"), EndingFinished(44, 40))
+    (finding,) = findings_of([OLD, NEW, *reads], Killed(42, "n1"), Started(42.5, "n1"), RecoveryFinished(44, 40))
     assert finding.reason.startswith("lost write: ")
 
 
@@ -149,9 +150,9 @@ def test_one_read_in_an_unfinished_round_proves_no_lost_write(events: list[Recor
     assert finding.reason.startswith(name)
 
 
-def test_a_local_read_in_the_ending_shows_that_an_old_value_did_not_stay() -> None:
+def test_a_local_read_in_the_recovery_shows_that_an_old_value_did_not_stay() -> None:
     local_read = at(41, Get("k", Freshness.STALE), Response(Outcome.OK, result="new"), node="n2")
-    (finding,) = findings_of([OLD, NEW, fresh_read(31, "old"), local_read], EndingFinished(42, 40))
+    (finding,) = findings_of([OLD, NEW, fresh_read(31, "old"), local_read], RecoveryFinished(42, 40))
     assert finding.reason.startswith("stale read: ")
 
 
@@ -175,8 +176,8 @@ def test_the_notes_leave_out_the_faults_of_earlier_rounds() -> None:
 
 @pytest.mark.parametrize(("exit_s", "verdicts"), [(11, ["CRASH"]), (2, ["CRASH", "OUTAGE"])])
 def test_only_a_node_that_keeps_crashing_explains_an_outage(exit_s: float, verdicts: list[str]) -> None:
-    ending = EndingFinished(60, 10, Stall(30, "n1 did not serve", ("n1",)), StallOutcome.RESTART_DID_NOT_HELP)
-    found = findings_of([OLD], Started(0, "n1"), Exited(exit_s, "n1", 1, "fatal: bad record"), ending)
+    recovery = RecoveryFinished(60, 10, Stall(30, "n1 did not serve", ("n1",)), StallOutcome.RESTART_DID_NOT_HELP)
+    found = findings_of([OLD], Started(0, "n1"), Exited(exit_s, "n1", 1, "fatal: bad record"), recovery)
     assert [finding.verdict for finding in found] == verdicts
     assert found[0].reason == "n1 exited with status 1 after it logged: fatal: bad record"
     assert "n1 did not serve" in " ".join([found[-1].reason, *found[-1].notes])
@@ -186,7 +187,7 @@ def test_an_outage_shows_what_each_node_responded() -> None:
     refusal = Response(Outcome.UNKNOWN, "status 503", message="no leader")
     history = [OLD, *(at(at_s, Put("k", "x"), refusal, node="n3") for at_s in (28, 29))]
     (finding,) = findings_of(
-        history, EndingFinished(60, 10, Stall(30, "n3 did not serve", ("n3",)), StallOutcome.RESTART_DID_NOT_HELP)
+        history, RecoveryFinished(60, 10, Stall(30, "n3 did not serve", ("n3",)), StallOutcome.RESTART_DID_NOT_HELP)
     )
     assert [*map(str.strip, finding.details)] == ["requests to n3 meanwhile", "2 x put: status 503: no leader"]
 
@@ -198,12 +199,12 @@ def test_a_crash_is_named_after_its_innermost_exception(cause: str) -> None:
     assert finding.reason.endswith(cause)
 
 
-def test_the_longest_outage_can_be_that_of_the_ending() -> None:
+def test_the_longest_outage_can_be_that_of_the_recovery() -> None:
     history = (OLD, *(at(at_s, Put("k", "x"), NOT_KNOWN) for at_s in range(10, 30)), NEW)
     timeline = Started(0, "n1"), RoundEnded(5, 0, PlannedRound("first")), ScenarioEnded(40)
     seconds, where = coverage_of(Evidence(history, {}, timeline)).longest_outage
     assert round(seconds) == 20
-    assert where == "the ending"
+    assert where == "the recovery phase"
 
 
 def test_an_outage_that_only_a_heal_has_ended_suggests_no_entry() -> None:

@@ -157,7 +157,7 @@ def test_log_that_was_not_read_to_its_end_is_unknown(steps: list[Step], reason: 
     assert reason in finding.reason
 
 
-def test_the_entry_of_the_ending_is_checked_if_only_an_application_has_appended_others() -> None:
+def test_the_entry_of_the_recovery_is_checked_if_only_an_application_has_appended_others() -> None:
     history = history_of([append("end-1"), read(0, A, END)])
     finding = acknowledged_entries_survive(Evidence(tuple(history), {}, ()))
     assert finding.verdict == Verdict.VALID

@@ -1,4 +1,4 @@
-"""One attempt to bring a healed cluster into service. It sends the requests of the open obligations."""
+"""One attempt to bring a healed cluster into service. It sends the requests of the open recovery checks."""
 
 import itertools
 import math
@@ -16,21 +16,21 @@ from bench.checkers.liveness import recovery_deadline_s
 from bench.core.errors import WaitTimeoutError
 from bench.core.operations import Join, Request
 from bench.core.status import UNKNOWN_ROLE, divergence, lagging, leader_among
-from bench.core.timeline import BareMajority, EndingBegan, HeldBack, Stall, select
+from bench.core.timeline import BareMajority, HeldBack, RecoveryBegan, Stall, select
 from bench.core.workload import NextRead, OpGenerator, Rate, Workload, until_done
-from bench.ending.convergence import Convergence, differing_views, has_converged, running_statuses
-from bench.ending.obligations import (
+from bench.recovery.checklist import (
     CLUSTER,
     RESTART_OF_ALL,
-    VIEW_DUTIES,
-    Duty,
-    Obligations,
-    Row,
-    State,
+    VIEW_CHECKS,
+    ChecklistRow,
+    CheckState,
+    RecoveryCheck,
+    RecoveryChecklist,
     agreement_s,
     summarize,
 )
-from bench.ending.probes import Probes, probe_targets
+from bench.recovery.convergence import Convergence, differing_views, has_converged, running_statuses
+from bench.recovery.probes import Probes, probe_targets
 from faults.nodes import NodeState
 from faults.phrases import listed
 
@@ -41,7 +41,7 @@ REJOIN_INTERVAL_S = 1.0
 MAX_READERS = 8
 """Maximum number of concurrent clients per node that send the final reads."""
 OPTIONAL = ("leader", "members", "one_leader", "identical_nodes", "pause", *RESTART_OF_ALL)
-"""The capabilities on which the obligations depend."""
+"""The capabilities on which the recovery checks depend."""
 
 
 class StallError(WaitTimeoutError):
@@ -52,21 +52,23 @@ class StallError(WaitTimeoutError):
         self.stall = stall
 
 
-def new_ending(backend: Backend, workload: Workload, *, precedes_restart: bool = False) -> EndingBegan:
-    """Return the record of an ending that begins now."""
+def new_recovery(backend: Backend, workload: Workload, *, precedes_restart: bool = False) -> RecoveryBegan:
+    """Return the record of a recovery phase that begins now."""
     lacks = [need for need in OPTIONAL if not backend.supports(need)]
     if not all(map(backend.supports, workload.needs)):
         lacks.append("workload")
     functions = tuple(filter(backend.supports, dict.fromkeys(str(kind.function) for kind in workload.request_types)))
     first_client = next(backend.client_numbers)
     is_short = backend.lookout.has_failed and not backend.diagnoses
-    return EndingBegan(backend.now_s, workload.name, first_client, tuple(lacks), precedes_restart, functions, is_short)
+    return RecoveryBegan(
+        backend.now_s, workload.name, first_client, tuple(lacks), precedes_restart, functions, is_short
+    )
 
 
-class Attempt:
-    """The requests of the ending that `began`, to a cluster that must make progress every `timeout_s` seconds."""
+class RecoveryAttempt:
+    """The requests of the recovery phase that `began`, to a cluster that must make progress every `timeout_s` seconds."""
 
-    def __init__(self, backend: Backend, workload: Workload, began: EndingBegan, timeout_s: float = 0) -> None:
+    def __init__(self, backend: Backend, workload: Workload, began: RecoveryBegan, timeout_s: float = 0) -> None:
         self._backend = backend
         self._processes = backend.processes
         self._workload = workload
@@ -101,9 +103,9 @@ class Attempt:
             at_s = backend.now_s
             table = self._table()
             rows = [row for row in table.service_rows if row.is_open]
-            self._progress.update((row.subject, row.duty) for row in table.service_rows if not row.is_open)
-            if all(row.subject != CLUSTER or row.duty in VIEW_DUTIES for row in rows):
-                unread = {row.subject for row in rows if row.duty is Duty.READ}
+            self._progress.update((row.subject, row.check) for row in table.service_rows if not row.is_open)
+            if all(row.subject != CLUSTER or row.check in VIEW_CHECKS for row in rows):
+                unread = {row.subject for row in rows if row.check is RecoveryCheck.READ}
                 self._have_served_all |= set(table.servers) - unread
             if not rows and has_checked_state:
                 return at_s
@@ -116,7 +118,7 @@ class Attempt:
                 self._idle_probes.postpone()
                 self._deadline_s = max(self._deadline_s, backend.deadline_s(self._timeout_s))
             elif backend.clock.awake_s >= self._deadline_s:
-                raise self._stall_at([row for row in rows if row.state is State.REFUSED] or rows)
+                raise self._stall_at([row for row in rows if row.state is CheckState.REFUSED] or rows)
             else:
                 backend.pass_time(backend.now_s + RETRY_RATE.pause_s)
             self._work_off(rows, table)
@@ -129,13 +131,17 @@ class Attempt:
             return
         self._read({node: table.unread(node) for node in table.servers})
 
-    def _table(self) -> Obligations:
-        return Obligations(self._backend.evidence(), self._began, self._workload)
+    def _table(self) -> RecoveryChecklist:
+        return RecoveryChecklist(self._backend.evidence(), self._began, self._workload)
 
-    def _work_off(self, rows: Sequence[Row], table: Obligations) -> None:
+    def _work_off(self, rows: Sequence[ChecklistRow], table: RecoveryChecklist) -> None:
         """Take one step. A write comes first, because its place in a log or a queue shows where the reads end."""
-        writers = [row.subject for row in rows if row.duty is Duty.WRITE and row.subject in (CLUSTER, *table.servers)]
-        readers = [row.subject for row in rows if row.duty is Duty.READ and row.subject in (CLUSTER, *table.servers)]
+        writers = [
+            row.subject for row in rows if row.check is RecoveryCheck.WRITE and row.subject in (CLUSTER, *table.servers)
+        ]
+        readers = [
+            row.subject for row in rows if row.check is RecoveryCheck.READ and row.subject in (CLUSTER, *table.servers)
+        ]
         if CLUSTER in writers and table.unwritten_shards:
             for key in table.unwritten_shards:
                 self._write(table.servers, key)
@@ -154,7 +160,7 @@ class Attempt:
         elif self._idle_probes.are_due:
             self._probe_while_open(rows)
 
-    def _probe_while_open(self, rows: Sequence[Row]) -> None:
+    def _probe_while_open(self, rows: Sequence[ChecklistRow]) -> None:
         """Write until one of the rows changes, such as that of an evicted member. These writes are no progress."""
         backend = self._backend
         probes = self._idle_probes
@@ -174,11 +180,11 @@ class Attempt:
         down = self._processes.reap()
         return [node for node in down if node in self._started and node in self._backend.roster().members]
 
-    def _stall_at(self, rows: Sequence[Row]) -> StallError:
-        is_about_views = rows[0].duty in (Duty.RUNNING, *VIEW_DUTIES) and not self._down()
+    def _stall_at(self, rows: Sequence[ChecklistRow]) -> StallError:
+        is_about_views = rows[0].check in (RecoveryCheck.RUNNING, *VIEW_CHECKS) and not self._down()
         if is_about_views and (stall := self._stall_of_views()):
             return stall
-        if is_about_views and rows[0].duty in VIEW_DUTIES and rows[0].state is State.REFUSED:
+        if is_about_views and rows[0].check in VIEW_CHECKS and rows[0].state is CheckState.REFUSED:
             return StallError(Stall(self._backend.now_s, summarize(rows), is_about_views=True))
         nodes = [row.subject for row in rows if row.detail == rows[0].detail and row.subject != CLUSTER]
         return self._stall(summarize(rows), nodes)
@@ -299,7 +305,7 @@ class Attempt:
             requests = [write(name, "kept") for name in names]
         return self._run([until_done(request, lambda: False) for request in requests], nodes) > 0
 
-    def _write_on_bare_majority(self, followers: Sequence[str], table: Obligations) -> None:
+    def _write_on_bare_majority(self, followers: Sequence[str], table: RecoveryChecklist) -> None:
         """Pause all voters but the leader and as few of these followers as a majority takes, and write."""
         backend = self._backend
         leader = table.roster.leader
@@ -315,21 +321,21 @@ class Attempt:
                 backend.pass_time(backend.now_s + RETRY_RATE.pause_s)
             backend.timeline.record(BareMajority(backend.now_s, since_s, tuple(order[:quorum])))
         if backend.clock.awake_s >= self._deadline_s:
-            refused = [row for row in self._table().service_rows if row.state is State.REFUSED]
+            refused = [row for row in self._table().service_rows if row.state is CheckState.REFUSED]
             if refused:
                 raise self._stall_at(refused)
         self._deadline_s = backend.deadline_s(self._timeout_s)
 
     # Reads
 
-    def _read_everywhere(self, subjects: Sequence[str], table: Obligations) -> None:
+    def _read_everywhere(self, subjects: Sequence[str], table: RecoveryChecklist) -> None:
         reads = {node: table.unread(node) for node in subjects if node != CLUSTER}
         if CLUSTER in subjects:  # This also reaches the nodes that may refuse. What they serve must be right.
             for node in table.servers:
                 reads.setdefault(node, table.unread_by_cluster())
         self._read(reads)
 
-    def _consume(self, subjects: Sequence[str], table: Obligations) -> None:
+    def _consume(self, subjects: Sequence[str], table: RecoveryChecklist) -> None:
         """Read on one node at a time, and give each member a new write to return.
 
         A read without a response may have consumed anything, and so excuses a loss. A node that serves goes first.

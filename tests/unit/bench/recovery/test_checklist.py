@@ -1,4 +1,4 @@
-"""The table of obligations: a run loses its VALID with any part of its ending's evidence."""
+"""The table of recovery checks: a run loses its VALID with any part of its recovery phase's evidence."""
 
 import re
 from collections.abc import Callable, Collection
@@ -12,9 +12,9 @@ from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Outcome, Request, Response
 from bench.core.timeline import BareMajority, Converged, DigestFailed, Record, RoundsPlanned, Stopped, select
 from bench.core.verdict import Verdict
-from bench.ending.attempt import Attempt, StallError, new_ending
-from bench.ending.ending import Ending
-from bench.ending.obligations import Duty, State, obligations, obligations_are_met
+from bench.recovery.attempt import RecoveryAttempt, StallError, new_recovery
+from bench.recovery.checklist import CheckState, RecoveryCheck, recovery_checks, recovery_checks_pass
+from bench.recovery.phase import RecoveryPhase
 from bench.simulated.backend import SimulatedCluster
 from bench.workloads import WORKLOADS
 from bench.workloads.key_value.requests import Cas, Get
@@ -26,19 +26,19 @@ PARTS: dict[str, Selector] = {
     "n3 ": lambda op: op.node == "n3" and op.request.access is not Access.WRITE,
     "no new write": lambda op: op.request.access is Access.WRITE and op.request.objects != ("x",),
 }
-"""Some of the ending's operations, by the words of the finding that misses them."""
+"""Some of the recovery phase's operations, by the words of the finding that misses them."""
 
 
 @pytest.fixture(scope="module")
 def evidence() -> Evidence:
     with SimulatedCluster(plan(3, seed=1)) as cluster:
         cluster.put("x", "1")
-        cluster.play_ending()
+        cluster.recover()
         return cluster.backend.evidence()
 
 
-def test_a_whole_ending_is_valid_and_lists_what_it_did_not_test(evidence: Evidence) -> None:
-    finding, restart, functions = obligations_are_met(evidence)
+def test_a_whole_recovery_is_valid_and_lists_what_it_did_not_test(evidence: Evidence) -> None:
+    finding, restart, functions = recovery_checks_pass(evidence)
 
     assert finding.verdict is Verdict.VALID
     assert re.fullmatch(r"\d+ met and \d+ not tested, with the members n1, n2, n3", finding.reason)
@@ -51,7 +51,7 @@ def test_a_whole_ending_is_valid_and_lists_what_it_did_not_test(evidence: Eviden
 def test_a_row_that_was_not_tried_is_an_error(evidence: Evidence, words: str) -> None:
     history = tuple(op for op in evidence.history if not PARTS[words](op))
 
-    finding, *_ = obligations_are_met(replace(evidence, history=history))
+    finding, *_ = recovery_checks_pass(replace(evidence, history=history))
 
     assert finding.verdict is Verdict.ERROR
     assert words in finding.reason
@@ -61,7 +61,7 @@ def test_a_row_that_was_not_tried_is_an_error(evidence: Evidence, words: str) ->
 def test_a_row_that_was_refused_is_an_outage(evidence: Evidence, words: str) -> None:
     history = (msgspec.structs.replace(op, response=REFUSED) if PARTS[words](op) else op for op in evidence.history)
 
-    finding, *_ = obligations_are_met(replace(evidence, history=tuple(history), guarantees={"served_by": "all"}))
+    finding, *_ = recovery_checks_pass(replace(evidence, history=tuple(history), guarantees={"served_by": "all"}))
 
     assert finding.verdict is Verdict.OUTAGE
     assert words in finding.reason
@@ -72,7 +72,7 @@ def test_a_row_that_was_refused_is_an_outage(evidence: Evidence, words: str) -> 
     [(RoundsPlanned(0, 0), "not restarted with all other nodes"), (DigestFailed(0, "n2", "KeyError"), "KeyError")],
 )
 def test_a_skipped_step_is_an_error(evidence: Evidence, record: Record, words: str) -> None:
-    finding, *_ = obligations_are_met(replace(evidence, timeline=(record, *evidence.timeline)))
+    finding, *_ = recovery_checks_pass(replace(evidence, timeline=(record, *evidence.timeline)))
 
     assert finding.verdict is Verdict.ERROR
     assert words in finding.reason
@@ -81,7 +81,7 @@ def test_a_skipped_step_is_an_error(evidence: Evidence, record: Record, words: s
 def test_a_client_function_that_never_succeeds_is_an_error(evidence: Evidence) -> None:
     broken = Operation(0, "n1", Cas("x", "2", 1), Response(Outcome.UNKNOWN, "TypeError"), 0, 0)
 
-    finding, *_ = obligations_are_met(replace(evidence, history=(broken, broken, broken, *evidence.history)))
+    finding, *_ = recovery_checks_pass(replace(evidence, history=(broken, broken, broken, *evidence.history)))
 
     assert finding.verdict is Verdict.ERROR
     assert "cas never succeeded in 3 calls (TypeError)" in finding.reason
@@ -95,7 +95,7 @@ def test_new_responses_extend_the_deadline_and_repeated_ones_do_not() -> None:
     with SimulatedCluster(plan(3, seed=1)) as cluster:
         cluster.wait_for_leader()
         with pytest.raises(StallError, match="did not serve get key-10"):
-            Attempt(cluster.backend, workload, new_ending(cluster.backend, workload), timeout_s=1).run()
+            RecoveryAttempt(cluster.backend, workload, new_recovery(cluster.backend, workload), timeout_s=1).run()
 
 
 def test_a_bare_majority_that_cannot_write_names_the_paused_node() -> None:
@@ -103,7 +103,7 @@ def test_a_bare_majority_that_cannot_write_names_the_paused_node() -> None:
         leader = cluster.wait_for_leader()
         follower, paused = cluster.others(leader)
         cluster.restart(follower)
-        cluster.play_ending()
+        cluster.recover()
         evidence = cluster.backend.evidence()
     write = next(op for op in reversed(evidence.history) if op.request.access is Access.WRITE)
     at_s = evidence.end_s
@@ -111,7 +111,7 @@ def test_a_bare_majority_that_cannot_write_names_the_paused_node() -> None:
     records = [record for record in evidence.timeline if not isinstance(record, Converged)]
     timeline = (BareMajority(at_s, at_s, (leader, follower)), *records)
 
-    finding, *_ = obligations_are_met(replace(evidence, history=(*evidence.history, refused), timeline=timeline))
+    finding, *_ = recovery_checks_pass(replace(evidence, history=(*evidence.history, refused), timeline=timeline))
 
     running = " and ".join(sorted([leader, follower]))
     assert f"with {paused} paused by the bench, {running} acknowledged no write" in finding.reason
@@ -120,12 +120,12 @@ def test_a_bare_majority_that_cannot_write_names_the_paused_node() -> None:
 def test_a_write_that_would_take_a_pause_is_not_tested_if_pauses_are_left_out() -> None:
     with SimulatedCluster(plan(3, seed=1), left_out={"pause", "applied_index"}) as cluster:
         follower = cluster.restart(cluster.others(cluster.wait_for_leader())[0])
-        cluster.play_ending()
+        cluster.recover()
         evidence = cluster.backend.evidence()
 
     assert not list(evidence.records(BareMajority))
-    states = {row.subject: row.state for row in obligations(evidence) if row.duty is Duty.WRITE}
-    assert states[follower] is State.NOT_TESTED
+    states = {row.subject: row.state for row in recovery_checks(evidence) if row.check is RecoveryCheck.WRITE}
+    assert states[follower] is CheckState.NOT_TESTED
 
 
 @pytest.mark.parametrize("left_out", ["crash", "full_restart"])
@@ -133,5 +133,5 @@ def test_a_stalled_cluster_is_not_killed_if_that_is_left_out(left_out: str) -> N
     workload = replace(WORKLOADS["keys"], unread=lambda *_: [Get("never enough")])
     settings = Settings(outage_after_s=1, node=NodeSettings(heartbeat_timeout_s=0.2, election_timeout_s=0.2))
     with SimulatedCluster(Plan(nodes=("n1",), members=("n1",), settings=settings), left_out={left_out}) as cluster:
-        assert not Ending(cluster.backend, cluster.injector, workload).run()
+        assert not RecoveryPhase(cluster.backend, cluster.injector, workload).run()
         assert not list(select(cluster.timeline, Stopped))

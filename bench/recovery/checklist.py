@@ -1,9 +1,9 @@
-"""The table of obligations: what a run must show to earn VALID. A pure function of the evidence.
+"""The table of recovery checks: what a run must show to earn VALID. A pure function of the evidence.
 
 Since the last fault, each member of the roster must be running, take part in a new write, and serve every acknowledged
 object. All members must list each other, and name one leader. After rounds, all of that follows a restart of all nodes.
-Every client function must have succeeded once, and every round of the case must have been played. The ending works off
-the open rows, and `obligations_are_met` checks them afterwards.
+Every client function must have succeeded once, and every round of the case must have been played. The recovery phase works off
+the open rows, and `recovery_checks_pass` checks them afterwards.
 """
 
 import bisect
@@ -25,14 +25,14 @@ from bench.checkers.liveness import healed_s, service_recovers
 from bench.core import timeline
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Request
-from bench.core.timeline import EndingBegan, EndingFinished, ViewsPolled
+from bench.core.timeline import RecoveryBegan, RecoveryFinished, ViewsPolled
 from bench.core.verdict import Finding, Verdict
 from bench.core.workload import Workload, each_served
 from bench.workloads import WORKLOADS
 from bench.workloads.key_value import KEY_VALUE
 from faults.phrases import counted, listed
 
-CHECK = "obligations_are_met"
+CHECK = "recovery_checks_pass"
 CLUSTER = "the cluster"
 RESTART_OF_ALL = ("crash", "restart", "full_restart")
 """The capabilities without which the bench never kills and restarts all nodes by itself."""
@@ -46,7 +46,7 @@ NEARBY_S = 1.0
 """A node that serves another request this close to a failure was in service."""
 
 
-class Duty(StrEnum):
+class RecoveryCheck(StrEnum):
     RUNNING = "is running"
     WRITE = "takes part in a new write"
     READ = "serves everything"
@@ -57,7 +57,7 @@ class Duty(StrEnum):
     ROUNDS = "plays every round"
 
 
-class State(StrEnum):
+class CheckState(StrEnum):
     MET = "met"
     REFUSED = "refused"
     NOT_TRIED = "not tried"
@@ -65,35 +65,35 @@ class State(StrEnum):
     """This system or this kind of run cannot show it."""
 
 
-class Row(NamedTuple):
+class ChecklistRow(NamedTuple):
     subject: str
     """A node, `CLUSTER` or a client function."""
-    duty: Duty
-    state: State
+    check: RecoveryCheck
+    state: CheckState
     detail: str
     """The evidence, or why there is none."""
 
     @property
     def is_open(self) -> bool:
-        return self.state in (State.REFUSED, State.NOT_TRIED)
+        return self.state in (CheckState.REFUSED, CheckState.NOT_TRIED)
 
 
-Result = tuple[State, str]
-VIEW_DUTIES = (Duty.MEMBERS, Duty.LEADER)
+Result = tuple[CheckState, str]
+VIEW_CHECKS = (RecoveryCheck.MEMBERS, RecoveryCheck.LEADER)
 ADVICE = {
-    Duty.FUNCTION: "nothing that depends on it was checked, so correct the client",
-    Duty.ROUNDS: "if the system is only slow, raise --patience",
+    RecoveryCheck.FUNCTION: "nothing that depends on it was checked, so correct the client",
+    RecoveryCheck.ROUNDS: "if the system is only slow, raise --patience",
 }
 BY_DESIGN = 'if it never serves, list it in `learners` of [status], or add served_by = "leader"'
 LIST_LIVE_MEMBERS = "let `members` return only the nodes that count as alive, or wait with `wait_until_dropped`"
-NEEDS_DIAGNOSIS = "the run had already failed, so the ending paused no nodes; --diagnose does"
-REPORT_IT = "the ending should have done that, so please report this bug"
+NEEDS_DIAGNOSIS = "the run had already failed, so the recovery phase paused no nodes; --diagnose does"
+REPORT_IT = "the recovery phase should have done that, so please report this bug"
 
 
-class Obligations:
-    """The obligations of the ending that `began`, as of the end of the evidence."""
+class RecoveryChecklist:
+    """The recovery checks that `began`, as of the end of the evidence."""
 
-    def __init__(self, evidence: Evidence, began: EndingBegan, workload: Workload) -> None:
+    def __init__(self, evidence: Evidence, began: RecoveryBegan, workload: Workload) -> None:
         self._evidence = evidence
         self._began = began
         self._workload = workload
@@ -112,33 +112,35 @@ class Obligations:
             for node, standing in self.roster.items()
             if standing in (Standing.MEMBER, Standing.DAMAGED) and self._has_clients(node) and node not in self._down
         ]
-        """The nodes to which the ending sends requests."""
+        """The nodes to which the recovery phase sends requests."""
 
-    def rows(self) -> list[Row]:
+    def rows(self) -> list[ChecklistRow]:
         """Return the whole table."""
         rows = list(self.service_rows)
-        rows += [Row(node, Duty.RESTART, *self._restart(node)) for node in self.roster.members]
+        rows += [ChecklistRow(node, RecoveryCheck.RESTART, *self._restart(node)) for node in self.roster.members]
         for node, standing in self.roster.items():
             if standing is not Standing.MEMBER:
-                rows.append(Row(node, Duty.RUNNING, State.NOT_TESTED, f"is {standing}"))
+                rows.append(ChecklistRow(node, RecoveryCheck.RUNNING, CheckState.NOT_TESTED, f"is {standing}"))
         called = {op.request.function for op in self._evidence.history}
         for function in self._began.functions:
             if function not in called:
-                rows.append(Row(function, Duty.FUNCTION, State.NOT_TESTED, "no client called it"))
+                rows.append(
+                    ChecklistRow(function, RecoveryCheck.FUNCTION, CheckState.NOT_TESTED, "no client called it")
+                )
         return [*rows, *_function_rows(self._evidence, self.roster), *_round_rows(self._evidence)]
 
     @cached_property
-    def service_rows(self) -> list[Row]:
+    def service_rows(self) -> list[ChecklistRow]:
         """The rows that requests and waits can work off."""
         members = self.roster.members
         return [
-            *(Row(node, Duty.RUNNING, *self._running(node)) for node in members),
-            Row(CLUSTER, Duty.WRITE, *self._cluster_write()),
-            *(Row(node, Duty.WRITE, *self._write(node)) for node in members),
-            Row(CLUSTER, Duty.READ, *self._cluster_read()),
-            *(Row(node, Duty.READ, *self._read(node)) for node in members),
-            Row(CLUSTER, Duty.MEMBERS, *self._members()),
-            Row(CLUSTER, Duty.LEADER, *self._views("leader", views.of_leader)),
+            *(ChecklistRow(node, RecoveryCheck.RUNNING, *self._running(node)) for node in members),
+            ChecklistRow(CLUSTER, RecoveryCheck.WRITE, *self._cluster_write()),
+            *(ChecklistRow(node, RecoveryCheck.WRITE, *self._write(node)) for node in members),
+            ChecklistRow(CLUSTER, RecoveryCheck.READ, *self._cluster_read()),
+            *(ChecklistRow(node, RecoveryCheck.READ, *self._read(node)) for node in members),
+            ChecklistRow(CLUSTER, RecoveryCheck.MEMBERS, *self._members()),
+            ChecklistRow(CLUSTER, RecoveryCheck.LEADER, *self._views("leader", views.of_leader)),
         ]
 
     @cached_property
@@ -173,56 +175,56 @@ class Obligations:
 
     def _cluster_write(self) -> Result:
         if why := self._why_no_write():
-            return State.NOT_TESTED, why
+            return CheckState.NOT_TESTED, why
         for key in self.unwritten_shards:
             reasons = sorted({op.reason for op in self._writes if key in op.request.objects})
             if not reasons:
-                return State.NOT_TRIED, f"was sent no new write for the shard of the key {key}"
-            return State.REFUSED, f"acknowledged no new write for the shard of the key {key} ({reasons[0]})"
+                return CheckState.NOT_TRIED, f"was sent no new write for the shard of the key {key}"
+            return CheckState.REFUSED, f"acknowledged no new write for the shard of the key {key} ({reasons[0]})"
         for op in self._writes:
             if op.ok:
-                return State.MET, f"{op.node} acknowledged one at {op.completed_s:.4f}"
+                return CheckState.MET, f"{op.node} acknowledged one at {op.completed_s:.4f}"
         if not self._writes:
-            return State.NOT_TRIED, "was sent no new write"
+            return CheckState.NOT_TRIED, "was sent no new write"
         leader = self.roster.leader and self.roster.leader.node
         last = max(self._writes, key=lambda op: (op.node == leader, op.invoked_s))
-        return State.REFUSED, f"acknowledged no new write ({last.node}: {last.reason})"
+        return CheckState.REFUSED, f"acknowledged no new write ({last.node}: {last.reason})"
 
     def _cluster_read(self) -> Result:
         if why := self._why_no_read():
-            return State.NOT_TESTED, why
+            return CheckState.NOT_TESTED, why
         if unread := self.unread_by_cluster():
             return _unserved(unread, self._reads)
-        return State.MET, "some node served each read"
+        return CheckState.MET, "some node served each read"
 
     def _views(self, part: str, compare: Callable[[ViewsPolled, Sequence[str]], Iterable[Disagreement]]) -> Result:
         """Return whether the members' views have agreed for long enough. `part` is a capability, and their field."""
         evidence = self._evidence
         if part in self._began.lacks:
-            return State.NOT_TESTED, f"the description has no `{part}`"
+            return CheckState.NOT_TESTED, f"the description has no `{part}`"
         members = [node for node in self.roster.with_clients if node not in self._down]
         needed_s = agreement_s(evidence, self._began)
-        result = State.NOT_TRIED, f"did not report its {part} on every member"
+        result = CheckState.NOT_TRIED, f"did not report its {part} on every member"
         agreed: ViewsPolled | None = None
         for polled in evidence.records(ViewsPolled):
             if polled.since_s < self.since_s or not {view.node for view in polled.views}.issuperset(members):
                 continue
             if found := views.summary(compare(polled, members)):
-                result = State.REFUSED, f"did not stay whole: {found}"
+                result = CheckState.REFUSED, f"did not stay whole: {found}"
                 agreed = None
             elif reporting := [view.node for view in polled.views if getattr(view, part) is not None]:
                 if agreed and part == "leader" and views.leaders(agreed, members) != views.leaders(polled, members):
-                    result = State.REFUSED, f"kept no leader for {needed_s:g} s"
+                    result = CheckState.REFUSED, f"kept no leader for {needed_s:g} s"
                     agreed = None
                 agreed = agreed or polled
                 if awake_between(self._stalls, agreed.at_s, polled.at_s) >= needed_s:
-                    return State.MET, f"as reported by {listed(reporting)} at {polled.at_s:.4f}"
+                    return CheckState.MET, f"as reported by {listed(reporting)} at {polled.at_s:.4f}"
         return result
 
     def _members(self) -> Result:
         state, detail = self._views("members", views.of_members)
-        if state is State.MET and views.have_ignored_partition(self._evidence):
-            return State.NOT_TESTED, "had lists of members that never changed, not even during a partition"
+        if state is CheckState.MET and views.have_ignored_partition(self._evidence):
+            return CheckState.NOT_TESTED, "had lists of members that never changed, not even during a partition"
         return state, detail
 
     def _why_no_write(self) -> str:
@@ -244,36 +246,39 @@ class Obligations:
     def _running(self, node: str) -> Result:
         leader = self.roster.leader
         if node in self._down:
-            return State.REFUSED, "exited again after a restart"
+            return CheckState.REFUSED, "exited again after a restart"
         is_unlisted = bool(self.roster.listed) and node not in self.roster.listed and self._has_clients(node)
         if leader and is_unlisted and node != leader.node:
-            return State.REFUSED, f"is not among the members of the leader {leader.node}, and no request removed it"
-        return State.MET, f"since {self._starts[node].at_s:.4f}"
+            return (
+                CheckState.REFUSED,
+                f"is not among the members of the leader {leader.node}, and no request removed it",
+            )
+        return CheckState.MET, f"since {self._starts[node].at_s:.4f}"
 
     def _write(self, node: str) -> Result:
         if why := self._why_no_write() or self._why_no_requests(node):
-            return State.NOT_TESTED, why
+            return CheckState.NOT_TESTED, why
         own = [op for op in self._writes if op.node == node]
         if not own:
-            return State.NOT_TRIED, "was sent no new write"
+            return CheckState.NOT_TRIED, "was sent no new write"
         if self.awaits_write(node):
-            return State.REFUSED, f"acknowledged no new write, although other nodes do ({own[-1].reason})"
+            return CheckState.REFUSED, f"acknowledged no new write, although other nodes do ({own[-1].reason})"
         written_s = min((op.completed_s for op in self._writes if op.ok), default=math.inf)
         if math.isinf(written_s):
-            return State.NOT_TRIED, "had no new write to take part in"
+            return CheckState.NOT_TRIED, "had no new write to take part in"
         for converged in self._evidence.records(timeline.Converged):
             if converged.since_s >= written_s and node in converged.nodes:
-                return State.MET, f"had applied it by {converged.at_s:.4f}"
+                return CheckState.MET, f"had applied it by {converged.at_s:.4f}"
         has_acknowledged = any(op.ok for op in own)
         if has_acknowledged and node in leaders_between(self._evidence, self.since_s, math.inf):
-            return State.MET, "acknowledged it as the leader"
+            return CheckState.MET, "acknowledged it as the leader"
         if self._needs_bare_majority(node):
             return self._write_on_bare_majority(node)
         if has_acknowledged:
-            return State.MET, "acknowledged it"
+            return CheckState.MET, "acknowledged it"
         if not self.unread(node):
-            return State.MET, "returned it"
-        return State.NOT_TESTED, "no write was made to depend on it, and it reports no applied index"
+            return CheckState.MET, "returned it"
+        return CheckState.NOT_TESTED, "no write was made to depend on it, and it reports no applied index"
 
     def _needs_bare_majority(self, node: str) -> bool:
         """Return whether only a write that needs the node shows that it replicates: it may refuse or forward reads."""
@@ -289,16 +294,19 @@ class Obligations:
 
     def _write_on_bare_majority(self, node: str) -> Result:
         if self._began.is_short:
-            return State.NOT_TESTED, NEEDS_DIAGNOSIS
+            return CheckState.NOT_TESTED, NEEDS_DIAGNOSIS
         if "pause" in self._began.lacks:
-            return State.NOT_TESTED, "only a pause of other nodes shows it; the description or --faults leaves that out"
+            return (
+                CheckState.NOT_TESTED,
+                "only a pause of other nodes shows it; the description or --faults leaves that out",
+            )
         majorities = [record for record in self._evidence.records(timeline.BareMajority) if node in record.nodes]
         tried = [op for op in self._writes for bare in majorities if bare.since_s <= op.invoked_s <= bare.at_s]
         for op in tried:
             if op.ok:
-                return State.MET, f"the majority of the write at {op.completed_s:.4f} needed it"
+                return CheckState.MET, f"the majority of the write at {op.completed_s:.4f} needed it"
         if not tried:
-            return State.NOT_TRIED, "was not needed for the majority of a new write"
+            return CheckState.NOT_TRIED, "was not needed for the majority of a new write"
         leader = self.roster.leader
         assert leader is not None
         running = sorted(majorities[-1].nodes)
@@ -308,18 +316,18 @@ class Obligations:
         detail = f"did not complete a majority: {failure} ({tried[-1].reason})"
         if any(self._evidence.records(timeline.Evicted)):
             detail += "; if a member has returned as a learner, report it in `learners` of [status]"
-        return State.REFUSED, detail
+        return CheckState.REFUSED, detail
 
     def _read(self, node: str) -> Result:
         if why := self._why_no_read() or self._why_no_requests(node):
-            return State.NOT_TESTED, why
+            return CheckState.NOT_TESTED, why
         own = [op for op in self._reads if op.node == node]
         unread = self.unread(node)
         if not unread:
-            return State.MET, f"served {counted(sum(op.ok for op in own), 'read')}"
+            return CheckState.MET, f"served {counted(sum(op.ok for op in own), 'read')}"
         refusals = [op for op in own if not op.ok]
         if refusals and not self._must_serve(refusals[-1]):
-            return State.NOT_TESTED, "refuses or redirects reads that another node serves"
+            return CheckState.NOT_TESTED, "refuses or redirects reads that another node serves"
         state, detail = _unserved(unread, own)
         served = (op for op in self._evidence.history if op.ok and op.node == node)
         if refusals and not any(op.request.function == refusals[-1].request.function for op in served):
@@ -328,16 +336,16 @@ class Obligations:
 
     def _restart(self, node: str) -> Result:
         if not any(self._evidence.records(timeline.RoundsPlanned)):
-            return State.NOT_TESTED, "only a run of rounds ends with that restart"
+            return CheckState.NOT_TESTED, "only a run of rounds ends with that restart"
         if set(RESTART_OF_ALL).intersection(self._began.lacks):
-            return State.NOT_TESTED, "the description or --faults leaves that restart out"
+            return CheckState.NOT_TESTED, "the description or --faults leaves that restart out"
         if cause := _cause_of_early_end(self._evidence):
-            return State.NOT_TESTED, f"{cause} has ended the run before that restart"
+            return CheckState.NOT_TESTED, f"{cause} has ended the run before that restart"
         if self._began.precedes_restart:
-            return State.NOT_TRIED, "did not get past the ending before that restart"
-        announced = (began.at_s for began in self._evidence.records(EndingBegan) if began.precedes_restart)
+            return CheckState.NOT_TRIED, "did not get past the recovery phase before that restart"
+        announced = (began.at_s for began in self._evidence.records(RecoveryBegan) if began.precedes_restart)
         if self._starts[node].at_s < max(announced, default=math.inf):
-            return State.NOT_TRIED, "was not restarted with all other nodes"
+            return CheckState.NOT_TRIED, "was not restarted with all other nodes"
         return self._running(node)
 
     def _has_clients(self, node: str) -> bool:
@@ -358,7 +366,7 @@ class Obligations:
         return followers_serve(refused, self._evidence, self.since_s)
 
 
-def agreement_s(evidence: Evidence, began: EndingBegan) -> float:
+def agreement_s(evidence: Evidence, began: RecoveryBegan) -> float:
     """Return the time for which the views must agree without a break, because a node may flap.
 
     Without data, it also covers the time that nodes take to notice a fault. In a store whose members are a fixed
@@ -374,15 +382,15 @@ def _unserved(unread: Sequence[Request], sent: Sequence[Operation]) -> Result:
     if len(unread) > 1:
         reads += f" and {counted(len(unread) - 1, 'more read')}"
     if not sent:
-        return State.NOT_TRIED, f"was not sent {reads}"
+        return CheckState.NOT_TRIED, f"was not sent {reads}"
     last = next((op for op in reversed(sent) if op.request == unread[0]), sent[-1])
-    return State.REFUSED, f"did not serve {reads} ({last.reason or 'its responses stayed incomplete'})"
+    return CheckState.REFUSED, f"did not serve {reads} ({last.reason or 'its responses stayed incomplete'})"
 
 
 # The rows of the whole run
 
 
-def _function_rows(evidence: Evidence, roster: Roster) -> Iterator[Row]:
+def _function_rows(evidence: Evidence, roster: Roster) -> Iterator[ChecklistRow]:
     """Yield a row for each client function that was called. One that is broken would switch its checks off."""
     calls: dict[str, list[Operation]] = defaultdict(list)
     for op in evidence.history:
@@ -390,18 +398,27 @@ def _function_rows(evidence: Evidence, roster: Roster) -> Iterator[Row]:
             calls[op.request.function].append(op)
     for function, ops in calls.items():
         if successes := sum(op.ok for op in ops):
-            yield Row(function, Duty.FUNCTION, State.MET, f"{successes} of {counted(len(ops), 'call')}")
+            yield ChecklistRow(
+                function, RecoveryCheck.FUNCTION, CheckState.MET, f"{successes} of {counted(len(ops), 'call')}"
+            )
         else:
             ((error, _),) = Counter(op.reason for op in ops).most_common(1)
-            state = State.NOT_TRIED if _is_broken(ops, evidence) else State.NOT_TESTED
-            yield Row(function, Duty.FUNCTION, state, f"never succeeded in {counted(len(ops), 'call')} ({error})")
+            state = CheckState.NOT_TRIED if _is_broken(ops, evidence) else CheckState.NOT_TESTED
+            yield ChecklistRow(
+                function, RecoveryCheck.FUNCTION, state, f"never succeeded in {counted(len(ops), 'call')} ({error})"
+            )
     digested = {digest.node for digest in evidence.records(timeline.StateDigest)}
     for failure in evidence.records(timeline.DigestFailed):
         if failure.node in roster.members and failure.node not in digested:
-            yield Row("digest", Duty.FUNCTION, State.NOT_TRIED, f"never succeeded on {failure.node} ({failure.reason})")
+            yield ChecklistRow(
+                "digest",
+                RecoveryCheck.FUNCTION,
+                CheckState.NOT_TRIED,
+                f"never succeeded on {failure.node} ({failure.reason})",
+            )
             return
     if digested:
-        yield Row("digest", Duty.FUNCTION, State.MET, f"on {listed(sorted(digested))}")
+        yield ChecklistRow("digest", RecoveryCheck.FUNCTION, CheckState.MET, f"on {listed(sorted(digested))}")
 
 
 def _is_broken(failures: Sequence[Operation], evidence: Evidence) -> bool:
@@ -439,70 +456,77 @@ def _cause_of_early_end(evidence: Evidence) -> str:
     return ""
 
 
-def _round_rows(evidence: Evidence) -> Iterator[Row]:
+def _round_rows(evidence: Evidence) -> Iterator[ChecklistRow]:
     played = len(list(evidence.records(timeline.RoundEnded)))
     why = next((stopped.why for stopped in evidence.records(timeline.RoundsStopped)), "")
     for planned in evidence.records(timeline.RoundsPlanned):
         if played < planned.count and not _cause_of_early_end(evidence):
-            yield Row(CLUSTER, Duty.ROUNDS, State.NOT_TRIED, f"played only {played} of {planned.count} rounds: {why}")
+            yield ChecklistRow(
+                CLUSTER,
+                RecoveryCheck.ROUNDS,
+                CheckState.NOT_TRIED,
+                f"played only {played} of {planned.count} rounds: {why}",
+            )
         elif why:
-            yield Row(CLUSTER, Duty.ROUNDS, State.NOT_TESTED, f"stopped early: {why}")
+            yield ChecklistRow(CLUSTER, RecoveryCheck.ROUNDS, CheckState.NOT_TESTED, f"stopped early: {why}")
         else:
-            yield Row(CLUSTER, Duty.ROUNDS, State.MET, counted(played, "round"))
+            yield ChecklistRow(CLUSTER, RecoveryCheck.ROUNDS, CheckState.MET, counted(played, "round"))
 
 
 # The check
 
 
-def finished_ending(evidence: Evidence) -> tuple[EndingBegan, EndingFinished] | None:
-    """Return the two records of the run's last ending, or None unless there is one and it has finished."""
-    records = [record for record in evidence.timeline if isinstance(record, EndingBegan | EndingFinished)]
+def finished_recovery(evidence: Evidence) -> tuple[RecoveryBegan, RecoveryFinished] | None:
+    """Return the two records of the run's last recovery phase, or None unless there is one and it has finished."""
+    records = [record for record in evidence.timeline if isinstance(record, RecoveryBegan | RecoveryFinished)]
     match records[-2:]:
-        case [EndingBegan() as began, EndingFinished() as finished]:
+        case [RecoveryBegan() as began, RecoveryFinished() as finished]:
             return began, finished
     return None
 
 
-def obligations(evidence: Evidence) -> list[Row]:
-    """Return the table as the run's last ending has left it, or no rows unless that ending has finished."""
-    ending = finished_ending(evidence)
-    if ending is None:
+def recovery_checks(evidence: Evidence) -> list[ChecklistRow]:
+    """Return the table as the run's last recovery phase has left it, or no rows unless that recovery phase has finished."""
+    recovery = finished_recovery(evidence)
+    if recovery is None:
         return []
-    began, finished = ending
+    began, finished = recovery
     evidence = evidence.until(finished.at_s)
-    return Obligations(evidence, began, WORKLOADS.get(began.workload) or _users_workload(began, evidence)).rows()
+    return RecoveryChecklist(evidence, began, WORKLOADS.get(began.workload) or _users_workload(began, evidence)).rows()
 
 
-def _sent_for_rows(began: EndingBegan, evidence: Evidence) -> Iterator[Operation]:
-    """Yield the ending's operations without its probes, which a node may refuse while it recovers."""
+def _sent_for_rows(began: RecoveryBegan, evidence: Evidence) -> Iterator[Operation]:
+    """Yield the recovery phase's operations without its probes, which a node may refuse while it recovers."""
     probes = {probe.client for probe in evidence.records(timeline.Probed)}
     return (op for op in evidence.history if op.client >= began.first_client and op.client not in probes)
 
 
-def _users_workload(began: EndingBegan, evidence: Evidence) -> Workload:
-    """Return a stand-in for the user's workload, which is code. Its final reads are those that the ending has sent."""
+def _users_workload(began: RecoveryBegan, evidence: Evidence) -> Workload:
+    """Return a stand-in for the user's workload, which is code. Its final reads are those that the recovery phase has sent."""
     sent = (op.request for op in _sent_for_rows(began, evidence))
     reads = list(dict.fromkeys(request for request in sent if request.access is not Access.ADMIN))
     return replace(KEY_VALUE[0], name=began.workload, write=None, read=None, unread=each_served(lambda _: reads))
 
 
-def obligations_are_met(evidence: Evidence) -> list[Finding]:
+def recovery_checks_pass(evidence: Evidence) -> list[Finding]:
     """Check that every member has shown all that it must since the last fault.
 
     A row that was tried and refused is an OUTAGE, and one that was not tried is an ERROR. Each row that the run cannot
-    show is listed as not tested. A run without an ending has no table, and its outcome is not VALID.
+    show is listed as not tested. A run without a recovery phase has no table, and its outcome is not VALID.
     """
-    rows = obligations(evidence)
+    rows = recovery_checks(evidence)
     if not rows:
         return []
-    *_, ended = evidence.records(EndingFinished)
-    refused = [row for row in rows if row.state is State.REFUSED]
-    untried = [row for row in rows if row.state is State.NOT_TRIED]
-    untested = [row for row in rows if row.state is State.NOT_TESTED]
+    *_, ended = evidence.records(RecoveryFinished)
+    refused = [row for row in rows if row.state is CheckState.REFUSED]
+    untried = [row for row in rows if row.state is CheckState.NOT_TRIED]
+    untested = [row for row in rows if row.state is CheckState.NOT_TESTED]
     if ended.stall and ended.outcome is timeline.StallOutcome.NO_MAJORITY:
         finding = Finding(CHECK, Verdict.UNKNOWN, f"{ended.stall.reason}; stop fewer nodes")
     elif ended.stall and ended.outcome is timeline.StallOutcome.CUT_SHORT:
-        finding = Finding(CHECK, Verdict.UNKNOWN, f"the ending was cut short after a failure: {ended.stall.reason}")
+        finding = Finding(
+            CHECK, Verdict.UNKNOWN, f"the recovery phase was cut short after a failure: {ended.stall.reason}"
+        )
     elif ended.stall and (refused or untried):
         if service_recovers(evidence).verdict is Verdict.OUTAGE:  # That finding has the row, and the outage's length.
             return list(_not_tested(untested))
@@ -511,14 +535,14 @@ def obligations_are_met(evidence: Evidence) -> list[Finding]:
     elif refused:
         finding = Finding(CHECK, Verdict.OUTAGE, summarize(refused), ended.at_s, since_s=ended.since_s)
     elif untried:
-        reason = f"{summarize(untried)}; {ADVICE.get(untried[0].duty, REPORT_IT)}"
-        lacks_only_rounds = all(row.duty is Duty.ROUNDS for row in untried)
+        reason = f"{summarize(untried)}; {ADVICE.get(untried[0].check, REPORT_IT)}"
+        lacks_only_rounds = all(row.check is RecoveryCheck.ROUNDS for row in untried)
         finding = Finding(CHECK, Verdict.UNKNOWN if lacks_only_rounds else Verdict.ERROR, reason)
     elif views.have_ignored_partition(evidence) and not any(_shows_service(row) for row in rows):
-        unchanged = [row for row in rows if row.duty is Duty.MEMBERS]
+        unchanged = [row for row in rows if row.check is RecoveryCheck.MEMBERS]
         finding = Finding(CHECK, Verdict.UNKNOWN, f"{summarize(unchanged)}; {LIST_LIVE_MEMBERS}")
     else:
-        members = sorted(row.subject for row in rows if row.duty is Duty.RESTART)
+        members = sorted(row.subject for row in rows if row.check is RecoveryCheck.RESTART)
         counts = f"{len(rows) - len(untested)} met"
         if untested:
             counts += f" and {len(untested)} not tested"
@@ -527,19 +551,24 @@ def obligations_are_met(evidence: Evidence) -> list[Finding]:
     return [finding, *_not_tested(untested)]
 
 
-def _shows_service(row: Row) -> bool:
-    return row.state is State.MET and row.duty in (Duty.WRITE, Duty.READ, Duty.FUNCTION, *VIEW_DUTIES)
+def _shows_service(row: ChecklistRow) -> bool:
+    return row.state is CheckState.MET and row.check in (
+        RecoveryCheck.WRITE,
+        RecoveryCheck.READ,
+        RecoveryCheck.FUNCTION,
+        *VIEW_CHECKS,
+    )
 
 
-def summarize(rows: Sequence[Row]) -> str:
+def summarize(rows: Sequence[ChecklistRow]) -> str:
     """Return the first row as a sentence, whose subject includes those of the rows that say the same."""
     subjects = dict.fromkeys(row.subject for row in rows if row.detail == rows[0].detail)
     return f"{CLUSTER if CLUSTER in subjects else listed(list(subjects))} {rows[0].detail}"
 
 
-def _not_tested(rows: Sequence[Row]) -> Iterator[Finding]:
-    groups: dict[tuple[Duty, str], list[str]] = defaultdict(list)
+def _not_tested(rows: Sequence[ChecklistRow]) -> Iterator[Finding]:
+    groups: dict[tuple[RecoveryCheck, str], list[str]] = defaultdict(list)
     for row in rows:
-        groups[row.duty, row.detail].append(row.subject)
-    for (duty, detail), subjects in groups.items():
-        yield Finding(f"obligation '{duty}'", Verdict.SKIPPED, f"{listed(subjects)}: {detail}")
+        groups[row.check, row.detail].append(row.subject)
+    for (check, detail), subjects in groups.items():
+        yield Finding(f"recovery check '{check}'", Verdict.SKIPPED, f"{listed(subjects)}: {detail}")

@@ -1,6 +1,6 @@
-"""The ending of every run: heal, and work off the obligations. After a certain failure, only read the data back.
+"""The recovery phase of every run: heal, and work off the recovery checks. After a certain failure, only read the data back.
 
-The ending decides nothing. It records the outcome of a stall, and `bench.checkers.liveness` turns that into a finding.
+The recovery phase decides nothing. It records the outcome of a stall, and `bench.checkers.liveness` turns that into a finding.
 """
 
 from collections.abc import Sequence
@@ -13,9 +13,9 @@ from bench.checkers.majorities import majorities
 from bench.core.errors import ViolationShownError
 from bench.core.timeline import (
     ApplicationStarted,
-    EndingFinished,
     FaultBegan,
     Occasion,
+    RecoveryFinished,
     Remark,
     StacksDumped,
     Stall,
@@ -26,9 +26,9 @@ from bench.core.timeline import (
 )
 from bench.core.verdict import Verdict
 from bench.core.workload import Rate, Workload
-from bench.ending.attempt import POLL_S, Attempt, StallError, new_ending
-from bench.ending.obligations import RESTART_OF_ALL
-from bench.ending.probes import new_writer, probe_targets
+from bench.recovery.attempt import POLL_S, RecoveryAttempt, StallError, new_recovery
+from bench.recovery.checklist import RESTART_OF_ALL
+from bench.recovery.probes import new_writer, probe_targets
 from bench.user_code.timeouts import TimeLimitError
 from bench.workloads import default_workload
 from faults.kinds import Crash, DamagedFile
@@ -39,8 +39,8 @@ WRITE_RATE = Rate(0.05)
 """A refused write is repeated soon, so that the history shows when the service returned."""
 
 
-class EndingMode(Enum):
-    """The reaction of an ending to a cluster that stalls."""
+class RecoveryMode(Enum):
+    """The reaction of a recovery phase to a cluster that stalls."""
 
     FULL = auto()
     """It waits longer and then restarts all nodes, to find out what ends the outage."""
@@ -48,8 +48,8 @@ class EndingMode(Enum):
     """It gives up, unless the description may expect this outage."""
 
 
-class Ending:
-    """The ending of one cluster. `workload` supplies the requests; by default, it is the system's first."""
+class RecoveryPhase:
+    """The recovery phase of one cluster. `workload` supplies the requests; by default, it is the system's first."""
 
     def __init__(self, backend: Backend, injector: Injector, workload: Workload | None = None) -> None:
         self._backend = backend
@@ -57,15 +57,15 @@ class Ending:
         self._injector = injector
         self._workload = workload or default_workload(backend)
         self._served_s: float | None = None
-        """When the last attempt found no open obligation, if it did."""
+        """When the last attempt found no open recovery check, if it did."""
 
     def is_done(self) -> bool:
-        """Return whether an ending has finished, and no fault, start, exit or request has followed."""
+        """Return whether a recovery phase has finished, and no fault, start, exit or request has followed."""
         backend = self._backend
         self._processes.reap()
-        changes = EndingFinished | FaultBegan | Started | Stopped | ApplicationStarted
+        changes = RecoveryFinished | FaultBegan | Started | Stopped | ApplicationStarted
         last = next((record for record in reversed(backend.timeline) if isinstance(record, changes)), None)
-        return isinstance(last, EndingFinished) and all(op.invoked_s < last.at_s for op in backend.history)
+        return isinstance(last, RecoveryFinished) and all(op.invoked_s < last.at_s for op in backend.history)
 
     def probe_majority(self) -> None:
         """Write under the present faults if a majority is healthy, so that the history shows whether it serves."""
@@ -76,7 +76,7 @@ class Ending:
             self._await_write(nodes)
 
     def run(self, *, precedes_restart: bool = False) -> bool:
-        """Run the whole ending, record its result, and return whether the cluster is back in service.
+        """Run the whole recovery phase, record its result, and return whether the cluster is back in service.
 
         With `precedes_restart`, the caller restarts all nodes next.
         Raises ViolationError for an invariant of the fuzzer, and ViolationShownError.
@@ -88,7 +88,7 @@ class Ending:
         with self._processes.supervised():
             self._heal()
             backend.deferred_start.finish()
-            self._began = new_ending(backend, self._workload, precedes_restart=precedes_restart)
+            self._began = new_recovery(backend, self._workload, precedes_restart=precedes_restart)
             backend.timeline.record(self._began)
             stall = self._work_off()
             try:
@@ -96,11 +96,11 @@ class Ending:
             except TimeLimitError:
                 # The time limit makes the run an ERROR. A damaged node may stay out.
                 if not (backend.roster().damaged or self._began.is_short):
-                    finished = EndingFinished(backend.now_s, self._began.at_s, stall, StallOutcome.TIME_LIMIT)
+                    finished = RecoveryFinished(backend.now_s, self._began.at_s, stall, StallOutcome.TIME_LIMIT)
                     backend.timeline.record(finished)
                 raise
             ended_s = backend.now_s if self._served_s is None else self._served_s
-            backend.timeline.record(EndingFinished(ended_s, self._began.at_s, stall, outcome))
+            backend.timeline.record(RecoveryFinished(ended_s, self._began.at_s, stall, outcome))
         if self._served_s is not None and any(select(backend.timeline, StacksDumped)):
             backend.stacks.dump(Occasion.HEALTH)  # A short test has saved itself the time for one at its start.
         return self._served_s is not None
@@ -118,7 +118,7 @@ class Ending:
             injector.heal(nodes, lambda _: True)
 
     def _work_off(self, factor: int = 1) -> Stall | None:
-        """Work off the obligations, and return the stall if the cluster makes no progress for `factor` deadlines."""
+        """Work off the recovery checks, and return the stall if the cluster makes no progress for `factor` deadlines."""
         backend = self._backend
         delays_s = sum(began.fault.delay_s for began in select(backend.timeline, FaultBegan))
         # Without reads of single keys, data counts as lost only once it has been missing for a while.
@@ -126,7 +126,7 @@ class Ending:
         settings = backend.plan.settings
         deadline_s = settings.deadline_s if is_short else recovery_deadline_s(settings)
         timeout_s = factor * deadline_s + delays_s
-        self._last_attempt = Attempt(backend, self._workload, self._began, timeout_s)
+        self._last_attempt = RecoveryAttempt(backend, self._workload, self._began, timeout_s)
         self._served_s = None
         try:
             self._served_s = self._last_attempt.run()
@@ -135,7 +135,7 @@ class Ending:
         return None
 
     def _attempt(self, factor: int = 1) -> Stall | None:
-        """Work off the obligations. After a stall, read: each further step can erase the evidence of a wrong value."""
+        """Work off the recovery checks. After a stall, read: each further step can erase the evidence of a wrong value."""
         stall = self._work_off(factor)
         if stall:
             self._last_attempt.read_what_is_served()
@@ -161,7 +161,7 @@ class Ending:
         if self._has_lost_data():  # That is not yet certain: the data may only be late.
             self._last_attempt.read_what_is_served()
             return self._diagnose()
-        given_up = EndingFinished(backend.now_s, self._began.at_s, stall, StallOutcome.GAVE_UP_WITHOUT_RESTART)
+        given_up = RecoveryFinished(backend.now_s, self._began.at_s, stall, StallOutcome.GAVE_UP_WITHOUT_RESTART)
         try:
             backend.lookout.look(given_up)  # Before the reads, which may wait long for a stalled node.
         except ViolationShownError:

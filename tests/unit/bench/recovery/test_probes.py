@@ -11,11 +11,11 @@ from bench.cluster import Cluster
 from bench.core.errors import WaitTimeoutError
 from bench.core.operations import Access
 from bench.core.status import NodeStatus, to_record
-from bench.core.timeline import EndingFinished, Probed, select
+from bench.core.timeline import Probed, RecoveryFinished, select
 from bench.core.verdict import Verdict
 from bench.core.workload import OpGenerator, Workload, each_served
-from bench.ending.ending import Ending
-from bench.ending.obligations import obligations_are_met
+from bench.recovery.checklist import recovery_checks_pass
+from bench.recovery.phase import RecoveryPhase
 from bench.simulated.backend import SimulatedBackend, why_not_simulated
 from bench.workloads import WORKLOADS
 from bench.workloads.key_value.durability import acknowledged_writes_survive
@@ -83,13 +83,13 @@ def distorted(distortion: Distortion) -> Cluster:
 
 
 def end(cluster: Cluster, workload: Workload | None = None) -> list[Verdict]:
-    Ending(cluster.backend, cluster.injector, workload).run()
+    RecoveryPhase(cluster.backend, cluster.injector, workload).run()
     evidence = cluster.backend.evidence()
-    return [service_recovers(evidence).verdict, obligations_are_met(evidence)[0].verdict]
+    return [service_recovers(evidence).verdict, recovery_checks_pass(evidence)[0].verdict]
 
 
 @pytest.mark.parametrize("distortion", CORRECT)
-def test_the_ending_writes_to_a_cluster_that_does_not_converge_by_itself(distortion: Distortion) -> None:
+def test_the_recovery_writes_to_a_cluster_that_does_not_converge_by_itself(distortion: Distortion) -> None:
     cluster = distorted(distortion)
     assert end(cluster) == [Verdict.VALID, Verdict.VALID]
     assert acknowledged_writes_survive(cluster.backend.evidence()).verdict is Verdict.VALID
@@ -112,7 +112,7 @@ def test_a_workload_without_single_writes_is_probed_with_its_own_requests() -> N
 def test_a_member_that_writes_do_not_bring_back_is_an_outage(distortion: Distortion) -> None:
     cluster = distorted(distortion)
     recovery, _ = end(cluster)
-    (ended,) = select(cluster.timeline, EndingFinished)
+    (ended,) = select(cluster.timeline, RecoveryFinished)
     assert recovery is Verdict.OUTAGE
     assert ended.stall is not None
     writes = (op for op in cluster.history if op.request.access is Access.WRITE)

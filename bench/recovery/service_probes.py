@@ -14,9 +14,9 @@ from bench.backend.protocol import Backend, ClientGroup
 from bench.backend.shards import shard_keys
 from bench.checkers.liveness import ACCESSES, service_periods
 from bench.core.operations import Access, Operation
-from bench.core.timeline import EndingBegan, EndingFinished, Probed, Record, ScenarioEnded, ShardsFound
+from bench.core.timeline import Probed, Record, RecoveryBegan, RecoveryFinished, ScenarioEnded, ShardsFound
 from bench.core.workload import OpGenerator, Rate, Workload, until_done
-from bench.ending.probes import PROBES_PER_DEADLINE, probe_targets, single_write
+from bench.recovery.probes import PROBES_PER_DEADLINE, probe_targets, single_write
 
 POLLS_PER_DEADLINE = 20
 POLLS_PER_PROBE = 2
@@ -62,9 +62,9 @@ class ServiceProbes:
         """The last refusal of a request of the test, by kind and node."""
 
     def _on_record(self, record: Record) -> None:
-        if isinstance(record, EndingBegan | ScenarioEnded):
+        if isinstance(record, RecoveryBegan | ScenarioEnded):
             self._restart(math.inf)
-        elif isinstance(record, EndingFinished):
+        elif isinstance(record, RecoveryFinished):
             self._restart(record.at_s)
         elif isinstance(record, ShardsFound):  # The test has started the nodes itself.
             self._keys = shard_keys([record], self._workload) or [ANY_KEY]
@@ -87,7 +87,7 @@ class ServiceProbes:
     def outwait_patience(self) -> None:
         """Wait until a stall ends or is an outage, if only the patience has kept it from being one so far.
 
-        Otherwise the ending would heal the faults first, and more patience would turn a failing test into a pass.
+        Otherwise the recovery phase would heal the faults first, and more patience would turn a failing test into a pass.
         """
         backend = self._backend
         while True:

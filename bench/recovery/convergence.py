@@ -7,7 +7,7 @@ from bench.analysis.views import Disagreement, disagreements
 from bench.backend.protocol import Backend
 from bench.core.status import NodeStatus, have_applied, have_converged, lagging, leader_among
 from bench.core.timeline import Converged
-from bench.ending.probes import Probes
+from bench.recovery.probes import Probes
 
 
 def has_converged(backend: Backend) -> bool:
