@@ -9,7 +9,7 @@ and checks the evidence. `bench.core.verdict.Verdict` lists the results.
 * `backend`: the protocol that both kinds of clusters implement, and the injection of faults.
 * `live`, `simulated`: clusters of real processes, and clusters in virtual time.
 * `systems`: adapters for the systems under test, and the shipped descriptions.
-* `scenarios`, `rounds`: the built-in tests. `round_engine`: plays rounds under load.
+* `scenarios`, `rounds`: the built-in tests. `round_engine`: runs rounds under load.
 * `by_hand`: a test from the commands on a running cluster.
 * `checkers`: pure functions from evidence to findings. `analysis`: the facts that they derive from evidence.
 * `text`: events in words. `user_code`: loads the user's files, limits their time, and formats their errors.

@@ -4,7 +4,7 @@ A pytest test needs no import, because the fixture `cluster` is a `Cluster`. Sta
 
 * Your own programs: `Cluster.spawn` returns a `Process`, as `Cluster.process` does for a node.
 * Declaring: `fault_round` with its `RoundContext`, `Load` and `Sides`, and `Settings` with its
-  `NodeSettings`. The fixture `play_rounds` takes a `PlannedRound`, and a generated test has a `Precondition`.
+  `NodeSettings`. The fixture `run_rounds` takes a `PlannedRound`, and a generated test has a `Precondition`.
 * Faults, for `Cluster.inject` and `Cluster.begin`: `Crash`, `Pause`, `SlowDisk`, `Cut` and the others, and `Trigger`.
 * Links: `Link`, `CLIENT`, `Mode`, and the sets of links from `peer_links` and `cuts`.
 * Requests, for `Cluster.send`: `Put`, `Get`, `Delete`, `Join`, `Leave`, `Transfer` and `Perform`. Their result is an

@@ -18,9 +18,9 @@ CONTROLS = {
 """The flaw of the toy that each round finds."""
 
 
-def run_members(folder: Path, play: Callable[[Cluster], None], flaw: str = "none", patience: float = 1) -> Run:
+def run_members(folder: Path, scenario: Callable[[Cluster], None], flaw: str = "none", patience: float = 1) -> Run:
     settings = Settings(patience=patience)
-    return run_test(play, folder, system=f"{SYSTEM}@flaw={flaw}", settings=settings)
+    return run_test(scenario, folder, system=f"{SYSTEM}@flaw={flaw}", settings=settings)
 
 
 def isolate_n3(cluster: Cluster) -> None:

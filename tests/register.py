@@ -22,7 +22,7 @@ def digest(db, index): return json.load(urllib.request.urlopen(db, timeout=5))["
 IMPATIENT = "patience = 0.15\n"
 """With the profile `tight`, an outage takes 0.75 s, and a recovery phase stalls after 1.5 s."""
 
-Play = Callable[[Cluster], object]
+Scenario = Callable[[Cluster], object]
 
 
 def describe(folder: Path, mode: str = "", keys: str = TERMS) -> str:
@@ -34,13 +34,13 @@ def describe(folder: Path, mode: str = "", keys: str = TERMS) -> str:
     return str(system)
 
 
-def run_register(folder: Path, play: Play, mode: str = "", keys: str = TERMS) -> Run:
-    def write_and_play(cluster: Cluster) -> None:
+def run_register(folder: Path, scenario: Scenario, mode: str = "", keys: str = TERMS) -> Run:
+    def write_and_run(cluster: Cluster) -> None:
         cluster.wait_until(lambda: cluster.client("n1").put("x", "1").ok, "a write")
-        play(cluster)
+        scenario(cluster)
 
     return run_test(
-        write_and_play, folder / "runs", system=describe(folder, mode, keys), settings=Settings(outage_after_s=5)
+        write_and_run, folder / "runs", system=describe(folder, mode, keys), settings=Settings(outage_after_s=5)
     )
 
 

@@ -42,7 +42,7 @@ def run_test(
     required = {field.name: options.pop(field.name) for field in fields(Requirements) if field.name in options}
     spec = spec_of(Requirements(**required), RunKind.TEST, system=SystemSpec.parse(system), **options)
     with open_run(replace(spec, limit_s=limit_s or spec.limit_s, recovery=recovery), runs, on_failure) as session:
-        session.play(test)
+        session.execute(test)
     return session.run
 
 

@@ -186,8 +186,8 @@ def shows_in_recovery(finding: Finding, rounds: Sequence[RoundEnded]) -> bool:
 
 def round_of(finding: Finding, rounds: Iterable[RoundEnded]) -> RoundEnded | None:
     """Return the round that a report names for a violation, or None if that showed in the recovery phase."""
-    played = list(rounds)
-    return None if shows_in_recovery(finding, played) else likely_round(finding, played)
+    executed = list(rounds)
+    return None if shows_in_recovery(finding, executed) else likely_round(finding, executed)
 
 
 def likely_round(finding: Finding, rounds: Iterable[RoundEnded]) -> RoundEnded | None:
@@ -200,7 +200,7 @@ def likely_round(finding: Finding, rounds: Iterable[RoundEnded]) -> RoundEnded |
     is_from_statuses = bool(finding.indexes or finding.terms) and not finding.operations
     if is_from_statuses:
         shown_s -= LATE_PROOF_S
-    begun = [played for played in rounds if played.since_s <= shown_s]
+    begun = [executed for executed in rounds if executed.since_s <= shown_s]
     if not begun:
         return None
     is_outage = finding.since_s is not None

@@ -272,7 +272,7 @@ class Injector:
 
         self.keep_on_failure.run_deferred()
         backend.require(*fault.all_needs)
-        if fault.kind in backend.left_out:  # Shrinking plays a round without a fault that it needs.
+        if fault.kind in backend.left_out:  # Shrinking runs a round without a fault that it needs.
             return Injection(next(self._numbers), fault, (), Handle(lambda _: None, lambda _: None))
         if resolve == self.resolve:  # A schedule chooses its followers by itself.
             fault = self.with_named_followers(fault)

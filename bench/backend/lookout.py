@@ -1,4 +1,4 @@
-"""The checks of a run that is still playing. They announce a violation once it is certain, and can stop the run at it.
+"""The checks of a run that is still running. They announce a violation once it is certain, and can stop the run at it.
 
 The run's verdict never comes from here, but from its stored evidence.
 """

@@ -1,6 +1,6 @@
 """From the commands and clicks on a cluster of `up` to steps that can be repeated (docs/tutorials/by-hand.md).
 
-    timeline ──> derivation ──> steps ──> calls ──┬──> player     `replay`
+    timeline ──> derivation ──> steps ──> calls ──┬──> runner     `replay`
                                                   └──> as_test    `show --as-test`
 
 The control API records each command with the state that preceded it. `derivation` turns the pauses between commands

@@ -62,14 +62,14 @@ def write_test(
 
 
 def write_rounds(body: Rounds, violation: KeptViolation, tries: int, file: str | None) -> list[str]:
-    """Return the statement that plays the rounds with the fixture `play_rounds`. `file` has the user's own."""
+    """Return the statement that runs the rounds with the fixture `run_rounds`. `file` has the user's own."""
     rounds = [_call("PlannedRound", planned.name, **_choices(planned)) for planned in body.rounds]
     options = {"repeat": body.repeat, "tries": tries, "left_out": body.left_out or None, "file": file}
     if violation.round not in ("", body.rounds[-1].name):
         options["decisive"] = violation.round
     if not violation.needs_state:
         options["needs_state"] = False
-    return [_long_call("play_rounds", WIDTH - len(INDENT), *rounds, **changed_fields(body.load), **options)]
+    return [_long_call("run_rounds", WIDTH - len(INDENT), *rounds, **changed_fields(body.load), **options)]
 
 
 def _choices(planned: PlannedRound) -> dict[str, object]:

@@ -1,4 +1,4 @@
-"""The meaning of each step, as a call of the public API. `player` makes these calls, and `as_test` prints them."""
+"""The meaning of each step, as a call of the public API. `runner` makes these calls, and `as_test` prints them."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, replace

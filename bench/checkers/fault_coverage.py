@@ -99,7 +99,7 @@ def _first_miss(faults: Sequence[tuple[Fault, Hits | None]], *, allows_chance: b
 
 
 def unreached_rounds(evidence: Evidence) -> list[Finding]:
-    """Return a line under "not tested" for each round that was played, but never reached its state."""
+    """Return a line under "not tested" for each round that was run, but never reached its state."""
     reasons = never_reached(round_results(evidence))
     return [Finding(f"the state of {name}", Verdict.SKIPPED, why, rule=NOT_REACHED) for name, why in reasons.items()]
 
@@ -176,7 +176,7 @@ def coverage_of(evidence: Evidence) -> Coverage:
     faults += [(op.request.function, "" if op.ok else f"it was refused: {op.reason}") for op in requests.values()]
     rounds = tuple(evidence.records(RoundEnded))
     return Coverage(
-        played=Counter(kind for kind, _ in faults),
+        injected=Counter(kind for kind, _ in faults),
         hit=Counter(kind for kind, missed in faults if not missed),
         misses={kind: missed for kind, missed in faults if missed},
         rounds=rounds,

@@ -197,12 +197,12 @@ def _own_faults(outage: Finding, evidence: Evidence) -> list[Fault]:
 
     The cluster often serves after such a fault, until a cut makes the majority depend on the harmed node.
     """
-    played = likely_round(outage, evidence.records(RoundEnded))
-    since_s = played.since_s if played else 0.0
+    executed = likely_round(outage, evidence.records(RoundEnded))
+    since_s = executed.since_s if executed else 0.0
     periods = cluster_fault_periods(evidence)
     faults = [period.fault for period in periods if period.overlaps(since_s, outage.at_s or evidence.end_s)]
-    if played and played.needs:
-        return [fault for fault in faults if isinstance(fault, GRAVER_THAN_A_CUT) and fault.kind in played.needs]
+    if executed and executed.needs:
+        return [fault for fault in faults if isinstance(fault, GRAVER_THAN_A_CUT) and fault.kind in executed.needs]
     return [fault for fault in faults if isinstance(fault, (*DISK_DAMAGE, ClockJump))]
 
 

@@ -1,4 +1,4 @@
-"""The nemesis, which plays a case's schedule on a live or simulated cluster.
+"""The nemesis, which runs a case's schedule on a live or simulated cluster.
 
 Actions run sequentially. A slow one, such as killing a process, delays the following ones; the timeline has the actual
 times.
@@ -46,7 +46,7 @@ class Nemesis:
         self._began_s = 0.0
         """The cluster's `awake_s` at schedule time 0. A stall of the machine thus shortens no fault."""
 
-    def play(self, *, start_nodes: bool = True) -> None:
+    def run(self, *, start_nodes: bool = True) -> None:
         """Start the nodes and run the schedule. A live node that crashes is restarted. Raises ViolationError."""
         schedule = self._case.schedule
         self._began_s = self._backend.clock.awake_s

@@ -56,9 +56,9 @@ from faults.phrases import counted
 )
 @click.option("--tries", type=click.IntRange(1), help="Live only: run it N times and count failures.")
 @click.option("--keep", is_flag=True, help="Stop at the failure, and leave the cluster running with its faults.")
-@click.option("--diagnose", is_flag=True, help="Play on after a failure, and see if waiting or a restart ends it.")
+@click.option("--diagnose", is_flag=True, help="Run on after a failure, and see if waiting or a restart ends it.")
 @click.option("--keep-all", is_flag=True, help="Also keep the tries that pass, for comparison.")
-@click.option("--repeat", type=click.IntRange(1, 100), help="Play the rounds or the schedule up to N times in a run.")
+@click.option("--repeat", type=click.IntRange(1, 100), help="Run the rounds or the schedule up to N times in a run.")
 @set_aside_option
 @round_file_option
 @json_option
@@ -94,7 +94,7 @@ def replay_command(options: CaseOptions, source: str, wants_json: bool, **choice
     is_answered = False
     try:
         for version, runs in done.items():
-            runs.extend(replay.play(options._replace(system=version)))
+            runs.extend(replay.run(options._replace(system=version)))
             replay.print_result(runs, is_brief=wants_json)
         is_answered = replay.recurrence is not None
     finally:
@@ -126,7 +126,7 @@ class _Replay:
     is_known_to_fail: bool = False
     """Whether the source has failed on real processes. Only a `recurrence` can then show a fix."""
 
-    def play(self, options: CaseOptions) -> Iterator[Run]:
+    def run(self, options: CaseOptions) -> Iterator[Run]:
         source = self.source
         bug = THIRD_PARTY_BUGS.get(source)
         tries = self.tries or (REPRODUCTION_TRIES if self.keep else 1)

@@ -61,7 +61,7 @@ class Keeper:
 def replay_until_kept(record: Callable[[OnFailure], Run], tries: int, on_miss: Callable[[Run], None]) -> Iterator[Run]:
     """Yield the runs of `record` until one fails, and keep that cluster. Exit if SIGTERM or SIGHUP ends it."""
     keeper = Keeper()
-    # A case in which no request was acknowledged cannot play here.
+    # A case in which no request was acknowledged cannot run here.
     for run in retry(lambda: record(keeper), tries, until=lambda run: keeper.has_kept or not run.coverage.acknowledged):
         write_report(run.folder)
         if keeper.exit_signal:

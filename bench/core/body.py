@@ -54,7 +54,7 @@ class Body(
         return ()
 
     def repeated(self, times: int) -> Self:
-        """Return a body that plays the entries `times` times in a row."""
+        """Return a body that runs the entries `times` times in a row."""
         raise NotImplementedError
 
     def to_json(self) -> bytes:

@@ -233,7 +233,7 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
 
 class PlannedRound(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """A round by its `name`, with the `seed` of its random choices, for a case or the fixture `play_rounds`."""
+    """A round by its `name`, with the `seed` of its random choices, for a case or the fixture `run_rounds`."""
 
     name: str
     seed: int = 0
@@ -262,14 +262,14 @@ class LoadSize(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class Rounds(Body, frozen=True, kw_only=True):
-    """A list of rounds, which are played in order under one load."""
+    """A list of rounds, which are run in order under one load."""
 
     nodes: ClusterSize = 3
     load: LoadSize = LoadSize()
     left_out: tuple[str, ...] = ()
-    """The kinds of faults that no round may inject. A round that needs one of them is played without it."""
+    """The kinds of faults that no round may inject. A round that needs one of them is run without it."""
     repeat: Annotated[int, msgspec.Meta(ge=1, le=1000)] = 1
-    """The number of times that the rounds are played, unless a violation ends the run earlier."""
+    """The number of times that the rounds are run, unless a violation ends the run earlier."""
     rounds: Annotated[tuple[PlannedRound, ...], msgspec.Meta(min_length=1)]
 
     ENTRY: ClassVar[str] = "round"
@@ -306,7 +306,7 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, tag_field="version", tag=V
         return found.with_patience(self.settings.patience).with_disk(self.settings.disk)
 
     def shrunk_from(self, larger: Case) -> Case:
-        """Return a copy that includes the case as it was first found, unless it plays the same."""
+        """Return a copy that includes the case as it was first found, unless it runs the same."""
         found = larger.found or larger
         is_same = found.body == self.body and found.plan == self.plan
         return msgspec.structs.replace(self, found=None if is_same else found)

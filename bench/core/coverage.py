@@ -37,7 +37,7 @@ class RoundResult:
 class Coverage:
     """The faults by `Fault.kind`, the rounds and the operations of some runs. `+` adds two."""
 
-    played: Counter[str] = field(default_factory=Counter)
+    injected: Counter[str] = field(default_factory=Counter)
     hit: Counter[str] = field(default_factory=Counter)
     misses: dict[str, str] = field(default_factory=dict)
     """The reason for one miss of each kind."""
@@ -65,7 +65,7 @@ class Coverage:
 
     def __add__(self, other: Coverage) -> Coverage:
         return Coverage(
-            self.played + other.played,
+            self.injected + other.injected,
             self.hit + other.hit,
             self.misses | other.misses,
             self.rounds + other.rounds,

@@ -94,7 +94,7 @@ class StopCause(StrEnum):
 
 
 class RoundsStopped(Record, frozen=True):
-    """The decision to end a case before it has played all its rounds, or the restart that follows them."""
+    """The decision to end a case before it has run all its rounds, or the restart that follows them."""
 
     why: str
     cause: StopCause | None = None

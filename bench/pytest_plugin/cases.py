@@ -1,4 +1,4 @@
-"""Cases as pytest tests: a file NAME.case.json, and the rounds of the fixture `play_rounds`."""
+"""Cases as pytest tests: a file NAME.case.json, and the rounds of the fixture `run_rounds`."""
 
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from functools import partial
@@ -37,14 +37,14 @@ def replay_case(item: pytest.Item, system: str | Path) -> None:
         round_file = own_rounds if isinstance(case.body, Rounds) and own_rounds.exists() else None
         world = options.world or case_file.default_world(case, keep=options.keep)
         runs.fetch(item.config, spec, world)
-        play = partial(_play, item, world, item.path.name.removesuffix(".case.json"), round_file)
+        run_once = partial(_run_once, item, world, item.path.name.removesuffix(".case.json"), round_file)
         keeps = _keeps(item.config, world)
         tries = REPRODUCTION_TRIES if keeps else 1
         if world != "live" or not case.violation:
-            _conclude(item, list(retry(partial(play, case), tries, until=_ends_test)))
+            _conclude(item, list(retry(partial(run_once, case), tries, until=_ends_test)))
             return
         recurrence = Recurrence(case)
-        for run in recurrence.settle(play, at_least=tries):
+        for run in recurrence.settle(run_once, at_least=tries):
             if keeps and _ends_test(run):
                 break
         answer = "\n".join(recurrence.lines())
@@ -62,8 +62,8 @@ def _load_case(file: Path, configured: SystemSpec) -> Case:
     return case_file.load(file, configured if is_other_version or needs_users_system else None)
 
 
-class RoundPlayer:
-    """The value of the fixture `play_rounds`. `marker` has the arguments of the test's marker."""
+class RoundsFixture:
+    """The value of the fixture `run_rounds`. `marker` has the arguments of the test's marker."""
 
     def __init__(self, item: pytest.Item, marker: Mapping[str, Any]) -> None:
         self._item = item
@@ -78,7 +78,7 @@ class RoundPlayer:
         file: str | None = None,
         **options: Any,
     ) -> None:
-        """Play the rounds on new clusters, until the `decisive` one, or the last, has reached its state on `tries`.
+        """Run the rounds on new clusters, until the `decisive` one, or the last, has reached its state on `tries`.
 
         Without `needs_state`, it need only complete. Otherwise the test is skipped. `file` has your own rounds, and
         the `options` are those of `_body`.
@@ -86,27 +86,27 @@ class RoundPlayer:
         item = self._item
         with runs.as_test_outcome():
             case, precondition = self._case(_body(rounds, **options))
-            tries = convert(tries, Annotated[int, Meta(ge=1)], "tries", "play_rounds")
+            tries = convert(tries, Annotated[int, Meta(ge=1)], "tries", "run_rounds")
             if decisive:
                 require_known("planned round", decisive, [planned.name for planned in rounds])
             world = item.config.stash[OPTIONS].world or "live"
             round_file = item.config.rootpath / file if file else None
-            play = partial(_play, item, world, item.name, round_file, case, precondition)
+            run_once = partial(_run_once, item, world, item.name, round_file, case, precondition)
             why_futile = partial(why_not_tested, round_name=decisive or rounds[-1].name, needs_state=needs_state)
             most = max(tries, REPRODUCTION_TRIES) if _keeps(item.config, world) else tries
-            played = list(retry(play, most, until=_ends_test, why_futile=why_futile))
-            _conclude(item, played)
-            misses = [why for run in played if (why := why_futile(run))]
-            if len(played) - len(misses) < tries:
+            executed = list(retry(run_once, most, until=_ends_test, why_futile=why_futile))
+            _conclude(item, executed)
+            misses = [why for run in executed if (why := why_futile(run))]
+            if len(executed) - len(misses) < tries:
                 raise UnsupportedError(
-                    f"inconclusive: {len(misses)} of {len(played)} tries proved nothing; {misses[-1]}"
+                    f"inconclusive: {len(misses)} of {len(executed)} tries proved nothing; {misses[-1]}"
                 )
 
     def _case(self, body: Rounds) -> tuple[Case, Precondition | None]:
-        """Return the case that plays these rounds on the cluster of the marker, and the marker's precondition."""
+        """Return the case that runs these rounds on the cluster of the marker, and the marker's precondition."""
         marker = dict(self._marker)
         if unusable := marker.keys() & {"spare", "start", "checks", "needs", "skip_untested"}:
-            raise UserError(f"play_rounds cannot follow {', '.join(sorted(unusable))} in the marker; remove that")
+            raise UserError(f"run_rounds cannot follow {', '.join(sorted(unusable))} in the marker; remove that")
         workload = marker.pop("workload")  # As in a search, it selects the load and leaves the system as it is.
         spec = runs.spec_of_marker(self._item, **marker)
         manifest = spec.manifest
@@ -132,7 +132,7 @@ def _body(
     left_out: Sequence[str] = (),
 ) -> Rounds:
     if not rounds:
-        raise UserError('play_rounds needs a round; pass one, as in PlannedRound("power_loss")')
+        raise UserError('run_rounds needs a round; pass one, as in PlannedRound("power_loss")')
     load = LoadSize(writers, value_bytes)
     return Rounds(load=load, left_out=tuple(left_out), repeat=repeat, rounds=tuple(rounds))
 
@@ -142,7 +142,7 @@ def _keeps(config: pytest.Config, world: str) -> bool:
     return world == "live" and (config.stash[OPTIONS].keep or config.getoption("usepdb"))
 
 
-def _play(
+def _run_once(
     item: pytest.Item,
     world: str,
     name: str,
@@ -178,14 +178,14 @@ def _ends_test(run: Run) -> bool:
     return run.verdict.is_failure or run.verdict is Verdict.SKIPPED
 
 
-def _conclude(item: pytest.Item, played: Sequence[Run], preferred: Iterable[Run] = ()) -> None:
+def _conclude(item: pytest.Item, executed: Sequence[Run], preferred: Iterable[Run] = ()) -> None:
     """Report a preferred run, or else the worst. Raises pytest's failure or UnsupportedError."""
-    decisive = next(iter(preferred), worst_run(played))
-    reporting.attach_waivers(item, count_waivers(finding for run in played for finding in run.findings))
+    decisive = next(iter(preferred), worst_run(executed))
+    reporting.attach_waivers(item, count_waivers(finding for run in executed for finding in run.findings))
     try:
         runs.report(item, decisive.folder, decisive.findings, may_fail=True)
     finally:
-        for run in played:
+        for run in executed:
             runs.report_or_discard(item.config, run)
     for finding in decisive.findings:  # Passing without one of its faults proves nothing.
         if finding.rule == LEFT_OUT or decisive.verdict is Verdict.SKIPPED:

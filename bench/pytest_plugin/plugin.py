@@ -45,7 +45,7 @@ HELP = {
 }
 FLAGS = {
     "keep": "leave the cluster of a failed test running for inspection, until Ctrl-C",
-    "diagnose": "play the whole recovery phase after a failure, and see whether a longer wait or a restart ends an outage",
+    "diagnose": "run the whole recovery phase after a failure, and see whether a longer wait or a restart ends an outage",
 }
 CASE_KEYS = (
     (b'"schedule"', b'"members"', b'"length_s"'),
@@ -157,11 +157,11 @@ def shared_cluster(request: pytest.FixtureRequest, cluster_system: str | Path, c
 
 
 @pytest.fixture
-def play_rounds(request: pytest.FixtureRequest, cluster_system: str | Path, cluster_seed: int) -> Callable[..., None]:
-    """A function that plays rounds of a search under their load, on new clusters, and fails at a violation."""
-    from bench.pytest_plugin.cases import RoundPlayer
+def run_rounds(request: pytest.FixtureRequest, cluster_system: str | Path, cluster_seed: int) -> Callable[..., None]:
+    """A function that runs rounds of a search under their load, on new clusters, and fails at a violation."""
+    from bench.pytest_plugin.cases import RoundsFixture
 
-    return RoundPlayer(request.node, _marked(request, cluster_system, cluster_seed))
+    return RoundsFixture(request.node, _marked(request, cluster_system, cluster_seed))
 
 
 def _start(

@@ -196,7 +196,7 @@ class ClusterRun:
             return self._marker
         wanted = marker_arguments(item)
         differing = [name for name in wanted if name not in PER_TEST and wanted[name] != self._marker.get(name)]
-        has_own_cluster = {"cluster_factory", "play_rounds"}.intersection(getattr(item, "fixturenames", ()))
+        has_own_cluster = {"cluster_factory", "run_rounds"}.intersection(getattr(item, "fixturenames", ()))
         if differing and not has_own_cluster:
             raise UserError(
                 f"shared_cluster cannot follow {', '.join(differing)} in the test's marker: the module has one "

@@ -2,7 +2,7 @@
 
 Since the last fault, each member of the roster must be running, take part in a new write, and serve every acknowledged
 object. All members must list each other, and name one leader. After rounds, all of that follows a restart of all nodes.
-Every client function must have succeeded once, and every round of the case must have been played. The recovery phase works off
+Every client function must have succeeded once, and every round of the case must have been run. The recovery phase works off
 the open rows, and `recovery_checks_pass` checks them afterwards.
 """
 
@@ -54,7 +54,7 @@ class RecoveryCheck(StrEnum):
     LEADER = "agrees on its leader"
     RESTART = "returns from a restart of all nodes"
     FUNCTION = "succeeds once"
-    ROUNDS = "plays every round"
+    ROUNDS = "runs every round"
 
 
 class CheckState(StrEnum):
@@ -457,20 +457,20 @@ def _cause_of_early_end(evidence: Evidence) -> str:
 
 
 def _round_rows(evidence: Evidence) -> Iterator[ChecklistRow]:
-    played = len(list(evidence.records(timeline.RoundEnded)))
+    executed = len(list(evidence.records(timeline.RoundEnded)))
     why = next((stopped.why for stopped in evidence.records(timeline.RoundsStopped)), "")
     for planned in evidence.records(timeline.RoundsPlanned):
-        if played < planned.count and not _cause_of_early_end(evidence):
+        if executed < planned.count and not _cause_of_early_end(evidence):
             yield ChecklistRow(
                 CLUSTER,
                 RecoveryCheck.ROUNDS,
                 CheckState.NOT_TRIED,
-                f"played only {played} of {planned.count} rounds: {why}",
+                f"ran only {executed} of {planned.count} rounds: {why}",
             )
         elif why:
             yield ChecklistRow(CLUSTER, RecoveryCheck.ROUNDS, CheckState.NOT_TESTED, f"stopped early: {why}")
         else:
-            yield ChecklistRow(CLUSTER, RecoveryCheck.ROUNDS, CheckState.MET, counted(played, "round"))
+            yield ChecklistRow(CLUSTER, RecoveryCheck.ROUNDS, CheckState.MET, counted(executed, "round"))
 
 
 # The check

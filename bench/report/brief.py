@@ -71,7 +71,7 @@ def brief(view: RunView, findings: Sequence[Finding], replay: str, rows: float =
 
 
 def early_brief(folder: Path, evidence: Evidence, finding: Finding) -> str:
-    """Return the explanation of a violation in a run that is still playing, and so has no report yet."""
+    """Return the explanation of a violation in a run that is still running, and so has no report yet."""
     run = store.read(folder)
     view = view_with(run, evidence, (finding,), None)
     notes = tuple("it has not ended yet" if note == NEVER_ENDED else note for note in finding.notes)
@@ -130,7 +130,7 @@ def _paths(view: RunView, replay: str) -> list[str]:
     if view.run.manifest.has_stack_hooks:
         lines.insert(0, hook_files.NOTE)
     if any(finding.rule == STOPPED for finding in view.findings):
-        lines.insert(0, "the run stopped at this violation, without a recovery phase; --diagnose plays it to its end")
+        lines.insert(0, "the run stopped at this violation, without a recovery phase; --diagnose runs it to its end")
     if replay:
         lines.append(f"replay: {replay}")
     return lines

@@ -1,7 +1,7 @@
-"""The code that plays rounds on a cluster under load. The rounds themselves are in `bench.rounds`.
+"""The code that runs rounds on a cluster under load. The rounds themselves are in `bench.rounds`.
 
 * `fault_round`: the decorator that declares a round.
-* `runner`: the loop that plays one round after the other, and heals the cluster in between.
+* `runner`: the loop that runs one round after the other, and heals the cluster in between.
 * `circumstances`: further events before, during or after any round.
 * `cluster` and `context`: the `Cluster` and the `RoundContext` that a round gets.
 * `load`: the clients that run through all rounds. `keys` chooses what they write.

@@ -3,7 +3,7 @@
 Many bugs need an ordinary round and one more thing, such as a restart before a snapshot has repaired the node. A search
 draws the circumstance independently of the round, so each function here multiplies all rounds, also your own.
 
-Each function yields once, and the round plays there. None takes away a majority that the round counts on.
+Each function yields once, and the round runs there. None takes away a majority that the round counts on.
 """
 
 from collections import Counter
@@ -23,7 +23,7 @@ SPARES_A_NODE = ("identical_nodes", "one_leader")
 """With roles or shards, a majority of all nodes does not show that the others can serve."""
 
 Place = Literal["start", "first", "any", "last"]
-"""Where in a case a round plays."""
+"""Where in a case a round runs."""
 Around = Callable[[RoundCluster, RoundContext], Iterator[None]]
 
 

@@ -180,7 +180,7 @@ class RoundContext:
         if restart:
             cluster.start(names, wait=False)
 
-    def play_schedule(self, actions: Sequence[AnyAction], length_s: float) -> int:
+    def run_schedule(self, actions: Sequence[AnyAction], length_s: float) -> int:
         """Begin each fault `at_s` seconds from now, end it after its `for_s`, and return after `length_s`.
 
         If no node leads when a fault names "leader" or "follower", it gets a random node.
@@ -189,7 +189,7 @@ class RoundContext:
         first_record = len(self._cluster.timeline)
         nodes = self._cluster.nodes
         schedule = Schedule(nodes=nodes, members=nodes, length_s=length_s, faults=tuple(actions))
-        Nemesis(self._cluster, Case(seed=self._seed, body=schedule)).play(start_nodes=False)
+        Nemesis(self._cluster, Case(seed=self._seed, body=schedule)).run(start_nodes=False)
         periods = fault_periods(self._cluster.timeline[first_record:])
         hit = [period for period in periods if _has_hit(period)]
         at_once = ({other.fault for other in hit if other.since_s <= period.since_s < other.until_s} for period in hit)
@@ -200,7 +200,7 @@ class RoundContext:
     def choose_leader(self, among: Sequence[str] = ()) -> str:
         """Wait until one of these nodes (default: any) claims to lead, and return it.
 
-        In a system without leaders, return one of them at random, so that the round can be played there too. The
+        In a system without leaders, return one of them at random, so that the round can be run there too. The
         summary then says so, and counts no public bug as tested.
         """
         cluster = self._cluster

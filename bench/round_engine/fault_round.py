@@ -70,7 +70,7 @@ def fault_round(
     each: Mapping[str, Sequence[Any]] | None = None,
     needs_writes: bool = True,
 ) -> Any:
-    """Declare a function of a `Cluster` as a round, which `explore --rounds FILE` plays under load among the others.
+    """Declare a function of a `Cluster` as a round, which `explore --rounds FILE` runs under load among the others.
 
     The function is not changed, so a pytest test stays one. Pytest ignores the arguments below, and cannot run a
     function that takes `context` or the names in `each`:
@@ -89,7 +89,7 @@ def fault_round(
     Args:
         needs: Its kinds of faults, which must hit, and other capabilities. Without them a search leaves it out.
         sources: The public bugs that it is modelled on, for the summary.
-        weight: Its share of a search. At 0 it plays only on request.
+        weight: Its share of a search. At 0 it runs only on request.
         nodes: The smallest cluster on which it makes sense.
         place: "first" if it needs nodes that have never restarted, "last" if it may harm the cluster for good.
             With "start", no node has run yet, and the round calls `Cluster.start`.

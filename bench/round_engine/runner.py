@@ -1,6 +1,6 @@
 """The runner of a case's rounds on one cluster.
 
-    start the load -> for each round: play, heal, wait for service and views, compare
+    start the load -> for each round: run, heal, wait for service and views, compare
                    -> recovery phase -> restart all nodes -> recovery phase
 
 The checks also run meanwhile (`bench.backend.lookout`).
@@ -75,7 +75,7 @@ class RoundRunner:
         self._cluster = RoundCluster(cluster, self._clients)
         self._experience = Experience()
         self.why_not_serving = ""
-        """Why the cluster can play no further round, or ""."""
+        """Why the cluster can run no further round, or ""."""
         self._starts_nodes = self._backend.is_forming
         """Whether the next round is one that starts the nodes."""
 
@@ -122,15 +122,15 @@ class RoundRunner:
 
     # A case
 
-    def play_case(self, body: Rounds, rounds: Mapping[str, RoundFunction]) -> None:
-        """Play the case's rounds and its recovery phase."""
+    def run_case(self, body: Rounds, rounds: Mapping[str, RoundFunction]) -> None:
+        """Run the case's rounds and its recovery phase."""
         why_stop = ""
         why_skipped = ""
         for planned in self._plan_rounds(body):
             if why_stop:
                 why_skipped = why_stop
                 break
-            missed = self.play(planned, rounds[planned.name])
+            missed = self.run(planned, rounds[planned.name])
             if missed or self.why_not_serving:
                 self._lookout.look()
             else:
@@ -154,7 +154,7 @@ class RoundRunner:
     # The decisions that a subclass may override
 
     def _plan_rounds(self, body: Rounds) -> Iterable[PlannedRound]:
-        """Record how many rounds must play, and return the rounds."""
+        """Record how many rounds must run, and return the rounds."""
         self._backend.timeline.record(RoundsPlanned(self._cluster.now_s, len(body.rounds)))
         repeatable = body.rounds[1:] if self._starts_nodes else body.rounds
         return body.rounds + repeatable * (body.repeat - 1)
@@ -168,7 +168,7 @@ class RoundRunner:
         return bool(missed) and self._lookout.has_failed and self._verdict is not Verdict.CRASH
 
     def _end_case(self, why_skipped: str) -> None:
-        """Play the whole recovery phase, or only its reads after a proof."""
+        """Run the whole recovery phase, or only its reads after a proof."""
         timeline = self._backend.timeline
         if self._verdict is Verdict.INVALID:
             timeline.record(
@@ -182,7 +182,7 @@ class RoundRunner:
         self.end()
 
     def end(self) -> None:
-        """Play the recovery phase. Repeat it after a restart of all nodes, because damage on a disk shows only then."""
+        """Run the recovery phase. Repeat it after a restart of all nodes, because damage on a disk shows only then."""
         recovery = RecoveryPhase(self._backend, self._cluster.injector, self._workload)
         is_allowed = set(RESTART_OF_ALL).isdisjoint(self._backend.left_out)
         can_restart = is_allowed and all(map(self._backend.supports, RESTART_OF_ALL))
@@ -195,8 +195,8 @@ class RoundRunner:
 
     # One round
 
-    def play(self, planned: PlannedRound, function: RoundFunction) -> str:
-        """Play one round and heal its faults. Return why it did not complete, or "".
+    def run(self, planned: PlannedRound, function: RoundFunction) -> str:
+        """Run one round and heal its faults. Return why it did not complete, or "".
 
         Any error of the round ends the case, unless it only shows that the cluster was not in the round's state.
         """

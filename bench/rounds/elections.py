@@ -92,7 +92,7 @@ def two_votes(cluster: Cluster, context: RoundContext, *, loses_power: bool = Fa
 
 @fault_round(needs=[*ELECTS, "pause", "crash", "power_loss", "file_calls"], weight=2)
 def unsynced_vote(cluster: Cluster, context: RoundContext) -> None:
-    """Play `two_votes`, but cut the voter's power at its first fsync.
+    """Run `two_votes`, but cut the voter's power at its first fsync.
 
     This finds a node that sends its vote before it has synced it.
     """

@@ -47,7 +47,7 @@ def overlapping_faults(cluster: Cluster, context: RoundContext) -> None:
         context.load.compact(until=lambda: cluster.now_s > deadline_s)
         context.partition()
     with context.load.flooded(3, on=context.load.nodes) if is_flooded else contextlib.nullcontext():
-        most_at_once = context.play_schedule(schedule, length_s)
+        most_at_once = context.run_schedule(schedule, length_s)
     context.observe("two faults overlap, and both hit", most_at_once >= 2)
     if minority:
         context.partition(minority)

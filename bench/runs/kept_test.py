@@ -41,7 +41,7 @@ WITH_APPLICATIONS = (
     "Requests of clients that `spawn` did not start may be missing here."
 )
 NEEDS_NO_FAULT = "The bug needs no fault, and the requests of that recovery phase, to keys such as end-1, may show it."
-PLAYS_ROUNDS = "This test plays rounds of the search:"
+RUNS_ROUNDS = "This test runs rounds of the search:"
 NO_RATE = "The failure was seen once, and no replay has repeated it yet, so this test may pass with the bug."
 SHRUNK = (
     "Shrinking may have left only a part of the bug, so half a fix may pass this test. "
@@ -142,13 +142,13 @@ def _test_of_finding(case: Case, violation: KeptViolation, manifest: Manifest) -
     if not isinstance(body, Rounds):
         raise UserError(f"a schedule has no steps; copy {store.SMALLEST} into your tests as NAME.case.json")
     names = dict.fromkeys(planned.name for planned in body.rounds)
-    played = [f"{name}: {ROUNDS[name].description}" if name in ROUNDS else name for name in names]
+    executed = [f"{name}: {ROUNDS[name].description}" if name in ROUNDS else name for name in names]
     circumstances = dict.fromkeys(planned.circumstance for planned in body.rounds)
-    played += [f"{name}: {CIRCUMSTANCES[name].description}" for name in circumstances if name in CIRCUMSTANCES]
+    executed += [f"{name}: {CIRCUMSTANCES[name].description}" for name in circumstances if name in CIRCUMSTANCES]
     statements = write_rounds(body, violation, tries, manifest.file and str(_relative(Path(manifest.file))))
     marker["workload"] = None if case.workload == OWN else case.workload
-    about = [found, PLAYS_ROUNDS, *played, rate, *warnings]
-    return KeptTest(write_test(statements, name=name, about=about, marker=marker, fixture="play_rounds"), warnings)
+    about = [found, RUNS_ROUNDS, *executed, rate, *warnings]
+    return KeptTest(write_test(statements, name=name, about=about, marker=marker, fixture="run_rounds"), warnings)
 
 
 def _system(manifest: Manifest) -> str:

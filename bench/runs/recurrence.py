@@ -33,15 +33,15 @@ T = TypeVar("T")
 
 
 def retry(
-    play: Callable[[], T], tries: int, *, until: Callable[[T], object], why_futile: Callable[[T], str] | None = None
+    run_once: Callable[[], T], tries: int, *, until: Callable[[T], object], why_futile: Callable[[T], str] | None = None
 ) -> Iterator[T]:
-    """Yield the results of `play`, `until` one of them decides, or until there were `tries`.
+    """Yield the results of `run_once`, `until` one of them decides, or until there were `tries`.
 
     A try does not count if `why_futile` gives a reason. `MAX_FUTILE_TRIES` of those in a row end the loop.
     """
     futile = 0
     while tries > 0 and futile < MAX_FUTILE_TRIES:
-        result = play()
+        result = run_once()
         yield result
         if until(result):
             return
@@ -69,7 +69,7 @@ def kept_violation(finding: Finding, coverage: Coverage, set_aside: Collection[s
         reason=finding.reason,
         precondition=finding.precondition,
         round=name,
-        needs_state=_needs_state(_plays(coverage, name), default=True),
+        needs_state=_needs_state(_executions(coverage, name), default=True),
         set_aside=tuple(set_aside),
     )
 
@@ -113,8 +113,8 @@ def with_rate(case: Case, runs: Sequence[Run]) -> Case:
     wanted = case.violation
     assert wanted is not None
     failed = [(run, finding) for run in runs if (finding := find_in(run, wanted))]
-    plays = [result for run, _ in failed for result in _plays(run.coverage, wanted.round)]
-    needs_state = _needs_state(plays, default=wanted.needs_state)
+    executions = [result for run, _ in failed for result in _executions(run.coverage, wanted.round)]
+    needs_state = _needs_state(executions, default=wanted.needs_state)
     if isinstance(case.body, Rounds) and failed:
         case = case.repeated(max(_passes_until(finding, run, case.body) for run, finding in failed))
     if seen := [finding.precondition for _, finding in failed if finding.precondition]:
@@ -142,14 +142,14 @@ def with_repeat(case: Case, times: int) -> Case:
     return case.repeated(times)
 
 
-def _plays(coverage: Coverage, round_name: str) -> list[RoundResult]:
+def _executions(coverage: Coverage, round_name: str) -> list[RoundResult]:
     return [result for result in coverage.results if result.ended.round.name == round_name]
 
 
 def _needs_state(failed: Sequence[RoundResult], *, default: bool) -> bool:
-    """Return whether a violation may need the state of its round. A play that the bench has stopped is no evidence."""
-    plays = [result for result in failed if result.ended.missed != STOPPED_AT_VIOLATION]
-    return any(result.ended.missed or not result.why_not_reached for result in plays) if plays else default
+    """Return whether a violation may need the state of its round. A run that the bench has stopped is no evidence."""
+    executions = [result for result in failed if result.ended.missed != STOPPED_AT_VIOLATION]
+    return any(result.ended.missed or not result.why_not_reached for result in executions) if executions else default
 
 
 def _passes_until(finding: Finding, run: Run, body: Rounds) -> int:
@@ -163,14 +163,14 @@ def why_not_tested(run: Run, round_name: str, *, needs_state: bool = True) -> st
 
     Without `needs_state`, it need only complete.
     """
-    plays = _plays(run.coverage, round_name)
-    reasons = [result.why_not_reached if needs_state else result.ended.missed for result in plays]
-    if plays and all(reasons):
+    executions = _executions(run.coverage, round_name)
+    reasons = [result.why_not_reached if needs_state else result.ended.missed for result in executions]
+    if executions and all(reasons):
         return f"{round_name}: {reasons[-1]}"
-    if round_name and not plays:
-        return f"{round_name} was not played: {run.decisive.reason}"
+    if round_name and not executions:
+        return f"{round_name} was not run: {run.decisive.reason}"
     for finding in by_precedence(run.findings):
-        has_no_fault = finding.check == some_fault_hit.__name__ and not run.coverage.played
+        has_no_fault = finding.check == some_fault_hit.__name__ and not run.coverage.injected
         is_undecided = finding.verdict is Verdict.ERROR or (finding.verdict is Verdict.UNKNOWN and not has_no_fault)
         is_unfinished = finding.check == OUTCOME and finding.verdict is not Verdict.VALID
         if is_undecided or is_unfinished or finding.rule == LEFT_OUT or run.verdict is Verdict.SKIPPED:
@@ -198,22 +198,22 @@ class Recurrence:
         self._runs.append(run)
         return run
 
-    def settle(self, play: Callable[[Case], Run], *, at_least: int = 1) -> Iterator[Run]:
-        """Add and yield the runs of `play`, until they give an answer or further ones are futile."""
+    def settle(self, run_once: Callable[[Case], Run], *, at_least: int = 1) -> Iterator[Run]:
+        """Add and yield the runs of `run_once`, until they give an answer or further ones are futile."""
         if self.failed:
             return
         yield from retry(
-            lambda: self.add(play(self._case)),
+            lambda: self.add(run_once(self._case)),
             max(self._needed or 1, at_least),
             until=lambda run: self.failed or run.verdict is Verdict.SKIPPED,
             why_futile=self._why_no_test if self._needed else None,
         )
-        yield from self.confirm(play)
+        yield from self.confirm(run_once)
 
-    def confirm(self, play: Callable[[Case], Run]) -> Iterator[Run]:
+    def confirm(self, run_once: Callable[[Case], Run]) -> Iterator[Run]:
         """If the tries so far have passed, add and yield those of the case as it was found."""
         if self._found and self._has_passed:
-            yield from self._found.settle(play)
+            yield from self._found.settle(run_once)
 
     @property
     def runs(self) -> list[Run]:

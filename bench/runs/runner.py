@@ -74,10 +74,10 @@ def open_run(spec: RunSpec, runs: Path | None, on_failure: OnFailure | None = No
     """Start a cluster for the test in the block. Then end the run, check it, and store it under `runs`.
 
         with open_run(spec, runs) as session:
-            session.play(test)
+            session.execute(test)
         print(session.run.verdict)
 
-    An error while the cluster starts, plays, ends or stops becomes a finding, so that later runs continue. Ctrl-C, a
+    An error while the cluster starts, runs, ends or stops becomes a finding, so that later runs continue. Ctrl-C, a
     full disk and the block's own exception are raised. Without `runs`, a simulated run stays in memory.
 
     With `on_failure`, the run stops as soon as it fails, and calls that function while its faults are still active.
@@ -114,7 +114,7 @@ def run_case(
 ) -> Run:
     """Run the case in the "live" or the "simulated" world. `options` are those of `prepare_case`.
 
-    In a `search`, the run stores only the rounds that it has played, and `announce` gets only what is new to it.
+    In a `search`, the run stores only the rounds that it has run, and `announce` gets only what is new to it.
     `until` gets a run with the certain violations so far. If it returns something true, the run stops there.
     """
     spec, test = prepare_case(case, world=world, search=search, **options)
@@ -127,11 +127,11 @@ def run_case(
     session = None
     try:
         with open_run(spec, runs, on_failure) as session:
-            session.play(test)
+            session.execute(test)
     finally:  # A user may press Ctrl-C as soon as a failure is explained, and then ask for its test.
         run: Run | None = getattr(session, "run", None)
         if search and spec.case and run and run.coverage.rounds:
-            store.write_atomically(run.folder / store.CASE, run.as_played(spec.case).to_json())
+            store.write_atomically(run.folder / store.CASE, run.as_run(spec.case).to_json())
     return session.run
 
 
@@ -175,10 +175,10 @@ class Run:
         """The finding that explains the verdict: the first `by_precedence`."""
         return by_precedence(self.findings)[0]
 
-    def as_played(self, case: Case) -> Case:
+    def as_run(self, case: Case) -> Case:
         """Return the case with the rounds of this run, and the crash points that they chose."""
-        played = tuple(ended.round for ended in self.coverage.rounds)
-        return case.with_body(rounds=played, repeat=1) if played else case
+        executed = tuple(ended.round for ended in self.coverage.rounds)
+        return case.with_body(rounds=executed, repeat=1) if executed else case
 
     @property
     def stored(self) -> StoredRun:
@@ -191,7 +191,7 @@ def worst_run(runs: Iterable[Run]) -> Run:
 
 
 class Session:
-    """A run in progress. `open_run` calls its steps in order. Without a started cluster, no test or recovery phase plays."""
+    """A run in progress. `open_run` calls its steps in order. Without a started cluster, no test or recovery phase runs."""
 
     run: Run
     """The result of a stored run, once the block of `open_run` has ended."""
@@ -348,7 +348,7 @@ class Session:
 
     # The test
 
-    def play(self, test: Test) -> None:
+    def execute(self, test: Test) -> None:
         """Call `test` with the cluster, within the run's time limit."""
         if self._start_error:
             return
@@ -358,7 +358,7 @@ class Session:
             self._confirm_success()
 
     def end_test(self, error: BaseException | None = None) -> Finding:
-        """Return the outcome of a test that the caller has played itself, and that has raised `error`, if any."""
+        """Return the outcome of a test that the caller has run itself, and that has raised `error`, if any."""
         self._is_recovery_due = True
         if error is not None:
             return self._add_error(error, Phase.TEST)
@@ -382,8 +382,8 @@ class Session:
     # The end
 
     def recover(self) -> bool:
-        """Play the recovery phase if it is due and possible, unless it is done. Return whether it has finished."""
-        if not (self._is_recovery_due and self._spec.recovery and self._can_play_recovery()):
+        """Run the recovery phase if it is due and possible, unless it is done. Return whether it has finished."""
+        if not (self._is_recovery_due and self._spec.recovery and self._can_run_recovery()):
             return False
         backend = self._backend
         outcome = self._outcomes[-1]
@@ -403,7 +403,7 @@ class Session:
         )  # A recovery phase that has raised an error is not tried again.
         return self._is_recovery_due
 
-    def _can_play_recovery(self) -> bool:
+    def _can_run_recovery(self) -> bool:
         backend = self._backend
         outcome = self._outcomes[-1]
         was_cut_short = backend.violation is not None or outcome.rule in (TIME_LIMIT, NEVER_SERVED, STOPPED)

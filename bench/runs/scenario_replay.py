@@ -25,8 +25,8 @@ def replay_scenario(
     file: Path, system: SystemSpec, runs: Path, tries: int, *, patience: float | None, keep: bool
 ) -> Iterator[Run]:
     """Yield the run of each try. With `keep`, the first one that fails is the last."""
-    play = partial(_run_test, file, system, runs.absolute(), patience=patience, keep=keep)
-    return retry(play, tries, until=lambda run: keep and run.verdict.exit_status)
+    run_once = partial(_run_test, file, system, runs.absolute(), patience=patience, keep=keep)
+    return retry(run_once, tries, until=lambda run: keep and run.verdict.exit_status)
 
 
 def _run_test(file: Path, system: SystemSpec, runs: Path, *, patience: float | None, keep: bool) -> Run:

@@ -10,7 +10,7 @@ from typing import TYPE_CHECKING, Annotated, Literal, Protocol
 import msgspec
 from msgspec import Meta
 
-from bench.by_hand.player import play_steps
+from bench.by_hand.runner import run_steps
 from bench.checkers.fault_coverage import some_fault_hit
 from bench.cluster import Cluster
 from bench.cluster.nemesis import Nemesis
@@ -205,11 +205,11 @@ def prepare_case(
     recovery: RecoveryMode = RecoveryMode.QUICK,
     precondition: Precondition | None = None,
 ) -> tuple[RunSpec, Test]:
-    """Return the specification of the case's run, and the function that plays the case.
+    """Return the specification of the case's run, and the function that runs the case.
 
     Faults that the cluster cannot inject are left out, and SKIPPED findings list them. If that leaves none, the run is
     UNKNOWN. Clients retry only if the system deduplicates writes. `round_file` has the user's own rounds. In a
-    `search`, the case plays only as many rounds as that allows. The `precondition` is for a case that stores no
+    `search`, the case runs only as many rounds as that allows. The `precondition` is for a case that stores no
     violation. Raises UserError for an unknown round.
     """
     known = known_rounds(round_file)
@@ -237,14 +237,14 @@ def prepare_case(
     spec = replace(spec, precondition=case.violation.precondition if case.violation else precondition)
     match case.body:
         case Rounds() as body:
-            test = partial(_play_rounds, body=body, workload=workload, known=known, search=search)
+            test = partial(_run_rounds, body=body, workload=workload, known=known, search=search)
             has_data = not definition.why_unsupported("workload")
             return _for_rounds(spec, body, workload.needs if has_data else (), known), test
         case Steps() as body:
             limit_s += sum(step.seconds for step in body.steps if isinstance(step, Wait))
-            return replace(spec, needs=body.needs, limit_s=limit_s), partial(play_steps, all_steps=body.steps)
+            return replace(spec, needs=body.needs, limit_s=limit_s), partial(run_steps, all_steps=body.steps)
         case Schedule() as body:
-            return _for_schedule(spec, body, workload), lambda cluster: Nemesis(cluster, case).play()
+            return _for_schedule(spec, body, workload), lambda cluster: Nemesis(cluster, case).run()
 
 
 def _for_rounds(spec: RunSpec, body: Rounds, of_load: Sequence[str], known: Mapping[str, Round]) -> RunSpec:
@@ -253,7 +253,7 @@ def _for_rounds(spec: RunSpec, body: Rounds, of_load: Sequence[str], known: Mapp
         if planned.name not in known:
             raise UserError(f"there is no round {planned.name!r}; see `list --all`, or pass its file with --rounds")
         if known[planned.name].place == "start" and (number or planned.circumstance):
-            raise UserError(f"cannot play {planned.pair}: it starts the nodes; put it first, without a circumstance")
+            raise UserError(f"cannot run {planned.pair}: it starts the nodes; put it first, without a circumstance")
         needs |= dict.fromkeys(known[planned.name].needs)
         if planned.circumstance:
             require_known("circumstance", planned.circumstance, CIRCUMSTANCES)
@@ -306,10 +306,10 @@ def _skipped_faults(schedule: Schedule, need: str, reason: str) -> Finding:
     return Finding(f"without {need}", Verdict.SKIPPED, reason, details=tuple(faults), rule=LEFT_OUT)
 
 
-def _play_rounds(
+def _run_rounds(
     cluster: Cluster, body: Rounds, workload: Workload, known: Mapping[str, Round], search: SearchHooks | None
 ) -> None:
     make_runner = search.round_runner if search else RoundRunner
     runner = make_runner(cluster, workload, body.load)
     bodies = {name: known_round.function for name, known_round in known.items()}
-    runner.play_case(body, bodies)
+    runner.run_case(body, bodies)

@@ -1,8 +1,8 @@
 """The search for failing cases: seed -> random case -> violation -> minimal case.
 
 * `cases` generates the case of each seed: rounds on one cluster of real processes.
-  `selection` chooses the rounds that apply, and `order` the one that a case plays next.
-* `case_runner` runs one case, and returns its `case_result`. `context` decides how long that case plays.
+  `selection` chooses the rounds that apply, and `order` the one that a case runs next.
+* `case_runner` runs one case, and returns its `case_result`. `context` decides how long that case runs.
 * `explore` runs many `seeds` on many workers, and adds each case to the `search_result`, which is stored for --resume.
   `progress` follows one command's cases, by their events and their results.
   `attempts` keeps the violations of cases that never return a result.

@@ -40,7 +40,7 @@ class CaseResult:
 
     @classmethod
     def of_event(cls, case: Case, event: CaseEvent, set_aside: tuple[str, ...]) -> CaseResult:
-        """Return the violation that the running case has reported, with the rounds that it had played by then."""
+        """Return the violation that the running case has reported, with the rounds that it had run by then."""
         assert event.violation is not None
         if event.rounds:
             case = case.with_body(rounds=tuple(ended.round for ended in event.rounds))

@@ -47,7 +47,7 @@ class CaseRunner:
     round_file: Path | None = None
     """The user's own rounds."""
     search: SearchContext | None = None
-    """The search that the cases belong to. Without it, a case plays all its rounds."""
+    """The search that the cases belong to. Without it, a case runs all its rounds."""
     recovery: RecoveryMode = RecoveryMode.QUICK
     wanted: KeptViolation | None = None
     """The violation at which a run stops, if its case stores none."""
@@ -86,7 +86,7 @@ class CaseRunner:
             run = self.record(case)
         if run.verdict in (Verdict.VALID, Verdict.SKIPPED) and not self.keep_all:
             store.remove(run.folder)
-        result = CaseResult.of(run.as_played(case) if self.search else case, run)
+        result = CaseResult.of(run.as_run(case) if self.search else case, run)
         for failure in result.by_kind()[:1]:
             store.write_atomically(run.folder / store.CASE, (case if case.violation else failure.case).to_json())
         return result

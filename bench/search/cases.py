@@ -65,7 +65,7 @@ class SearchSpace(NamedTuple):
     ) -> SearchSpace:
         """Return the cases with the rounds and circumstances that the system supports here. Raises UserError.
 
-        The circumstances that are `excluded` are left out too. A round or a family that the user has `named` plays
+        The circumstances that are `excluded` are left out too. A round or a family that the user has `named` runs
         even if the description lists it as unsupported.
         """
         system = self.system.definition
@@ -84,27 +84,27 @@ class SearchSpace(NamedTuple):
             or not (system.why_unsupported(round_.name) or system.why_unsupported(round_.family))
         ]
         sizes = [nodes or len(system.roles) or max(size, system.nodes) for size in SIZES]
-        playable = fitting(supported, max(sizes), without | self.left_out)
-        if not playable:
-            raise UserError(f"no round is left to play: {self._why_unplayable(supported, without)}")
+        runnable = fitting(supported, max(sizes), without | self.left_out)
+        if not runnable:
+            raise UserError(f"no round is left to run: {self._why_not_runnable(supported, without)}")
         default = default_workload(system)
         workloads = supported_workloads(system) or [default]
         return self._replace(
             without=without,
-            rounds=tuple(playable),
+            rounds=tuple(runnable),
             circumstances=tuple(
                 name
                 for name, circumstance in CIRCUMSTANCES.items()
                 if (without | self.left_out).isdisjoint(circumstance.needs)
                 and not (name in excluded or system.why_unsupported(name))
             ),
-            sizes=tuple(size for size in sizes if fitting(playable, size)),
+            sizes=tuple(size for size in sizes if fitting(runnable, size)),
             workloads=tuple(workload.name for workload in workloads if workload.checks == default.checks),
             settings=tuple(filter(system.follows, NodeSettings.__struct_fields__)),
         )
 
-    def _why_unplayable(self, rounds: Sequence[RoundSpec], without: Collection[str]) -> str:
-        """Return why the first of these rounds cannot be played, and what to change."""
+    def _why_not_runnable(self, rounds: Sequence[RoundSpec], without: Collection[str]) -> str:
+        """Return why the first of these rounds cannot be run, and what to change."""
         advice = "check --rounds, --faults, --nodes and `unsupported`"
         if not rounds:
             return advice

@@ -1,6 +1,6 @@
 """The gaps of a search, and the changes that would close them, ranked by how much each would test.
 
-A round counts with its weight in a search, and only for a change that alone makes it playable.
+A round counts with its weight in a search, and only for a change that alone makes it runnable.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Sequence

@@ -24,7 +24,7 @@ OVERHEAD_SHARE = 0.2
 MAX_WRITES = 20_000
 """A longer history takes too long to check."""
 MIN_ROUNDS = 14
-"""Otherwise a system with a quick start and slow elections would play little but first and last rounds."""
+"""Otherwise a system with a quick start and slow elections would run little but first and last rounds."""
 LAST_ROUND_S = 5.0
 """The time before the end of a search at which a case turns to its last round, which is about a round's length."""
 REST_S = 5.0
@@ -60,33 +60,35 @@ class CaseEvent(NamedTuple):
         return str(self.violation.situation) if self.violation else ""
 
 
-Plays = Mapping[str, tuple[int, float]]
-"""The number of plays of each activity, and their seconds. A pair of a round and a circumstance has no seconds."""
+Executions = Mapping[str, tuple[int, float]]
+"""The number of runs of each activity, and their seconds. A pair of a round and a circumstance has no seconds."""
 
 
-def with_events(earlier: Plays, events: Iterable[CaseEvent]) -> Plays:
-    """Return the plays after these events. A play counts when it begins, and its seconds when it ends."""
-    plays = dict(earlier)
+def with_events(earlier: Executions, events: Iterable[CaseEvent]) -> Executions:
+    """Return the runs after these events. A run counts when it begins, and its seconds when it ends."""
+    executions = dict(earlier)
     for event in events:
-        number, seconds = plays.get(event.activity, (0, 0.0))
-        plays[event.activity] = (number + 1, seconds) if event.seconds is None else (number, seconds + event.seconds)
+        number, seconds = executions.get(event.activity, (0, 0.0))
+        executions[event.activity] = (
+            (number + 1, seconds) if event.seconds is None else (number, seconds + event.seconds)
+        )
         if event.pair and event.seconds is None:
-            plays[event.pair] = (plays.get(event.pair, (0, 0.0))[0] + 1, 0.0)
-    return plays
+            executions[event.pair] = (executions.get(event.pair, (0, 0.0))[0] + 1, 0.0)
+    return executions
 
 
-RoundOrder = Callable[[Rounds, int, Callable[[], bool], Callable[[], Plays]], Iterator[PlannedRound]]
+RoundOrder = Callable[[Rounds, int, Callable[[], bool], Callable[[], Executions]], Iterator[PlannedRound]]
 """Chooses a case's rounds, each after the previous one has ended.
 
-Its arguments are the body, the seed, a test for time for another round, and `SearchContext.plays`.
+Its arguments are the body, the seed, a test for time for another round, and `SearchContext.executions`.
 """
 
 
 @dataclass(frozen=True)
 class SearchContext:
-    """A search's deadline, its order of rounds, and what its other cases have played.
+    """A search's deadline, its order of rounds, and what its other cases have run.
 
-    A case plays rounds until its start and recovery phase take only a fifth of its time.
+    A case runs rounds until its start and recovery phase take only a fifth of its time.
     """
 
     order: RoundOrder
@@ -95,10 +97,10 @@ class SearchContext:
     points: tuple[tuple[str, str], ...] = ()
     """The round and the crash point of each fault that earlier cases have placed at one."""
     events: list[CaseEvent] = field(default_factory=list)
-    """The queue that all cases on this machine append to. They also read it, so that they play different rounds."""
+    """The queue that all cases on this machine append to. They also read it, so that they run different rounds."""
     position: int = 0
-    earlier: Plays = field(default_factory=dict)
-    """The plays before `position` in the queue, and those before --resume."""
+    earlier: Executions = field(default_factory=dict)
+    """The runs before `position` in the queue, and those before --resume."""
     found: frozenset[str] = frozenset()
     """The names of the violations before `position`."""
     set_aside: tuple[str, ...] = ()
@@ -130,7 +132,7 @@ class SearchContext:
         """Return whether another case has run on this machine since that of `seed` began."""
         return any(event.seed != seed and event.seconds is None for event in self.events[self.position :])
 
-    def plays(self) -> Plays:
+    def executions(self) -> Executions:
         return with_events(self.earlier, self.events[self.position :])
 
 
@@ -143,11 +145,11 @@ class SearchRoundRunner(RoundRunner):
         """The time that the cluster took to start."""
         super().__init__(cluster, workload, size)
 
-    def play(self, planned: PlannedRound, function: RoundFunction) -> str:
+    def run(self, planned: PlannedRound, function: RoundFunction) -> str:
         self._report(planned.name, pair=planned.pair if planned.circumstance else "")
         since_s = self._cluster.now_s
-        missed = super().play(planned, function)
-        # The search charges a round for its finding. With the wait for an outage too, it would hardly play again.
+        missed = super().run(planned, function)
+        # The search charges a round for its finding. With the wait for an outage too, it would hardly run again.
         has_stalled = bool(missed) and self._verdict is Verdict.OUTAGE
         self._report(planned.name, 0.0 if has_stalled else self._cluster.now_s - since_s)
         return missed
@@ -166,17 +168,17 @@ class SearchRoundRunner(RoundRunner):
         # The recovery phase kills all nodes, and waits for their start, their election and the final reads.
         recovery_s = 1 + self._start_s + 2 * self._election_s + self._clients.final_reads_s
         worthwhile_s = (self._start_s + recovery_s) / OVERHEAD_SHARE
-        played = 0
+        executed = 0
 
         def has_time() -> bool:
             left_s = search.ends_at - time.time()
-            is_short = played < MIN_ROUNDS or self._cluster.now_s < worthwhile_s - recovery_s
+            is_short = executed < MIN_ROUNDS or self._cluster.now_s < worthwhile_s - recovery_s
             has_room = len(self._cluster.history.writes) < MAX_WRITES
             return (is_short or left_s < worthwhile_s) and has_room and left_s > LAST_ROUND_S
 
-        for planned in search.order(body, self._cluster.plan.seed, has_time, search.plays):
+        for planned in search.order(body, self._cluster.plan.seed, has_time, search.executions):
             yield planned
-            played += 1
+            executed += 1
             if time.time() >= search.ends_at:
                 return
             if search.has_other_case(self._cluster.plan.seed):

@@ -81,7 +81,7 @@ class Search:
 
         self.done_earlier = self.result.done
         self.to_run = () if self.has_stopped else difference(self.result.seeds, self.done_earlier)
-        self.activities = Activities(dict(self.result.rounds_played))
+        self.activities = Activities(dict(self.result.rounds_run))
         self.totals = Totals()
         self.proven: dict[str, CaseEvent] = {}
         """The violations that running cases have reported, by name. Their results come later."""
@@ -189,7 +189,7 @@ class Search:
     def _penalties(self, result: CaseResult) -> list[CaseEvent]:
         """Charge time to the families of rounds that have given a finding, so that they make room for the others.
 
-        A finding at one of several crash points costs only that share, because the next play tries another point.
+        A finding at one of several crash points costs only that share, because the next run tries another point.
         """
         rounds = result.run.coverage.rounds if result.run else ()
         likely = (likely_round(failure.finding, rounds) for failure in result.by_kind())
@@ -227,7 +227,7 @@ class Search:
             self._read_events(workers, running.values())
             yield results
             left_s = deadline_s - time.monotonic()
-            if left_s < self.totals.overhead_s():  # A new case would play hardly a round, and keep the search waiting.
+            if left_s < self.totals.overhead_s():  # A new case would run hardly a round, and keep the search waiting.
                 waiting = ()
             if left_s < 0 and not capacity:  # No worker is left to finish the cases in flight.
                 return
@@ -248,7 +248,7 @@ class Search:
             Order(self.space.rounds, self.space.circumstances),
             ends_at,
             points,
-            earlier=self.activities.plays,
+            earlier=self.activities.executions,
             found=frozenset((*self.result.failures, *self.proven)),
             set_aside=self.result.set_aside,
         )

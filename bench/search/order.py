@@ -1,9 +1,9 @@
-"""The order in which a search plays its rounds: breadth first, and then each for its share of the time.
+"""The order in which a search runs its rounds: breadth first, and then each for its share of the time.
 
-Every family of rounds plays plainly first. After that most plays get a circumstance that the round has not had yet.
+Every family of rounds runs plainly first. After that most runs get a circumstance that the round has not had yet.
 
-A case begins with a list of the rounds that it can play, and chooses the next one when the last has ended. The choice
-depends on what all cases have played so far, so the run stores the rounds that it has played, and those replay.
+A case begins with a list of the rounds that it can run, and chooses the next one when the last has ended. The choice
+depends on what all cases have run so far, so the run stores the rounds that it has run, and those replay.
 """
 
 import random
@@ -14,26 +14,26 @@ from typing import get_args
 
 from bench.core.case import PlannedRound, Rounds
 from bench.round_engine.circumstances import CIRCUMSTANCES, Place
-from bench.search.context import Plays
+from bench.search.context import Executions
 from bench.search.selection import FAULT_NAMES, RoundSpec, circumstances_of
 
 USUAL_S = 3.0
-"""About the mean length of a round. Each play counts as this much besides its time, or short rounds would dominate."""
+"""About the mean length of a round. Each run counts as this much besides its time, or short rounds would dominate."""
 NEW_FAULT_WEIGHT = 6
 NEW_FAMILY_WEIGHT = 4
 """The least weights of a round with a kind of fault or request that is new to the search, and of a new family."""
-EARLY_PLAYS = 2
-"""The most plays of a round while another family has had none."""
+EARLY_RUNS = 2
+"""The most runs of a round while another family has had none."""
 JITTER = 0.5
 """The share by which chance may postpone a round, so that searches from different seeds differ."""
 MIN_NODES = 3
 """A smaller cluster has no node to spare for a circumstance."""
 PLAIN_SHARE = 0.25
-"""The share of the plays that stay plain, because a circumstance can spoil the race that a round aims at."""
+"""The share of the runs that stay plain, because a circumstance can spoil the race that a round aims at."""
 
 
 def plan_rounds(seed: int, rounds: Sequence[RoundSpec]) -> tuple[PlannedRound, ...]:
-    """Return each of the rounds once, with a seed, in an order in which all of them can be played."""
+    """Return each of the rounds once, with a seed, in an order in which all of them can be run."""
     rng = random.Random(f"{seed}/rounds")
     shuffled = rng.sample(rounds, len(rounds))
     in_order = sorted(shuffled, key=lambda spec: get_args(Place).index(spec.place))
@@ -48,36 +48,36 @@ class Order:
     circumstances: tuple[str, ...] = ()
 
     def __call__(
-        self, body: Rounds, seed: int, has_time: Callable[[], bool], plays: Callable[[], Plays]
+        self, body: Rounds, seed: int, has_time: Callable[[], bool], executions: Callable[[], Executions]
     ) -> Iterator[PlannedRound]:
         rng = random.Random(f"{seed}/order")
         seeds = {planned.name: planned.seed for planned in body.rounds}
-        played = 0
+        executed = 0
 
-        def play_best(place: str) -> Iterator[PlannedRound]:
-            nonlocal played
+        def run_best(place: str) -> Iterator[PlannedRound]:
+            nonlocal executed
             candidates = [spec for spec in self.rounds if spec.place == place and spec.name in seeds]
-            so_far = plays()
+            so_far = executions()
             if spec := self._choose(candidates, so_far, rng):
                 circumstance = self._choose_circumstance(spec, body, so_far, rng)
-                yield PlannedRound(spec.name, seeds[spec.name] + played, circumstance=circumstance)
-                played += 1
+                yield PlannedRound(spec.name, seeds[spec.name] + executed, circumstance=circumstance)
+                executed += 1
 
-        yield from play_best("start")
-        yield from play_best("first")
+        yield from run_best("start")
+        yield from run_best("first")
         has_any = any(spec.place == "any" and spec.name in seeds for spec in self.rounds)
-        while has_any and (not played or has_time()):
-            yield from play_best("any")
-        yield from play_best("last")
+        while has_any and (not executed or has_time()):
+            yield from run_best("any")
+        yield from run_best("last")
 
-    def _choose(self, candidates: Sequence[RoundSpec], so_far: Plays, rng: random.Random) -> RoundSpec | None:
+    def _choose(self, candidates: Sequence[RoundSpec], so_far: Executions, rng: random.Random) -> RoundSpec | None:
         """Return the round that is furthest behind its share of the time, if there is a candidate."""
-        plays = Counter({name: number for name, (number, _) in so_far.items()})
-        played = [spec for spec in self.rounds if plays[spec.name]]
-        families = {spec.family for spec in played}
-        faults = {need for spec in played for need in spec.needs}
+        executions = Counter({name: number for name, (number, _) in so_far.items()})
+        executed = [spec for spec in self.rounds if executions[spec.name]]
+        families = {spec.family for spec in executed}
+        faults = {need for spec in executed for need in spec.needs}
         if any(spec.family not in families for spec in candidates):
-            candidates = [spec for spec in candidates if plays[spec.name] < EARLY_PLAYS]
+            candidates = [spec for spec in candidates if executions[spec.name] < EARLY_RUNS]
 
         def cost(spec: RoundSpec) -> float:
             weight = spec.weight
@@ -91,7 +91,7 @@ class Order:
 
         return min(candidates, key=cost, default=None)
 
-    def _choose_circumstance(self, spec: RoundSpec, body: Rounds, so_far: Plays, rng: random.Random) -> str:
+    def _choose_circumstance(self, spec: RoundSpec, body: Rounds, so_far: Executions, rng: random.Random) -> str:
         """Return one of those that the round has had least often, or "" while it or a family of the case is new."""
         families = {other.family for other in self.rounds if other.name in so_far}
         in_case = {planned.name for planned in body.rounds}
@@ -101,7 +101,7 @@ class Order:
         fitting = circumstances_of(spec, self.circumstances) if body.nodes >= MIN_NODES else []
         if not fitting or is_early or spec.name not in so_far or rng.random() < PLAIN_SHARE:
             return ""
-        plays = {name: so_far.get(PlannedRound(spec.name, circumstance=name).pair, (0,))[0] for name in fitting}
-        rarest = [name for name in fitting if plays[name] == min(plays.values())]
+        executions = {name: so_far.get(PlannedRound(spec.name, circumstance=name).pair, (0,))[0] for name in fitting}
+        rarest = [name for name in fitting if executions[name] == min(executions.values())]
         (chosen,) = rng.choices(rarest, [CIRCUMSTANCES[name].weight for name in rarest])
         return chosen

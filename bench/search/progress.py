@@ -6,18 +6,18 @@ from collections.abc import Collection, Iterator
 
 from bench.runs.runner import Run
 from bench.search.case_result import CaseResult
-from bench.search.context import RECOVERY, CaseEvent, Plays, with_events
+from bench.search.context import RECOVERY, CaseEvent, Executions, with_events
 from bench.search.seeds import Ranges, difference, ranges_of, union
 
-LONG_PLAY_S = 20.0
+LONG_RUN_S = 20.0
 """Progress shows the time of a round that takes longer than this, because its cluster may have stalled."""
 
 
 class Activities:
     """The rounds of the cases, as far as their events have been read. `earlier` are those before --resume."""
 
-    def __init__(self, earlier: Plays) -> None:
-        self.plays = earlier
+    def __init__(self, earlier: Executions) -> None:
+        self.executions = earlier
         self.position = 0
         """The number of events that have been read."""
         self._begun = Counter[str]()
@@ -28,7 +28,7 @@ class Activities:
         """Read the new events of the queue, and return them. `running` are the seeds whose cases have not ended."""
         events = queue[self.position :]
         self.position += len(events)
-        self.plays = with_events(self.plays, events)
+        self.executions = with_events(self.executions, events)
         for event in events:
             if event.seconds is None:
                 self._begun[event.activity] += 1
@@ -46,13 +46,13 @@ class Activities:
         return any(event.activity == RECOVERY or event.verdict for event in events)
 
     def describe(self) -> Iterator[str]:
-        """Yield what each running case plays, such as "the recovery phase after OUTAGE (for 58 s)"."""
+        """Yield what each running case runs, such as "the recovery phase after OUTAGE (for 58 s)"."""
         for event, since_s in self._present.values():
-            playing = event.pair or event.activity
+            running = event.pair or event.activity
             if event.verdict:
-                playing += f" after {event.verdict}"
+                running += f" after {event.verdict}"
             spent_s = time.monotonic() - since_s
-            yield f"{playing} (for {spent_s:.0f} s)" if spent_s > LONG_PLAY_S else playing
+            yield f"{running} (for {spent_s:.0f} s)" if spent_s > LONG_RUN_S else running
 
 
 class Totals:
@@ -61,7 +61,7 @@ class Totals:
     def __init__(self) -> None:
         self.submitted: Ranges = ()
         self.returned: Ranges = ()
-        self.played: list[CaseResult] = []
+        self.executed: list[CaseResult] = []
         self.failed: list[CaseResult] = []
         """The stored runs with a violation, once for each kind."""
         self.found_s: dict[str, float] = {}
@@ -70,7 +70,7 @@ class Totals:
 
     def add(self, result: CaseResult) -> None:
         self.returned = union(self.returned, ranges_of([result.case.seed]))
-        self.played.append(result)
+        self.executed.append(result)
         for failure in result.by_kind():
             self.failed.append(failure)
             self.note_found(failure.kind)
@@ -85,9 +85,9 @@ class Totals:
 
     def runs(self, *, decided: bool) -> list[Run]:
         """Return the runs of the cases that have a verdict, or of those that have none."""
-        return [played.run for played in self.played if played.run and played.is_decided == decided]
+        return [executed.run for executed in self.executed if executed.run and executed.is_decided == decided]
 
     def overhead_s(self) -> float:
         """Return the mean time of a case's start and recovery phase so far, or 0."""
-        times_ms = [played.run.coverage.milliseconds for played in self.played if played.run]
+        times_ms = [executed.run.coverage.milliseconds for executed in self.executed if executed.run]
         return sum(parts["starts"] + parts["recoveries"] for parts in times_ms) / 1000 / max(1, len(times_ms))

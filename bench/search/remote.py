@@ -45,14 +45,14 @@ class RemoteRunner:
                 file.write_bytes(self.rounds)
                 runner = replace(runner, round_file=file)
             system = self.bundle.unpack(Path(scratch, "system"))
-            result = self._play(runner, case, system)
+            result = self._run_once(runner, case, system)
             assert result.run is not None
             folder = result.run.folder
             run = replace(result.run, folder=self.runner.runs / folder.relative_to(runner.runs))
             files = store.pack(folder, case.system, self.runner.round_file) if folder.exists() else {}
             return replace(result, case=result.case.on(case.system), run=run, files=files)
 
-    def _play(self, runner: CaseRunner, case: Case, system: SystemSpec) -> CaseResult:
+    def _run_once(self, runner: CaseRunner, case: Case, system: SystemSpec) -> CaseResult:
         """Run the case in a child process, and pass its events on to the search."""
         from distributed import get_worker
 

@@ -44,7 +44,7 @@ def stack_hooks(out: Console, case: Case, earlier: Verdict | None) -> Iterator[b
 def decide(out: Console, runner: CaseRunner, case: Case, recurrence: Recurrence, tries: int | None) -> Iterator[Run]:
     """Yield the tries for an answer. One with stack hooks cannot show a fix, so only an extra first one gets them."""
 
-    def play(tried: Case) -> Run:
+    def run_once(tried: Case) -> Run:
         with showing(out, "replaying"):
             result = runner.run(tried)
         print_case_result(console(stderr=True), result)
@@ -55,12 +55,12 @@ def decide(out: Console, runner: CaseRunner, case: Case, recurrence: Recurrence,
     assert case.violation is not None
     with stack_hooks(out, case, None if tries else Verdict(case.violation.verdict)) as is_added:
         if is_added:
-            yield recurrence.add(play(case))
+            yield recurrence.add(run_once(case))
     if tries:
         yield from map(recurrence.add, try_case(out, runner, case, tries))
-        yield from recurrence.confirm(play)
+        yield from recurrence.confirm(run_once)
     else:
-        yield from recurrence.settle(play)
+        yield from recurrence.settle(run_once)
 
 
 def exit_status(runs: Iterable[Run], recurrence: Recurrence | None, *, is_known_to_fail: bool) -> int:
@@ -97,12 +97,12 @@ def print_case_result(out: Console, result: CaseResult) -> None:
     """Print a line for the result's run."""
     run = result.run
     assert run is not None
-    played = run.as_played(result.case).body.size
+    executed = run.as_run(result.case).body.size
     if result.violation:
-        played += f": {result.kind}"
+        executed += f": {result.kind}"
     elif run.verdict is not Verdict.VALID:
-        played += f": {result.finding.reason}"
-    print_lines(out, f"{run.verdict:8}{run.seconds:5.1f} s  {run.folder.name}  {played}")
+        executed += f": {result.finding.reason}"
+    print_lines(out, f"{run.verdict:8}{run.seconds:5.1f} s  {run.folder.name}  {executed}")
 
 
 def keep_report(result: CaseResult) -> None:

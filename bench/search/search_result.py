@@ -72,8 +72,8 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     """The kinds of faults that have hit in the cases that are done."""
     rounds_reached: frozenset[str] = frozenset()
     """The rounds that have reached their state in those cases."""
-    rounds_played: dict[str, tuple[int, float]] = {}
-    """The number of plays and the seconds of each round in those cases. A resumed search goes on from there."""
+    rounds_run: dict[str, tuple[int, float]] = {}
+    """The number of runs and the seconds of each round in those cases. A resumed search goes on from there."""
 
     def __post_init__(self) -> None:
         ranges: tuple[Ranges, ...] = (self.seeds, self.done, self.unknown, self.violated)
@@ -139,22 +139,22 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         return f"search again with --seeds {10 * count(self.seeds)} {limit}"
 
     def _minutes_for_the_rest(self) -> int:
-        """Return the time for one play of each round that has had none, at the pace so far, in tens of minutes."""
-        plays = sum(self.rounds_played.get(spec.name, (0,))[0] for spec in self.space.rounds)
-        spent_s = sum(seconds for _, seconds in self.rounds_played.values())
-        unplayed = sum(spec.name not in self.rounds_played for spec in self.space.rounds)
-        minutes = unplayed * spent_s / max(plays, 1) / 60
+        """Return the time for one run of each round that has had none, at the pace so far, in tens of minutes."""
+        executions = sum(self.rounds_run.get(spec.name, (0,))[0] for spec in self.space.rounds)
+        spent_s = sum(seconds for _, seconds in self.rounds_run.values())
+        not_run = sum(spec.name not in self.rounds_run for spec in self.space.rounds)
+        minutes = not_run * spent_s / max(executions, 1) / 60
         return 10 * max(1, math.ceil(minutes / 10))
 
     def count_pairs(self) -> tuple[int, int]:
-        """Return the numbers of the pairs of a round and a circumstance that were played, and that are possible."""
+        """Return the numbers of the pairs of a round and a circumstance that were run, and that are possible."""
         space = self.space
         pairs = [
             PlannedRound(spec.name, circumstance=name).pair
             for spec in space.rounds
             for name in circumstances_of(spec, space.circumstances)
         ]
-        return sum(pair in self.rounds_played for pair in pairs), len(pairs)
+        return sum(pair in self.rounds_run for pair in pairs), len(pairs)
 
     @property
     def not_run(self) -> Ranges:
@@ -188,11 +188,11 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
             self.faults_hit |= set(coverage.hit)
             self.rounds_reached |= {planned.name for planned in coverage.reached}
             for ended in coverage.rounds:
-                plays, seconds = self.rounds_played.get(ended.round.name, (0, 0.0))
-                self.rounds_played[ended.round.name] = (plays + 1, seconds + ended.at_s - ended.since_s)
+                executions, seconds = self.rounds_run.get(ended.round.name, (0, 0.0))
+                self.rounds_run[ended.round.name] = (executions + 1, seconds + ended.at_s - ended.since_s)
                 if ended.round.circumstance:
-                    plays, _ = self.rounds_played.get(ended.round.pair, (0, 0.0))
-                    self.rounds_played[ended.round.pair] = (plays + 1, 0.0)
+                    executions, _ = self.rounds_run.get(ended.round.pair, (0, 0.0))
+                    self.rounds_run[ended.round.pair] = (executions + 1, 0.0)
         self._add_seeds(done=seed, unknown=())  # Last, so that Ctrl-C cannot leave a seed done without its violation.
 
     def with_attempts(self, attempts: Iterable[CaseAttempt]) -> SearchResult:

@@ -64,7 +64,7 @@ def faults_of(rounds: Iterable[Round | RoundSpec]) -> list[str]:
 def select_rounds(names: Sequence[str], known: Mapping[str, Round], promised: Collection[str] = ()) -> list[Round]:
     """Return the rounds that --rounds selects by name, family or pattern, with a minus to exclude. Raises UserError.
 
-    By default, a round of weight 0 plays only if the system has `promised` to survive it, or a fault that it needs.
+    By default, a round of weight 0 runs only if the system has `promised` to survive it, or a fault that it needs.
     """
     wanted = _matching([name for name in names if not name.startswith("-")], known)
     excluded = _matching([name.removeprefix("-") for name in names if name.startswith("-")], known)
@@ -101,7 +101,7 @@ def circumstances_of(spec: RoundSpec, names: Iterable[str]) -> list[str]:
 
 
 def fitting(rounds: Iterable[RoundSpec], size: int, without: Collection[str] = ()) -> list[RoundSpec]:
-    """Return the rounds that a cluster of this size can play without these capabilities."""
+    """Return the rounds that a cluster of this size can run without these capabilities."""
     lacking = set(without)
     if size % 2 == 0:
         lacking.add("odd_size")

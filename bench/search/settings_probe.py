@@ -1,4 +1,4 @@
-"""The case by which `doctor --system` measures failovers and snapshots. No search plays these rounds."""
+"""The case by which `doctor --system` measures failovers and snapshots. No search runs these rounds."""
 
 from pathlib import Path
 

@@ -29,7 +29,7 @@ from faults.kinds import Stop
 ROUNDS_PER_TRY = 6
 """A smaller case must fail within about this many rounds."""
 RARE = 4
-"""If no part of a case fails that soon, its likeliest round is played this many times as often."""
+"""If no part of a case fails that soon, its likeliest round is run this many times as often."""
 LOAD_ALONE = (PlannedRound("contention"),)
 SMALL_LOAD = LoadSize(writers=3, value_bytes=0)
 USUAL_NODES = 3
@@ -110,7 +110,7 @@ def fallbacks(progress: ShrinkProgress) -> list[CaseResult]:
 
 
 def _with_enough_rounds(failed: CaseResult) -> CaseResult:
-    """Repeat a single round as in a try. A case that a search has found plays it only once."""
+    """Repeat a single round as in a try. A case that a search has found runs it only once."""
     body = failed.case.body
     if not isinstance(body, Rounds) or len(body.rounds) > 1:
         return failed
@@ -129,8 +129,10 @@ def _is_sound(repeat: CaseResult, found: CaseResult) -> bool:
         return not _was_overloaded(repeat) or _was_overloaded(found)
     if isinstance(repeat.case.body, Rounds):
         missed_before = {ended.round.name for ended in found.run.coverage.rounds if ended.missed}
-        played = repeat.run.coverage.rounds
-        return any(ended.missed in ("", STOPPED_AT_VIOLATION) or ended.round.name in missed_before for ended in played)
+        executed = repeat.run.coverage.rounds
+        return any(
+            ended.missed in ("", STOPPED_AT_VIOLATION) or ended.round.name in missed_before for ended in executed
+        )
     outcomes = (finding for finding in repeat.run.findings if finding.check == OUTCOME)
     return all(outcome.verdict is Verdict.VALID or outcome.rule == STOPPED for outcome in outcomes)
 
@@ -183,10 +185,10 @@ def _usual(settings: Settings) -> Settings:
 def _fewer_rounds(failed: CaseResult, case: Case) -> Iterator[Case]:
     """Yield the likely round of the violation alone, then its neighbours, the rounds up to it, and each other one."""
     assert failed.run is not None
-    played = failed.run.coverage.rounds
+    executed = failed.run.coverage.rounds
     rounds = tuple(case.body.entries)
-    likely = likely_round(failed.finding, played)
-    place = played.index(likely) % len(rounds) if likely else 0
+    likely = likely_round(failed.finding, executed)
+    place = executed.index(likely) % len(rounds) if likely else 0
     nearest_first = sorted(range(len(rounds)), key=lambda number: abs(number - place))
     alone = [(rounds[number],) for number in nearest_first]
     three_up_to_it = rounds[: place + 1][-3:]
@@ -203,7 +205,7 @@ def _fewer_rounds(failed: CaseResult, case: Case) -> Iterator[Case]:
 
 
 def _without_circumstances(case: Case, body: Rounds) -> Iterator[Case]:
-    """Yield the case with each of its rounds in turn played plainly."""
+    """Yield the case with each of its rounds in turn ran plainly."""
     for place, planned in enumerate(body.rounds):
         if planned.circumstance:
             plain = replace(planned, circumstance="")

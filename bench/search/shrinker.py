@@ -40,7 +40,7 @@ RELIABLE = 0.5
 
 
 def failure_to_shrink(out: Console, runner: CaseRunner, case: Case, source: str) -> CaseResult:
-    """Return the failure of the source's run if that played exactly this case, or of a replay. Raises UserError."""
+    """Return the failure of the source's run if that ran exactly this case, or of a replay. Raises UserError."""
     kept = case.violation
     stored = case_file.live_run_of(source, runs_path())
     earlier = CaseResult.of(case, Run.of_stored(stored)) if stored and stored.case() == case else None

@@ -41,7 +41,7 @@ class RoundRow(NamedTuple):
     """A row of the table of rounds."""
 
     round: str
-    played: int
+    executed: int
     completed: int
     """The times that none of its waits timed out."""
     reached: int
@@ -83,27 +83,27 @@ def crash_points(search: Search) -> tuple[int, int]:
 
 
 def round_rows(search: Search) -> list[RoundRow]:
-    """Return a row for each round that this command has played."""
+    """Return a row for each round that this command has run."""
     coverage = total_coverage(search)
     reached = [planned.name for planned in coverage.reached]
     failures = (*search.totals.failed, *search.result.failures.values())
     found = {(_only_round(failure), failure.finding.verdict) for failure in failures}
     rows = []
     for name, known in search.known_rounds.items():
-        played = [ended for ended in coverage.rounds if ended.round.name == name]
-        if not played:
+        executed = [ended for ended in coverage.rounds if ended.round.name == name]
+        if not executed:
             continue
         row = RoundRow(
             round=name,
-            played=len(played),
-            completed=sum(not ended.missed for ended in played),
+            executed=len(executed),
+            completed=sum(not ended.missed for ended in executed),
             reached=reached.count(name),
-            seconds=round(sum(ended.at_s - ended.since_s for ended in played), 1),
+            seconds=round(sum(ended.at_s - ended.since_s for ended in executed), 1),
             longest_gap_s=coverage.write_gaps_ms[name] / 1000,
             found=tuple(verdict for verdict in Verdict if (name, verdict) in found),
             sources=known.sources,
             shows=tuple(_bugs_by_round().get(name, ())),
-            has_stand_in=any(ended.has_stand_in for ended in played),
+            has_stand_in=any(ended.has_stand_in for ended in executed),
         )
         rows.append(row)
     return rows
@@ -173,7 +173,7 @@ def _decided_coverage(search: Search) -> Coverage:
 
 
 def _only_round(failure: CaseResult) -> str:
-    """Return the name of the case's round, or "" if it played several. Only a round that fails alone gets credit."""
+    """Return the name of the case's round, or "" if it ran several. Only a round that fails alone gets credit."""
     if failure.run is None:
         return ""
     names = {ended.round.name for ended in failure.run.coverage.rounds}

@@ -44,7 +44,7 @@ def length(node, queue):
     return connect(node).queue_declare(queue, passive=True).method.message_count
 
 
-def play(queue, uncommitted):
+def run_once(queue, uncommitted):
     old = connect(1)
     old.queue_declare(queue, durable=True, arguments={"x-queue-type": "quorum"})
     publish(old, queue, "first", 1)
@@ -97,5 +97,5 @@ with tempfile.TemporaryDirectory() as work, ExitStack() as processes:
         start(processes, "rabbitmq-server", {"HOME": work} | variables)
     while not all("true" in evaluate(n, "rabbit:is_running()") for n in NODES):
         time.sleep(1)
-    play("control", 0)
-    play("long_tail", 300)
+    run_once("control", 0)
+    run_once("long_tail", 300)

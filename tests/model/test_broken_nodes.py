@@ -41,7 +41,7 @@ def light_load(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("bench.round_engine.runner.LAST_COMPARISON", 1)
 
 
-def play(workload: str, mode: str, folder: Path) -> Run:
+def run_once(workload: str, mode: str, folder: Path) -> Run:
     shutil.copy(lists.__file__, folder)
     (folder / "rounds.py").write_text(ROUND)
     (folder / "system.toml").write_text(f"""
@@ -64,7 +64,7 @@ def play(workload: str, mode: str, folder: Path) -> Run:
     [(workload, *cell) for workload, row in VERDICTS.items() for cell in zip(MODES, row, strict=True)],
 )
 def test_a_broken_node_is_found(workload: str, mode: str, verdict: str, tmp_path: Path) -> None:
-    run = play(workload, mode, tmp_path)
+    run = run_once(workload, mode, tmp_path)
 
     assert run.verdict == verdict, explain(run.stored)
     assert mode == "forgets" or "n3" in run.decisive.reason, explain(run.stored)
@@ -72,7 +72,7 @@ def test_a_broken_node_is_found(workload: str, mode: str, verdict: str, tmp_path
 
 @pytest.mark.parametrize("workload", VERDICTS)
 def test_the_correct_store_meets_every_recovery_check(workload: str, tmp_path: Path) -> None:
-    run = play(workload, "", tmp_path)
+    run = run_once(workload, "", tmp_path)
 
     assert run.verdict is Verdict.VALID, explain(run.stored)
     assert {row.state for row in recovery_checks(run.stored.evidence())} == {CheckState.MET}, explain(run.stored)
@@ -80,6 +80,6 @@ def test_the_correct_store_meets_every_recovery_check(workload: str, tmp_path: P
 
 @pytest.mark.parametrize("workload", ["eventual", "queue"])
 def test_data_that_returns_soon_after_the_deadline_is_an_outage_and_no_loss(workload: str, tmp_path: Path) -> None:
-    run = play(workload, "loads_late", tmp_path)
+    run = run_once(workload, "loads_late", tmp_path)
 
     assert run.verdict is Verdict.OUTAGE, explain(run.stored)

@@ -19,25 +19,25 @@ from bench.runs.runner import UNCONFIRMED, Run, open_run
 from bench.runs.specs import Requirements, spec_of
 from bench.systems.spec import SystemSpec
 from bench.workloads.key_value.requests import Freshness, Get
-from tests.register import TERMS, Play, describe, restart_all, turn_off, turn_on
+from tests.register import TERMS, Scenario, describe, restart_all, turn_off, turn_on
 
 pytestmark = pytest.mark.usefixtures("toy")
 
 DEADLINE_S = 2
 
 
-def run_with(play: Play, folder: Path, keys: str = "", **fields: Any) -> Run:
-    """Write a key, call `play`, and let two deadlines pass. `fields` are those of the run's specification."""
+def run_with(scenario: Scenario, folder: Path, keys: str = "", **fields: Any) -> Run:
+    """Write a key, call `scenario`, and let two deadlines pass. `fields` are those of the run's specification."""
 
     def test(cluster: Cluster) -> None:
         cluster.put("x", "1")
-        play(cluster)
+        scenario(cluster)
         cluster.wait(2 * DEADLINE_S)
 
     required = Requirements(name="test", nodes=3, settings=Settings(outage_after_s=5, patience=DEADLINE_S / 5))
     spec = spec_of(required, RunKind.TEST, system=SystemSpec.parse(describe(folder, keys=f"{keys}\n{TERMS}")))
     with open_run(replace(spec, **fields), folder / "runs") as session:
-        session.play(test)
+        session.execute(test)
     return session.run
 
 
@@ -70,18 +70,18 @@ def recovery_of(run: Run) -> RecoveryFinished:
 
 
 FAILURES = pytest.mark.parametrize(
-    ("play", "verdict"), [(wedge, "OUTAGE"), (read_a_lost_write, "INVALID"), (crash, "CRASH")]
+    ("scenario", "verdict"), [(wedge, "OUTAGE"), (read_a_lost_write, "INVALID"), (crash, "CRASH")]
 )
 
 
 @FAILURES
-def test_a_failure_is_explained_once_while_its_test_plays(play: Play, verdict: str, tmp_path: Path) -> None:
+def test_a_failure_is_explained_once_while_its_test_runs(scenario: Scenario, verdict: str, tmp_path: Path) -> None:
     announced = []
 
     def announce(folder: Path, evidence: Evidence, found: Finding) -> None:
         announced.append((evidence.end_s - (found.at_s or 0), early_brief(folder, evidence, found)))
 
-    run_with(play, tmp_path, announce=announce)
+    run_with(scenario, tmp_path, announce=announce)
     ((delay_s, text),) = announced
     assert delay_s < 1.5
     assert text.startswith(verdict)
@@ -89,7 +89,7 @@ def test_a_failure_is_explained_once_while_its_test_plays(play: Play, verdict: s
 
 
 def test_an_outage_of_reads_and_then_of_writes_is_announced_once(tmp_path: Path) -> None:
-    def play(cluster: Cluster) -> None:
+    def scenario(cluster: Cluster) -> None:
         for node in cluster.nodes:
             turn_on(cluster, node, "wedged")
         cluster.client("n1").call(Get("x", Freshness.LINEARIZABLE))
@@ -97,7 +97,7 @@ def test_an_outage_of_reads_and_then_of_writes_is_announced_once(tmp_path: Path)
         cluster.client("n1").put("y", "1")
 
     names = []
-    run_with(play, tmp_path, announce=lambda _, __, found: names.append(str(found.situation)))
+    run_with(scenario, tmp_path, announce=lambda _, __, found: names.append(str(found.situation)))
     assert names == ["no fresh reads"]
 
 
@@ -108,8 +108,8 @@ def test_a_failed_run_lists_no_recovery_check_that_did_not_apply(tmp_path: Path)
 
 
 @FAILURES
-def test_a_run_stops_at_its_wanted_failure_without_a_recovery(play: Play, verdict: str, tmp_path: Path) -> None:
-    run = run_with(play, tmp_path, is_wanted=bool)
+def test_a_run_stops_at_its_wanted_failure_without_a_recovery(scenario: Scenario, verdict: str, tmp_path: Path) -> None:
+    run = run_with(scenario, tmp_path, is_wanted=bool)
     assert run.verdict == verdict
     assert not any(run.stored.evidence().records(RecoveryBegan))
 
@@ -121,13 +121,13 @@ def test_the_recovery_after_an_outage_gives_up_after_one_deadline_and_says_so(tm
 
 
 def test_a_short_recovery_still_finds_a_lost_write(tmp_path: Path) -> None:
-    def play(cluster: Cluster) -> None:
+    def scenario(cluster: Cluster) -> None:
         forget(cluster)
         wedge(cluster)
         cluster.wait(2 * DEADLINE_S)
         turn_off(cluster, "n1", "wedged")
 
-    run = run_with(play, tmp_path)
+    run = run_with(scenario, tmp_path)
     assert next(run.stored.evidence().records(RecoveryBegan)).is_short
     assert run.verdict is Verdict.INVALID
 

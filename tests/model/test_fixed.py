@@ -51,7 +51,7 @@ timings = st.builds(
 )
 
 
-def play(case: Case, bug: Bug | None, timing: Timing) -> Run:
+def run_once(case: Case, bug: Bug | None, timing: Timing) -> Run:
     settings = Settings(patience=timing.patience, client_timeout_s=timing.client_timeout_s)
     runs = Path(case.system).parent
     with in_place_of_processes(partial(ModelBackend, DESIGN._replace(bug=bug))), pytest.MonkeyPatch.context() as patch:
@@ -62,14 +62,14 @@ def play(case: Case, bug: Bug | None, timing: Timing) -> Run:
 def kept(bug: Bug, steps: tuple[Step, ...], folder: Path) -> Case:
     """Return the case of a failure that has recurred so often that one try can show its fix."""
     case = Case(system=str(write_description(DESIGN, folder)), workload="keys", body=Steps(steps=steps))
-    run = play(case, bug, AS_FOUND)
+    run = run_once(case, bug, AS_FOUND)
     assert run.verdict.is_violation
     return with_rate(case.kept_for(kept_violation(run.decisive, run.coverage)), [run] * 20)
 
 
 def answer(case: Case, bug: Bug | None, timing: Timing = AS_FOUND) -> Answer:
     recurrence = Recurrence(case)
-    recurrence.add(play(case, bug, timing))
+    recurrence.add(run_once(case, bug, timing))
     return recurrence.answer
 
 
@@ -116,7 +116,7 @@ def test_a_failed_run_that_passes_its_replay_is_inconclusive(
     monkeypatch.setattr("bench.commands.common.cases.fetch_programs", lambda _: None)
     system = write_description(DESIGN, tmp_path)
     case = Case(system=str(system), workload="keys", body=Steps(steps=STEPS[Bug.LOSES_WRITES]))
-    failed = play(case, Bug.LOSES_WRITES, AS_FOUND)
+    failed = run_once(case, Bug.LOSES_WRITES, AS_FOUND)
     with in_place_of_processes(partial(ModelBackend, DESIGN)):
         result = bench(tmp_path, f"replay '{failed.folder / file}' --system '{system}'")
     assert result.exit_code == SKIP, result.output

@@ -8,7 +8,7 @@ from bench.api import Cluster, Verdict
 from bench.report.terminal import explain
 from tests.model import lists
 from tests.model.toy import ToyBackend
-from tests.register import Play, run_register
+from tests.register import Scenario, run_register
 
 pytestmark = pytest.mark.usefixtures("toy")
 
@@ -60,7 +60,7 @@ def records_a_write_that_is_lost_and_then_goes_on(cluster: Cluster) -> None:
         (records_a_write_that_is_lost_and_then_goes_on, Verdict.INVALID),
     ],
 )
-def test_the_verdict(application: Play, verdict: Verdict, tmp_path: Path) -> None:
+def test_the_verdict(application: Scenario, verdict: Verdict, tmp_path: Path) -> None:
     run = run_register(tmp_path, application)
 
     assert run.verdict is verdict, explain(run.stored)

@@ -71,7 +71,7 @@ class Copies(ToyBackend):
             self._copy = {name: self._copy[name] for name in self._written[-KEEPS_WRITES:]}
 
 
-def play(bug: str, folder: Path) -> Run:
+def run_once(bug: str, folder: Path) -> Run:
     file = folder / "rounds.py"
     file.write_text(ROUND)
     (folder / "client.py").write_text(CLIENT)
@@ -84,12 +84,12 @@ def play(bug: str, folder: Path) -> Run:
 
 
 def test_correct_copies_pass(tmp_path: Path) -> None:
-    run = play("none", tmp_path)
+    run = run_once("none", tmp_path)
     assert run.verdict is Verdict.VALID, explain(run.stored)
 
 
 @pytest.mark.parametrize("bug", ["skips_writes", "drops_old_keys"])
 def test_a_damaged_copy_is_invalid(bug: str, tmp_path: Path) -> None:
-    run = play(bug, tmp_path)
+    run = run_once(bug, tmp_path)
     assert run.verdict is Verdict.INVALID, explain(run.stored)
     assert "n2" in run.decisive.reason

@@ -26,7 +26,7 @@ from tests.register import (
     DIGESTS,
     IMPATIENT,
     TERMS,
-    Play,
+    Scenario,
     describe,
     finding_of,
     panic,
@@ -66,23 +66,23 @@ def fail_a_wait(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize("end", [Cluster.recover, fail_a_wait, segfault])
-def test_a_lost_write_is_found_however_the_scenario_ends(end: Play, tmp_path: Path) -> None:
-    def play(cluster: Cluster) -> None:
+def test_a_lost_write_is_found_however_the_scenario_ends(end: Scenario, tmp_path: Path) -> None:
+    def scenario(cluster: Cluster) -> None:
         restart_all(cluster)
         end(cluster)
 
-    run = run_register(tmp_path, play, "forgets")
+    run = run_register(tmp_path, scenario, "forgets")
     assert run.verdict == Verdict.INVALID, explain(run.stored)
     assert run.decisive.objects == ("x",)
 
 
 def test_refused_reads_do_not_hide_a_lost_write(tmp_path: Path) -> None:
-    def play(cluster: Cluster) -> None:
+    def scenario(cluster: Cluster) -> None:
         for number in range(1, 10):
             cluster.put(f"k{number}", "1")
         turn_on(cluster, "n3", "patchy")
 
-    run = run_register(tmp_path, play, keys=TERMS + IMPATIENT)
+    run = run_register(tmp_path, scenario, keys=TERMS + IMPATIENT)
     assert run.verdict == Verdict.INVALID, explain(run.stored)
     assert run.decisive.objects == ("k9",)
 
@@ -96,15 +96,15 @@ def panic_after_another_node_was_wiped(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize(
-    ("play", "reason", "note"),
+    ("scenario", "reason", "note"),
     [
         (segfault, "n2 died of SIGSEGV", '{ exit = -11, log = "AddressSanitizer'),
         (panic, "n1 logged: panic", '{ log = "panic: index out of range" }'),
         (panic_after_another_node_was_wiped, "n1 logged: panic", "Raft assumes that synced data survives"),
     ],
 )
-def test_no_fault_hides_a_crash(play: Play, reason: str, note: str, tmp_path: Path) -> None:
-    run = run_register(tmp_path, play)
+def test_no_fault_hides_a_crash(scenario: Scenario, reason: str, note: str, tmp_path: Path) -> None:
+    run = run_register(tmp_path, scenario)
     assert run.verdict == Verdict.CRASH, explain(run.stored)
     assert run.decisive.reason.startswith(reason)
     assert note in "\n".join(run.decisive.notes + run.decisive.advice)
@@ -131,7 +131,7 @@ def test_a_node_that_serves_only_after_the_longer_wait_is_an_outage(tmp_path: Pa
 def test_a_node_that_returns_just_after_the_longer_wait_needs_no_restart(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def play(cluster: Cluster) -> None:
+    def scenario(cluster: Cluster) -> None:
         def return_and_read(reads: RecoveryAttempt) -> None:
             if "waited longer" in str([*select(cluster.timeline, Remark)]):
                 turn_off(cluster, "n3", "refuses")
@@ -141,13 +141,13 @@ def test_a_node_that_returns_just_after_the_longer_wait_needs_no_restart(
         read = RecoveryAttempt.read_what_is_served
         monkeypatch.setattr(RecoveryAttempt, "read_what_is_served", return_and_read)
 
-    assert_outage(run_register(tmp_path, play, keys=IMPATIENT), "late", "served only after")
+    assert_outage(run_register(tmp_path, scenario, keys=IMPATIENT), "late", "served only after")
 
 
 def test_a_stall_is_an_outage_although_the_time_limit_ends_the_longer_wait(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def play(cluster: Cluster) -> None:
+    def scenario(cluster: Cluster) -> None:
         def pass_time_until_stalled(until_s: float) -> None:
             if "waited longer" in str([*select(cluster.timeline, Remark)]):
                 monkeypatch.setattr(cluster.backend, "pass_time", pass_time)
@@ -158,7 +158,7 @@ def test_a_stall_is_an_outage_although_the_time_limit_ends_the_longer_wait(
         pass_time = cluster.backend.pass_time
         monkeypatch.setattr(cluster.backend, "pass_time", pass_time_until_stalled)
 
-    assert_outage(run_register(tmp_path, play, keys=IMPATIENT), "late", "cut short")
+    assert_outage(run_register(tmp_path, scenario, keys=IMPATIENT), "late", "cut short")
 
 
 @pytest.mark.parametrize(("mode", "rule"), [("wedged", "only after a restart"), ("refuses", "never")])
@@ -172,14 +172,14 @@ STUCK_FOLLOWER = "n3 did not complete a majority: with n2 paused by the bench, n
 
 @pytest.mark.parametrize("is_stuck", [True, False])
 def test_a_stuck_follower_is_found_although_only_the_leader_serves(is_stuck: bool, tmp_path: Path) -> None:
-    def play(cluster: Cluster) -> None:
+    def scenario(cluster: Cluster) -> None:
         cluster.restart("n3")
         for follower in "n2", "n3":
             turn_on(cluster, follower, "refuses")
         if is_stuck:
             turn_on(cluster, "n3", "deaf")
 
-    run = run_register(tmp_path, play, keys=TERMS + IMPATIENT)
+    run = run_register(tmp_path, scenario, keys=TERMS + IMPATIENT)
     if is_stuck:
         assert_outage(run, "only after a restart", STUCK_FOLLOWER)
     else:
@@ -198,13 +198,13 @@ def test_a_restarted_follower_that_serves_but_no_longer_replicates_is_an_outage(
 
 
 def test_followers_that_served_must_serve_again_even_after_the_last_recovery(tmp_path: Path) -> None:
-    def play(cluster: Cluster) -> None:
+    def scenario(cluster: Cluster) -> None:
         cluster.recover()
         for follower in "n2", "n3":
             turn_on(cluster, follower, "wedged")
         cluster.client("n2").get("x")
 
-    run = run_register(tmp_path, play, keys=TERMS + IMPATIENT)
+    run = run_register(tmp_path, scenario, keys=TERMS + IMPATIENT)
     assert run.verdict == Verdict.OUTAGE, explain(run.stored)
     assert run.decisive.nodes == ("n2", "n3")
 
@@ -239,7 +239,7 @@ def test_the_history_shows_an_outage_while_a_minority_is_down(
 def test_every_member_must_serve_or_redirect(
     modes: dict[str, str], earlier_reads: int, stall: str, tmp_path: Path
 ) -> None:
-    def play(cluster: Cluster) -> None:
+    def scenario(cluster: Cluster) -> None:
         for node in cluster.nodes * earlier_reads:
             cluster.client(node).get("x", consistent=True)
         for node, mode in modes.items():
@@ -251,7 +251,7 @@ def test_every_member_must_serve_or_redirect(
             for node, mode in modes.items():
                 turn_off(cluster, node, mode)
 
-    run = run_register(tmp_path, play, keys="")
+    run = run_register(tmp_path, scenario, keys="")
     assert run.verdict is Verdict.VALID, explain(run.stored)
 
 
@@ -259,7 +259,7 @@ def test_every_member_must_serve_or_redirect(
 
 
 def test_a_change_of_the_leader_does_not_show_that_followers_serve(tmp_path: Path) -> None:
-    def play(cluster: Cluster) -> None:
+    def scenario(cluster: Cluster) -> None:
         for key in "abcdefgh":
             cluster.client("n1").put(key, "1")
         for node, key in itertools.product(("n2", "n1"), "abcdefgh"):
@@ -267,7 +267,7 @@ def test_a_change_of_the_leader_does_not_show_that_followers_serve(tmp_path: Pat
         for node in "n2", "n3":
             turn_on(cluster, node, "unreadable")
 
-    run = run_register(tmp_path, play, keys="")
+    run = run_register(tmp_path, scenario, keys="")
     assert run.verdict is Verdict.VALID, explain(run.stored)
 
 

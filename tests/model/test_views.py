@@ -20,17 +20,17 @@ def let_n3_lead_for_good(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize(
-    ("bug", "play", "words"),
+    ("bug", "scenario", "words"),
     [
         (Bug.NEVER_REJOINS, isolate_n3, "not list n3"),
         (None, let_n3_lead_for_good, "n1 and n2 name n1 as the leader, but n3 names n3"),
     ],
 )
 def test_views_that_stay_split_are_an_outage(
-    bug: Bug | None, play: Callable[[Cluster], None], words: str, tmp_path: Path
+    bug: Bug | None, scenario: Callable[[Cluster], None], words: str, tmp_path: Path
 ) -> None:
     with modelled(bug):
-        run = run_members(tmp_path, play, patience=0.05)
+        run = run_members(tmp_path, scenario, patience=0.05)
 
     assert run.verdict is Verdict.OUTAGE, explain(run.stored)
     assert words in run.decisive.reason

@@ -59,7 +59,7 @@ def simulate(case: Case) -> Simulation:
     # The invariants include the rules for traces, so a second pass would only cost time.
     checks = tuple(check for check in spec.checks if check is not traces_follow_raft)
     with open_run(replace(spec, checks=checks), runs=None) as session:
-        session.play(test)
+        session.execute(test)
     for finding in session.findings:
         if finding.rule == CRASHED:  # No stored run would keep the traceback.
             raise RuntimeError("\n".join((f"cannot simulate seed {case.seed}:", *finding.details, finding.reason)))
@@ -77,7 +77,7 @@ def record(case: Case, runs: Path) -> Run:
     """Simulate the case, and store its run under `runs`. Raises OSError."""
     spec, test = _prepare(case)
     with open_run(spec, runs) as session:
-        session.play(test)
+        session.execute(test)
     return session.run
 
 

@@ -44,7 +44,7 @@ def observe_bench(names: Sequence[str], toxiproxy: Path) -> dict[str, str]:
 
 
 def observe_kernel(names: Sequence[str]) -> dict[str, str]:
-    """Play each observation in a process of its own. Skips delays if this user cannot create them."""
+    """Run each observation in a process of its own. Skips delays if this user cannot create them."""
     if not os.access(TUN, os.R_OK | os.W_OK):
         print(f"cannot open {TUN}: the kernel's results for delays are the recorded ones", file=sys.stderr)
         names = [name for name in names if not name.startswith("delay")]

@@ -33,7 +33,7 @@ OBSERVATIONS: dict[str, Observation] = {}
 
 
 def observe(name: str, world: World) -> str:
-    """Play one observation in a new world, and return its results."""
+    """Run one observation in a new world, and return its results."""
     with world:
         world.start("a")
         world.start("b")

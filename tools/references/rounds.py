@@ -13,10 +13,10 @@ from tools.references import markdown
 INTRODUCTION = """# Rounds
 
 A *round* is a short function that brings a cluster under load into a state in which bugs are likely to show. A search
-on real processes plays many of them. [The guide](../guides/rounds.md) explains how, and how to write your own.
+on real processes runs many of them. [The guide](../guides/rounds.md) explains how, and how to write your own.
 
 ```sh
-python -m bench explore --system etcd --rounds figure_8       # play one round alone
+python -m bench explore --system etcd --rounds figure_8       # run one round alone
 python -m bench explore --system etcd --rounds 'late_*'       # search with only these
 ```
 
@@ -32,9 +32,9 @@ A *bare majority* is the smallest possible one, such as two of three nodes. Many
 a node: they form a bare majority in which only that node has the newest writes. If the node has lost one, no other
 node can hide the loss."""
 PLACES = {
-    "start": "Plays before any node has run, in every fourth case of a search.",
-    "first": "Plays only at the start of a case, before any node has restarted.",
-    "last": "Plays only at the end of a case, because it may leave the cluster harmed.",
+    "start": "Runs before any node has run, in every fourth case of a search.",
+    "first": "Runs only at the start of a case, before any node has restarted.",
+    "last": "Runs only at the end of a case, because it may leave the cluster harmed.",
 }
 NEEDED_BY_ALL = "workload"
 
@@ -54,7 +54,7 @@ def page() -> str:
 
 def _circumstances() -> Iterator[str]:
     yield "## Circumstances"
-    yield "A search adds one of these to [a round that it has played before](../guides/rounds.md#circumstances)."
+    yield "A search adds one of these to [a round that it has run before](../guides/rounds.md#circumstances)."
     rows = [(f"`{name}`", declared.description, _needs(declared)) for name, declared in CIRCUMSTANCES.items()]
     yield markdown.table(("circumstance", "what happens", "needs"), rows)
 
@@ -88,7 +88,7 @@ def _facts(variants: Sequence[Round]) -> Iterator[str]:
         ]
         yield markdown.table(("variant", "needs", "weight", "published bugs"), rows)
     if first.minimum > 3:
-        facts.append(f"Plays only on {first.minimum} nodes or more.")
+        facts.append(f"Runs only on {first.minimum} nodes or more.")
     if first.place in PLACES:
         facts.append(PLACES[first.place])
     yield markdown.bullets(facts)
@@ -100,4 +100,4 @@ def _needs(declared: Round | Circumstance) -> str:
 
 
 def _weight(declared: Round) -> str:
-    return str(declared.weight) if declared.weight else "0, so it plays only on request"
+    return str(declared.weight) if declared.weight else "0, so it runs only on request"

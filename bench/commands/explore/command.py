@@ -67,7 +67,7 @@ from faults.phrases import counted
     "--rounds",
     default="",
     metavar="NAMES",
-    help="Play only these rounds. A minus excludes one, or a circumstance. FILE.py adds your own.",
+    help="Run only these rounds. A minus excludes one, or a circumstance. FILE.py adds your own.",
 )
 @click.option("--for", "limit_ms", type=GoDuration(), help="The time for searching and shrinking, such as 10m.")
 @click.option("--keep-going", is_flag=True, help="Continue past INVALID. --dask implies this.")
@@ -220,8 +220,8 @@ def _explore(out: Console, search: Search, dask: str | None, limit_s: float, *, 
                 if not search.has_stopped:  # The search may go on for long.
                     print_lines(out, _where_to_look(search, kind))
             progress.done = _describe_progress(search)
-            playing = ", ".join(search.activities.describe())
-            progress.detail = f"playing {playing}" if playing else ""
+            running = ", ".join(search.activities.describe())
+            progress.detail = f"running {running}" if running else ""
             progress.share = (count(search.done) + count(search.unknown)) / count(search.to_run)
 
 

@@ -121,8 +121,8 @@ def summary_as_json(search: Search, seconds: float) -> dict[str, object]:
     points_tried, points_seen = crash_points(search)
     pairs_tried, pairs = search.result.count_pairs()
     faults = [
-        {"fault": fault, "played": played, "hit": coverage.hit[fault]}
-        for fault, played in coverage.played.most_common()
+        {"fault": fault, "executed": executed, "hit": coverage.hit[fault]}
+        for fault, executed in coverage.injected.most_common()
     ]
     return {
         "system": str(search.space.system),
@@ -216,7 +216,7 @@ def _report_of(failure: CaseResult) -> str:
 
 
 def _cases_by_verdict(search: Search) -> Counter[Verdict]:
-    return Counter(played.finding.verdict for played in search.totals.played if played.is_decided)
+    return Counter(executed.finding.verdict for executed in search.totals.executed if executed.is_decided)
 
 
 def _time_shares(coverage: Coverage) -> dict[str, float]:
@@ -253,7 +253,7 @@ def _totals(search: Search, seconds: float, *, is_whole: bool) -> Iterator[str]:
         operations += f"; {share:.0%} of {writes} verified, by a later read or by a condition"
     has_data = not search.space.system.definition.why_unsupported("workload")
     yield operations if has_data else "the cluster has no data, so only its views and crashes were checked"
-    findings = (finding for played in search.totals.played if played.run for finding in played.run.findings)
+    findings = (finding for executed in search.totals.executed if executed.run for finding in executed.run.findings)
     fallbacks = {finding.reason for finding in findings if finding.check == REAL_PARTITIONS}
     yield from (f"note: {fallback}" for fallback in fallbacks)
     yield from terminal.waivers(dict(coverage.waived.most_common()))
@@ -274,8 +274,8 @@ def _covered(search: Search) -> str:
 
 def _cases_and_rounds(search: Search, seconds: float) -> str:
     """Count the cases without the words for verdicts, since the search's own verdict may precede this line."""
-    failed = [played for played in search.totals.played if played.violation]
-    set_aside = sum(all(found.kind in search.result.set_aside for found in played.by_kind()) for played in failed)
+    failed = [executed for executed in search.totals.executed if executed.violation]
+    set_aside = sum(all(found.kind in search.result.set_aside for found in executed.by_kind()) for executed in failed)
     by_result = {
         "passed": _cases_by_verdict(search)[Verdict.VALID],
         "failed": len(failed) - set_aside,
@@ -288,9 +288,9 @@ def _cases_and_rounds(search: Search, seconds: float) -> str:
     if results:
         cases += f" ({', '.join(results)})"
     rows = round_rows(search)
-    played = sum(row.played for row in rows)
+    executed = sum(row.executed for row in rows)
     reached = sum(row.reached for row in rows)
-    line = f"{cases} in {seconds:.0f} s; rounds that reached their state: {reached} of {played}"
+    line = f"{cases} in {seconds:.0f} s; rounds that reached their state: {reached} of {executed}"
     if search.totals.interrupted:
         line += "; the rounds and operations of interrupted cases are not counted"
     return line
@@ -299,14 +299,14 @@ def _cases_and_rounds(search: Search, seconds: float) -> str:
 def _table_of_rounds(search: Search) -> Iterator[str]:
     rows = round_rows(search)
     if rows:
-        yield f"{'round':36}played completed reached  time write gap  {'found':8} public bugs"
+        yield f"{'round':36}  runs completed reached  time write gap  {'found':8} public bugs"
     for row in rows:
-        counts = f"{row.played:6}{row.completed:10}{row.reached:8}{row.seconds:4.0f} s{row.longest_gap_s:8.1f} s"
+        counts = f"{row.executed:6}{row.completed:10}{row.reached:8}{row.seconds:4.0f} s{row.longest_gap_s:8.1f} s"
         yield f"{row.round:36}{counts}  {' '.join(row.found):8} {row.remark}".rstrip()
 
 
 def _footer(coverage: Coverage) -> Iterator[str]:
-    hits = [f"{fault} {coverage.hit[fault]} of {played}" for fault, played in coverage.played.most_common()]
+    hits = [f"{fault} {coverage.hit[fault]} of {executed}" for fault, executed in coverage.injected.most_common()]
     if hits:
         yield f"faults that hit: {', '.join(hits)}"
     outage_s, outage_round = coverage.longest_outage

@@ -75,18 +75,18 @@ class Exchange(NamedTuple):
 class KeyProbe:
     """Writes and reads one key. Each public method returns a summary, or raises StepError.
 
-    `on_wait` is called with the reason each time that a request must be repeated. `played` gets the requests that
+    `on_wait` is called with the reason each time that a request must be repeated. `executed` gets the requests that
     a case needs to repeat a lost write.
     """
 
     def __init__(
-        self, cluster: LiveCluster, system: DescribedSystem, on_wait: Callable[[str], None], played: list[Step]
+        self, cluster: LiveCluster, system: DescribedSystem, on_wait: Callable[[str], None], executed: list[Step]
     ) -> None:
         self._cluster = cluster
         self._system = system
         self._definition = system.definition
         self._on_wait = on_wait
-        self._played = played
+        self._executed = executed
         self._served_functions: set[str] = set()
         self._values: list[str] = []
         self._nodes = cluster.backend.with_clients(cluster.nodes)
@@ -146,7 +146,7 @@ class KeyProbe:
     def expect_after_kill(self, advice_without_value: str) -> None:
         """Raise StepError unless the restarted nodes return the newest value."""
         if self._cluster.supports("strong_consistency"):  # Otherwise only the recovery phase's reads prove a loss.
-            self._note_played(self._nodes[0], self._read(self.key))
+            self._note_run(self._nodes[0], self._read(self.key))
 
         advice = ""
         if "init" in self._definition.actions:
@@ -199,11 +199,11 @@ class KeyProbe:
 
     def _note_written(self, node: str, value: str) -> None:
         self._values.append(value)
-        self._note_played(node, Put(self.key, value))
+        self._note_run(node, Put(self.key, value))
 
-    def _note_played(self, node: str, request: Request) -> None:
+    def _note_run(self, node: str, request: Request) -> None:
         stored = Invoke(request.function, request.arguments, request.access)
-        self._played.append(Send(node, stored, was_served=True, how="until a leader serves it"))
+        self._executed.append(Send(node, stored, was_served=True, how="until a leader serves it"))
 
     # Requests
 

@@ -77,7 +77,7 @@ def check_up(
     stored under `runs`. Raises UserError if the cluster cannot even be laid out.
     """
     spec = spec_of(REQUIRED, RunKind.CHECKUP, system=system, patience=patience)
-    # The steps start the nodes one stage at a time, and play the recovery phase themselves.
+    # The steps start the nodes one stage at a time, and run the recovery phase themselves.
     spec = replace(spec, start="manual", recovery=None)
     failure = None
     with open_run(spec, runs) as session:
@@ -93,9 +93,9 @@ def check_up(
     replay = None
     other = None if result.violation else first_violation(session.findings)
     found = result.violation or other
-    if failure and steps.played and found:
+    if failure and steps.executed and found:
         on_progress("repeating that as a case")
-        body = Steps(nodes=len(cluster.nodes), steps=tuple(steps.played))
+        body = Steps(nodes=len(cluster.nodes), steps=tuple(steps.executed))
         case = Case(system=str(system), workload=spec.manifest.workload, settings=cluster.plan.settings, body=body)
         replay = _reproduce(case, found, runs)
     return Checkup(outcome.verdict is Verdict.VALID, session.folder, notes, other, replay)
@@ -104,8 +104,8 @@ def check_up(
 def _reproduce(case: Case, found: Finding, runs: Path) -> Replay:
     """Run the case until it shows the violation `found`, and store it with that violation and its rate."""
     wanted = kept_violation(found, Coverage())
-    play = partial(run_case, case, runs=runs, world="live", name=REQUIRED.name, recovery=RecoveryMode.QUICK)
-    tries = list(retry(play, REPLAY_TRIES, until=lambda run: find_in(run, wanted)))
+    run_once = partial(run_case, case, runs=runs, world="live", name=REQUIRED.name, recovery=RecoveryMode.QUICK)
+    tries = list(retry(run_once, REPLAY_TRIES, until=lambda run: find_in(run, wanted)))
     last = tries[-1]
     reproduced = find_in(last, wanted)
     kept = case.kept_for(kept_violation(reproduced or found, last.coverage))
@@ -136,9 +136,9 @@ class _Steps:
         self._checks = checks
         self._on_progress = on_progress
         self._step = ""
-        self.played: list[Step] = []
+        self.executed: list[Step] = []
         """The writes and restarts so far, as the steps of a case."""
-        self._keys = KeyProbe(cluster, system, self._on_wait, self.played)
+        self._keys = KeyProbe(cluster, system, self._on_wait, self.executed)
         self._has_keys = cluster.supports("put", "get") and "put" in default_workload(system.definition).needs
         self._copied_value: str | None = None
         """The key's value in the copies of the disks, once there are any."""
@@ -324,7 +324,7 @@ class _Steps:
         cluster = self._cluster
         self._backend.await_started()
         cluster.begin(Crash(cluster.nodes))
-        self.played.append(Restart(tuple(cluster.nodes)))
+        self.executed.append(Restart(tuple(cluster.nodes)))
         if copy_disks:
             for node in cluster.nodes:
                 cluster.copy_disk(node)
@@ -342,7 +342,7 @@ class _Steps:
         checks = default_workload(self._system.definition).checks
         workload = [other for other in supported_workloads(self._system.definition) if other.checks == checks][-1]
         files = self._files()
-        self.played += [StartClients(workload.name, clients=3, rate_per_s=LOAD_WRITES), Wait(1), StopClients()]
+        self.executed += [StartClients(workload.name, clients=3, rate_per_s=LOAD_WRITES), Wait(1), StopClients()]
         try:
             with self._cluster.run_clients(workload.name):
                 self._cluster.wait_for_writes(LOAD_WRITES)
@@ -355,7 +355,7 @@ class _Steps:
         return f"the nodes acknowledged {LOAD_WRITES} writes of the workload {workload.name}"
 
     def _check(self) -> str:
-        """Play the recovery phase, which reads every write back, and run all checks. A stall is reported at once."""
+        """Run the recovery phase, which reads every write back, and run all checks. A stall is reported at once."""
         RecoveryPhase(self._backend, self._cluster.injector).run()
         self._backend.links.scan_bypasses()
         findings = checking.check_all(self._checks, self._backend.evidence())

@@ -52,7 +52,7 @@ def python(cluster: Cluster, source: str, name: str = "alice") -> Process:
     return cluster.spawn(name, [sys.executable, "-c", source])
 
 
-def play(body: Callable[[Cluster], None], folder: Path) -> Run:
+def run_once(body: Callable[[Cluster], None], folder: Path) -> Run:
     return run_test(body, folder, nodes=1)
 
 
@@ -69,7 +69,7 @@ def test_the_recovery_asks_nothing_of_it_and_it_does_not_outlive_the_run(tmp_pat
         cluster.kill(python(cluster, "import time; time.sleep(600)", name="bob"))
         cluster.put("x", "1")
 
-    run = play(body, tmp_path)
+    run = run_once(body, tmp_path)
     assert run.verdict is Verdict.VALID, explain(run.stored)
     assert {start.node for start in select(run.stored.evidence().timeline, Started)} == {"n1"}
     assert not psutil.pid_exists(pids[0])
@@ -81,7 +81,7 @@ def test_an_exit_with_an_error_that_the_test_has_not_seen_fails_it(tmp_path: Pat
         alice = python(cluster, "1 / 0")
         cluster.wait_until(lambda: not cluster.is_running(alice), "alice exits")
 
-    run = play(body, tmp_path)
+    run = run_once(body, tmp_path)
     assert run.verdict is Verdict.FAILED
     assert "alice exited with status 1; it printed: ZeroDivisionError" in run.decisive.reason
 
@@ -92,7 +92,7 @@ def test_a_failed_wait_for_a_line_shows_its_lines_and_not_the_logs_of_the_nodes(
         alice.wait_for_line("first")
         alice.wait_for_line("second", timeout_s=0.1)
 
-    run = play(body, tmp_path)
+    run = run_once(body, tmp_path)
     text = "\n".join(brief(view_of(run.stored), [run.decisive], replay="", rows=100))
     assert "the last lines of alice" in text
     assert "log lines" not in text
@@ -103,7 +103,7 @@ def test_a_cut_that_it_never_used_is_unknown(tmp_path: Path) -> None:
         with cluster.network.isolated(python(cluster, "import time; time.sleep(600)")):
             cluster.put("x", "1")
 
-    run = play(body, tmp_path)
+    run = run_once(body, tmp_path)
     assert run.verdict is Verdict.UNKNOWN
     assert "nothing was sent over alice" in run.decisive.reason
 
@@ -117,7 +117,7 @@ def test_a_key_that_it_has_written_is_no_false_alarm_even_while_the_test_records
             operation.fail("it was never sent")
         assert cluster.read_newest("order") == "paid"
 
-    run = play(body, tmp_path)
+    run = run_once(body, tmp_path)
     assert run.verdict in (Verdict.VALID, Verdict.UNKNOWN), explain(run.stored)
 
 

@@ -1,6 +1,6 @@
 """The built-in scenarios and rounds on real processes.
 
-The unit tests play them in virtual time. This is a sample; --long plays one variant of each family.
+The unit tests run them in virtual time. This is a sample; --long runs one variant of each family.
 """
 
 from __future__ import annotations

@@ -23,10 +23,10 @@ def describe_store(folder: Path, arguments: str = "{data}", keys: str = "") -> s
 
 
 def run_store(
-    folder: Path, play: Callable[[Cluster], None], arguments: str, keys: str = "", nodes: int = 1, **options: Any
+    folder: Path, scenario: Callable[[Cluster], None], arguments: str, keys: str = "", nodes: int = 1, **options: Any
 ) -> Run:
     """Run a test on the store. `options` are those of `run_test`."""
-    return run_test(play, folder / "runs", system=describe_store(folder, arguments, keys), nodes=nodes, **options)
+    return run_test(scenario, folder / "runs", system=describe_store(folder, arguments, keys), nodes=nodes, **options)
 
 
 def write(cluster: Cluster, *keys: str) -> None:

@@ -120,7 +120,7 @@ def upgrade(cluster: Cluster) -> None:
 class Control(NamedTuple):
     """A scenario, and a bug of the store for which it must report `symptom`. `keys` extends the description."""
 
-    play: Callable[[Cluster], None]
+    run: Callable[[Cluster], None]
     bug: str
     symptom: str
     layout: str = "Appended"
@@ -169,14 +169,14 @@ NAMES = [pytest.param(name, marks=pytest.mark.long) if name in LONG else name fo
 
 
 def run_control(control: Control, folder: Path, *, has_bug: bool) -> Run:
-    if control.play is clock_jump and (reason := wall_clock.why_unavailable()):
+    if control.run is clock_jump and (reason := wall_clock.why_unavailable()):
         pytest.skip(reason)
     arguments = f"{{data}} --layout {control.layout}"
     if has_bug:
         arguments += f" --bug {control.bug}"
     # A full recovery phase would keep restarting a store that cannot start.
     recovery = RecoveryMode.QUICK if has_bug else RecoveryMode.FULL
-    return run_store(folder, control.play, arguments, control.keys, control.nodes, disk=control.disk, recovery=recovery)
+    return run_store(folder, control.run, arguments, control.keys, control.nodes, disk=control.disk, recovery=recovery)
 
 
 @pytest.mark.parametrize("name", NAMES)
@@ -222,7 +222,7 @@ def test_a_fault_that_changed_nothing_is_unknown(fault: AnyFault, words: str, tm
 
 
 def test_a_node_that_exits_just_after_a_disk_fault_is_restarted_even_if_the_next_fault_meets_it(tmp_path: Path) -> None:
-    def play(cluster: Cluster) -> None:
+    def scenario(cluster: Cluster) -> None:
         assert isinstance(cluster, LiveCluster)
         with cluster.inject(FailedFsync("n1")):
             cluster.client("n1").put("a", "lost")
@@ -231,5 +231,7 @@ def test_a_node_that_exits_just_after_a_disk_fault_is_restarted_even_if_the_next
         cluster.begin(SlowDisk("n1", 1))
         cluster.wait_until(lambda: cluster.client("n1").put("a", "value").ok, "n1 serves again")
 
-    run = run_store(tmp_path, play, "{data} --bug fsync_retried", 'expected = [{ exit = -1, fault = "failed_fsync" }]')
+    run = run_store(
+        tmp_path, scenario, "{data} --bug fsync_retried", 'expected = [{ exit = -1, fault = "failed_fsync" }]'
+    )
     assert not run.verdict.is_violation, explain(run.stored)

@@ -21,20 +21,20 @@ pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
 @pytest.mark.parametrize(("after", "files"), [(False, {"log", "new"}), (True, {"log"})])
 @pytest.mark.usefixtures("after_file_calls")
 def test_a_crash_falls_right_before_or_after_its_call(after: bool, files: set[str], tmp_path: Path) -> None:
-    def play(cluster: Cluster) -> None:
+    def scenario(cluster: Cluster) -> None:
         write(cluster, "a")
         with cluster.inject(Crash("any", on=Trigger("rename", "new", after))):
             assert not cluster.client("n1").put("b", "value").ok
             cluster.wait_until(lambda: any(select(cluster.timeline, Killed)), "n1 is killed")
             assert {file.name for file in tmp_path.glob("runs/*/*/**/data/*")} == files
 
-    run = run_store(tmp_path, play, "{data} --layout Renamed")
+    run = run_store(tmp_path, scenario, "{data} --layout Renamed")
     assert run.verdict is Verdict.VALID, explain(run.stored)
 
 
 @pytest.mark.usefixtures("after_file_calls")
 def test_a_call_runs_once_if_its_process_survives_the_fault(tmp_path: Path) -> None:
-    def play(cluster: Cluster) -> None:
+    def scenario(cluster: Cluster) -> None:
         with cluster.run_clients(clients=1) as load:
             for after in (False, True):
                 with cluster.inject(Pause("any", on=Trigger("rename", after=after))):
@@ -42,27 +42,27 @@ def test_a_call_runs_once_if_its_process_survives_the_fault(tmp_path: Path) -> N
                 goal = load.acknowledged() + 2
                 cluster.wait_until(lambda: load.acknowledged() >= goal, "writes go on")  # noqa: B023
 
-    run = run_store(tmp_path, play, "{data} --layout Renamed")
+    run = run_store(tmp_path, scenario, "{data} --layout Renamed")
     assert run.verdict is Verdict.VALID, explain(run.stored)
 
 
 def test_a_trigger_outlasts_a_restart_and_sees_the_log(tmp_path: Path) -> None:
-    def play(cluster: Cluster) -> None:
+    def scenario(cluster: Cluster) -> None:
         write(cluster, "a")
         with cluster.inject(Crash("n1", on=Trigger(log="loaded * keys"))):
             cluster.restart("n1")
             cluster.wait_until(lambda: len(list(select(cluster.timeline, Killed))) == 2, "n1 is killed again")
 
-    run = run_store(tmp_path, play, "{data}")
+    run = run_store(tmp_path, scenario, "{data}")
     assert run.verdict is Verdict.VALID, explain(run.stored)
 
 
 def test_a_trigger_that_never_fires_is_unknown_and_lists_the_calls(tmp_path: Path) -> None:
-    def play(cluster: Cluster) -> None:
+    def scenario(cluster: Cluster) -> None:
         with cluster.injector.during(Crash("any", on=Trigger("rename", "snap/*"))):
             write(cluster, "a")
 
-    run = run_store(tmp_path, play, "{data} --layout Renamed")
+    run = run_store(tmp_path, scenario, "{data} --layout Renamed")
     assert run.verdict is Verdict.UNKNOWN
     assert "calls were: create new, sync new, rename new log, sync ." in run.decisive.reason
 

@@ -28,8 +28,8 @@ PEERS = cuts.between("n1", "n2")
 CLIENTS = [Link(CLIENT, "n1")]
 
 
-def run_messengers(play: Callable[[Cluster], None], runs: Path, system: str = MESSENGER) -> Run:
-    return run_test(play, runs, system=system, nodes=2)
+def run_messengers(scenario: Callable[[Cluster], None], runs: Path, system: str = MESSENGER) -> Run:
+    return run_test(scenario, runs, system=system, nodes=2)
 
 
 def finding_of(run: Run, check: str) -> Finding:
@@ -154,7 +154,7 @@ connected.connect(("127.0.1.1", int(sys.argv[1])))
 connected.send(sys.argv[2].encode())
 """
 
-    def play(cluster: Cluster) -> None:
+    def scenario(cluster: Cluster) -> None:
         n1 = cluster.client_address("n1")
         n2 = cluster.client_address("n2")
         app = cluster.spawn("app", [sys.executable, "-Sc", program, "{gossip.port:n2}", "app"])
@@ -170,7 +170,7 @@ connected.send(sys.argv[2].encode())
             cluster.wait_until_faults_hit([Link("app", "n2")])
         assert call(n2) == "app healed"
 
-    run = run_messengers(play, tmp_path)
+    run = run_messengers(scenario, tmp_path)
     for check in ("outcome", "faults_hit", "no_bench_failure"):
         assert finding_of(run, check).verdict is Verdict.VALID, explain(run.stored)
 
@@ -185,7 +185,7 @@ def test_a_port_that_the_link_lacks_is_refused_and_nothing_is_cut(cluster: Clust
 
 @drops_packets
 def test_bytes_that_cross_a_cut_are_a_failure_of_the_bench(tmp_path: Path) -> None:
-    def play(cluster: Cluster) -> None:
+    def scenario(cluster: Cluster) -> None:
         with Session(cluster.client_address("n1"), "bulk") as old:
             old.call("first")
             with cluster.network.cutting(PEERS):
@@ -193,7 +193,7 @@ def test_bytes_that_cross_a_cut_are_a_failure_of_the_bench(tmp_path: Path) -> No
                 old.request("leaked")
                 cluster.wait_until(lambda: "leaked" in call(cluster.client_address("n2")), "the word crosses the cut")
 
-    run = run_messengers(play, tmp_path, f"{MESSENGER}@ttl=255")
+    run = run_messengers(scenario, tmp_path, f"{MESSENGER}@ttl=255")
     assert finding_of(run, "no_bench_failure").verdict is Verdict.ERROR, explain(run.stored)
     assert "bytes crossed a cut on a connection n1->n2" in run.decisive.reason
     assert "TTL of 255" in run.decisive.reason
@@ -216,11 +216,11 @@ connection = socket.create_connection(("127.0.0.1", int(sys.argv[1])))
 connection.shutdown(socket.{"SHUT_WR" if half_closes else "SHUT_RDWR"})
 """
 
-    def play(cluster: Cluster) -> None:
+    def scenario(cluster: Cluster) -> None:
         cluster.spawn("app", [sys.executable, "-Sc", program, "{client.port:n1}"]).wait_for_exit()
         raise AssertionError("no response")
 
-    run = run_messengers(play, tmp_path)
+    run = run_messengers(scenario, tmp_path)
     assert any(finding.check == "half-close" for finding in run.findings) is half_closes
     failure = run.decisive
     assert failure.verdict is Verdict.FAILED
@@ -274,11 +274,11 @@ def test_a_delay_that_only_the_users_own_socket_meets_has_hit(closes: bool, clus
 
 
 def test_a_delay_that_an_idle_socket_does_not_meet_has_missed(tmp_path: Path) -> None:
-    def play(cluster: Cluster) -> None:
+    def scenario(cluster: Cluster) -> None:
         with Session(cluster.client_address("n1")) as own:
             own.call("first")
             with cluster.network.delayed(CLIENTS, 20):
                 call(cluster.client_address("n2"))
 
-    run = run_messengers(play, tmp_path)
+    run = run_messengers(scenario, tmp_path)
     assert "nothing was sent over client->n1 while it was delayed" in finding_of(run, "faults_hit").reason

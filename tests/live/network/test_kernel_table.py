@@ -24,7 +24,7 @@ def test_the_table_has_every_observation() -> None:
 
 @pytest.mark.timeout(300)
 def test_the_quick_rows_agree_with_the_kernel(toxiproxy: Path) -> None:
-    """The rows mostly wait, so one test plays them side by side."""
+    """The rows mostly wait, so one test runs them side by side."""
     kernel = read_table()
     assert results_of(QUICK, toxiproxy) == {name: kernel[name] for name in QUICK}
 

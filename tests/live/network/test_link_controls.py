@@ -23,7 +23,7 @@ from tools.fuzz_node.simulation import simulate
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
 
 FORWARDER = TOYS / "forwarder.py"
-Play = Callable[[Cluster], None]
+Scenario = Callable[[Cluster], None]
 
 
 def read(cluster: Cluster, node: str, key: str) -> None:
@@ -96,21 +96,21 @@ CONTROLS = [
 ]
 
 
-def run_forwarder(folder: Path, play: Play, arguments: str = "") -> Run:
-    def play_with_recovery(cluster: Cluster) -> None:
-        play(cluster)
+def run_forwarder(folder: Path, scenario: Scenario, arguments: str = "") -> Run:
+    def run_with_recovery(cluster: Cluster) -> None:
+        scenario(cluster)
         cluster.recover()
 
     (system := folder / "forwarder.toml").write_text(f"""
         command = "{{python}} -S '{FORWARDER}' {{client.port}} {{peer.port}} {{members...}} {arguments}"
         put = {{ path = "/{{key}}", body = "{{value}}", failed_statuses = [409] }}
         get = {{ path = "/{{key}}" }}""")
-    return run_test(play_with_recovery, folder / "runs", system=str(system), nodes=2)
+    return run_test(run_with_recovery, folder / "runs", system=str(system), nodes=2)
 
 
-@pytest.mark.parametrize(("bug", "play"), CONTROLS)
-def test_the_link_fault_finds_its_bug(bug: str, play: Play, tmp_path: Path) -> None:
-    run = run_forwarder(tmp_path, play, f"--bug {bug}")
+@pytest.mark.parametrize(("bug", "scenario"), CONTROLS)
+def test_the_link_fault_finds_its_bug(bug: str, scenario: Scenario, tmp_path: Path) -> None:
+    run = run_forwarder(tmp_path, scenario, f"--bug {bug}")
     assert run.verdict is Verdict.INVALID, explain(run.stored)
     assert {it.check for it in run.findings if it.verdict is Verdict.INVALID} & {
         "linearizable",
@@ -118,9 +118,9 @@ def test_the_link_fault_finds_its_bug(bug: str, play: Play, tmp_path: Path) -> N
     }
 
 
-@pytest.mark.parametrize("play", [play for _, play in CONTROLS])
-def test_the_corrected_forwarder_passes(play: Play, tmp_path: Path) -> None:
-    run = run_forwarder(tmp_path, play)
+@pytest.mark.parametrize("scenario", [scenario for _, scenario in CONTROLS])
+def test_the_corrected_forwarder_passes(scenario: Scenario, tmp_path: Path) -> None:
+    run = run_forwarder(tmp_path, scenario)
     assert run.verdict is Verdict.VALID, explain(run.stored)
 
 
@@ -188,7 +188,7 @@ for turn in range(10**9):
 
 
 def test_a_one_way_cut_drops_the_datagrams_of_a_udp_port(tmp_path: Path) -> None:
-    def play(cluster: Cluster) -> None:
+    def scenario(cluster: Cluster) -> None:
         def count(node: str, name: str) -> int:
             return sum(file.stat().st_size for file in tmp_path.glob(f"runs/*/*/nodes/{node}/data/{name}"))
 
@@ -211,5 +211,5 @@ def test_a_one_way_cut_drops_the_datagrams_of_a_udp_port(tmp_path: Path) -> None
         ports = { client = "clients", peer = "peers over udp" }
         ready = "listening"
     """)
-    run = run_test(play, tmp_path / "runs", system=str(tmp_path), nodes=2)
+    run = run_test(scenario, tmp_path / "runs", system=str(tmp_path), nodes=2)
     assert {it.verdict for it in run.findings if it.check in ("outcome", "faults_hit")} == {Verdict.VALID}, run.findings

@@ -101,10 +101,10 @@ open("unmapped", "wb").write(os.read(reader, 9))
 def test_a_clock_jump_that_misses_a_process_is_unknown(system: str, tmp_path: Path) -> None:
     (tmp_path / "server.py").write_text(WITHOUT_VDSO + SERVER)
 
-    def play(cluster: Cluster) -> None:
+    def scenario(cluster: Cluster) -> None:
         cluster.begin(ClockJump("n1", 60))
 
-    run = run_test(play, tmp_path / "runs", system=system, nodes=1)
+    run = run_test(scenario, tmp_path / "runs", system=system, nodes=1)
     if (tmp_path / "unmapped").read_text() != "0":
         pytest.skip("this kernel seals the vDSO")
     (finding,) = (finding for finding in run.findings if finding.check == "faults_hit")
@@ -128,9 +128,9 @@ def test_nodes_run_their_versions(
 
 
 def test_a_panic_in_a_log_is_a_crash(system: str, tmp_path: Path) -> None:
-    def play(cluster: Cluster) -> None:
+    def scenario(cluster: Cluster) -> None:
         query(cluster, "n1", "panic: oh")
 
-    run = run_test(play, tmp_path / "runs", system=system, nodes=1)
+    run = run_test(scenario, tmp_path / "runs", system=system, nodes=1)
     assert run.verdict == "CRASH"
     assert run.decisive.reason == "n1 logged: panic: oh"

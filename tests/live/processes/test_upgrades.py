@@ -27,14 +27,14 @@ SAME = "the same program, environment and files as before"
 def upgrade(folder: Path, description: str, versions: tuple[str, str], *, restarts: bool = True) -> Finding:
     """Upgrade a node, and return the finding on whether the faults hit."""
 
-    def play(cluster: Cluster) -> None:
+    def scenario(cluster: Cluster) -> None:
         cluster.set_version("n1")
         if restarts:
             cluster.restart("n1")
 
     (system := folder / "db.toml").write_text(description)
     names = ",".join(f"{system}@{version}" for version in versions)
-    run = run_test(play, folder / "runs", system=names, nodes=1)
+    run = run_test(scenario, folder / "runs", system=names, nodes=1)
     return next(finding for finding in run.findings if finding.check == "faults_hit")
 
 

@@ -11,7 +11,7 @@ from tests import register
 from tests.members import isolate_n3, run_members
 from tests.model.system import Bug
 from tests.model.toy import modelled
-from tests.register import DIGESTS, IMPATIENT, TERMS, Play, run_register
+from tests.register import DIGESTS, IMPATIENT, TERMS, Scenario, run_register
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
 
@@ -24,7 +24,7 @@ def assert_agreement(real: Run, model: Run, verdict: Verdict) -> None:
 
 
 @pytest.mark.parametrize(
-    ("play", "mode", "keys", "verdict"),
+    ("scenario", "mode", "keys", "verdict"),
     [
         pytest.param(register.restart_n3, "", DIGESTS, Verdict.VALID, id="correct"),
         pytest.param(register.usurp_for_one_poll, "", TERMS, Verdict.INVALID, id="two leaders"),
@@ -34,10 +34,10 @@ def assert_agreement(real: Run, model: Run, verdict: Verdict) -> None:
         pytest.param(register.refuse_until_the_longer_wait, "", IMPATIENT, Verdict.OUTAGE, id="late node"),
     ],
 )
-def test_they_agree_on_the_register(play: Play, mode: str, keys: str, verdict: Verdict, tmp_path: Path) -> None:
-    real = run_register(tmp_path, play, mode, keys)
+def test_they_agree_on_the_register(scenario: Scenario, mode: str, keys: str, verdict: Verdict, tmp_path: Path) -> None:
+    real = run_register(tmp_path, scenario, mode, keys)
     with modelled():
-        model = run_register(tmp_path, play, mode, keys)
+        model = run_register(tmp_path, scenario, mode, keys)
 
     assert_agreement(real, model, verdict)
 

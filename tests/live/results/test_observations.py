@@ -44,16 +44,16 @@ def failed_assertion(cluster: Cluster) -> None:
     assert cluster.client("n1").put("a", "value").ok
 
 
-@pytest.mark.parametrize("play", [endless_wait, failed_assertion])
-def test_a_crash_heads_the_run_with_the_last_output(play: Callable[[Cluster], None], tmp_path: Path) -> None:
-    run = run_store(tmp_path, play, "{data}")
+@pytest.mark.parametrize("scenario", [endless_wait, failed_assertion])
+def test_a_crash_heads_the_run_with_the_last_output(scenario: Callable[[Cluster], None], tmp_path: Path) -> None:
+    run = run_store(tmp_path, scenario, "{data}")
     assert run.decisive.reason == f"n1 exited with status -{signal.SIGUSR1}", explain(run.stored)
     assert run.decisive.details[0].startswith("last output: ")
     assert sum(finding.check == "no_node_crashes" for finding in run.findings) == 1
 
 
 def test_an_exit_is_announced_once_and_a_kill_is_not(tmp_path: Path) -> None:
-    def play(cluster: Cluster) -> None:
+    def scenario(cluster: Cluster) -> None:
         assert isinstance(cluster, LiveCluster)
         exits = cluster.backend.processes
         cluster.kill("n2")
@@ -62,5 +62,5 @@ def test_an_exit_is_announced_once_and_a_kill_is_not(tmp_path: Path) -> None:
         seen.extend([announcement, *exits.announcements()])
 
     seen: list[str] = []
-    run_store(tmp_path, play, "{data}", nodes=2)
+    run_store(tmp_path, scenario, "{data}", nodes=2)
     assert seen == [f"n1 exited with status -{signal.SIGUSR1}; last output: loaded 0 keys"]

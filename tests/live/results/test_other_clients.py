@@ -43,10 +43,10 @@ def vouches_for_a_write_that_it_does_not_record(cluster: Cluster) -> None:
     ],
 )
 def test_the_verdict(application: Callable[[Cluster], None], verdict: Verdict, tmp_path: Path) -> None:
-    def play(cluster: Cluster) -> None:
+    def scenario(cluster: Cluster) -> None:
         cluster.put("order", "new")
         application(cluster)
 
-    run = run_test(play, tmp_path, nodes=1)
+    run = run_test(scenario, tmp_path, nodes=1)
     assert run.verdict is verdict, explain(run.stored)
     assert "`record` block" not in " ".join(run.decisive.notes)

@@ -32,7 +32,7 @@ def send(cluster: Cluster, number: int) -> None:
 
 
 def test_signals_are_faults_that_last_until_they_are_healed(tmp_path: Path) -> None:
-    def play(cluster: Cluster) -> None:
+    def scenario(cluster: Cluster) -> None:
         write(cluster, "a")
         for number in signal.SIGKILL, signal.SIGTERM:
             send(cluster, number)
@@ -45,7 +45,7 @@ def test_signals_are_faults_that_last_until_they_are_healed(tmp_path: Path) -> N
         cluster.wait_until(cluster.injector.active, "the kill is a fault")
         assert not cluster.is_running("n1")
 
-    run = run_store(tmp_path, play, "{data}")
+    run = run_store(tmp_path, scenario, "{data}")
 
     assert run.verdict is Verdict.VALID, explain(run.stored)
     evidence = run.stored.evidence()
@@ -54,7 +54,7 @@ def test_signals_are_faults_that_last_until_they_are_healed(tmp_path: Path) -> N
 
 
 def test_the_end_of_a_pause_does_not_undo_the_users_kill(tmp_path: Path) -> None:
-    def play(cluster: Cluster) -> None:
+    def scenario(cluster: Cluster) -> None:
         processes = cluster.backend.processes
         write(cluster, "a")
         cluster.pause("n1")
@@ -65,18 +65,18 @@ def test_the_end_of_a_pause_does_not_undo_the_users_kill(tmp_path: Path) -> None
         assert not cluster.is_running("n1")
         cluster.wait_until(cluster.injector.active, "the kill is a fault")
 
-    run = run_store(tmp_path, play, "{data}")
+    run = run_store(tmp_path, scenario, "{data}")
 
     assert run.verdict is Verdict.VALID, explain(run.stored)
 
 
 def test_an_error_at_the_users_sigterm_is_a_crash(tmp_path: Path) -> None:
-    def play(cluster: Cluster) -> None:
+    def scenario(cluster: Cluster) -> None:
         write(cluster, "a")
         send(cluster, signal.SIGTERM)
         cluster.start("n1")
 
-    run = run_store(tmp_path, play, "{data} --stop-status 1")
+    run = run_store(tmp_path, scenario, "{data} --stop-status 1")
 
     assert run.decisive.reason == "n1 exited with status 1 at a graceful stop"
 
@@ -84,7 +84,7 @@ def test_an_error_at_the_users_sigterm_is_a_crash(tmp_path: Path) -> None:
 def test_a_node_that_exits_just_as_it_is_restarted_makes_no_fault_miss(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def play(cluster: Cluster) -> None:
+    def scenario(cluster: Cluster) -> None:
         def exit_first(*_: object, **__: object) -> None:
             send(cluster, signal.SIGTERM)
             cluster.wait_until(lambda: not cluster.is_running("n1"), "it has exited")
@@ -94,7 +94,7 @@ def test_a_node_that_exits_just_as_it_is_restarted_makes_no_fault_miss(
             patch.setattr(cluster.backend.processes, "halt", exit_first)
             cluster.restart("n1")
 
-    run = run_store(tmp_path, play, "{data}")
+    run = run_store(tmp_path, scenario, "{data}")
 
     assert run.verdict is Verdict.VALID, explain(run.stored)
 
@@ -122,8 +122,8 @@ def remove_etcd_member(cluster: Cluster) -> None:
 
 def run_on(system: str, folder: Path) -> Run:
     require(system)
-    play = {"redis": shut_redis_down, "etcd": remove_etcd_member}[system]
-    return run_test(play, folder, system=system)
+    run_once = {"redis": shut_redis_down, "etcd": remove_etcd_member}[system]
+    return run_test(run_once, folder, system=system)
 
 
 @pytest.mark.long

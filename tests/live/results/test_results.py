@@ -34,7 +34,7 @@ from tests.register import (
     DIGESTS,
     IMPATIENT,
     TERMS,
-    Play,
+    Scenario,
     data_folder,
     describe,
     finding_of,
@@ -88,14 +88,14 @@ def segfault_on_a_full_disk(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize(
-    ("play", "reason", "note"),
+    ("scenario", "reason", "note"),
     [
         (panic_after_a_power_loss, "n1 logged: panic", "unsynced bytes"),
         (segfault_on_a_full_disk, "n3 died of SIGSEGV", "while n3 was"),
     ],
 )
-def test_no_disk_fault_hides_a_crash(play: Play, reason: str, note: str, tmp_path: Path) -> None:
-    run = run_register(tmp_path, play)
+def test_no_disk_fault_hides_a_crash(scenario: Scenario, reason: str, note: str, tmp_path: Path) -> None:
+    run = run_register(tmp_path, scenario)
     assert run.verdict == Verdict.CRASH, explain(run.stored)
     assert run.decisive.reason.startswith(reason)
     assert note in "\n".join(run.decisive.notes + run.decisive.advice)
@@ -145,21 +145,21 @@ def test_an_expected_panic_is_no_crash_and_the_summary_counts_it(tmp_path: Path)
 def test_an_outage_on_an_overloaded_machine_has_a_note(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(host.CpuMeter, "read", lambda _: portable.CpuLoad(busy=1, per_core=20))
 
-    def play(cluster: Cluster) -> None:
+    def scenario(cluster: Cluster) -> None:
         cluster.wait_until(lambda: any(select(cluster.timeline, Overloaded)), "the load is recorded", timeout_s=60)
         turn_on(cluster, "n3", "refuses")
 
-    outage = finding_of(run_register(tmp_path, play, keys=IMPATIENT), "service_recovers")
+    outage = finding_of(run_register(tmp_path, scenario, keys=IMPATIENT), "service_recovers")
     assert "a load average of 20 per core" in " ".join(outage.notes)
 
 
 def test_only_files_with_checksums_are_damaged(tmp_path: Path) -> None:
-    def play(cluster: Cluster) -> None:
+    def scenario(cluster: Cluster) -> None:
         (data_folder(cluster, "n3") / "large").write_text("no checksum" * 10_000)
         (data_folder(cluster, "n3") / "1.wal").write_text("x")
         cluster.begin(DamagedFile("n3"))
 
-    run = run_register(tmp_path, play, keys='checksummed_files = "*.wal"')
+    run = run_register(tmp_path, scenario, keys='checksummed_files = "*.wal"')
     assert [damage.file for damage in run.stored.evidence().records(FileDamaged)] == ["1.wal"]
 
 

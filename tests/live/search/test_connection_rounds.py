@@ -25,7 +25,7 @@ NAMES = long_except({"one_port_dies"}, CONTROLS)
 live = pytest.mark.usefixtures("toxiproxy", "interceptor", "packet_drops")
 
 
-def play(name: str, control: Control, seed: int, runs: Path) -> Run:
+def run_once(name: str, control: Control, seed: int, runs: Path) -> Run:
     case = Case(
         system=f"{TOYS / 'quorum.toml'}@bug={control.bug}@served_by={control.served_by}",
         seed=seed,
@@ -44,13 +44,13 @@ def play(name: str, control: Control, seed: int, runs: Path) -> Run:
 @pytest.mark.parametrize("name", NAMES)
 def test_the_round_finds_its_bug(name: str, tmp_path: Path) -> None:
     control = CONTROLS[name]
-    assert any(play(name, control, seed, tmp_path).verdict is control.verdict for seed in SEEDS)
+    assert any(run_once(name, control, seed, tmp_path).verdict is control.verdict for seed in SEEDS)
 
 
 @live
 @pytest.mark.parametrize("name", NAMES)
 def test_the_corrected_toy_passes(name: str, tmp_path: Path) -> None:
-    runs = (play(name, CONTROLS[name]._replace(bug="none"), seed, tmp_path) for seed in SEEDS)
+    runs = (run_once(name, CONTROLS[name]._replace(bug="none"), seed, tmp_path) for seed in SEEDS)
     run = next((run for run in runs if run.verdict not in (Verdict.ERROR, Verdict.UNKNOWN)), None)
     assert run, "the round never reached its state"
     assert run.verdict is Verdict.VALID, explain(run.stored)
@@ -61,7 +61,7 @@ def test_the_corrected_toy_passes(name: str, tmp_path: Path) -> None:
 @pytest.mark.long
 @pytest.mark.parametrize("name", CONTROLS)
 def test_the_load_alone_misses_the_bug(name: str, tmp_path: Path) -> None:
-    run = play("idle", CONTROLS[name]._replace(turns=1), 0, tmp_path)
+    run = run_once("idle", CONTROLS[name]._replace(turns=1), 0, tmp_path)
     assert run.coverage.rounds
     assert not run.verdict.is_violation, explain(run.stored)
 

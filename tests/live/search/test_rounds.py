@@ -79,7 +79,7 @@ CONTROLS = {
 NAMES = long_except({"old_leader_reads[cut]"}, CONTROLS)
 
 
-def play(name: str, bug: str, seed: int, runs: Path) -> Run:
+def run_once(name: str, bug: str, seed: int, runs: Path) -> Run:
     control = CONTROLS[name]
     system = f"{TOY}@bug={bug}@pre_votes={control.pre_votes}@forwards={control.forwards}"
     declared = ROUNDS[planned_round(name).name]
@@ -105,14 +105,14 @@ def play(name: str, bug: str, seed: int, runs: Path) -> Run:
 @pytest.mark.parametrize("name", NAMES)
 def test_the_round_finds_its_bug(name: str, tmp_path: Path) -> None:
     control = CONTROLS[name]
-    runs = (play(name, control.bug, seed, tmp_path) for seed in range(CLUSTERS))
+    runs = (run_once(name, control.bug, seed, tmp_path) for seed in range(CLUSTERS))
     assert any(run.verdict is control.verdict for run in runs)
 
 
 @pytest.mark.usefixtures("toxiproxy", "interceptor")
 @pytest.mark.parametrize("name", NAMES)
 def test_the_corrected_toy_passes(name: str, tmp_path: Path) -> None:
-    runs = (play(name, "none", seed, tmp_path) for seed in range(CLUSTERS))
+    runs = (run_once(name, "none", seed, tmp_path) for seed in range(CLUSTERS))
     run = next((run for run in runs if run.verdict not in (Verdict.ERROR, Verdict.UNKNOWN)), None)
     assert run, "the round never reached its state"
     assert run.verdict is Verdict.VALID, explain(run.stored)

@@ -46,7 +46,7 @@ def etcd() -> None:
 
 
 def test_a_member_whose_data_differs_is_detected(tmp_path: Path, toxiproxy: Path) -> None:
-    def play(cluster: Cluster) -> None:
+    def scenario(cluster: Cluster) -> None:
         assert isinstance(cluster, LiveCluster)
         cluster.put("k", "the original value")
         cluster.wait_until_converged()
@@ -55,7 +55,7 @@ def test_a_member_whose_data_differs_is_detected(tmp_path: Path, toxiproxy: Path
         cluster.restart("n2")
         cluster.put("other", "v")
 
-    run = run_test(play, tmp_path, system=SYSTEM)
+    run = run_test(scenario, tmp_path, system=SYSTEM)
     (finding,) = (finding for finding in run.findings if finding.check == "statuses_are_consistent")
     assert finding.verdict == Verdict.INVALID, explain(run.stored)
     assert "n2" in finding.nodes
@@ -110,11 +110,11 @@ def test_etcd_survives_random_faults_and_nothing_leaks(tmp_path: Path, toxiproxy
 
 @pytest.mark.usefixtures("toxiproxy")
 def test_a_restart_of_a_wiped_majority_is_refused_and_is_no_outage(tmp_path: Path) -> None:
-    def play(cluster: Cluster) -> None:
+    def scenario(cluster: Cluster) -> None:
         with pytest.raises(UserError, match="wipe only a minority"):
             cluster.restart(cluster.nodes, wipe=True)
 
-    run = run_test(play, tmp_path, system=SYSTEM)
+    run = run_test(scenario, tmp_path, system=SYSTEM)
 
     assert run.verdict is Verdict.UNKNOWN, explain(run.stored)
 

@@ -37,14 +37,16 @@ def get(db, key, linearizable): return (db[1] / key).read_text() if (db[1] / key
 WITH_HELPER = 'ports = { client = "clients", peer = "peers", mapper = "helpers" }\nhelpers = ["%s"]'
 
 
-def run(folder: Path, play: Callable[[Cluster], object], more: str = "", functions: str = "", nodes: int = 2) -> Run:
-    def play_and_write(cluster: Cluster) -> None:
-        play(cluster)
+def run(
+    folder: Path, scenario: Callable[[Cluster], object], more: str = "", functions: str = "", nodes: int = 2
+) -> Run:
+    def run_and_write(cluster: Cluster) -> None:
+        scenario(cluster)
         assert cluster.client("n2").put("a", "value").ok
 
     (folder / "system.toml").write_text(SEALED + more)
     (folder / "client.py").write_text(CLIENT + functions)
-    return run_test(play_and_write, folder / "runs", system=str(folder), nodes=nodes)
+    return run_test(run_and_write, folder / "runs", system=str(folder), nodes=nodes)
 
 
 @pytest.mark.usefixtures("toxiproxy")
@@ -53,14 +55,14 @@ def test_a_node_is_unsealed_after_each_start_and_its_helper_outlives_it(tmp_path
         children = [child.as_dict(["pid", "cmdline"]) for child in psutil.Process().children(recursive=True)]
         return [child["pid"] for child in children if str(tmp_path) in " ".join(child["cmdline"] or ())]
 
-    def play(cluster: Cluster) -> None:
+    def scenario(cluster: Cluster) -> None:
         before = helpers()
         for node in cluster.nodes:
             cluster.restart(node)
         assert len({*before} & {*helpers()}) == 1
         assert cluster.client("n1").perform("compact").ok
 
-    done = run(tmp_path, play, WITH_HELPER % "{python} -S -m http.server -b 127.0.0.1 -d {shared} {mapper.port}")
+    done = run(tmp_path, scenario, WITH_HELPER % "{python} -S -m http.server -b 127.0.0.1 -d {shared} {mapper.port}")
     assert done.verdict is Verdict.VALID, explain(done.stored)
     assert [path.parents[1].name for path in done.folder.glob("nodes/*/data/compacted")] == ["n1"]
     assert not helpers()
@@ -69,7 +71,7 @@ def test_a_node_is_unsealed_after_each_start_and_its_helper_outlives_it(tmp_path
 @pytest.mark.usefixtures("toxiproxy")
 @pytest.mark.parametrize("started", [["n1", "n2"], []], ids=["by the test", "by the recovery phase"])
 def test_a_cluster_is_initialised_after_a_deferred_start(started: list[str], tmp_path: Path) -> None:
-    def play(cluster: Cluster) -> None:
+    def scenario(cluster: Cluster) -> None:
         assert cluster.client("n1").put("a", "early").reason == "n1 is not running"
         if started:
             cluster.start(started)
@@ -77,7 +79,7 @@ def test_a_cluster_is_initialised_after_a_deferred_start(started: list[str], tmp
 
     (tmp_path / "system.toml").write_text(SEALED)
     (tmp_path / "client.py").write_text(CLIENT)
-    done = run_test(play, tmp_path / "runs", system=str(tmp_path), nodes=2, start=False)
+    done = run_test(scenario, tmp_path / "runs", system=str(tmp_path), nodes=2, start=False)
     assert done.verdict is Verdict.VALID, explain(done.stored)
 
 
@@ -106,7 +108,7 @@ def members(db): return ["n1"] if (db[1] / "evicted").exists() else ["n1", "n2"]
 
 @pytest.mark.usefixtures("toxiproxy")
 def test_an_eviction_is_a_note_of_a_failed_scenario(tmp_path: Path) -> None:
-    def play(cluster: Cluster) -> None:
+    def scenario(cluster: Cluster) -> None:
         (shared,) = tmp_path.glob("runs/*/*/shared")
         (shared / "evicted").touch()
         cluster.wait_until(lambda: any(select(cluster.timeline, Evicted)), "the leader has removed n2")
@@ -114,7 +116,7 @@ def test_an_eviction_is_a_note_of_a_failed_scenario(tmp_path: Path) -> None:
         cluster.wait_until(lambda: any(it.is_back for it in select(cluster.timeline, Evicted)), "n2 is back")
         raise AssertionError("a minority acknowledged a write")
 
-    done = run(tmp_path, play, functions=EVICTING)
+    done = run(tmp_path, scenario, functions=EVICTING)
     assert done.verdict is Verdict.FAILED, explain(done.stored)
     *_, last = done.stored.evidence().records(Evicted)
     assert last.is_back
@@ -143,7 +145,7 @@ applied_index = "index"
 @pytest.mark.parametrize("why", ["evicted", "damaged"])
 @pytest.mark.long
 def test_a_node_that_the_recovery_leaves_behind_must_not_serve_wrong_data(why: str, tmp_path: Path) -> None:
-    def play(cluster: Cluster) -> None:
+    def scenario(cluster: Cluster) -> None:
         assert cluster.client("n1").put("a", "value").ok
         (astray := next(tmp_path.glob("runs/*/*/shared")) / "astray").touch()
         if why == "damaged":
@@ -152,7 +154,7 @@ def test_a_node_that_the_recovery_leaves_behind_must_not_serve_wrong_data(why: s
             astray.unlink()
 
     members = ["n1", "n3"] if why == "evicted" else ["n1", "n2", "n3"]
-    done = run(tmp_path, play, f"patience = 0.15{STATUS}", ASTRAY % members, nodes=3)
+    done = run(tmp_path, scenario, f"patience = 0.15{STATUS}", ASTRAY % members, nodes=3)
     assert done.verdict is Verdict.INVALID, explain(done.stored)
     assert "garbage" in explain(done.stored)
 
@@ -169,9 +171,9 @@ def members(db):
 
 @pytest.mark.usefixtures("toxiproxy")
 def test_adding_a_member_waits_for_a_promotion_after_the_response(tmp_path: Path) -> None:
-    def play(cluster: Cluster) -> None:
+    def scenario(cluster: Cluster) -> None:
         cluster.add_member("n2")
         assert "n2" in cluster.members()
 
-    done = run(tmp_path, play, functions=PROMOTING_LATE)
+    done = run(tmp_path, scenario, functions=PROMOTING_LATE)
     assert done.verdict is Verdict.VALID, explain(done.stored)

@@ -51,12 +51,12 @@ def _cut_off(found: Cluster) -> None:
         served(lambda: found.client("n2").get("k", consistent=True), "a read at n2")
 
 
-def played(system: str, toxiproxy: Path, runs: Path) -> Run:
+def executed(system: str, toxiproxy: Path, runs: Path) -> Run:
     return run_test(_cut_off, runs, system=system)
 
 
 def test_a_database_that_serves_an_old_value_is_invalid(tmp_path: Path, toxiproxy: Path) -> None:
-    done = played(str(TOYS / "forgetful.toml"), toxiproxy, tmp_path)
+    done = executed(str(TOYS / "forgetful.toml"), toxiproxy, tmp_path)
     found = first_violation(done.findings)
     assert found is not None, explain(done.stored)
     assert found.check == "linearizable"
@@ -67,7 +67,7 @@ def test_a_database_that_serves_an_old_value_is_invalid(tmp_path: Path, toxiprox
 
 
 def test_a_correct_database_is_valid(tmp_path: Path, toxiproxy: Path) -> None:
-    done = played(str(TOYS / "register.toml"), toxiproxy, tmp_path)
+    done = executed(str(TOYS / "register.toml"), toxiproxy, tmp_path)
     assert done.verdict is Verdict.VALID, explain(done.stored)
 
 
@@ -87,12 +87,12 @@ def test_a_power_loss_discards_unsynced_writes_since_the_cluster_was_ready(tmp_p
     description = (TOYS / "register.toml").read_text()
     (tmp_path / "system.toml").write_text(description.replace('command = "', 'command = "sh log.sh {data} '))
 
-    def play(cluster: Cluster) -> None:
+    def scenario(cluster: Cluster) -> None:
         cluster.restart("n1")
         cluster.wait_until(lambda: cluster.client("n1").put("x", "1").ok, "a write")
         cluster.power_off(["n1"])
 
-    run = run_test(play, tmp_path / "runs", system=str(tmp_path), nodes=2)
+    run = run_test(scenario, tmp_path / "runs", system=str(tmp_path), nodes=2)
     assert (run.folder / "nodes/n1/data/log").read_text() == "started\n" * 2, "only the second of three lines is lost"
 
 

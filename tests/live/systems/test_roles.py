@@ -52,12 +52,12 @@ def describe(folder: Path, text: str = ROLES, client: str = CLIENT) -> str:
 
 @pytest.mark.usefixtures("toxiproxy")
 def test_each_role_runs_its_own_command_and_only_servers_get_clients(tmp_path: Path) -> None:
-    def play(cluster: Cluster) -> None:
+    def scenario(cluster: Cluster) -> None:
         with cluster.run_clients():
             assert cluster.kill("witness") == "n3"
             cluster.wait_for_writes(6)
 
-    run = run_test(play, tmp_path / "runs", system=describe(tmp_path), nodes=1)
+    run = run_test(scenario, tmp_path / "runs", system=describe(tmp_path), nodes=1)
     assert run.verdict is Verdict.VALID, explain(run.stored)
     assert {operation.node for operation in run.stored.evidence().history} == {"n1", "n2"}
     assert (run.folder / "nodes/n2/peers").read_text() == "server n3/127.0.0.1 n1\nn2 server\nserver\nwitness"
@@ -82,7 +82,7 @@ WRONG_REPORTS = [
 
 @pytest.mark.usefixtures("toxiproxy")
 def test_a_wrong_leader_in_any_role_splits_the_views_and_is_shown_as_reported(tmp_path: Path) -> None:
-    def play(cluster: Cluster) -> None:
+    def scenario(cluster: Cluster) -> None:
         assert isinstance(cluster, LiveCluster)
         draft = tmp_path / "draft"
         for node, action, result, disagreement in WRONG_REPORTS:
@@ -96,13 +96,13 @@ def test_a_wrong_leader_in_any_role_splits_the_views_and_is_shown_as_reported(tm
     def is_shown(cluster: Cluster, disagreement: str) -> bool:
         return disagreement in views.summary(differing_views(cluster.backend))
 
-    run = run_test(play, tmp_path / "runs", system=describe(tmp_path, client=CLIENT + REPORTS_FROM_FILES))
+    run = run_test(scenario, tmp_path / "runs", system=describe(tmp_path, client=CLIENT + REPORTS_FROM_FILES))
     assert run.verdict is Verdict.VALID, explain(run.stored)
 
 
 @pytest.mark.usefixtures("toxiproxy")
 def test_a_role_without_clients_does_not_count_as_following_an_old_primary_that_returns(tmp_path: Path) -> None:
-    def play(cluster: Cluster) -> None:
+    def scenario(cluster: Cluster) -> None:
         assert isinstance(cluster, LiveCluster)
         promotion = cluster.backend.processes.plans["n2"].folder / "promoted"
         cluster.kill("n1")
@@ -114,7 +114,7 @@ def test_a_role_without_clients_does_not_count_as_following_an_old_primary_that_
         assert leader == "n2"
 
     client = 'import os\ndef leader(db): return db["node"] == "n1" or os.path.exists(db["folder"] + "/promoted")'
-    run = run_test(play, tmp_path / "runs", system=describe(tmp_path, client=CLIENT + client))
+    run = run_test(scenario, tmp_path / "runs", system=describe(tmp_path, client=CLIENT + client))
     assert run.verdict is Verdict.VALID, explain(run.stored)
 
 
@@ -141,7 +141,7 @@ def test_a_mistake_in_the_roles_is_refused(old: str, new: str, message: str, tmp
 @pytest.mark.usefixtures("toxiproxy", "interceptor")
 @pytest.mark.parametrize(("data", "verdict"), [("{data}", Verdict.VALID), ("{folder}", Verdict.UNKNOWN)])
 def test_a_power_loss_needs_data_in_one_role(data: str, verdict: Verdict, tmp_path: Path) -> None:
-    def play(cluster: Cluster) -> None:
+    def scenario(cluster: Cluster) -> None:
         cluster.wait_until(lambda: cluster.client("n1").put("x", "kept").ok, "a write")
         cluster.injector.begin(PowerLoss(("n1", "n3")))
 
@@ -156,6 +156,6 @@ def test_a_power_loss_needs_data_in_one_role(data: str, verdict: Verdict, tmp_pa
         clients = false
         command = "{{python}} -S -m http.server -b 127.0.0.1 {{client.port}}"
     """
-    run = run_test(play, tmp_path / "runs", system=describe(tmp_path, description), nodes=1)
+    run = run_test(scenario, tmp_path / "runs", system=describe(tmp_path, description), nodes=1)
     assert run.verdict is verdict, explain(run.stored)
     assert ("n3 had no file" if verdict is Verdict.VALID else "found no file") in str(run.stored.findings())

@@ -44,14 +44,14 @@ def leader(db, key):
 """
 
 
-def run(folder: Path, play: Callable[[Cluster], None]) -> Run:
+def run(folder: Path, scenario: Callable[[Cluster], None]) -> Run:
     (folder / "system.toml").write_text(SYSTEM)
     (folder / "client.py").write_text(SHARDED)
-    return run_test(play, folder / "runs", system=str(folder))
+    return run_test(scenario, folder / "runs", system=str(folder))
 
 
 def test_the_status_shows_all_leaders_and_a_call_gets_that_of_its_key(tmp_path: Path) -> None:
-    def play(cluster: Cluster) -> None:
+    def scenario(cluster: Cluster) -> None:
         assert isinstance(cluster, LiveCluster)
         status = Commands(cluster, on_down=print).status()
         assert [row["role"] for row in status["nodes"]] == ["Leader"] * 3
@@ -66,7 +66,7 @@ def test_the_status_shows_all_leaders_and_a_call_gets_that_of_its_key(tmp_path: 
         assert cluster.followers("leader", key="a") == ["n2"]
         test_basics.test_three_nodes(cluster)
 
-    done = run(tmp_path, play)
+    done = run(tmp_path, scenario)
     assert done.verdict is Verdict.VALID, explain(done.stored)
 
 
@@ -74,7 +74,7 @@ def test_the_status_shows_all_leaders_and_a_call_gets_that_of_its_key(tmp_path: 
 def test_a_client_that_discovers_a_node_is_a_bypass_unless_it_maps_the_address(
     maps_addresses: bool, tmp_path: Path
 ) -> None:
-    def play(cluster: Cluster) -> None:
+    def scenario(cluster: Cluster) -> None:
         discovered, link = next(iter(cluster.network.address_map().items()))
         cluster.put("a", "value")
         with cluster.network.delayed([Link(CLIENT, "n1")], 1), contextlib.ExitStack() as sockets:
@@ -90,6 +90,6 @@ def test_a_client_that_discovers_a_node_is_a_bypass_unless_it_maps_the_address(
             cluster.network.heal()
         cluster.recover()
 
-    done = run(tmp_path, play)
+    done = run(tmp_path, scenario)
     assert done.verdict is (Verdict.VALID if maps_addresses else Verdict.ERROR), explain(done.stored)
     assert maps_addresses or "client->n1 was bypassed" in done.decisive.reason

@@ -24,7 +24,7 @@ WITHOUT_WRITES = [name for name, known in ROUNDS.items() if "workload" not in kn
 
 
 def test_views_that_converge_are_valid_and_the_status_shows_them_meanwhile(tmp_path: Path) -> None:
-    def play(cluster: Cluster) -> None:
+    def scenario(cluster: Cluster) -> None:
         assert isinstance(cluster, LiveCluster)
         with cluster.network.isolated("n3"):
             cluster.wait_until_dropped("n3")
@@ -35,7 +35,7 @@ def test_views_that_converge_are_valid_and_the_status_shows_them_meanwhile(tmp_p
         cluster.wait_until_listed("n3")
         cluster.wait_until_converged()
 
-    done = run_members(tmp_path, play)
+    done = run_members(tmp_path, scenario)
 
     assert done.verdict is Verdict.VALID, explain(done.stored)
     reasons = {finding.check: (finding.verdict, finding.reason) for finding in done.findings}

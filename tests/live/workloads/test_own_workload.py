@@ -43,7 +43,7 @@ def check(history):
 RAISES = "class Model:\n    def init(self): return 0\n    def step(self, state, call): return 1 / state\n"
 
 
-def play(folder: Path, client: str) -> Run:
+def run_once(folder: Path, client: str) -> Run:
     def take_on_each_node(cluster: Cluster) -> None:
         for node in cluster.nodes:
             with cluster.run_clients(clients=1, nodes=[node]):
@@ -64,7 +64,7 @@ def play(folder: Path, client: str) -> Run:
     ids=["correct", "model", "check", "model raises"],
 )
 def test_the_users_model_or_check_decides(client: str, verdict: Verdict, words: str, tmp_path: Path) -> None:
-    run = play(tmp_path, client)
+    run = run_once(tmp_path, client)
     assert run.verdict == verdict, run.decisive
     assert words in run.decisive.reason
 
@@ -74,7 +74,7 @@ def test_a_generator_without_a_check_is_refused(tmp_path: Path) -> None:
         SystemSpec.parse(describe(tmp_path, TICKETS % "port")).definition.fetch(print)
 
 
-def test_a_search_plays_the_users_workload_in_its_rounds(tmp_path: Path) -> None:
+def test_a_search_runs_the_users_workload_in_its_rounds(tmp_path: Path) -> None:
     system = describe(tmp_path, TICKETS % "port" + MODEL)
     space = SearchSpace(system=SystemSpec.parse(system)).with_rounds(ROUNDS.values())
     cases = [space.case_of(seed) for seed in range(30)]

@@ -42,7 +42,7 @@ def replace_keys(cluster: Cluster) -> None:
         cluster.wait_until(lambda: sum(op.request.function == "delete" for op in cluster.history) > 9, "deletions")
 
 
-PLAYS = {"queue": hold_a_message, "log": lose_a_response, "eventual": replace_keys}
+EXECUTIONS = {"queue": hold_a_message, "log": lose_a_response, "eventual": replace_keys}
 CONTROLS = {
     "unconfirmed_message_is_dropped": ("queue", "'unlucky' was delivered and not confirmed"),
     "timed_out_append_twice": ("log", "read 'unlucky' at position 2"),
@@ -51,7 +51,7 @@ CONTROLS = {
 }
 
 
-def play(workload: str, bug: str, folder: Path) -> Run:
+def run_once(workload: str, bug: str, folder: Path) -> Run:
     shutil.copy(TOYS / "broker.py", folder)
     (folder / "system.toml").write_text(f"""
         command = "{{python}} -S broker.py {{client}} '{folder}/shared.db' {bug}"
@@ -60,20 +60,20 @@ def play(workload: str, bug: str, folder: Path) -> Run:
         delivery = "exactly-once"
         patience = {1 if bug == "none" or workload == "log" else 0.25}  # A loss shows only after all waits.
     """)
-    return run_test(PLAYS[workload], folder / "runs", system=f"{folder}@workload={workload}", nodes=2)
+    return run_test(EXECUTIONS[workload], folder / "runs", system=f"{folder}@workload={workload}", nodes=2)
 
 
 @pytest.mark.parametrize("bug", long_except({"timed_out_append_twice"}, CONTROLS))
 def test_the_bug_is_found(bug: str, tmp_path: Path) -> None:
     workload, text = CONTROLS[bug]
-    run = play(workload, bug, tmp_path)
+    run = run_once(workload, bug, tmp_path)
     assert run.verdict == Verdict.INVALID, explain(run.stored)
     assert text in run.decisive.reason
 
 
-@pytest.mark.parametrize("workload", long_except({"queue", "log"}, PLAYS))
+@pytest.mark.parametrize("workload", long_except({"queue", "log"}, EXECUTIONS))
 def test_an_own_scenario_on_the_correct_toy_is_valid(workload: str, tmp_path: Path) -> None:
-    run = play(workload, "none", tmp_path)
+    run = run_once(workload, "none", tmp_path)
     assert run.verdict is Verdict.VALID, explain(run.stored)
     assert "linearizable" not in run.stored.manifest.checks
 

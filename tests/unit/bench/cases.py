@@ -1,4 +1,4 @@
-"""Helpers for tests that play cases."""
+"""Helpers for tests that run cases."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ def rounds_of(case: Case) -> Rounds:
     return case.body
 
 
-def play_with_recovery(cluster: Cluster, case: Case) -> None:
-    Nemesis(cluster, case).play()
+def run_with_recovery(cluster: Cluster, case: Case) -> None:
+    Nemesis(cluster, case).run()
     cluster.backend.diagnoses = True
     RecoveryPhase(cluster.backend, cluster.injector, WORKLOADS[case.workload]).run()
 
@@ -43,5 +43,5 @@ def under_random_faults(workload: str, *, seed: int) -> Evidence:
     case = Case(seed=seed, workload=workload, body=schedule).with_body(rate_per_s=20.0)
     cluster = SimulatedCluster(case.plan)
     with cluster.backend.opened():
-        play_with_recovery(cluster, case)
+        run_with_recovery(cluster, case)
     return cluster.backend.evidence()

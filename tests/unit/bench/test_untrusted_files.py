@@ -16,7 +16,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from bench import PROGRAM
-from bench.by_hand.player import play_steps
+from bench.by_hand.runner import run_steps
 from bench.commands.main import cli
 from bench.core.case import Case, PlannedRound
 from bench.core.steps import Spawn, Steps
@@ -132,9 +132,9 @@ def test_pytest_starts_no_application_of_a_case() -> None:
     assert not Path("executed").exists()
 
 
-def test_the_player_starts_no_application_however_its_case_was_loaded() -> None:
+def test_the_runner_starts_no_application_however_its_case_was_loaded() -> None:
     with SimulatedCluster(WITH_COMMAND.plan) as cluster, pytest.raises(UserError, match="--as-test"):
-        play_steps(cluster, [SPAWN])
+        run_steps(cluster, [SPAWN])
 
 
 def test_the_users_system_replaces_that_of_the_case() -> None:

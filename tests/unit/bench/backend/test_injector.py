@@ -36,7 +36,7 @@ from faults.kinds import (
 from faults.kinds.mechanisms import Hits
 from faults.links import CLIENT, UP, Link, LinkState, Mode
 from tests.plans import plan
-from tests.unit.bench.cases import assert_recovered, play_with_recovery
+from tests.unit.bench.cases import assert_recovered, run_with_recovery
 from tests.unit.tables import naming
 from tools.fuzz_node.invariants import Invariants
 
@@ -315,7 +315,7 @@ def sample_n3(*faults: AnyAction) -> list[tuple[bool, float, bool, float]]:
     for at_s in SAMPLE_TIMES_S:
         world.engine.at(at_s, sample)
     with cluster.backend.opened():
-        play_with_recovery(cluster, case)
+        run_with_recovery(cluster, case)
         assert_recovered(cluster)
     return samples
 
@@ -375,7 +375,7 @@ def test_scheduled_link_faults_end_independently(first: str, second: str, over: 
     for at_s in (1.5, 2.5, 3.5, 4.5):
         cluster.backend.world.engine.at(at_s, lambda _: states.append(cluster.network.state()[Link("n1", "n2")]))
     with cluster.backend.opened():
-        play_with_recovery(cluster, case)
+        run_with_recovery(cluster, case)
         assert_recovered(cluster)
     assert states == [alone, alone + also, left, UP]
     assert set(cluster.network.state().values()) == {UP}

@@ -8,7 +8,7 @@ import pytest
 from bench import api
 from bench.api import Crash, Cut, Delay, Link, Mode, Pause, PowerLoss, Shutdown, Trigger, UserError, cuts
 from bench.by_hand.as_test import write_steps
-from bench.by_hand.player import play_steps
+from bench.by_hand.runner import run_steps
 from bench.core import steps
 from bench.core.operations import Access, Invoke, Join, Leave, TakeSnapshot
 from bench.simulated.backend import SimulatedCluster
@@ -87,13 +87,13 @@ def calls_of(run: Callable[[Any], None]) -> list[object]:
     return calls
 
 
-def test_the_printed_calls_are_those_that_are_played() -> None:
+def test_the_printed_calls_are_those_that_are_run() -> None:
     assert set(map(type, STEPS)) == set(get_args(steps.Step)) - {steps.Spawn}
     source = "\n".join(write_steps(STEPS, 3))
     printed = calls_of(lambda cluster: exec(source, {**vars(api), "cluster": cluster}))
-    assert printed == calls_of(lambda cluster: play_steps(cluster, STEPS))
+    assert printed == calls_of(lambda cluster: run_steps(cluster, STEPS))
 
 
 def test_a_step_that_stops_no_clients_is_refused() -> None:
     with pytest.raises(UserError, match="no earlier step has started it"):
-        play_steps(SimulatedCluster(plan(3)), [steps.StopClients()])
+        run_steps(SimulatedCluster(plan(3)), [steps.StopClients()])

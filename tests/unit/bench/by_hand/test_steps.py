@@ -14,7 +14,7 @@ from bench.analysis.periods import fault_periods
 from bench.api import CLIENT, Cluster, Crash, Cut, Delay, Evidence, Get, Link, Pause, Put, Toxic, cuts
 from bench.by_hand.as_test import write_steps, write_test
 from bench.by_hand.derivation import derive_steps
-from bench.by_hand.player import play_steps
+from bench.by_hand.runner import run_steps
 from bench.control.command_log import recording_commands
 from bench.core import steps
 from bench.core.case import Case
@@ -41,7 +41,7 @@ class Person:
 
     def do(self, command: steps.Command) -> None:
         with recording_commands(self.cluster) as commands:
-            play_steps(self.cluster, [command])
+            run_steps(self.cluster, [command])
             commands.append(command)
         self.pause(0.2)
 
@@ -213,7 +213,7 @@ def test_the_test_and_the_replay_of_the_stored_case_do_the_same(script: Script, 
 
     with SimulatedCluster(plan(3, seed=7)) as tested, SimulatedCluster(plan(3, seed=7)) as replayed:
         runpy.run_path(str(file))["test_it"](tested)
-        play_steps(replayed, body.steps)
+        run_steps(replayed, body.steps)
 
     assert list(tested.history) == list(replayed.history)
     assert fault_times(tested) == fault_times(replayed) != []
@@ -299,7 +299,7 @@ def test_a_follower_that_is_stopped_after_an_election_is_never_the_leader_of_a_r
     recorded = steps_of(script)
     for seed in range(6):
         with SimulatedCluster(plan(3, seed=seed)) as cluster:
-            play_steps(cluster, recorded)
+            run_steps(cluster, recorded)
             assert sum(map(cluster.is_running, cluster.nodes)) == 1
 
 

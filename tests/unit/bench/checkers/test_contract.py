@@ -44,7 +44,7 @@ def serve(store: object, request: Request) -> Response:
     return request.response_to(result, dir(store))
 
 
-def play(workload: str, store: object) -> list[Operation]:
+def run_once(workload: str, store: object) -> list[Operation]:
     """Return a history of overlapping requests. Some fail, and some time out and take effect much later or never."""
     rng = Random(0)
     generators = [WORKLOADS[workload].generator(client, rng) for client in range(CLIENT_COUNT)]
@@ -72,7 +72,7 @@ def play(workload: str, store: object) -> list[Operation]:
 @pytest.mark.parametrize("workload", [workload.name for workload in KEY_VALUE if workload.name != "bulk"])
 def test_a_store_of_keys_may_use_every_freedom(workload: str) -> None:
     store = Keys(Random(0))
-    history = play(workload, store)
+    history = run_once(workload, store)
     keys = sorted({key for op in history for key in op.request.objects})
     for at_s, key in enumerate(keys, 2 * STEPS):
         request = Get(key, Freshness.LINEARIZABLE)
@@ -86,7 +86,7 @@ def test_a_store_of_keys_may_use_every_freedom(workload: str) -> None:
     ("workload", "store"), [("eventual", Keys), ("log", Log), ("queue", Queue), ("transactions", Lists)]
 )
 def test_a_store_of_another_workload_may_use_its_freedoms(workload: str, store: type) -> None:
-    evidence = claiming(play(workload, store(Random(0))), isolation="serializable")
+    evidence = claiming(run_once(workload, store(Random(0))), isolation="serializable")
     findings = [check(evidence) for check in WORKLOADS[workload].checks]
     assert {finding.verdict for finding in findings} - {Verdict.SKIPPED} == {Verdict.VALID}, findings
 
@@ -103,7 +103,7 @@ def test_a_store_of_another_workload_may_use_its_freedoms(workload: str, store: 
 def test_the_same_store_is_invalid_if_it_claims_more(
     workload: str, store: type, claim: dict[str, str], broken: str
 ) -> None:
-    evidence = claiming(play(workload, store(Random(0))), **claim)
+    evidence = claiming(run_once(workload, store(Random(0))), **claim)
     findings = [check(evidence) for check in WORKLOADS[workload].checks]
     assert [finding.check for finding in findings if finding.verdict is Verdict.INVALID] == [broken]
 

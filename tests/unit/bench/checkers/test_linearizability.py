@@ -33,7 +33,7 @@ from faults.kinds import (
     MessageFaults,
 )
 from tests.unit.bench.brute_force import FUNCTIONS, MODEL_OF, compare, cross_check, history
-from tests.unit.bench.cases import assert_recovered, play_with_recovery
+from tests.unit.bench.cases import assert_recovered, run_with_recovery
 from tests.unit.bench.records import active
 from tools.fuzz_node.cases import case_of
 
@@ -606,7 +606,7 @@ def test_log_order_decides_despite_many_unknown_writes() -> None:
     case = msgspec.structs.replace(case_of(3, 5, length_s=120), workload="mixed").with_body(retries=False)
     cluster = SimulatedCluster(case.plan)
     with cluster.backend.opened():
-        play_with_recovery(cluster, case)
+        run_with_recovery(cluster, case)
         assert_recovered(cluster)
     evidence = cluster.backend.evidence()
     unknown = [operation for operation in evidence.history if operation.outcome is Outcome.UNKNOWN]

@@ -64,7 +64,7 @@ from faults.links import CLIENT, Link, Mode, peer_links
 from node.flaws import Parts, load
 from node.raft import Raft
 from tests.plans import plan
-from tests.unit.bench.cases import play_with_recovery
+from tests.unit.bench.cases import run_with_recovery
 from tests.unit.bench.checkers.expectations import entries, suggested
 from tests.unit.bench.records import active, in_order, links
 from tools.fuzz_node.cases import case_of
@@ -721,7 +721,7 @@ def check_case(seed: int, flaw: str | None = None) -> Finding:
     case = case_of(seed, 5, flaw, length_s=30.0)
     cluster = SimulatedCluster(case.plan, observer=Observer())
     with contextlib.suppress(ViolationError), cluster.backend.opened():
-        play_with_recovery(cluster, case)
+        run_with_recovery(cluster, case)
     return availability(cluster.backend.evidence())
 
 

@@ -191,12 +191,12 @@ def test_taken_port_is_reported_with_program_and_node_output() -> None:
 def test_a_bench_failure_decides_only_a_run_that_would_pass(
     error: Exception | None, verdict: str, tmp_path: Path
 ) -> None:
-    def play(cluster: Cluster) -> None:
+    def scenario(cluster: Cluster) -> None:
         cluster.backend.timeline.record(BenchFailed(cluster.now_s, STALL.detail))
         if error:
             raise error
 
-    run = run_test(play, tmp_path, world="simulated")
+    run = run_test(scenario, tmp_path, world="simulated")
     assert run.verdict == verdict
     assert STALL.detail in (run.decisive.notes[0] if error else run.decisive.reason)
 

@@ -28,7 +28,7 @@ from faults.kinds import (
 )
 from node.flaws import Parts
 from node.raft import Raft, Role
-from tests.unit.bench.cases import play_with_recovery
+from tests.unit.bench.cases import run_with_recovery
 from tests.unit.bench.records import active
 from tools.fuzz_node.cases import case_of
 
@@ -182,5 +182,5 @@ def simulate(seed: int, core: type[Raft]) -> Evidence:
     case = case_of(seed, 5)
     cluster = SimulatedCluster(case.plan, parts=Parts(raft=core))
     with contextlib.suppress(ViolationError), cluster.backend.opened():
-        play_with_recovery(cluster, case)
+        run_with_recovery(cluster, case)
     return cluster.backend.evidence()

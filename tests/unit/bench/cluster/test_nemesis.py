@@ -21,7 +21,7 @@ from bench.simulated.backend import SimulatedBackend
 from bench.workloads.key_value.durability import acknowledged_writes_survive
 from bench.workloads.key_value.requests import WriteRequest
 from faults.kinds import Crash
-from tests.unit.bench.cases import assert_recovered, play_with_recovery
+from tests.unit.bench.cases import assert_recovered, run_with_recovery
 
 THREE = ("n1", "n2", "n3")
 BEFORE_S = 3.0
@@ -35,7 +35,7 @@ def run_faults(
     cluster = Cluster(backend := kind(case.plan))
     with cluster.backend.opened():
         backend.pass_time(BEFORE_S)
-        play_with_recovery(cluster, case)
+        run_with_recovery(cluster, case)
         if recovers:
             assert_recovered(cluster)
     return backend

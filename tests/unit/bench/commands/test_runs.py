@@ -40,8 +40,8 @@ def bench(*arguments: object) -> Result:
     return CliRunner().invoke(cli, [str(argument) for argument in arguments])
 
 
-def stored_run(runs: Path, play: Callable[[Cluster], None] = test_basics.test_three_nodes, **options: Any) -> Path:
-    return run_test(play, runs, world="simulated", seed=7, **options).folder
+def stored_run(runs: Path, scenario: Callable[[Cluster], None] = test_basics.test_three_nodes, **options: Any) -> Path:
+    return run_test(scenario, runs, world="simulated", seed=7, **options).folder
 
 
 @pytest.fixture(scope="module")
@@ -178,7 +178,7 @@ def test_missing_run_is_a_one_line_error(command: str, name: str, runs: Path) ->
 
 @pytest.mark.parametrize(
     ("changes", "verdict"),
-    [({}, Verdict.VALID), ({"play": doomed}, Verdict.FAILED), ({"needs": ("clock_jump",)}, Verdict.SKIPPED)],
+    [({}, Verdict.VALID), ({"scenario": doomed}, Verdict.FAILED), ({"needs": ("clock_jump",)}, Verdict.SKIPPED)],
 )
 def test_check_agrees_with_stored_verdict(changes: dict[str, Any], verdict: Verdict, runs: Path) -> None:
     result = bench("check", stored_run(runs, **changes).name)

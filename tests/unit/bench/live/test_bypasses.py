@@ -134,12 +134,12 @@ def test_finding_prefers_the_bypass_of_a_faulty_link() -> None:
     [(AssertionError("bo has heard of it"), Verdict.FAILED), (ViolationError("one", "two"), Verdict.INVALID)],
 )
 def test_bypass_is_a_note_on_a_failure(error: Exception, verdict: Verdict, tmp_path: Path) -> None:
-    def play(cluster: Cluster) -> None:
+    def scenario(cluster: Cluster) -> None:
         with cluster.network.isolated("n2"):
             cluster.backend.timeline.record(Bypassed(cluster.now_s, Link("n1", "n2"), "here to there"))
             raise error
 
-    run = run_test(play, tmp_path, world="simulated")
+    run = run_test(scenario, tmp_path, world="simulated")
     assert run.findings[0].verdict is verdict
     assert any("n1->n2 was bypassed" in note for note in run.findings[0].notes)
 

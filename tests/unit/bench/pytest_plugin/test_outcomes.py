@@ -98,15 +98,15 @@ def test_a_wrong_marker_is_an_error_of_one_line(pytester: pytest.Pytester, argum
 @pytest.mark.parametrize(
     ("marker", "arguments", "message"),
     [
-        ("", "", "play_rounds needs a round*"),
+        ("", "", "run_rounds needs a round*"),
         ("", "PlannedRound('magic')", "*round*magic*"),
         ("", "PlannedRound('power_loss'), tries=0", "*tries*"),
         ("", "PlannedRound('power_loss'), decisive='magic'", "*round*magic*"),
-        ("spare=1", "PlannedRound('power_loss')", "play_rounds cannot follow spare*"),
+        ("spare=1", "PlannedRound('power_loss')", "run_rounds cannot follow spare*"),
     ],
 )
 def test_wrong_rounds_fail_with_one_line(pytester: pytest.Pytester, marker: str, arguments: str, message: str) -> None:
-    tests = f"pytestmark = pytest.mark.cluster({marker})\ndef test_it(play_rounds): play_rounds({arguments})"
+    tests = f"pytestmark = pytest.mark.cluster({marker})\ndef test_it(run_rounds): run_rounds({arguments})"
     result = run(pytester, tests)
     result.assert_outcomes(failed=1)
     result.stdout.fnmatch_lines(["*_ test_it _*", message, "=*"], consecutive=True)

@@ -319,7 +319,7 @@ def test_a_case_that_never_reaches_its_state_is_skipped(
     result.stdout.fnmatch_lines(["SKIPPED *inconclusive: crash*"])
 
 
-def test_rounds_are_played_by_name_and_prove_nothing_unless_they_complete(
+def test_rounds_are_run_by_name_and_prove_nothing_unless_they_complete(
     pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("bench.runs.recurrence.MAX_FUTILE_TRIES", 1)
@@ -328,14 +328,14 @@ def test_rounds_are_played_by_name_and_prove_nothing_unless_they_complete(
 del pytestmark
 
 @pytest.mark.parametrize("name", ["harmless", "hopeless"])
-def test_correct(play_rounds, name):
-    play_rounds(PlannedRound(name), writers=3, file="rounds.py")
+def test_correct(run_rounds, name):
+    run_rounds(PlannedRound(name), writers=3, file="rounds.py")
 
 from bench.api import Precondition
 
 @pytest.mark.cluster(flaw="ack_on_append", precondition=Precondition())
-def test_bug(play_rounds):
-    play_rounds(PlannedRound({FAILING!r}))
+def test_bug(run_rounds):
+    run_rounds(PlannedRound({FAILING!r}))
 """
     result = run(pytester, tests, "-rsf")
     result.assert_outcomes(passed=1, skipped=1, failed=1)

@@ -11,12 +11,12 @@ from bench.runs.runner import run_case
 from bench.systems.spec import DEFAULT_SYSTEM
 
 ROUND = "clock_jumps"
-"""The simulator cannot play it, so its runs are stored as SKIPPED without starting a cluster."""
-PLAYS_ROUNDS = f"""
+"""The simulator cannot run it, so its runs are stored as SKIPPED without starting a cluster."""
+RUNS_ROUNDS = f"""
 from bench.api import PlannedRound
 
-def test_rounds(play_rounds):
-    play_rounds(PlannedRound({ROUND!r}))
+def test_rounds(run_rounds):
+    run_rounds(PlannedRound({ROUND!r}))
 """
 
 
@@ -40,17 +40,17 @@ def manifests_of(pytester: pytest.Pytester, tests: str, *options: str) -> list[M
     ],
 )
 def test_all_fixtures_have_the_same_settings(pytester: pytest.Pytester, options: list[str], expected: Settings) -> None:
-    tests = PLAYS_ROUNDS + "def test_own(cluster): pass\ndef test_shared(shared_cluster): pass"
+    tests = RUNS_ROUNDS + "def test_own(cluster): pass\ndef test_shared(shared_cluster): pass"
     assert [manifest.plan.settings for manifest in manifests_of(pytester, tests, *options)] == [expected] * 3
 
 
 def test_rounds_run_under_the_workload_of_the_command_line(pytester: pytest.Pytester) -> None:
-    (manifest,) = manifests_of(pytester, PLAYS_ROUNDS, "--cluster-workload=register")
+    (manifest,) = manifests_of(pytester, RUNS_ROUNDS, "--cluster-workload=register")
     assert manifest.workload == "register"
 
 
 def test_the_workload_of_the_marker_replaces_that_of_the_command_line(pytester: pytest.Pytester) -> None:
-    tests = "import pytest\npytestmark = pytest.mark.cluster(workload='register')" + PLAYS_ROUNDS
+    tests = "import pytest\npytestmark = pytest.mark.cluster(workload='register')" + RUNS_ROUNDS
     (manifest,) = manifests_of(pytester, tests, "--cluster-workload=log")
     assert manifest.workload == "register"
 

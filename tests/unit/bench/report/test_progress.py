@@ -24,8 +24,8 @@ from bench.report.progress import Progress, showing
     ],
 )
 def test_the_time_left_is_the_limit_or_an_earlier_estimate(deadline_s: float, share: float, time: str) -> None:
-    progress = Progress("exploring: 7 rounds, 1 finding", deadline_s, share, "playing figure_8", began_s=0)
-    assert progress.line(60) == f"exploring: 7 rounds, 1 finding, {time}; playing figure_8"
+    progress = Progress("exploring: 7 rounds, 1 finding", deadline_s, share, "running figure_8", began_s=0)
+    assert progress.line(60) == f"exploring: 7 rounds, 1 finding, {time}; running figure_8"
 
 
 @pytest.mark.parametrize("is_terminal", [False, True])

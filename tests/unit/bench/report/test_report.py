@@ -43,8 +43,10 @@ def bench(*arguments: object) -> Result:
     return CliRunner().invoke(cli, [str(argument) for argument in arguments])
 
 
-def run_three_nodes(runs: Path, play: Callable[[Cluster], None] = test_basics.test_three_nodes, **options: Any) -> Run:
-    run = run_test(play, runs, world="simulated", seed=7, **options)
+def run_three_nodes(
+    runs: Path, scenario: Callable[[Cluster], None] = test_basics.test_three_nodes, **options: Any
+) -> Run:
+    run = run_test(scenario, runs, world="simulated", seed=7, **options)
     write(run.stored)
     return run
 
@@ -101,7 +103,7 @@ def test_finding_lists_faults_active_at_its_time(runs: Path) -> None:
             cluster.backend.pass_time(cluster.now_s + 1)
             raise AssertionError("it was not to be")
 
-    (faults,) = re.findall("Active faults: (.*)</p>", page_of(run_three_nodes(runs, play=broken_while_cut).folder))
+    (faults,) = re.findall("Active faults: (.*)</p>", page_of(run_three_nodes(runs, scenario=broken_while_cut).folder))
     assert re.fullmatch(r"since \d+\.\d+ n1<->n2, n2<->n3 are cut \(blackhole\)\.", faults)
 
 
@@ -135,7 +137,7 @@ def test_markup_in_keys_and_values_is_escaped(runs: Path) -> None:
         leader = cluster.wait_for_leader()
         assert cluster.client(leader).call(Put(key, value)).outcome is None, f"{key} {value}"
 
-    page = (run_three_nodes(runs, play=hostile).folder / "report.html").read_text()
+    page = (run_three_nodes(runs, scenario=hostile).folder / "report.html").read_text()
     assert page.count("<script") == 1
     assert "<img" not in page
     assert html.escape(key) in page

@@ -24,25 +24,25 @@ NAME = "no leader after cut"
 CRASH = "crash (panic: no log)"
 
 
-def play(search: SearchContext, runs: Path, *names: str) -> Run:
+def run_once(search: SearchContext, runs: Path, *names: str) -> Run:
     case = case_of(*names)
     own = write_rounds(runs)
     return run_case(case, runs=runs, world="simulated", visibility=Visibility.BLACK_BOX, search=search, round_file=own)
 
 
 @pytest.fixture
-def play_stuck(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[..., tuple[Run, SearchContext]]:
-    """A function that plays a case in which the nodes ignore all messages from the first round on."""
+def run_stuck(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Callable[..., tuple[Run, SearchContext]]:
+    """A function that runs a case in which the nodes ignore all messages from the first round on."""
 
     def go_deaf(*_: object) -> None:
         monkeypatch.setattr(Raft, "receive", lambda *_: None)
 
-    def play_in(**options: Any) -> tuple[Run, SearchContext]:
+    def run_in(**options: Any) -> tuple[Run, SearchContext]:
         search = SearchContext(as_listed, **options)
-        return play(search, tmp_path, "longer_log", "longer_log"), search
+        return run_once(search, tmp_path, "longer_log", "longer_log"), search
 
     monkeypatch.setattr(Cluster, "annotate", go_deaf)
-    return play_in
+    return run_in
 
 
 def outcomes(run: Run) -> list[StallOutcome | None]:
@@ -50,26 +50,26 @@ def outcomes(run: Run) -> list[StallOutcome | None]:
 
 
 def test_a_new_outage_is_reported_before_its_round_has_ended_and_gets_a_short_recovery(
-    play_stuck: Callable[..., tuple[Run, SearchContext]],
+    run_stuck: Callable[..., tuple[Run, SearchContext]],
 ) -> None:
-    run, search = play_stuck()
+    run, search = run_stuck()
     assert [event.finding or event.activity for event in search.events[:3]] == ["longer_log", NAME, "longer_log"]
     assert str(run.decisive.situation) == NAME
     assert outcomes(run) == [StallOutcome.CUT_SHORT]
-    assert search.plays()["longer_log"] == (1, 0.0), "the wait for the outage is not the round's time"
+    assert search.executions()["longer_log"] == (1, 0.0), "the wait for the outage is not the round's time"
 
 
-def test_a_known_outage_is_not_reported(play_stuck: Callable[..., tuple[Run, SearchContext]]) -> None:
-    run, search = play_stuck(found=frozenset({NAME}))
+def test_a_known_outage_is_not_reported(run_stuck: Callable[..., tuple[Run, SearchContext]]) -> None:
+    run, search = run_stuck(found=frozenset({NAME}))
     assert run.verdict == Verdict.OUTAGE
     assert outcomes(run) == [StallOutcome.CUT_SHORT]
     assert not any(event.finding for event in search.events)
 
 
 def test_an_outage_that_is_set_aside_ends_its_case_at_once(
-    play_stuck: Callable[..., tuple[Run, SearchContext]],
+    run_stuck: Callable[..., tuple[Run, SearchContext]],
 ) -> None:
-    run, _ = play_stuck(set_aside=(NAME,))
+    run, _ = run_stuck(set_aside=(NAME,))
     assert str(run.decisive.situation) == NAME
     assert len(run.coverage.rounds) == 1
     assert not list(run.stored.evidence().records(RecoveryBegan))
@@ -79,14 +79,14 @@ def test_an_outage_that_is_set_aside_ends_its_case_at_once(
 def test_a_panic_is_reported_during_a_long_wait_only_if_its_process_has_ended(process: str, tmp_path: Path) -> None:
     search = SearchContext(as_listed)
     name = f"panic[{process}]"
-    play(search, tmp_path, name)
+    run_once(search, tmp_path, name)
     expected = [name, CRASH, name] if process == "ends" else [name, name]
     assert [event.finding or event.activity for event in search.events[: len(expected)]] == expected
 
 
 def test_a_search_that_is_overdue_awaits_a_round_with_an_uncertain_violation(tmp_path: Path) -> None:
     search = SearchContext(as_listed, ends_at=0)
-    play(search, tmp_path, "panic[runs_on]")
+    run_once(search, tmp_path, "panic[runs_on]")
     during_round = list(itertools.takewhile(lambda event: event.seconds is None, search.events))
     activities = Activities({})
     activities.read(during_round, running=[during_round[0].seed])
@@ -94,14 +94,14 @@ def test_a_search_that_is_overdue_awaits_a_round_with_an_uncertain_violation(tmp
 
 
 def test_a_crash_that_is_set_aside_ends_the_wait_of_its_round(tmp_path: Path) -> None:
-    run = play(SearchContext(as_listed, set_aside=(CRASH,)), tmp_path, "panic[ends]", "harmless")
+    run = run_once(SearchContext(as_listed, set_aside=(CRASH,)), tmp_path, "panic[ends]", "harmless")
     (ended,) = run.coverage.rounds
     assert run.verdict == Verdict.CRASH
     assert ended.missed == "gave up a wait, because the run was already CRASH"
 
 
 def test_a_wait_goes_on_while_another_violation_is_undecided(tmp_path: Path) -> None:
-    run = play(SearchContext(as_listed, set_aside=(CRASH,)), tmp_path, "two_panics")
+    run = run_once(SearchContext(as_listed, set_aside=(CRASH,)), tmp_path, "two_panics")
     assert [ended.missed for ended in run.coverage.rounds] == [""]
 
 
@@ -140,7 +140,7 @@ def test_a_transfer_that_never_succeeds_in_an_idle_cluster_is_an_outage(
         raise TransferError("the target is not ready")
 
     monkeypatch.setattr(Raft, "transfer_leadership", refuse_at_first)
-    run = play(SearchContext(as_listed), tmp_path, "leadership_transfer[healthy]")
+    run = run_once(SearchContext(as_listed), tmp_path, "leadership_transfer[healthy]")
     violations = [str(finding.situation) for finding in run.findings if finding.verdict.is_violation]
     assert violations == (["no transfer in an idle cluster"] if refusals > 4 else [])
 
@@ -170,5 +170,7 @@ def test_a_case_rests_after_an_overload_unless_it_is_alone(
 
     monkeypatch.setattr(Cluster, "annotate", overload)
     events = [] if is_alone else [CaseEvent(99, "power_loss")]
-    first, second = play(SearchContext(as_listed, events=events), tmp_path, "longer_log", "longer_log").coverage.rounds
+    first, second = run_once(
+        SearchContext(as_listed, events=events), tmp_path, "longer_log", "longer_log"
+    ).coverage.rounds
     assert (second.since_s - first.at_s < REST_S) == is_alone

@@ -20,7 +20,7 @@ from faults.kinds import Pause
 from tests.marks import long_except
 from tests.round_cases import case_of, simulate
 from tests.round_orders import planned_round
-from tests.unit.bench.rounds.controls import COMPACTING, SIMULATED, Control, play
+from tests.unit.bench.rounds.controls import COMPACTING, SIMULATED, Control, run_once
 
 NAMES = [name for name, declared in CIRCUMSTANCES.items() if NOT_SIMULATED.keys().isdisjoint(declared.needs)]
 PAIRS = [
@@ -32,13 +32,13 @@ PAIRS = [
 SAMPLE = {f"weakest_majority[cut] + {name}" for name in NAMES}
 
 
-def play_correct(pair: str, nodes: int, runs: Path) -> Run:
-    return play(pair, Control(None, nodes, COMPACTING, Visibility.TRACES, needs_invariants=True), 0, runs)
+def run_correct(pair: str, nodes: int, runs: Path) -> Run:
+    return run_once(pair, Control(None, nodes, COMPACTING, Visibility.TRACES, needs_invariants=True), 0, runs)
 
 
 @pytest.mark.parametrize("pair", long_except(SAMPLE, PAIRS))
 def test_the_correct_node_passes(pair: str, tmp_path: Path) -> None:
-    run = play_correct(pair, max(3, ROUNDS[planned_round(pair).name].minimum), tmp_path)
+    run = run_correct(pair, max(3, ROUNDS[planned_round(pair).name].minimum), tmp_path)
     assert not run.verdict.is_violation, explain(run.stored)
     assert [ended.round.pair for ended in run.coverage.rounds] == [pair]
     if pair in SAMPLE:  # This round needs every node in turn.
@@ -58,7 +58,7 @@ def test_a_node_stays_away_only_while_the_others_have_a_majority(
             yield
 
     monkeypatch.setitem(CIRCUMSTANCES, "node_away", Circumstance(node_away, ("pause",), 1, ("any",)))
-    run = play_correct("old_leader_reads[cut] + node_away", nodes, tmp_path)
+    run = run_correct("old_leader_reads[cut] + node_away", nodes, tmp_path)
     evidence = run.stored.evidence()
     pause, cut, *_ = fault_periods(evidence.timeline)
     writes = [op for op in evidence.history if op.ok and cut.since_s < op.invoked_s < op.completed_s < pause.until_s]
@@ -74,7 +74,7 @@ def test_a_circumstance_shows_a_bug_that_its_round_alone_misses(pair: str, tmp_p
     control = Control("applied_index_split", settings=COMPACTING)
 
     def fails(name: str, seed: int) -> bool:
-        return play(name, control, seed, tmp_path).verdict.is_violation
+        return run_once(name, control, seed, tmp_path).verdict.is_violation
 
     assert any(fails(pair, seed) and not fails(planned_round(pair).name, seed) for seed in range(10))
 

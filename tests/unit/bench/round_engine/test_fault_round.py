@@ -69,7 +69,7 @@ def test_needs_a_wall_clock(cluster):
 """
 
 
-def play(folder: Path, *names: str, flaw: str | None = None) -> Run:
+def run_once(folder: Path, *names: str, flaw: str | None = None) -> Run:
     file = folder / "test_partition.py"
     file.write_text(TESTS)
     rounds = tuple(PlannedRound(name, seed) for seed, name in enumerate(names))
@@ -80,17 +80,17 @@ def play(folder: Path, *names: str, flaw: str | None = None) -> Run:
 
 
 def test_a_test_reaches_its_state_each_time_among_other_rounds(tmp_path: Path) -> None:
-    run = play(tmp_path, "test_a_write_survives_a_partition", "power_loss", "test_a_write_survives_a_partition")
+    run = run_once(tmp_path, "test_a_write_survives_a_partition", "power_loss", "test_a_write_survives_a_partition")
     assert run.verdict is Verdict.VALID, run.decisive.reason
     assert [result.why_not_reached for result in run.coverage.results] == ["", "", ""]
 
 
 def test_it_finds_a_bug(tmp_path: Path) -> None:
-    assert play(tmp_path, "test_a_write_survives_a_partition", flaw="ack_on_append").verdict is Verdict.INVALID
+    assert run_once(tmp_path, "test_a_write_survives_a_partition", flaw="ack_on_append").verdict is Verdict.INVALID
 
 
 def test_its_failed_assertion_fails_the_run_and_names_the_round(tmp_path: Path) -> None:
-    run = play(tmp_path, "power_loss", "test_wrong_claim", "power_loss")
+    run = run_once(tmp_path, "power_loss", "test_wrong_claim", "power_loss")
     assert run.verdict is Verdict.FAILED
     assert "the price is not 11" in run.decisive.reason
     assert [ended.round.name for ended in run.coverage.rounds] == ["power_loss", "test_wrong_claim"]
@@ -106,19 +106,19 @@ def test_its_failed_assertion_fails_the_run_and_names_the_round(tmp_path: Path) 
     ],
 )
 def test_its_error_is_the_only_complaint(name: str, verdict: Verdict, words: str, tmp_path: Path) -> None:
-    run = play(tmp_path, "power_loss", name, "power_loss")
+    run = run_once(tmp_path, "power_loss", name, "power_loss")
     (finding,) = (finding for finding in run.findings if finding.verdict.exit_status)
     assert finding.verdict is verdict
     assert words in finding.reason
 
 
 def test_each_of_its_faults_must_hit(tmp_path: Path) -> None:
-    (result,) = play(tmp_path, "test_one_fault_misses").coverage.results
+    (result,) = run_once(tmp_path, "test_one_fault_misses").coverage.results
     assert result.why_not_reached.startswith("its fault pause hit nothing")
 
 
 def test_the_next_round_has_the_load_again_after_a_recovery(tmp_path: Path) -> None:
-    run = play(tmp_path, "test_recovers_and_leaves_clients", "power_loss")
+    run = run_once(tmp_path, "test_recovers_and_leaves_clients", "power_loss")
     assert run.verdict is Verdict.VALID, run.decisive.reason
     assert [ended.missed for ended in run.coverage.rounds] == ["", ""]
 

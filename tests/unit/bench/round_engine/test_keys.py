@@ -48,7 +48,7 @@ class Store:
         return Response(Outcome.OK, modify_index=self._index if self._has_indexes else None)
 
 
-def play(functions: Collection[str], *, loses: int = 0, repeats: int = 0) -> Evidence:
+def run_once(functions: Collection[str], *, loses: int = 0, repeats: int = 0) -> Evidence:
     """Return the evidence of one writer, and of a final write and the final reads."""
     supported = {"one_leader", *functions}
     backend = SimpleNamespace(
@@ -75,12 +75,12 @@ def play(functions: Collection[str], *, loses: int = 0, repeats: int = 0) -> Evi
 
 
 def test_large_values_end_at_the_limit_of_the_system() -> None:
-    assert max(len(op.request.value) for op in play(()).history if isinstance(op.request, Put)) == MAX_VALUE_BYTES
+    assert max(len(op.request.value) for op in run_once(()).history if isinstance(op.request, Put)) == MAX_VALUE_BYTES
 
 
 @WITH_AND_WITHOUT_CAS
 def test_a_correct_store_passes_with_few_keys_and_nearly_every_write_verified(functions: Collection[str]) -> None:
-    evidence = play(functions)
+    evidence = run_once(functions)
     assert violation_in(evidence) is None
     verified, writes = count_verified(evidence)
     assert verified == writes - 1  # No write follows the final one.
@@ -89,7 +89,7 @@ def test_a_correct_store_passes_with_few_keys_and_nearly_every_write_verified(fu
 
 @WITH_AND_WITHOUT_CAS
 def test_the_loss_of_any_one_write_shows(functions: Collection[str]) -> None:
-    assert [number for number in range(1, 200, 7) if not violation_in(play(functions, loses=number))] == []
+    assert [number for number in range(1, 200, 7) if not violation_in(run_once(functions, loses=number))] == []
 
 
 def test_blind_overwrites_verify_only_the_last_of_them() -> None:
@@ -100,14 +100,14 @@ def test_blind_overwrites_verify_only_the_last_of_them() -> None:
 
 
 def test_writers_create_if_absent_and_replace_and_delete_on_a_condition() -> None:
-    requests = [op.request for op in play(("delete", "cas")).history]
+    requests = [op.request for op in run_once(("delete", "cas")).history]
     assert {request.expected_index > 0 for request in requests if isinstance(request, Cas)} == {True, False}
     assert any(isinstance(request, Delete) and request.expected_index for request in requests)
 
 
 def test_a_conditional_write_that_is_executed_twice_is_called_that() -> None:
-    writes = [op.request for op in play(("cas",)).history if isinstance(op.request, WriteRequest)]
+    writes = [op.request for op in run_once(("cas",)).history if isinstance(op.request, WriteRequest)]
     number = next(number for number, write in enumerate(writes, 1) if isinstance(write, Cas) and write.expected_index)
-    finding = violation_in(play(("cas",), repeats=number))
+    finding = violation_in(run_once(("cas",), repeats=number))
     assert finding is not None
     assert finding.anomaly is Anomaly.DUPLICATE_WRITE

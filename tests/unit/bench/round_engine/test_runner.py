@@ -52,19 +52,19 @@ def test_a_mistake_in_a_case_is_named(fields: dict[str, object], words: str, tmp
 
 
 @pytest.fixture(scope="module")
-def played(tmp_path_factory: pytest.TempPathFactory) -> Run:
+def executed(tmp_path_factory: pytest.TempPathFactory) -> Run:
     """A run whose rounds kill no node, and whose workload only reads and writes."""
-    return simulate(case_of("longer_log", "hopeless").repeated(2), tmp_path_factory.mktemp("played"))
+    return simulate(case_of("longer_log", "hopeless").repeated(2), tmp_path_factory.mktemp("executed"))
 
 
-def test_a_passing_case_plays_every_repetition_even_after_a_missed_state(played: Run) -> None:
-    assert played.verdict is Verdict.VALID, explain(played.stored)
+def test_a_passing_case_runs_every_repetition_even_after_a_missed_state(executed: Run) -> None:
+    assert executed.verdict is Verdict.VALID, explain(executed.stored)
     once = [("longer_log", ""), ("hopeless", "timed out after 0.1 s waiting until: two nodes lead")]
-    assert [(it.round.name, it.missed) for it in played.coverage.rounds] == 2 * once
-    assert recheck(played.stored).agrees
+    assert [(it.round.name, it.missed) for it in executed.coverage.rounds] == 2 * once
+    assert recheck(executed.stored).agrees
 
 
-def test_a_round_that_starts_the_nodes_plays_once_and_its_fault_comes_first(tmp_path: Path) -> None:
+def test_a_round_that_starts_the_nodes_runs_once_and_its_fault_comes_first(tmp_path: Path) -> None:
     run = simulate(case_of("start_in_partition", "hopeless").repeated(2), tmp_path)
     evidence = run.stored.evidence()
     assert run.verdict is Verdict.VALID, explain(run.stored)
@@ -73,17 +73,17 @@ def test_a_round_that_starts_the_nodes_plays_once_and_its_fault_comes_first(tmp_
 
 
 def test_the_load_reaches_every_node_and_also_deletes_and_compares(tmp_path: Path) -> None:
-    played = simulate(case_of("busy"), tmp_path)
-    load = [op for op in played.stored.evidence().history if op.invoked_s < played.coverage.rounds[-1].at_s]
+    executed = simulate(case_of("busy"), tmp_path)
+    load = [op for op in executed.stored.evidence().history if op.invoked_s < executed.coverage.rounds[-1].at_s]
     assert {type(op.request) for op in load if op.ok} == {Put, Get, Delete, Cas, GetAll}
     for kind in Put, Get:
         assert {op.node for op in load if isinstance(op.request, kind)} == {"n1", "n2", "n3"}
 
 
-def test_the_readers_choose_the_newest_write_at_the_moment_of_their_request(played: Run) -> None:
+def test_the_readers_choose_the_newest_write_at_the_moment_of_their_request(executed: Run) -> None:
     newest: tuple[str, ...] = ()
     is_for_newest = defaultdict(list)
-    history = played.stored.evidence().history
+    history = executed.stored.evidence().history
     reads = [(op.invoked_s, op) for op in history if isinstance(op.request, Get)]
     writes = [(op.completed_s, op) for op in history if isinstance(op.request, Put | Cas | Delete) and op.ok]
     for _, op in sorted([*writes, *reads], key=lambda event: event[0]):
@@ -95,8 +95,8 @@ def test_the_readers_choose_the_newest_write_at_the_moment_of_their_request(play
     assert sum(busiest) > 0.8 * len(busiest)  # The others review older keys.
 
 
-def test_the_recovery_reads_unknown_writes_too_and_again_after_a_restart_of_all_nodes(played: Run) -> None:
-    evidence = played.stored.evidence()
+def test_the_recovery_reads_unknown_writes_too_and_again_after_a_restart_of_all_nodes(executed: Run) -> None:
+    evidence = executed.stored.evidence()
     writes = [op for op in evidence.history if isinstance(op.request, Put) and op.request.key.startswith("key-")]
     acknowledged, unknown = (
         {key for op in writes if op.outcome is outcome for key in op.request.objects}
@@ -134,8 +134,8 @@ def test_a_case_needs_a_hit_of_a_rounds_own_fault_but_no_observation(
     assert simulate(case_of(name), tmp_path).verdict is verdict
 
 
-def test_each_round_has_its_own_gap_in_writes(played: Run) -> None:
-    assert played.coverage.write_gaps_ms["longer_log"] > played.coverage.write_gaps_ms["hopeless"] > 0
+def test_each_round_has_its_own_gap_in_writes(executed: Run) -> None:
+    assert executed.coverage.write_gaps_ms["longer_log"] > executed.coverage.write_gaps_ms["hopeless"] > 0
 
 
 def test_the_same_case_gives_the_same_run(tmp_path: Path) -> None:
@@ -165,7 +165,7 @@ def test_a_round_injects_no_fault_that_is_left_out(name: str, tmp_path: Path) ->
     if run.verdict is Verdict.SKIPPED:
         pytest.skip(run.decisive.reason)
     assert run.coverage.rounds, explain(run.stored)
-    assert left_out & {*run.coverage.played} == set()
+    assert left_out & {*run.coverage.injected} == set()
     assert [it.missed for it in run.coverage.rounds if "leaves out" in it.missed] == [], "it has an undeclared need"
 
 
@@ -214,7 +214,7 @@ def test_in_a_sharded_system_a_writer_gives_up_a_key_that_its_node_refuses() -> 
     assert len(set(keys)) == len(keys) > 10
 
 
-def test_a_round_is_played_without_a_fault_that_it_needs_if_that_is_left_out(tmp_path: Path) -> None:
+def test_a_round_is_run_without_a_fault_that_it_needs_if_that_is_left_out(tmp_path: Path) -> None:
     run = simulate(case_of("harmless").with_body(left_out=("pause",)), tmp_path)
-    assert "pause" not in run.coverage.played
+    assert "pause" not in run.coverage.injected
     assert [ended.missed for ended in run.coverage.rounds] == [""]

@@ -68,7 +68,7 @@ CONTROLS = {
 }
 
 
-def play(name: str, control: Control, seed: int, runs: Path) -> Run:
+def run_once(name: str, control: Control, seed: int, runs: Path) -> Run:
     planned = planned_round(name, seed)
     case = Case(
         seed=seed,
@@ -81,5 +81,5 @@ def play(name: str, control: Control, seed: int, runs: Path) -> Run:
     if control.needs_invariants:
         spec = dataclasses.replace(spec, observer=Invariants())
     with open_run(spec, runs) as session:
-        session.play(test)
+        session.execute(test)
     return session.run

@@ -14,7 +14,7 @@ from bench.rounds import ROUNDS
 from node.rounds import Delivery, RoundOutput
 from node.server import Server
 from tests.marks import long_except
-from tests.unit.bench.rounds.controls import COMPACTING, CONTROLS, SIMULATED, Control, play
+from tests.unit.bench.rounds.controls import COMPACTING, CONTROLS, SIMULATED, Control, run_once
 
 SIZES = (3, 4, 5)
 SEEDS = range(10)
@@ -25,7 +25,9 @@ SAMPLE = {"weakest_majority[cut]", "power_loss", "conflicting_tails", "late_appe
 @pytest.mark.parametrize("name", SIMULATED)
 @pytest.mark.usefixtures("invariants", "few_reads")
 def test_the_round_reaches_its_state_on_the_correct_node(name: str, nodes: int, tmp_path: Path) -> None:
-    run = play(name, Control(None, max(nodes, ROUNDS[name].minimum), COMPACTING, Visibility.TRACES), nodes, tmp_path)
+    run = run_once(
+        name, Control(None, max(nodes, ROUNDS[name].minimum), COMPACTING, Visibility.TRACES), nodes, tmp_path
+    )
     if name == "empty_voter":
         assert run.verdict is Verdict.INVALID
     else:
@@ -39,7 +41,7 @@ def test_the_round_reaches_its_state_on_the_correct_node(name: str, nodes: int, 
 
 def test_a_snapshot_that_the_lagging_node_takes_itself_does_not_count(tmp_path: Path) -> None:
     long_log = replace(COMPACTING, node=replace(COMPACTING.node, trailing_logs=100_000))
-    run = play("overtaking_snapshots", Control(None, settings=long_log), 0, tmp_path)
+    run = run_once("overtaking_snapshots", Control(None, settings=long_log), 0, tmp_path)
     (result,) = run.coverage.results
     assert result.why_not_reached == "completed, but it was not observed that the lagging node gets a snapshot"
 
@@ -50,15 +52,15 @@ def test_the_round_finds_a_bug_that_the_load_alone_misses(name: str, tmp_path: P
 
     def only_the_round_finds_it(seed: int) -> bool:
         """With some seeds, an election at the start shows the bug without any fault."""
-        if not play(name, control, seed, tmp_path).verdict.is_violation:
+        if not run_once(name, control, seed, tmp_path).verdict.is_violation:
             return False
-        idle = play("idle", control, seed, tmp_path)
+        idle = run_once("idle", control, seed, tmp_path)
         return bool(idle.coverage.rounds) and not idle.verdict.is_violation
 
     seed = next(filter(only_the_round_finds_it, SEEDS), None)
     assert seed is not None, "no seed found the bug that the load alone missed"
     if control.flaw:
-        assert play(name, control._replace(flaw=None), seed, tmp_path).verdict is Verdict.VALID
+        assert run_once(name, control._replace(flaw=None), seed, tmp_path).verdict is Verdict.VALID
 
 
 @pytest.mark.parametrize(("stays_s", "rules"), [(60, ["the leader's disk hung"]), (1.5, [])])
@@ -75,6 +77,6 @@ def test_a_leader_whose_disk_hangs_must_give_way_within_the_deadline(
 
     monkeypatch.setattr(Server, "fsync_is_slow", property(lambda server: server.raft.leader == server.raft.id))
     monkeypatch.setattr(Server, "during_fsync", keep_office)
-    run = play("slow_disk[leader]", Control(None), 0, tmp_path)
+    run = run_once("slow_disk[leader]", Control(None), 0, tmp_path)
     assert run.coverage.hit["slow_disk"] == 2
     assert [finding.rule for finding in run.findings if finding.verdict.exit_status] == rules

@@ -60,7 +60,7 @@ def test_rounds_that_only_complete_earn_no_valid(tmp_path: Path) -> None:
         assert f"{summary['rounds'][0]['longest_gap_s']:.1f} s" in shown
 
 
-def test_a_round_of_your_own_plays_plainly_first_and_then_in_new_circumstances(tmp_path: Path) -> None:
+def test_a_round_of_your_own_runs_plainly_first_and_then_in_new_circumstances(tmp_path: Path) -> None:
     result = bench(tmp_path, f"{EXPLORE} --seeds 1 --keep-all --rounds rounds.py,harmless,-many_writes --faults -crash")
     (file,) = tmp_path.rglob("case.json")
     first, *later = (planned.circumstance for planned in rounds_of(case_file.read(file)).rounds)

@@ -53,9 +53,9 @@ ERRORS: list[tuple[Callable[[], BaseException], Verdict | None]] = [
 """Each kind of error, with the verdict if the test itself raises it."""
 
 
-def run(play: Callable[[Cluster], object], runs: Path, flaw: str | None = None) -> Run:
+def run(scenario: Callable[[Cluster], object], runs: Path, flaw: str | None = None) -> Run:
     def test(cluster: Cluster) -> None:
-        play(cluster)
+        scenario(cluster)
 
     return run_test(test, runs, world="simulated", flaw=flaw)
 
@@ -83,7 +83,7 @@ def verdict_with(
         def check_final_state(self) -> None:
             reach("recovery")
 
-    def play(cluster: Cluster) -> None:
+    def scenario(cluster: Cluster) -> None:
         cluster.put("x", "1")
         reach("test")
 
@@ -93,7 +93,7 @@ def verdict_with(
 
     monkeypatch.setattr(simulated, "SimulatedBackend", FailingBackend)
     with suppress(KeyboardInterrupt, OSError):
-        run_test(play, runs, world="simulated", nodes=1, checks=(check,))
+        run_test(scenario, runs, world="simulated", nodes=1, checks=(check,))
     (stored,) = store.runs_in(runs).runs
     return stored.manifest.verdict
 
@@ -146,11 +146,11 @@ def test_a_failed_wait_shows_the_outage_under_its_faults_in_a_users_scenario_too
 
 
 def test_a_timeout_that_the_test_expects_leaves_no_fault_and_no_write(tmp_path: Path) -> None:
-    def play(cluster: Cluster) -> None:
+    def scenario(cluster: Cluster) -> None:
         cluster.put("x", "1")
         with pytest.raises(WaitTimeoutError), cluster.network.isolated("n1"):
             cluster.wait_until(lambda: False, "it rains", timeout_s=1)
         assert set(cluster.network.state().values()) == {UP}
         assert len(cluster.history.writes) == 1
 
-    assert run(play, tmp_path).verdict is Verdict.VALID
+    assert run(scenario, tmp_path).verdict is Verdict.VALID

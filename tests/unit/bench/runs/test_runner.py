@@ -236,7 +236,7 @@ def exits(_: Cluster) -> None:
 
 
 @pytest.mark.parametrize(
-    ("play", "verdict", "check"),
+    ("scenario", "verdict", "check"),
     [
         (broken, Verdict.INVALID, "logs_match"),
         (failed, Verdict.FAILED, "outcome"),
@@ -245,9 +245,9 @@ def exits(_: Cluster) -> None:
     ],
 )
 def test_failed_scenario_is_stored_and_checked(
-    play: Callable[[Cluster], None], verdict: Verdict, check: str, tmp_path: Path
+    scenario: Callable[[Cluster], None], verdict: Verdict, check: str, tmp_path: Path
 ) -> None:
-    result = run(play, tmp_path, limit_s=0.2 if play is endless else 60.0)
+    result = run(scenario, tmp_path, limit_s=0.2 if scenario is endless else 60.0)
     assert result.verdict == verdict
     assert result.findings[0].check == check
     assert result.findings[0].verdict == verdict
@@ -272,19 +272,19 @@ def test_client_timeout_follows_settings(tmp_path: Path) -> None:
 
 
 def test_waiting_in_vain_for_a_fault_to_hit_is_an_error(tmp_path: Path) -> None:
-    def play(cluster: Cluster) -> None:
+    def scenario(cluster: Cluster) -> None:
         leader = cluster.wait_for_leader()
         first, second = (node for node in cluster.nodes if node != leader)
         with cluster.inject(Cut(sources=(first,), targets=(second,))):
             cluster.wait_until_faults_hit(timeout_s=1)
 
-    result = run(play, tmp_path)
+    result = run(scenario, tmp_path)
     assert result.verdict is Verdict.ERROR
     assert "a message hits a faulty link" in result.decisive.reason
 
 
 def test_the_retries_of_an_operators_request_count_as_one_fault(tmp_path: Path) -> None:
-    def play(cluster: Cluster) -> None:
+    def scenario(cluster: Cluster) -> None:
         leader = cluster.wait_for_leader()
         follower = next(node for node in cluster.nodes if node != leader)
         assert [cluster.client(node).leave(follower).ok for node in (follower, leader, follower)] == [
@@ -293,19 +293,19 @@ def test_the_retries_of_an_operators_request_count_as_one_fault(tmp_path: Path) 
             False,
         ]
 
-    coverage = run(play, tmp_path).coverage
-    assert coverage.played["leave"] == 1
+    coverage = run(scenario, tmp_path).coverage
+    assert coverage.injected["leave"] == 1
     assert coverage.hit["leave"] == 1
 
 
 def test_operations_after_the_run_are_not_recorded(tmp_path: Path) -> None:
     leaked: list[Cluster] = []
 
-    def play(cluster: Cluster) -> None:
+    def scenario(cluster: Cluster) -> None:
         test_basics.test_three_nodes(cluster)
         leaked.append(cluster)
 
-    result = run(play, tmp_path)
+    result = run(scenario, tmp_path)
     with pytest.raises(RunOverError):
         leaked[0].client("n1").put("late", "v")
     stored = store.read(result.folder)
@@ -369,7 +369,7 @@ class HangsOnStart(SimulatedBackend):
 
 
 def test_bench_bug_is_an_error_with_traceback(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(Nemesis, "play", None)
+    monkeypatch.setattr(Nemesis, "run", None)
     result = run_case(case(), runs=tmp_path, world="simulated")
     assert result.verdict == Verdict.ERROR
     assert result.findings[0].reason == "TypeError: 'NoneType' object is not callable"
@@ -496,12 +496,12 @@ def no_writes(evidence: Evidence) -> Finding:
 
 
 def waiting_in_vain(before: Callable[[Cluster], object]) -> Callable[[Cluster], None]:
-    def play(cluster: Cluster) -> None:
+    def scenario(cluster: Cluster) -> None:
         cluster.wait_for_leader()
         before(cluster)
         cluster.wait_until(lambda: False, "my application counts", timeout_s=1)
 
-    return play
+    return scenario
 
 
 def test_every_report_lists_a_failed_wait_below_a_worse_violation(tmp_path: Path) -> None:

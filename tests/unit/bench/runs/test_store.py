@@ -23,7 +23,7 @@ from tests import forked
 from tests.unit.bench.runs.recordings import CASE, new
 
 FINDINGS = Findings(
-    online=(Finding("outcome", Verdict.VALID, "it was played"),),
+    online=(Finding("outcome", Verdict.VALID, "it was run"),),
     offline=(Finding("state_machine_safety", Verdict.INVALID, "they do not"),),
 )
 START: TraceRecord = {"event": "start", "at_s": 0.5, "term": 0, "node": "n1"}

@@ -46,32 +46,32 @@ def test_round_finds_nothing_in_the_correct_node(name: str, tmp_path: Path) -> N
 
 
 def test_unsupported_scenario_is_skipped_with_a_reason(tmp_path: Path) -> None:
-    def play(cluster: object) -> None:
-        raise AssertionError("it was played")
+    def scenario(cluster: object) -> None:
+        raise AssertionError("it was run")
 
-    finished = run_test(play, tmp_path, needs=["prometheus"], world="simulated")
+    finished = run_test(scenario, tmp_path, needs=["prometheus"], world="simulated")
     assert finished.verdict == Verdict.SKIPPED
     assert finished.verdict.exit_status == 0
     assert NOT_SIMULATED["prometheus"] in explain(finished.stored)
 
 
 def test_failure_reports_the_line_and_recent_events(tmp_path: Path) -> None:
-    def play(cluster: object) -> None:
+    def scenario(cluster: object) -> None:
         raise AssertionError("the sky is green")
 
-    finished = run_test(play, tmp_path, world="simulated")
+    finished = run_test(scenario, tmp_path, world="simulated")
     assert finished.verdict is Verdict.FAILED
     assert "the sky is green" in explain(finished.stored)
     assert "distinct log lines" in explain(finished.stored)
 
 
 def test_violation_between_steps_is_detected_immediately(tmp_path: Path) -> None:
-    def play(cluster: SimulatedCluster) -> None:
+    def scenario(cluster: SimulatedCluster) -> None:
         leader = cluster.wait_for_leader()
         cluster.client(leader).put("x", "1")
         cluster.backend.world.observer.traced(leader, {"event": "term", "at_s": 0.0, "term": 0}, 0.0)
 
-    finished = run_test(play, tmp_path, world="simulated")
+    finished = run_test(scenario, tmp_path, world="simulated")
     assert finished.verdict is Verdict.INVALID
     assert "term_increases" in explain(finished.stored)
 
@@ -84,12 +84,12 @@ class ForbidCommands(Invariants):
 
 
 def test_scenario_cannot_suppress_a_violation(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    def play(cluster: SimulatedCluster) -> None:
+    def scenario(cluster: SimulatedCluster) -> None:
         with contextlib.suppress(Exception):
             cluster.client(cluster.wait_for_leader()).put("x", "1")
 
     monkeypatch.setattr("bench.simulated.world.Observer", ForbidCommands)
-    finished = run_test(play, tmp_path, world="simulated")
+    finished = run_test(scenario, tmp_path, world="simulated")
     assert finished.findings[0].check == "nobody_performs_anything"
 
 

@@ -48,7 +48,7 @@ def pool(event: CaseEvent, result: CaseResult | None = None) -> WorkerPool:
     return WorkerPool(cast("Executor", SimpleNamespace(submit=lambda *_: future)), lambda _: 1, [event])
 
 
-def play(search: Search, event: CaseEvent, attempt: str, finding: Finding) -> None:
+def run_once(search: Search, event: CaseEvent, attempt: str, finding: Finding) -> None:
     list(search.run(pool(event, CaseResult(search.space.case_of(0), finding, attempt=attempt))))
 
 
@@ -70,35 +70,35 @@ def no_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
 def test_only_an_equally_severe_result_of_its_attempt_replaces_a_violation(
     search: Search, attempt: str, finding: Finding, kinds: list[str]
 ) -> None:
-    play(search, PROVEN, attempt, finding)
+    run_once(search, PROVEN, attempt, finding)
     assert search.result.kinds == kinds
 
 
 def test_the_summary_explains_a_violation_whose_seed_has_passed(search: Search) -> None:
-    play(search, PROVEN, "retry", PASSED)
+    run_once(search, PROVEN, "retry", PASSED)
     assert "1 attempt with a violation on a lost worker" in summary_text(search, seconds=1)
 
 
 def test_an_invalid_that_the_final_reads_rename_is_found_once(search: Search) -> None:
-    play(search, PROVEN, "first", LOST)
+    run_once(search, PROVEN, "first", LOST)
     assert search.found == {"stale read"}
 
 
 @pytest.mark.parametrize(("event", "attempt"), [(SUSPECTED, "retry"), (PROVEN, "first")])
 def test_a_pass_after_an_unconfirmed_violation_is_an_error(search: Search, event: CaseEvent, attempt: str) -> None:
-    play(search, event, attempt, PASSED)
+    run_once(search, event, attempt, PASSED)
     assert search.result.verdict is Verdict.ERROR
     assert "seed 0 had a violation" in search.result.reason
 
 
 def test_a_pass_clears_the_suspicion_of_its_own_attempt(search: Search) -> None:
-    play(search, SUSPECTED, "first", PASSED)
+    run_once(search, SUSPECTED, "first", PASSED)
     assert not search.result.violated
 
 
 def test_an_interrupted_case_with_the_violation_of_another_raises_no_doubt(search: Search) -> None:
     repeated = CaseEvent(1, "the recovery phase", Verdict.INVALID, is_known=True)
-    play(search, repeated, "first", STALE)
+    run_once(search, repeated, "first", STALE)
     assert not search.result.reason
 
 

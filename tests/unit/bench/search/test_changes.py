@@ -23,7 +23,7 @@ def describe(file: Path, text: str) -> SystemSpec:
     return SystemSpec(str(file))
 
 
-def playable(system: SystemSpec) -> set[str]:
+def runnable(system: SystemSpec) -> set[str]:
     return {spec.name for spec in SearchSpace(system=system).with_rounds(ROUNDS.values()).rounds}
 
 
@@ -31,7 +31,7 @@ def test_the_best_change_enables_exactly_the_rounds_that_it_promises(tmp_path: P
     before = describe(tmp_path / "before.toml", MINIMAL)
     after = describe(tmp_path / "after.toml", MINIMAL + LEADER)
     best, *_ = description_changes(before)
-    enabled = playable(after) - playable(before)
+    enabled = runnable(after) - runnable(before)
     assert {gap.name for gap in best.gaps} == enabled
     assert str(best) == f"add [leader] or a function leader: tests {len(enabled)} more rounds"
     assert best.advice not in [change.advice for change in description_changes(after)]

@@ -74,50 +74,50 @@ def test_only_the_smallest_clusters_have_a_disk_that_can_fill_up() -> None:
 
 
 def searched(space: SearchSpace, first_seed: int, cases: int = 7) -> list[list[str]]:
-    """Return the rounds that each case of a search plays, if it has time for fourteen and its last one."""
+    """Return the rounds that each case of a search runs, if it has time for fourteen and its last one."""
     search = SearchContext(order=Order(space.rounds))
-    played = []
+    executed = []
     for seed in range(first_seed, first_seed + cases):
         body = space.case_of(seed).body
         assert isinstance(body, Rounds)
         names: list[str] = []
-        for planned in search.order(body, seed, partial(has_time, names), search.plays):
+        for planned in search.order(body, seed, partial(has_time, names), search.executions):
             search.report(CaseEvent(seed, planned.name))
             names.append(planned.name)
-        played.append(names)
-    return played
+        executed.append(names)
+    return executed
 
 
-def has_time(played: list[str]) -> bool:
-    return len(played) < 14
+def has_time(executed: list[str]) -> bool:
+    return len(executed) < 14
 
 
 @pytest.mark.parametrize("first_seed", [0, 100, 1234])
-def test_a_short_search_plays_every_family_that_applies(first_seed: int) -> None:
+def test_a_short_search_runs_every_family_that_applies(first_seed: int) -> None:
     space = space_of()
-    played = {ROUNDS[name].family for case in searched(space, first_seed) for name in case}
+    executed = {ROUNDS[name].family for case in searched(space, first_seed) for name in case}
     applicable = {known.family for known in ROUNDS.values() if known.weight and space.without.isdisjoint(known.needs)}
-    assert played == applicable - {"forgotten_connections"}  # etcd's description lists it as unsupported.
+    assert executed == applicable - {"forgotten_connections"}  # etcd's description lists it as unsupported.
 
 
 @pytest.mark.parametrize("first_seed", [0, 100, 1234])
-def test_every_fault_comes_early_and_every_family_before_a_third_play(first_seed: int) -> None:
+def test_every_fault_comes_early_and_every_family_before_a_third_run(first_seed: int) -> None:
     space = space_of(nodes=5, faults="-full_disk")
     cases = searched(space, first_seed, cases=12)
     early_needs = {need for case in cases[:3] for name in case for need in ROUNDS[name].needs}
     assert early_needs >= {need for spec in space.rounds for need in spec.needs if need in FAULT_NAMES}
     names = [name for case in cases for name in case if ROUNDS[name].place == "any"]
-    third_play = next(place for place, name in enumerate(names) if names[:place].count(name) == 2)
-    assert {ROUNDS[name].family for name in names[:third_play]} == {ROUNDS[name].family for name in names}
+    third_run = next(place for place, name in enumerate(names) if names[:place].count(name) == 2)
+    assert {ROUNDS[name].family for name in names[:third_run]} == {ROUNDS[name].family for name in names}
 
 
-def test_a_slow_round_is_played_less_often() -> None:
+def test_a_slow_round_is_run_less_often() -> None:
     space = space_of()._replace(rounds=tuple(spec for spec in space_of().rounds if spec.family == "failed_fsync"))
     search = SearchContext(order=Order(space.rounds), earlier={"failed_fsync[leader]": (1, 100.0)})
     body = space.case_of(0).body
     assert isinstance(body, Rounds)
     names = []
-    for planned in islice(search.order(body, 0, lambda: True, search.plays), 10):
+    for planned in islice(search.order(body, 0, lambda: True, search.executions), 10):
         search.report(CaseEvent(0, planned.name))
         names.append(planned.name)
     assert names == ["failed_fsync[follower]"] * 10
@@ -177,8 +177,8 @@ def test_a_fault_that_the_search_cannot_inject_is_refused() -> None:
 
 
 def test_the_rounds_inject_all_live_faults_but_those_of_scenarios() -> None:
-    never_played = {*FAULT_NAMES} - {*NOT_LIVE, *faults_of(ROUNDS.values())}
-    assert never_played == {"older_disk", "lost_files", "toxic"}
+    never_run = {*FAULT_NAMES} - {*NOT_LIVE, *faults_of(ROUNDS.values())}
+    assert never_run == {"older_disk", "lost_files", "toxic"}
 
 
 def test_a_description_leaves_out_faults_rounds_and_families(tmp_path: Path) -> None:
@@ -295,7 +295,7 @@ def test_files_are_damaged_only_if_the_system_promises_to_notice() -> None:
     assert added == {"damaged_file"}
 
 
-def test_every_round_plays_alone_if_it_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_every_round_runs_alone_if_it_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
     """That includes the rounds of weight 0, and forgotten_connections, which etcd's description leaves out."""
     monkeypatch.setattr("bench.search.cases.unsupported_here", lambda _: frozenset())
     etcd = SearchSpace(system=SystemSpec.parse("etcd"))

@@ -42,13 +42,13 @@ def scripted(fails: Fails, folder: Path) -> CaseRunner:
             yield this_process()
 
         def record(self, case: Case, on_failure: object = None) -> Run:
-            played = tuple(
+            executed = tuple(
                 RoundEnded(number + 1, number, planned)
                 for number, planned in enumerate(case.body.entries)
                 if isinstance(planned, PlannedRound)
             )
             findings = (OTHER_BUG, LOST_WRITE) if fails(case) else (OTHER_BUG,)
-            return Run("try", folder, findings, 0, None, coverage=Coverage(rounds=played))
+            return Run("try", folder, findings, 0, None, coverage=Coverage(rounds=executed))
 
     return Scripted()
 
@@ -131,7 +131,7 @@ def test_steps_lose_a_fault_with_its_heal_and_keep_a_wait_as_long_as_it_is_neede
     assert smallest.case.body.entries == (steps.Wait(2), pause, steps.Wait(16))
 
 
-def test_a_case_that_does_not_recur_as_found_is_played_more_often(tmp_path: Path) -> None:
+def test_a_case_that_does_not_recur_as_found_is_run_more_often(tmp_path: Path) -> None:
     case = Case(body=Rounds(rounds=PLANNED[:1]))
     runner = scripted(lambda case: rounds_of(case).repeat > 1, tmp_path)
     kept = case.kept_for(CaseResult(case, LOST_WRITE).wanted)

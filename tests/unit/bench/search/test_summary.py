@@ -34,16 +34,16 @@ from tests.unit.bench.cases import PASSED
 from tests.unit.bench.searches import this_process
 
 ROUND, POINTS = "crash_while_serving[crash]", ("create log", "remove log")
-PLAYED = (
+EXECUTED = (
     RoundEnded(2, 0, PlannedRound(ROUND, 0, POINTS[0]), "", POINTS, (("the call came", True),)),
     RoundEnded(5, 2, PlannedRound(ROUND, 1, POINTS[1]), "no majority served", POINTS),
 )
 COVERAGE = Coverage(
-    played=Counter(crash=3, pause=1),
+    injected=Counter(crash=3, pause=1),
     hit=Counter(crash=2),
     misses={"pause": "n1 was down"},
-    rounds=PLAYED,
-    results=tuple(map(RoundResult, PLAYED)),
+    rounds=EXECUTED,
+    results=tuple(map(RoundResult, EXECUTED)),
     acknowledged=50,
     longest_outage=(2.5, ROUND),
 )
@@ -57,7 +57,7 @@ def search(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Search:
     )
 
 
-def play(search: Search, cases: list[list[Finding] | None], coverage: Coverage = COVERAGE) -> str:
+def run_once(search: Search, cases: list[list[Finding] | None], coverage: Coverage = COVERAGE) -> str:
     """Run cases at once that end with these findings, and return the summary. A case without findings never ends."""
 
     def submit(_: object, code: str, seed: int, *arguments: object) -> Future[CaseResult]:
@@ -73,14 +73,14 @@ def play(search: Search, cases: list[list[Finding] | None], coverage: Coverage =
 
 
 def test_a_fault_that_never_hit_is_listed_as_not_tested(search: Search) -> None:
-    play(search, [[PASSED]])
+    run_once(search, [[PASSED]])
     assert search.result.verdict is Verdict.UNKNOWN
     assert not_tested(search)["pause"] == "n1 was down"
 
 
 def test_a_crash_point_is_tried_only_if_its_round_reached_its_state(search: Search) -> None:
-    assert "1 of 2 crash points tried" in play(search, [[PASSED]])
-    assert [(row.round, row.played, row.reached, row.seconds) for row in round_rows(search)] == [(ROUND, 2, 1, 5)]
+    assert "1 of 2 crash points tried" in run_once(search, [[PASSED]])
+    assert [(row.round, row.executed, row.reached, row.seconds) for row in round_rows(search)] == [(ROUND, 2, 1, 5)]
 
 
 @pytest.mark.parametrize(
@@ -95,7 +95,7 @@ def test_the_last_round_is_not_blamed_for_the_recovery_or_for_other_rounds(
     search: Search, first: str, at_s: float, where: str, credited: list[str]
 ) -> None:
     coverage = Coverage(rounds=(RoundEnded(2, 0, PlannedRound(first)), RoundEnded(5, 2, PlannedRound(ROUND))))
-    play(search, [[Finding("check", Verdict.CRASH, "n2 exited", at_s)]], coverage)
+    run_once(search, [[Finding("check", Verdict.CRASH, "n2 exited", at_s)]], coverage)
     assert where_it_showed(search.result.failures["check"]) == where
     assert [row.round for row in round_rows(search) if row.found] == credited
 
@@ -104,7 +104,7 @@ def test_the_last_round_is_not_blamed_for_the_recovery_or_for_other_rounds(
 def test_a_round_with_a_stand_in_counts_but_not_for_its_public_bugs(search: Search, has_stand_in: bool) -> None:
     name = "power_loss"
     ended = RoundEnded(2, 0, PlannedRound(name), observations=(("it read", True),), has_stand_in=has_stand_in)
-    summary = play(search, [[PASSED]], Coverage(rounds=(ended,), results=(RoundResult(ended),)))
+    summary = run_once(search, [[PASSED]], Coverage(rounds=(ended,), results=(RoundResult(ended),)))
     assert search.result.rounds_reached == {name}
     assert ("a random node stood in for the leader in 1 kind of round" in summary) == has_stand_in
     for text in summary_text(search, seconds=1, verbose=True), write_summary_page(search, seconds=1).read_text():
@@ -113,7 +113,7 @@ def test_a_round_with_a_stand_in_counts_but_not_for_its_public_bugs(search: Sear
 
 
 def test_the_longest_outage_names_its_round(search: Search) -> None:
-    play(search, [[PASSED]])
+    run_once(search, [[PASSED]])
     assert f"2.5 s, in {ROUND}" in summary_text(search, seconds=1, verbose=True)
 
 
@@ -136,15 +136,15 @@ def test_the_missing_faults_of_messages_are_listed_as_not_tested(peers: str, tmp
 
 
 def test_an_unknown_case_at_the_time_limit_is_counted_with_its_rounds(search: Search) -> None:
-    summary = play(search, [[PASSED], [Finding("outcome", Verdict.UNKNOWN, "n3 is stuck")]])
+    summary = run_once(search, [[PASSED], [Finding("outcome", Verdict.UNKNOWN, "n3 is stuck")]])
     assert "2 cases (1 passed, 1 without a verdict)" in summary
     assert "n3 is stuck" in summary
-    assert round_rows(search)[0].played == 4
+    assert round_rows(search)[0].executed == 4
     assert total_coverage(search).acknowledged == 2 * COVERAGE.acknowledged
 
 
 def test_a_case_in_flight_at_an_invalid_is_counted_as_interrupted(search: Search) -> None:
-    summary = play(search, [None, [Finding("outcome", Verdict.INVALID, "")]])
+    summary = run_once(search, [None, [Finding("outcome", Verdict.INVALID, "")]])
     assert "2 cases (1 failed, 1 interrupted)" in summary
     assert "interrupted cases are not counted" in summary
 
@@ -152,13 +152,13 @@ def test_a_case_in_flight_at_an_invalid_is_counted_as_interrupted(search: Search
 def test_a_check_that_only_some_cases_skip_is_counted(search: Search) -> None:
     met = Finding("recovery_check", Verdict.VALID, "all nodes restarted")
     skipped = Finding("recovery_check", Verdict.SKIPPED, "no restart")
-    play(search, [[met], [PASSED, skipped, skipped], [met]])
+    run_once(search, [[met], [PASSED, skipped, skipped], [met]])
     assert not_tested(search)["recovery_check"] == "no restart (in 1 of 3 cases)"
     assert PASSED.check not in not_tested(search)
 
 
 def test_a_short_search_is_advised_to_go_on_before_anything_else(search: Search) -> None:
-    summary = play(search, [[PASSED]])
+    summary = run_once(search, [[PASSED]])
     best, second, third, fourth, *_ = best_changes(search)
     assert best.advice == "go on with --resume --for 10m"
     assert summary.endswith(f"1. {best}\n  2. {second}\n  3. {third}")
@@ -186,7 +186,7 @@ def failovers(*seconds: float, circumstance: str = "") -> RoundEnded:
     ],
 )
 def test_settings_come_first_only_with_evidence(search: Search, rounds: list[RoundEnded], advice: str) -> None:
-    assert f"1. {advice}" in play(search, [[PASSED]], Coverage(rounds=tuple(rounds)))
+    assert f"1. {advice}" in run_once(search, [[PASSED]], Coverage(rounds=tuple(rounds)))
 
 
 def test_a_search_that_is_interrupted_after_a_violation_says_so_and_is_not_valid(search: Search) -> None:
@@ -202,22 +202,24 @@ def test_a_search_that_is_interrupted_after_a_violation_says_so_and_is_not_valid
 
 def test_the_result_names_a_violation_whose_case_another_invalid_has_interrupted(search: Search) -> None:
     search.result.violated = ((1, 1),)
-    assert "seed 1 had a violation" in play(search, [[Finding("linearizable", Verdict.INVALID, "a lost write")], None])
+    assert "seed 1 had a violation" in run_once(
+        search, [[Finding("linearizable", Verdict.INVALID, "a lost write")], None]
+    )
 
 
 def test_a_slow_search_is_advised_to_go_on_for_longer(search: Search) -> None:
-    search.result.rounds_played = {spec.name: (1, 120.0) for spec in search.space.rounds[:-12]}
+    search.result.rounds_run = {spec.name: (1, 120.0) for spec in search.space.rounds[:-12]}
     assert search.result.how_to_go_on == "go on with --resume --for 30m"
 
 
 def test_a_search_without_seeds_left_is_not_advised_to_resume(search: Search) -> None:
-    summary = play(search, [[PASSED]] * 10)
+    summary = run_once(search, [[PASSED]] * 10)
     assert "1. search again with --seeds 100 --for 10m" in summary
     assert "--resume" not in summary
 
 
 def test_the_first_line_has_one_verdict_and_its_reason(search: Search) -> None:
-    summary = play(search, [[PASSED]])
+    summary = run_once(search, [[PASSED]])
     assert summary.startswith("UNKNOWN too little was tested: ")
     assert "VALID" not in summary
 
@@ -225,44 +227,46 @@ def test_the_first_line_has_one_verdict_and_its_reason(search: Search) -> None:
 @pytest.mark.parametrize(("passing", "first"), [(0, 'remove the cause of "no verdict"'), (5, "go on with --resume")])
 def test_the_cause_of_many_missing_verdicts_is_the_first_advice(search: Search, passing: int, first: str) -> None:
     bypassed = [Finding("faults_hit", Verdict.ERROR, "n3->n2 was bypassed")]
-    assert f"1. {first}" in play(search, [bypassed, *[[PASSED]] * passing])
+    assert f"1. {first}" in run_once(search, [bypassed, *[[PASSED]] * passing])
 
 
 class FourRounds(CaseRunner):
-    """A runner in which each case plays the first four rounds of its order, and needs no cluster."""
+    """A runner in which each case runs the first four rounds of its order, and needs no cluster."""
 
     def run(self, case: Case) -> CaseResult:
         assert self.search is not None
         assert isinstance(case.body, Rounds)
-        played = []
-        for planned in islice(self.search.order(case.body, 0, lambda: True, self.search.plays), 4):
+        executed = []
+        for planned in islice(self.search.order(case.body, 0, lambda: True, self.search.executions), 4):
             self.search.report(CaseEvent(case.seed, planned.name))
-            played.append(RoundEnded(3, 0, planned))
-        return CaseResult.of(case, Run("case", self.runs, (PASSED,), 1, None, Coverage(rounds=tuple(played))))
+            executed.append(RoundEnded(3, 0, planned))
+        return CaseResult.of(case, Run("case", self.runs, (PASSED,), 1, None, Coverage(rounds=tuple(executed))))
 
 
 def test_a_resumed_search_goes_on_with_other_rounds(tmp_path: Path) -> None:
     space = SearchSpace(system=SystemSpec.parse("etcd")).with_rounds(ROUNDS.values(), nodes=3)
-    played: list[str] = []
+    executed: list[str] = []
     for _ in range(3):
         search = Search(space, FourRounds(tmp_path), ((0, 9),), resume=True)
         workers = this_process()
         list(search.run(workers, limit_s=0))
         assert search.activities.count_begun(ROUNDS) == 4
-        played += [event.activity for event in workers.events if ROUNDS[event.activity].place == "any"]
-    assert len(played) >= 8  # The other four open their cases.
-    assert {name for name in played if played.count(name) > 1} <= {"overlapping_faults"}  # Its weight earns two plays.
+        executed += [event.activity for event in workers.events if ROUNDS[event.activity].place == "any"]
+    assert len(executed) >= 8  # The other four open their cases.
+    assert {name for name in executed if executed.count(name) > 1} <= {
+        "overlapping_faults"
+    }  # Its weight earns two runs.
 
 
 class FirstRoundFails(CaseRunner):
-    """A runner in which each case plays one round for 4 s, and that of seed 0 has an outage in `power_loss`."""
+    """A runner in which each case runs one round for 4 s, and that of seed 0 has an outage in `power_loss`."""
 
     points: tuple[str, ...] = ()
 
     def run(self, case: Case) -> CaseResult:
         assert self.search is not None
         assert isinstance(case.body, Rounds)
-        order = self.search.order(case.body, case.seed, lambda: True, self.search.plays)
+        order = self.search.order(case.body, case.seed, lambda: True, self.search.executions)
         planned = next(planned for planned in order if ROUNDS[planned.name].place == "any")
         finding = PASSED
         if case.seed == 0:
@@ -281,19 +285,19 @@ class OneCrashPointFails(FirstRoundFails):
 @pytest.mark.parametrize(
     ("runner", "returns_in"), [(FirstRoundFails, range(120, 200)), (OneCrashPointFails, range(90))]
 )
-def test_a_round_that_gave_a_finding_rests_and_then_plays_again(
+def test_a_round_that_gave_a_finding_rests_and_then_runs_again(
     runner: type[CaseRunner], returns_in: range, tmp_path: Path
 ) -> None:
     space = SearchSpace(system=SystemSpec.parse("etcd")).with_rounds(ROUNDS.values(), nodes=3)
     workers = this_process()
     list(Search(space, runner(tmp_path), ((0, 199),)).run(workers))
-    plays = [event.seed for event in workers.events if event.activity == "power_loss" and event.seconds is None]
-    assert plays[1] in returns_in  # Two cores play about 200 rounds in ten minutes.
+    executions = [event.seed for event in workers.events if event.activity == "power_loss" and event.seconds is None]
+    assert executions[1] in returns_in  # Two cores run about 200 rounds in ten minutes.
 
 
 def test_caveats_stay_on_the_screen_and_only_verbose_lists_rounds_and_gaps(search: Search) -> None:
     coverage = replace(COVERAGE, writes=10, verified_writes=4)
-    summary = play(search, [[PASSED], [Finding("outcome", Verdict.UNKNOWN, "n3 is stuck")]], coverage)
+    summary = run_once(search, [[PASSED], [Finding("outcome", Verdict.UNKNOWN, "n3 is stuck")]], coverage)
     whole = summary_text(search, seconds=1, verbose=True)
     for caveat in ("40% of 20 writes verified", "n3 is stuck"):
         assert caveat in summary
@@ -304,4 +308,4 @@ def test_caveats_stay_on_the_screen_and_only_verbose_lists_rounds_and_gaps(searc
 
 def test_a_search_without_real_partitions_says_so_on_the_screen(search: Search) -> None:
     findings = [PASSED, Finding(REAL_PARTITIONS, Verdict.SKIPPED, "cuts drop no packets")]
-    assert play(search, [findings, findings]).count("note: cuts drop no packets") == 1
+    assert run_once(search, [findings, findings]).count("note: cuts drop no packets") == 1

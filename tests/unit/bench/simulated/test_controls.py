@@ -33,8 +33,8 @@ def test_every_fault_of_nodes_has_a_control() -> None:
     assert {fault.__name__ for fault in get_args(AnyFault) if issubclass(fault, NodeFault)} <= used
 
 
-def simulate(folder: Path, play: Callable[[Cluster], None], flaw: str | None = None) -> Run:
-    return run_test(play, folder, world="simulated", flaw=flaw, seed=1, checks=CLIENTS)
+def simulate(folder: Path, scenario: Callable[[Cluster], None], flaw: str | None = None) -> Run:
+    return run_test(scenario, folder, world="simulated", flaw=flaw, seed=1, checks=CLIENTS)
 
 
 def read_from_frozen_leader(cluster: Cluster) -> None:
@@ -67,13 +67,13 @@ def join_at_wrong_address(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize(
-    ("play", "flaw", "verdict"),
+    ("scenario", "flaw", "verdict"),
     [(read_from_frozen_leader, "local_read", "INVALID"), (join_at_wrong_address, "join_as_voter", "FAILED")],
 )
 def test_the_fault_finds_its_seeded_bug(
-    play: Callable[[Cluster], None], flaw: str, verdict: str, tmp_path: Path
+    scenario: Callable[[Cluster], None], flaw: str, verdict: str, tmp_path: Path
 ) -> None:
-    flawed, correct = simulate(tmp_path, play, flaw), simulate(tmp_path, play)
+    flawed, correct = simulate(tmp_path, scenario, flaw), simulate(tmp_path, scenario)
     assert flawed.verdict == verdict, explain(flawed.stored)
     assert correct.verdict is Verdict.VALID, explain(correct.stored)
 

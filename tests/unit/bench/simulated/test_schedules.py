@@ -15,7 +15,7 @@ from bench.workloads.key_value.requests import Cas, Delete, Put, SetAll, WriteRe
 from faults.kinds import Bandwidth, Crash, Cut, Delay, FullDisk, JoinAtWrongAddress, Move, Pause, SlowDisk
 from faults.links import Link, Mode
 from node.raft import Role
-from tests.unit.bench.cases import assert_recovered, play_with_recovery
+from tests.unit.bench.cases import assert_recovered, run_with_recovery
 from tools.fuzz_node.invariants import Invariants
 
 NODES = ("n1", "n2", "n3")
@@ -44,7 +44,7 @@ def run_faults(*faults: AnyAction, length_s: float = 4.0) -> tuple[VirtualWorld,
     cluster = SimulatedCluster(case.plan, observer=Invariants())
     sampler = Sampler(cluster.backend.world)
     with cluster.backend.opened():
-        play_with_recovery(cluster, case)
+        run_with_recovery(cluster, case)
         assert_recovered(cluster)
     return cluster.backend.world, sampler
 

@@ -1,4 +1,4 @@
-"""Plays sequences of file calls on the ext4 model, as tools/ext4/init.c does on a real kernel.
+"""Runs sequences of file calls on the ext4 model, as tools/ext4/init.c does on a real kernel.
 
 ``write l 4 1 x`` fills 1 KiB at an offset of 4 KiB with x. It uses the descriptor of the last ``create l``, whatever
 name that file has by now. A call that fails is skipped. A state shows one character for each KiB, and _ for zeros.
@@ -46,12 +46,12 @@ class Program:
         self.recorder.record(Syscall(0, threading.get_native_id(), name, (*numbers, *[0] * (6 - len(numbers)))))
         return int(getattr(LIBC, name)(*map(ctypes.c_long, numbers)))
 
-    def play(self, call: str, name: str = "", *rest: str) -> None:
+    def run(self, call: str, name: str = "", *rest: str) -> None:
         file = self.files.get(name, -1)
         sizes = [KIB * int(word) for word in rest[:2] if word.isdigit()]
         match call:
             case "create" | "open":
-                self.play("close", name)
+                self.run("close", name)
                 flags = os.O_RDWR | os.O_CREAT | os.O_TRUNC if call == "create" else os.O_RDONLY
                 self.files[name] = self.call("open", name, flags, 0o644)
             case "close":
@@ -82,9 +82,9 @@ def model_states(calls: str, scratch: Path) -> Iterator[str]:
             now_ns = time.time_ns()
             while "sync" in call and file_clock_ns() <= now_ns:  # Earlier changes get an earlier time than a commit.
                 time.sleep(0.001)
-            program.play(*call.split())
+            program.run(*call.split())
         for name in list(program.files):
-            program.play("close", name)
+            program.run("close", name)
         program.recorder.close()
         tracker.lose_power(rng)
         yield " ".join(sorted(f"{path.relative_to(folder)}{_content(path)}" for path in folder.rglob("*")))

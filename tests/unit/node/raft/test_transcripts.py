@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.unit.node.raft.transcript import play
+from tests.unit.node.raft.transcript import run_once
 
 TRANSCRIPTS = sorted((Path(__file__).parents[2] / "testdata").glob("*.txt"))
 
@@ -14,7 +14,7 @@ TRANSCRIPTS = sorted((Path(__file__).parents[2] / "testdata").glob("*.txt"))
 @pytest.mark.parametrize("path", TRANSCRIPTS, ids=lambda path: path.stem)
 def test_transcript_matches(path: Path, request: pytest.FixtureRequest) -> None:
     expected = path.read_text()
-    actual = play(expected)
+    actual = run_once(expected)
     if request.config.getoption("--regenerate"):
         path.write_text(actual)
     else:
@@ -25,5 +25,5 @@ def test_transcript_matches(path: Path, request: pytest.FixtureRequest) -> None:
 
 def test_edited_transcript_does_not_match() -> None:
     expected = "> cluster 1\n    n1: Follower in term 7\n"
-    assert play(expected) != expected
-    assert play(play(expected)) == play(expected)
+    assert run_once(expected) != expected
+    assert run_once(run_once(expected)) == run_once(expected)

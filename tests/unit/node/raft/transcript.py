@@ -32,7 +32,7 @@ from node.raft.messages import AnyMessage
 from tests.unit.node.raft.harness import Network
 
 
-def play(text: str) -> str:
+def run_once(text: str) -> str:
     """Run the commands in `text` and return the transcript, keeping comments."""
     return "".join(f"{line}\n" for line in _lines(text))
 

@@ -339,8 +339,8 @@ def test_a_case_for_real_processes_is_referred_to_the_bench(case: Case, tmp_path
 
 def first_failed_black_box_check(seeds: range, runs: Path, flaw: str | None = None) -> str:
     cases = (case_of(seed, 5, flaw) for seed in seeds)
-    played = (run_case(case, runs=runs, world="simulated", visibility=Visibility.BLACK_BOX) for case in cases)
-    return next(run.decisive.check for run in played if run.verdict is Verdict.INVALID)
+    executed = (run_case(case, runs=runs, world="simulated", visibility=Visibility.BLACK_BOX) for case in cases)
+    return next(run.decisive.check for run in executed if run.verdict is Verdict.INVALID)
 
 
 @pytest.fixture

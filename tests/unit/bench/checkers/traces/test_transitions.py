@@ -26,7 +26,7 @@ from faults.kinds import (
     DiskLoss,
 )
 from tests.plans import plan
-from tests.unit.bench.cases import assert_recovered, play_with_recovery
+from tests.unit.bench.cases import assert_recovered, run_with_recovery
 from tests.unit.bench.records import active
 from tools.fuzz_node.cases import case_of
 
@@ -363,7 +363,7 @@ def simulate(case: Case) -> Evidence:
     cluster = SimulatedCluster(case.plan)
     try:
         with cluster.backend.opened():
-            play_with_recovery(cluster, case)
+            run_with_recovery(cluster, case)
             assert_recovered(cluster)
     except (ViolationError, AssertionError):
         assert case.flaw is not None

@@ -29,7 +29,7 @@ from faults.kinds import (
     MessageFaults,
 )
 from node.machine.kv import Batch, Command, KeyValueStore, Result
-from tests.unit.bench.cases import assert_recovered, play_with_recovery, under_random_faults
+from tests.unit.bench.cases import assert_recovered, run_with_recovery, under_random_faults
 from tests.unit.bench.operations import (
     LOST,
     MISMATCH,
@@ -196,7 +196,7 @@ def evidence_of(seed: int) -> Evidence:
     case = case_of(seed, 5)
     cluster = SimulatedCluster(case.plan)
     with cluster.backend.opened():
-        play_with_recovery(cluster, case)
+        run_with_recovery(cluster, case)
         assert_recovered(cluster)
     return cluster.backend.evidence()
 

@@ -211,7 +211,7 @@ class Replicas:
             self.entries.append((position, self._late.pop(0).encode()))
         return UNKNOWN if chance < 0.4 else Response(Outcome.OK, result=position if self.has_positions else None)
 
-    def play(self, lost: int = 0) -> list[Finding]:
+    def run(self, lost: int = 0) -> list[Finding]:
         clients = [ClientState(number, LOG_WORKLOAD.generator(number, self.rng), NODES, number) for number in range(3)]
         for client in itertools.islice(itertools.cycle(clients), 90):
             assert client.next_request is not None
@@ -231,7 +231,7 @@ class Replicas:
 @pytest.mark.parametrize("has_positions", [True, False])
 def test_correct_log_is_valid_and_read_on_every_node_that_serves(has_positions: bool, readers: list[str]) -> None:
     for seed in range(20):
-        found = (log := Replicas(seed, has_positions=has_positions, readers=readers)).play()
+        found = (log := Replicas(seed, has_positions=has_positions, readers=readers)).run()
         assert not LOG_WORKLOAD.unread(Evidence(tuple(log.history), {}, ()), readers, 0)
         assert combined(found) is Verdict.VALID, found
         assert all(node in found[0].reason for node in readers)
@@ -240,6 +240,6 @@ def test_correct_log_is_valid_and_read_on_every_node_that_serves(has_positions: 
 @pytest.mark.parametrize("has_positions", [True, False])
 def test_log_that_loses_its_tail_is_invalid(has_positions: bool) -> None:
     for seed in range(20):
-        found = Replicas(seed, has_positions=has_positions).play(lost=10)
+        found = Replicas(seed, has_positions=has_positions).run(lost=10)
         assert found[0].verdict == Verdict.INVALID
         assert found[0].rule == "lost"

@@ -1,4 +1,4 @@
-"""The player of a case's steps."""
+"""The runner of a case's steps."""
 
 from collections.abc import Iterable, Mapping
 from functools import partial
@@ -11,8 +11,8 @@ from bench.core.steps import Spawn, Step
 from faults.errors import UserError
 
 
-def play_steps(cluster: Cluster, all_steps: Iterable[Step]) -> None:
-    """Play the steps on a running cluster. Raises WaitTimeoutError if a state of the original run does not come."""
+def run_steps(cluster: Cluster, all_steps: Iterable[Step]) -> None:
+    """Run the steps on a running cluster. Raises WaitTimeoutError if a state of the original run does not come."""
     objects: dict[str, object] = {"cluster": cluster}
     nodes: dict[str, str] = {}
     for step in all_steps:
