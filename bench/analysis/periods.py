@@ -175,7 +175,7 @@ def _shown_s(finding: Finding) -> float:
     return finding.since_s or finding.at_s or math.inf
 
 
-def shows_in_recovery(finding: Finding, rounds: Sequence[RoundEnded]) -> bool:
+def reproduces_in_recovery(finding: Finding, rounds: Sequence[RoundEnded]) -> bool:
     """Return whether the violation first showed after the last round. Any round, or none, may have caused it."""
     if not rounds:
         return False
@@ -187,7 +187,7 @@ def shows_in_recovery(finding: Finding, rounds: Sequence[RoundEnded]) -> bool:
 def round_of(finding: Finding, rounds: Iterable[RoundEnded]) -> RoundEnded | None:
     """Return the round that a report names for a violation, or None if that showed in the recovery phase."""
     executed = list(rounds)
-    return None if shows_in_recovery(finding, executed) else likely_round(finding, executed)
+    return None if reproduces_in_recovery(finding, executed) else likely_round(finding, executed)
 
 
 def likely_round(finding: Finding, rounds: Iterable[RoundEnded]) -> RoundEnded | None:

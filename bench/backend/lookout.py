@@ -9,7 +9,7 @@ from collections.abc import Callable, Sequence
 from dataclasses import dataclass, replace
 
 from bench.checkers.certainty import is_certain
-from bench.core.errors import ViolationShownError
+from bench.core.errors import FailFastError
 from bench.core.evidence import Evidence
 from bench.core.timeline import FaultBegan, FaultEnded, Record, RoundEnded, Timeline
 from bench.core.verdict import Finding, Verdict
@@ -76,11 +76,11 @@ class Lookout:
         return any(map(self._policy.decides, self.certain))
 
     def raise_if_wanted(self) -> None:
-        """In the test's thread, raise ViolationShownError once if a look has found a violation that stops the run."""
+        """In the test's thread, raise FailFastError once if a look has found a violation that stops the run."""
         wanted = self._wanted
         if wanted and threading.get_ident() == self._test_thread:
             self.stop()
-            raise ViolationShownError(wanted)
+            raise FailFastError(wanted)
 
     def look_before_heal(self) -> None:
         if not self._policy.keeps_faults:

@@ -61,14 +61,14 @@ def write_test(
     return f"import pytest\n{imports}\n\n{test}"
 
 
-def write_rounds(body: Rounds, violation: KeptViolation, tries: int, file: str | None) -> list[str]:
+def write_rounds(body: Rounds, violation: KeptViolation, attempts: int, file: str | None) -> list[str]:
     """Return the statement that runs the rounds with the fixture `run_rounds`. `file` has the user's own."""
     rounds = [_call("PlannedRound", planned.name, **_choices(planned)) for planned in body.rounds]
-    options = {"repeat": body.repeat, "tries": tries, "left_out": body.left_out or None, "file": file}
+    options = {"repeat": body.repeat, "attempts": attempts, "left_out": body.left_out or None, "file": file}
     if violation.round not in ("", body.rounds[-1].name):
         options["decisive"] = violation.round
-    if not violation.needs_state:
-        options["needs_state"] = False
+    if not violation.needs_precondition:
+        options["needs_precondition"] = False
     return [_long_call("run_rounds", WIDTH - len(INDENT), *rounds, **changed_fields(body.load), **options)]
 
 

@@ -53,7 +53,7 @@ def candidate_steps(finding: Finding, evidence: Evidence, case: Case) -> Iterato
         return
     until_s = finding.at_s
     likely = likely_round(finding, rounds)
-    # Without a likely round, the load alone has shown the violation before the first.
+    # Without a likely round, the load alone has reproduced the violation before the first.
     began_s, ended_s = (likely.since_s, likely.at_s) if likely else (until_s - WARM_UP_S, until_s)
 
     def belongs(at_s: float) -> bool:

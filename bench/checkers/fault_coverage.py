@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator, Sequence
 from bench.analysis.periods import Period, fault_periods
 from bench.checkers.availability import gaps_of
 from bench.checkers.majorities import majorities
-from bench.core.coverage import Coverage, RoundResult, never_reached
+from bench.core.coverage import Coverage, RoundResult, unmet_preconditions
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Outcome
 from bench.core.timeline import (
@@ -42,8 +42,8 @@ GAPS_PER_ROUND = 3
 """The search for the longest outage looks only at the longest gaps, because a run has a gap for every write."""
 REAL_PARTITIONS = "real partitions"
 """The `check` of the finding for a run whose cuts dropped no packets."""
-NOT_REACHED = "not reached"
-"""The `rule` of the finding for a round that never reached its state."""
+PRECONDITION_NOT_MET = "not reached"
+"""The `rule` of the finding for a round that never met its precondition."""
 UNCOUNTED_REFUSALS = "; the bench cannot count what it refuses to your own driver, so connect before the cut"
 
 
@@ -66,7 +66,7 @@ def _check_hits(check: str, evidence: Evidence, *, allows_chance: bool) -> Findi
     rounds = [result for result in round_results(evidence) if result.ended.missed or result.has_faults]
     if rounds and all(result.ended.missed or result.fault_missed for result in rounds):
         last = rounds[-1]
-        reason = f"no round reached its state; {last.ended.round}: {last.why_not_reached}"
+        reason = f"no round met its precondition; {last.ended.round}: {last.unmet_precondition}"
         return Finding(check, Verdict.UNKNOWN, reason)
     faults = [(record.fault, hits) for record, hits in _hits(evidence)]
     if not faults:
@@ -99,9 +99,12 @@ def _first_miss(faults: Sequence[tuple[Fault, Hits | None]], *, allows_chance: b
 
 
 def unreached_rounds(evidence: Evidence) -> list[Finding]:
-    """Return a line under "not tested" for each round that was run, but never reached its state."""
-    reasons = never_reached(round_results(evidence))
-    return [Finding(f"the state of {name}", Verdict.SKIPPED, why, rule=NOT_REACHED) for name, why in reasons.items()]
+    """Return a line under "not tested" for each round that was run, but never met its precondition."""
+    reasons = unmet_preconditions(round_results(evidence))
+    return [
+        Finding(f"the state of {name}", Verdict.SKIPPED, why, rule=PRECONDITION_NOT_MET)
+        for name, why in reasons.items()
+    ]
 
 
 def unfollowed_calls(evidence: Evidence) -> list[Finding]:
@@ -323,7 +326,7 @@ def duplicated_writes(evidence: Evidence) -> Callable[[Operation], bool]:
         if not spans or (write.request.sequence and not was_turned_away):
             return False
         # A retried or unknown operation stays in flight forever.
-        ended_s = math.inf if write.outcome is Outcome.UNKNOWN or write.tries else write.completed_s
+        ended_s = math.inf if write.outcome is Outcome.UNKNOWN or write.merged_attempts else write.completed_s
         return any(write.invoked_s <= until_s and since_s <= ended_s for since_s, until_s in spans)
 
     return may_take_effect

@@ -91,7 +91,7 @@ SPLIT_VIEWS = Situation("split views")
 
 
 class _Attempt(NamedTuple):
-    """One try of an operation on one node."""
+    """One attempt of an operation on one node."""
 
     at_s: float
     node: str

@@ -19,45 +19,45 @@ from bench.core.violation import Situation
 from faults.phrases import counted
 
 CHECK = "operator_requests_succeed"
-MIN_TRIES = 3
+MIN_ATTEMPTS = 3
 """A system may need a request or two to prepare, as when it first lets the target catch up."""
 
 
 def operator_requests_succeed(evidence: Evidence) -> list[Finding]:
     """Check that a transfer, a join or a leave that a round repeats in an idle cluster succeeds within the deadline."""
     requests = [op for op in evidence.history if isinstance(op.request, Transfer | Join | Leave)]
-    if len(requests) < MIN_TRIES:
+    if len(requests) < MIN_ATTEMPTS:
         return []
     outages = []
     skipped = []
-    for tries, lasted_s in _futile_tries(requests, evidence):
-        if _has_missed_the_leader(tries, evidence):
-            reason = f"the requests to {tries[0].request.function} went only to followers, which may refuse them"
+    for attempts, lasted_s in _futile_attempts(requests, evidence):
+        if _has_missed_the_leader(attempts, evidence):
+            reason = f"the requests to {attempts[0].request.function} went only to followers, which may refuse them"
             skipped.append(Finding(CHECK, Verdict.SKIPPED, reason))
         else:
-            outages.append(_outage(tries, lasted_s))
+            outages.append(_outage(attempts, lasted_s))
     by_design = Finding(CHECK, Verdict.SKIPPED, "the requests failed by design")
     return [first_unwaived(outages, evidence, by_design)] if outages else skipped[:1]
 
 
-def _futile_tries(requests: Sequence[Operation], evidence: Evidence) -> Iterator[tuple[list[Operation], float]]:
-    """Yield each series of tries that had no effect on an idle cluster within the deadline, with its seconds."""
+def _futile_attempts(requests: Sequence[Operation], evidence: Evidence) -> Iterator[tuple[list[Operation], float]]:
+    """Yield each series of attempts that had no effect on an idle cluster within the deadline, with its seconds."""
     writes = [(op.invoked_s, op.invoked_s) for op in evidence.history if op.request.access is Access.WRITE]
     for (idle_s, busy_s), ended in itertools.product(calm_periods(evidence, 0.0, writes), evidence.records(RoundEnded)):
-        tries = [op for op in requests if max(idle_s, ended.since_s) <= op.invoked_s <= min(busy_s, ended.at_s)]
-        if len(tries) < MIN_TRIES or len({op.request.function for op in tries}) > 1:
+        attempts = [op for op in requests if max(idle_s, ended.since_s) <= op.invoked_s <= min(busy_s, ended.at_s)]
+        if len(attempts) < MIN_ATTEMPTS or len({op.request.function for op in attempts}) > 1:
             continue
-        lasted_s = min(tries[-1].completed_s, busy_s) - tries[0].invoked_s
-        if lasted_s >= recovery_deadline_s(evidence.settings) and not _has_succeeded(tries, evidence):
-            yield tries, lasted_s
+        lasted_s = min(attempts[-1].completed_s, busy_s) - attempts[0].invoked_s
+        if lasted_s >= recovery_deadline_s(evidence.settings) and not _has_succeeded(attempts, evidence):
+            yield attempts, lasted_s
 
 
-def _outage(tries: Sequence[Operation], lasted_s: float) -> Outage:
-    since_s = tries[0].invoked_s
-    last = tries[-1]
+def _outage(attempts: Sequence[Operation], lasted_s: float) -> Outage:
+    since_s = attempts[0].invoked_s
+    last = attempts[-1]
     function = last.request.function
     result = "was accepted, but the leader stayed" if last.ok else f"ended with: {last.reason}"
-    reason = f"in an idle cluster without faults, {counted(len(tries), 'request')} to {function} had no effect"
+    reason = f"in an idle cluster without faults, {counted(len(attempts), 'request')} to {function} had no effect"
     reason += f" for {lasted_s:.1f} s; the last, to {last.node}, {result}"
     finding = Finding(
         CHECK,
@@ -67,24 +67,26 @@ def _outage(tries: Sequence[Operation], lasted_s: float) -> Outage:
         rule=f"no {function}",
         nodes=(last.node,),
         since_s=since_s,
-        operations=cite([tries[0], last]),
+        operations=cite([attempts[0], last]),
         situation=Situation(f"no {function}", "in an idle cluster"),
         advice=(f'if the system or its description cannot do that, add unsupported = ["{function}"]',),
     )
     return Outage(finding, math.inf)
 
 
-def _has_missed_the_leader(tries: Sequence[Operation], evidence: Evidence) -> bool:
+def _has_missed_the_leader(attempts: Sequence[Operation], evidence: Evidence) -> bool:
     """Return whether all went to followers, which may refuse them."""
-    statuses = (status for status in evidence.records(Status) if status.at_s <= tries[-1].completed_s)
+    statuses = (status for status in evidence.records(Status) if status.at_s <= attempts[-1].completed_s)
     leaders = [status.node for status in statuses if status.role == "Leader"]
-    return all(op.response.redirect_to or (leaders and op.node != leaders[-1]) for op in tries)
+    return all(op.response.redirect_to or (leaders and op.node != leaders[-1]) for op in attempts)
 
 
-def _has_succeeded(tries: Sequence[Operation], evidence: Evidence) -> bool:
+def _has_succeeded(attempts: Sequence[Operation], evidence: Evidence) -> bool:
     """Return whether one was acknowledged. Many systems accept any transfer, so that needs a second leader instead."""
-    first = tries[0]
+    first = attempts[0]
     if not isinstance(first.request, Transfer):
-        return any(op.ok for op in tries)
-    during = (status for status in evidence.records(Status) if first.invoked_s <= status.at_s <= tries[-1].completed_s)
+        return any(op.ok for op in attempts)
+    during = (
+        status for status in evidence.records(Status) if first.invoked_s <= status.at_s <= attempts[-1].completed_s
+    )
     return any(status.role == "Leader" and status.node != first.node for status in during)

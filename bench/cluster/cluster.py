@@ -463,7 +463,7 @@ class Cluster:
         """Set `key` to `value` on the leader, retry until it acknowledges, and return the leader's name.
 
         `among` names the nodes from which the leader must come, such as one side of a partition. If the system reports
-        no leader, each node is tried. For one try on one node, use ``client(node).put``.
+        no leader, each node is tried. For one attempt on one node, use ``client(node).put``.
         """
         what = f"a leader acknowledges {key} = {value}"
         return self._retry_on_leader(lambda client: client.put(key, value), what, among, key).node

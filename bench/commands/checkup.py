@@ -14,7 +14,7 @@ from bench.report import terminal
 from bench.report.console import console, print_lines, write_report
 from bench.runs import store
 from bench.runs.checkup.results import StepResult
-from bench.runs.checkup.steps import REPLAY_TRIES, Replay, check_up
+from bench.runs.checkup.steps import REPLAY_ATTEMPTS, Replay, check_up
 from bench.runs.folders import runs_folder
 from bench.runs.runner import Run
 from bench.search.changes import description_changes, measured_failovers_s, settings_changes, snapshots_seen
@@ -104,7 +104,9 @@ def _print_replay(out: Console, replay: Replay) -> None:
     if finding := replay.reproduced:
         lines = ["a case of these steps shows it on a new cluster too:", f"{finding.verdict} {finding.reason}"]
     else:
-        lines = [f"a case of these steps did not show it in {REPLAY_TRIES} tries; the last was {replay.run.verdict}"]
+        lines = [
+            f"a case of these steps did not reproduce it in {REPLAY_ATTEMPTS} attempts; the last was {replay.run.verdict}"
+        ]
     for line in (*lines, f"to replay: {_relative(terminal.repeat_command(stored))}", terminal.as_test_line(stored.id)):
         print_lines(out, line)
     for other, run in replay.others:

@@ -34,7 +34,7 @@ from bench.report.console import console, print_lines, write_report
 from bench.report.progress import showing
 from bench.runs import case_file
 from bench.runs.folders import runs_folder
-from bench.runs.recurrence import REPRODUCTION_TRIES, Answer, Recurrence, with_repeat
+from bench.runs.recurrence import REPRODUCTION_ATTEMPTS, Answer, Recurrence, with_repeat
 from bench.runs.runner import Run, run_case, worst_run
 from bench.scenarios.known_bugs import BUGS, FINDINGS, THIRD_PARTY_BUGS
 from bench.search.case_result import CaseResult
@@ -44,7 +44,7 @@ from faults.errors import UserError
 from faults.phrases import counted
 
 
-@click.command("replay", epilog=f"Example: {PROGRAM} replay case.json --world live --tries 10")
+@click.command("replay", epilog=f"Example: {PROGRAM} replay case.json --world live --attempts 10")
 @click.argument("source", metavar="CASE|RUN|BUG")
 @case_options
 @click.option(
@@ -54,10 +54,10 @@ from faults.phrases import counted
     help="Live is real processes behind Toxiproxy. Simulated is the same node code in virtual time, which is "
     "fast, and deterministic for a given seed.",
 )
-@click.option("--tries", type=click.IntRange(1), help="Live only: run it N times and count failures.")
+@click.option("--attempts", type=click.IntRange(1), help="Live only: run it N times and count failures.")
 @click.option("--keep", is_flag=True, help="Stop at the failure, and leave the cluster running with its faults.")
 @click.option("--diagnose", is_flag=True, help="Run on after a failure, and see if waiting or a restart ends it.")
-@click.option("--keep-all", is_flag=True, help="Also keep the tries that pass, for comparison.")
+@click.option("--keep-all", is_flag=True, help="Also keep the attempts that pass, for comparison.")
 @click.option("--repeat", type=click.IntRange(1, 100), help="Run the rounds or the schedule up to N times in a run.")
 @set_aside_option
 @round_file_option
@@ -69,13 +69,13 @@ def replay_command(options: CaseOptions, source: str, wants_json: bool, **choice
     skips and lists the faults that it does not support. A case of your own system needs --system.
 
     A case from a search stores its violation. The answer is "reproduced", with the violation's exit status, "fixed",
-    with 0, or "inconclusive", with 125. Only tries that meet the violation's precondition count towards a fix, and the
+    with 0, or "inconclusive", with 125. Only attempts that meet the violation's precondition count towards a fix, and the
     case as it was found must pass too. Another violation changes 0 into 125.
 
     BUG is a name from `list --bugs`. A seeded bug runs on the bundled node, unless it needs the fuzzer's invariants.
     A third-party bug runs live on the affected version, and then on the fixed one, if any.
 
-    With --keep, the case runs on real processes until its violation shows, up to 10 times or --tries. The cluster then
+    With --keep, the case runs on real processes until its violation shows, up to 10 times or --attempts. The cluster then
     stays up with its faults, like one from `up`.
     """
     replay = _Replay(console(stderr=wants_json), source, **choices)
@@ -84,8 +84,8 @@ def replay_command(options: CaseOptions, source: str, wants_json: bool, **choice
             raise click.UsageError("--keep is for real processes; leave out --world")
         refuse("conflicts with --keep, which is interactive; leave it out", "--jobs", "--json", "--set-aside")
         refuse("conflicts with --keep, which stops at the failure; leave it out", "--diagnose")
-    elif (replay.tries or 1) == 1:
-        refuse("is for several runs; add --tries", "--jobs")
+    elif (replay.attempts or 1) == 1:
+        refuse("is for several runs; add --attempts", "--jobs")
     bug = THIRD_PARTY_BUGS.get(source)
     versions = [options.system]
     if bug and not options.system:
@@ -98,8 +98,8 @@ def replay_command(options: CaseOptions, source: str, wants_json: bool, **choice
             replay.print_result(runs, is_brief=wants_json)
         is_answered = replay.recurrence is not None
     finally:
-        has_several_tries = (replay.tries or 1) > 1 or any(len(runs) > 1 for runs in done.values())
-        if bug or (has_several_tries and not is_answered):
+        has_several_attempts = (replay.attempts or 1) > 1 or any(len(runs) > 1 for runs in done.values())
+        if bug or (has_several_attempts and not is_answered):
             _print_counts(replay.out, done, names_versions=bug is not None)
         if wants_json:
             results = [{**replay.as_json(runs), "system": str(version)} for version, runs in done.items()]
@@ -114,7 +114,7 @@ class _Replay:
     out: Console
     source: str
     world: str | None
-    tries: int | None
+    attempts: int | None
     keep: bool
     diagnose: bool
     keep_all: bool
@@ -122,17 +122,17 @@ class _Replay:
     set_aside: tuple[str, ...]
     round_file: str | None
     recurrence: Recurrence | None = None
-    """The tries of a live case that stores its violation."""
+    """The attempts of a live case that stores its violation."""
     is_known_to_fail: bool = False
     """Whether the source has failed on real processes. Only a `recurrence` can then show a fix."""
 
     def run(self, options: CaseOptions) -> Iterator[Run]:
         source = self.source
         bug = THIRD_PARTY_BUGS.get(source)
-        tries = self.tries or (REPRODUCTION_TRIES if self.keep else 1)
+        attempts = self.attempts or (REPRODUCTION_ATTEMPTS if self.keep else 1)
         if bug and bug.file.suffix == ".py":
             self.is_known_to_fail = True
-            return _try_scenario(bug.file, options, tries, keep=self.keep)
+            return _try_scenario(bug.file, options, attempts, keep=self.keep)
         if seeded := BUGS.get(source):
             print_lines(self.out, f"{source}, seen in {seeded.source}\n  Raft, {seeded.rule}")
             source = str(seeded.case_file)
@@ -146,21 +146,21 @@ class _Replay:
             return self._simulate(case, name, options)
         runner = replace(prepare_runner(options, source if bug else name, self.round_file), keep_all=self.keep_all)
         runner = replace(runner, recovery=self._recovery)
-        if tries == 1:  # Several tries run in other processes, and each gets only a line.
+        if attempts == 1:  # Several attempts run in other processes, and each gets only a line.
             runner = replace(runner, explain=partial(print_lines, self.out))
         if case.violation and not (bug or self.keep):
             if str(case.violation.situation) in self.set_aside:
                 advice = "the case was kept for it; name only others"
                 raise UserError(f"cannot set {case.violation.situation} aside: {advice}")
             self.recurrence = Recurrence(case, self.set_aside)
-            return decide(self.out, runner, case, self.recurrence, self.tries)
+            return decide(self.out, runner, case, self.recurrence, self.attempts)
         click.get_current_context().with_resource(stack_hooks(self.out, case, earlier))
         if self.keep:
             print_lines(self.out, "replaying until the violation shows")
             show = partial(print_case_result, console(stderr=True))
-            return replay_until_kept(partial(runner.record, case), tries, lambda run: show(CaseResult.of(case, run)))
+            return replay_until_kept(partial(runner.record, case), attempts, lambda run: show(CaseResult.of(case, run)))
         refuse("is for a live case that stores its violation; leave it out", "--set-aside")
-        return try_case(self.out, runner, case, tries)
+        return try_case(self.out, runner, case, attempts)
 
     @property
     def _recovery(self) -> RecoveryMode:
@@ -169,7 +169,7 @@ class _Replay:
     def _simulate(self, case: Case, name: str, options: CaseOptions) -> Iterator[Run]:
         if reason := SystemSpec.parse(case.system).why_not_simulated:
             raise UserError(f"{reason}; add --world live")
-        refuse("is for real processes; add --world live", "--disk", "--keep-all", "--tries", "--set-aside")
+        refuse("is for real processes; add --world live", "--disk", "--keep-all", "--attempts", "--set-aside")
         with showing(self.out, "replaying"):
             run = run_case(
                 case,
@@ -188,8 +188,10 @@ class _Replay:
         if self.recurrence:
             print_lines(self.out, "\n".join(self.recurrence.lines()))
         elif self.is_known_to_fail and not worst_run(runs).verdict.is_violation:
-            tries = counted(len(runs), "try", "tries")
-            print_lines(self.out, f"{Answer.INCONCLUSIVE}: the failure showed in 0 of {tries}, which proves no fix")
+            attempts = counted(len(runs), "attempt", "attempts")
+            print_lines(
+                self.out, f"{Answer.INCONCLUSIVE}: the failure reproduced in 0 of {attempts}, which proves no fix"
+            )
         shown = worst_run((self.recurrence and self.recurrence.failed) or runs)
         is_answered = self.recurrence and shown.verdict is Verdict.VALID
         if not is_brief and not is_answered and shown.folder.exists():
@@ -198,17 +200,17 @@ class _Replay:
     def as_json(self, runs: list[Run]) -> dict[str, object]:
         result = as_json(worst_run(runs)) if runs else {"verdict": Verdict.ERROR}
         answer = {"answer": self.recurrence.answer} if self.recurrence else {}
-        return {**result, **answer, "tries": Counter(run.verdict for run in runs)}
+        return {**result, **answer, "attempts": Counter(run.verdict for run in runs)}
 
 
-def _try_scenario(file: Path, options: CaseOptions, tries: int, *, keep: bool) -> Iterator[Run]:
+def _try_scenario(file: Path, options: CaseOptions, attempts: int, *, keep: bool) -> Iterator[Run]:
     from bench.runs.scenario_replay import replay_scenario  # Pytest is slow to import.
 
     unused = ("--repeat", "--jobs", "--rounds", "--black-box", "--disk", "--world", "--set-aside", "--diagnose")
     refuse("is not for a scenario; leave it out", *unused)
     assert options.system is not None
     print_lines(console(stderr=True), f"running on {options.system}")
-    return replay_scenario(file, options.system, runs_folder(), tries, patience=options.patience, keep=keep)
+    return replay_scenario(file, options.system, runs_folder(), attempts, patience=options.patience, keep=keep)
 
 
 def _print_counts(out: Console, done: dict[SystemSpec | None, list[Run]], *, names_versions: bool) -> None:

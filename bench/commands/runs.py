@@ -94,7 +94,7 @@ def show_command(name: str, in_browser: bool, svg: Path | None, folder: Path | N
 def _print_test(name: str) -> None:
     file = Path(name) if Path(name).is_file() else None
     run = store.find(runs_path(), str(file.absolute().parent) if file else name)
-    if name == "last":  # A try of shrinking, or the test of an earlier attempt, may have left a newer run.
+    if name == "last":  # An attempt of shrinking, or the test of an earlier attempt, may have left a newer run.
         run = kept_test.last_kept(store.runs_in(runs_path()).runs) or run
     file = file or kept_test.best_file(run)
     with console(stderr=True).status("reading"):

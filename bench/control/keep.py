@@ -58,11 +58,15 @@ class Keeper:
         self.exit_signal = None if stop_requests.signal_number == signal.SIGINT else stop_requests.signal_number
 
 
-def replay_until_kept(record: Callable[[OnFailure], Run], tries: int, on_miss: Callable[[Run], None]) -> Iterator[Run]:
+def replay_until_kept(
+    record: Callable[[OnFailure], Run], attempts: int, on_miss: Callable[[Run], None]
+) -> Iterator[Run]:
     """Yield the runs of `record` until one fails, and keep that cluster. Exit if SIGTERM or SIGHUP ends it."""
     keeper = Keeper()
     # A case in which no request was acknowledged cannot run here.
-    for run in retry(lambda: record(keeper), tries, until=lambda run: keeper.has_kept or not run.coverage.acknowledged):
+    for run in retry(
+        lambda: record(keeper), attempts, until=lambda run: keeper.has_kept or not run.coverage.acknowledged
+    ):
         write_report(run.folder)
         if keeper.exit_signal:
             print_last(f"{run.verdict}; evidence in\n  {run.folder}")

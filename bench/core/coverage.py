@@ -20,7 +20,7 @@ class RoundResult:
     """Why one of its own kinds of faults hit nothing."""
 
     @property
-    def why_not_reached(self) -> str:
+    def unmet_precondition(self) -> str:
         """Empty if the round completed, its own faults hit, and all of its state was observed."""
         if self.ended.missed:
             return self.ended.missed
@@ -60,8 +60,8 @@ class Coverage:
 
     @property
     def reached(self) -> list[PlannedRound]:
-        """The rounds that reached their state."""
-        return [result.ended.round for result in self.results if not result.why_not_reached]
+        """The rounds that met their precondition."""
+        return [result.ended.round for result in self.results if not result.unmet_precondition]
 
     def __add__(self, other: Coverage) -> Coverage:
         return Coverage(
@@ -80,8 +80,8 @@ class Coverage:
         )
 
 
-def never_reached(results: Sequence[RoundResult]) -> dict[str, str]:
-    """Return the name of each round that never reached its state, with the reason of its last try."""
-    reached = {result.ended.round.name for result in results if not result.why_not_reached}
-    reasons = {result.ended.round.name: result.why_not_reached for result in results}
+def unmet_preconditions(results: Sequence[RoundResult]) -> dict[str, str]:
+    """Return the name of each round that never met its precondition, with the reason of its last attempt."""
+    reached = {result.ended.round.name for result in results if not result.unmet_precondition}
+    reasons = {result.ended.round.name: result.unmet_precondition for result in results}
     return {name: reason for name, reason in reasons.items() if name not in reached}

@@ -40,7 +40,7 @@ class ViolationError(Exception):
         return f"{self.finding.check}: {self.finding.reason}"
 
 
-class ViolationShownError(BaseException):
+class FailFastError(BaseException):
     """A violation at which a replay, or a run with `--keep`, stops. It bypasses ``except Exception``."""
 
     def __init__(self, finding: Finding) -> None:

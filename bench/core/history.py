@@ -170,14 +170,14 @@ def merge_attempts(first: Operation, second: Operation) -> Operation:
     response = decisive.response
     if not decisive.is_final and Outcome.UNKNOWN in (first.outcome, second.outcome):
         response = response._replace(outcome=Outcome.UNKNOWN)
-    tries = first.attempts + second.attempts
-    return msgspec.structs.replace(decisive, response=response, invoked_s=first.invoked_s, tries=tries)
+    attempts = first.attempts + second.attempts
+    return msgspec.structs.replace(decisive, response=response, invoked_s=first.invoked_s, merged_attempts=attempts)
 
 
-def merge_retries(tries: Iterable[Operation]) -> Iterator[Operation]:
+def merge_retries(attempts: Iterable[Operation]) -> Iterator[Operation]:
     """Merge the attempts of each write into one operation, at the position of the last attempt."""
     merged: dict[object, Operation] = {}
-    for number, operation in enumerate(tries):
+    for number, operation in enumerate(attempts):
         merge_key = operation.request if operation.request.sequence else number
         earlier = merged.pop(merge_key, None)
         merged[merge_key] = operation if earlier is None else merge_attempts(earlier, operation)

@@ -247,7 +247,7 @@ NO_RESPONSE = Response(Outcome.UNKNOWN, "no response yet")
 """Placeholder for a request in flight."""
 
 
-class Try(NamedTuple):
+class WriteAttempt(NamedTuple):
     """One attempt of a retried write."""
 
     node: str
@@ -276,7 +276,7 @@ class Operation(msgspec.Struct, frozen=True, gc=False):
     invoked_s: float
     completed_s: float
     """Infinity while the request is in flight."""
-    tries: tuple[Try, ...] = ()
+    merged_attempts: tuple[WriteAttempt, ...] = ()
     """The attempts of a retried write; otherwise empty."""
 
     def __repr__(self) -> str:
@@ -319,9 +319,9 @@ class Operation(msgspec.Struct, frozen=True, gc=False):
         return self.outcome is Outcome.OK or self.reason in self.request.REFUSALS
 
     @property
-    def attempts(self) -> tuple[Try, ...]:
+    def attempts(self) -> tuple[WriteAttempt, ...]:
         """The node and time of each attempt; never empty."""
-        return self.tries or (Try(self.node, self.invoked_s),)
+        return self.merged_attempts or (WriteAttempt(self.node, self.invoked_s),)
 
 
 def removals(history: Iterable[Operation]) -> Iterator[tuple[str, float, float]]:

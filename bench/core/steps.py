@@ -190,5 +190,5 @@ class Steps(Body, frozen=True, kw_only=True):
 
     def repeated(self, times: int) -> Self:
         if times > 1:
-            raise UserError("cannot repeat steps in one run: they begin with a new cluster; use --tries")
+            raise UserError("cannot repeat steps in one run: they begin with a new cluster; use --attempts")
         return self

@@ -162,7 +162,7 @@ class Finding:
 
     # The subject of the violation. An explanation selects its events by these fields, never by the text above.
     nodes: tuple[str, ...] = field(default=(), compare=False)
-    """The nodes involved, starting with the one that showed the violation, or the application that a wait was for."""
+    """The nodes involved, starting with the one that reproduced the violation, or the application that a wait was for."""
     terms: tuple[int, ...] = field(default=(), compare=False)
     indexes: tuple[int, ...] = field(default=(), compare=False)
     """Log indexes."""
@@ -171,13 +171,13 @@ class Finding:
     since_s: float | None = field(default=None, compare=False)
     """For an outage, the time from which progress was due."""
     operations: tuple[Cited, ...] = field(default=(), compare=False)
-    """The operations that show the violation; the HTML page gives each a lane."""
+    """The operations that reproduce the violation; the HTML page gives each a lane."""
     cycle: tuple[Edge, ...] = field(default=(), compare=False)
     """The dependencies that contradict each other; the HTML page draws them."""
     situation: Situation | None = field(default=None, compare=False)
     """The identity by which runs recognise a violation again. The bench sets it."""
     precondition: Precondition | None = field(default=None, compare=False)
-    """The events that another run needs to show the violation. The bench sets it."""
+    """The events that another run needs to reproduce the violation. The bench sets it."""
 
     def __post_init__(self) -> None:
         convert_fields(self)

@@ -9,8 +9,8 @@ from faults.phrases import listed
 
 DOUBT = 0.05
 """The accepted chance that a bug is still there although it has not shown."""
-MAX_TRIES = 40
-"""The most tries that a replay needs. That is enough for a violation that showed in one of ten."""
+MAX_ATTEMPTS = 40
+"""The most attempts that a replay needs. That is enough for a violation that showed in one of ten."""
 
 ISOLATED = "on an isolated node"
 CONNECTED = "on a connected node"
@@ -84,31 +84,31 @@ class KeptViolation(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
     precondition: Precondition | None = None
     """If a file has none, the bench assumes one when it reads the case."""
     round: str = ""
-    """The round whose state a try must reach, if the case has rounds."""
-    needs_state: bool = True
+    """The round whose state an attempt must reach, if the case has rounds."""
+    needs_precondition: bool = True
     """False if the violation also showed when that round had merely completed."""
     set_aside: tuple[str, ...] = ()
     """The names that its search had set aside. They are other violations, however similar."""
-    shown: Annotated[int, msgspec.Meta(ge=0, le=1000)] = 0
-    tries: Annotated[int, msgspec.Meta(ge=0, le=1000)] = 0
-    """The replays of the case with the bug, of which `shown` have shown it. The run that has found it is none."""
+    reproduced: Annotated[int, msgspec.Meta(ge=0, le=1000)] = 0
+    attempts: Annotated[int, msgspec.Meta(ge=0, le=1000)] = 0
+    """The replays of the case with the bug, of which `reproduced` have shown it. The run that has found it is none."""
 
     def __post_init__(self) -> None:
-        if self.shown > self.tries:
-            raise ValueError("a violation cannot show in more tries than there were")
+        if self.reproduced > self.attempts:
+            raise ValueError("a violation cannot show in more attempts than there were")
 
     @property
-    def tries_needed(self) -> int | None:
-        """The tries without the violation after which it counts as fixed, or None if it has never recurred.
+    def attempts_needed(self) -> int | None:
+        """The attempts without the violation after which it counts as fixed, or None if it has never recurred.
 
-        The rate is only an estimate. So each miss also lowers the rate that is assumed for the next try, by Laplace's
+        The rate is only an estimate. So each miss also lowers the rate that is assumed for the next attempt, by Laplace's
         rule of succession.
         """
-        if not self.shown:
+        if not self.reproduced:
             return None
         chance = 1.0
-        for misses in range(MAX_TRIES):
-            chance *= (self.tries - self.shown + misses + 1) / (self.tries + misses + 2)
+        for misses in range(MAX_ATTEMPTS):
+            chance *= (self.attempts - self.reproduced + misses + 1) / (self.attempts + misses + 2)
             if chance <= DOUBT:
                 return misses + 1
-        return MAX_TRIES
+        return MAX_ATTEMPTS

@@ -16,7 +16,7 @@ from bench.core.violation import Precondition
 from bench.pytest_plugin import reporting, runs
 from bench.pytest_plugin.options import OPTIONS
 from bench.runs import case_file
-from bench.runs.recurrence import REPRODUCTION_TRIES, Answer, Recurrence, find_in, retry, why_not_tested
+from bench.runs.recurrence import REPRODUCTION_ATTEMPTS, Answer, Recurrence, find_in, retry, why_not_tested
 from bench.runs.runner import Run, run_case, worst_run
 from bench.runs.specs import LEFT_OUT
 from bench.systems.described.threads import mute_drivers
@@ -39,16 +39,16 @@ def replay_case(item: pytest.Item, system: str | Path) -> None:
         runs.fetch(item.config, spec, world)
         run_once = partial(_run_once, item, world, item.path.name.removesuffix(".case.json"), round_file)
         keeps = _keeps(item.config, world)
-        tries = REPRODUCTION_TRIES if keeps else 1
+        attempts = REPRODUCTION_ATTEMPTS if keeps else 1
         if world != "live" or not case.violation:
-            _conclude(item, list(retry(partial(run_once, case), tries, until=_ends_test)))
+            _conclude(item, list(retry(partial(run_once, case), attempts, until=_ends_test)))
             return
         recurrence = Recurrence(case)
-        for run in recurrence.settle(run_once, at_least=tries):
+        for run in recurrence.settle(run_once, at_least=attempts):
             if keeps and _ends_test(run):
                 break
         answer = "\n".join(recurrence.lines())
-        if case.violation.tries:
+        if case.violation.attempts:
             item.add_report_section("call", "replay", answer)
         _conclude(item, recurrence.runs, recurrence.failed)
         if recurrence.answer is Answer.INCONCLUSIVE:
@@ -72,34 +72,36 @@ class RoundsFixture:
     def __call__(
         self,
         *rounds: PlannedRound,
-        tries: int = 1,
+        attempts: int = 1,
         decisive: str | None = None,
-        needs_state: bool = True,
+        needs_precondition: bool = True,
         file: str | None = None,
         **options: Any,
     ) -> None:
-        """Run the rounds on new clusters, until the `decisive` one, or the last, has reached its state on `tries`.
+        """Run the rounds on new clusters, until the `decisive` one, or the last, has met its precondition on `attempts`.
 
-        Without `needs_state`, it need only complete. Otherwise the test is skipped. `file` has your own rounds, and
+        Without `needs_precondition`, it need only complete. Otherwise the test is skipped. `file` has your own rounds, and
         the `options` are those of `_body`.
         """
         item = self._item
         with runs.as_test_outcome():
             case, precondition = self._case(_body(rounds, **options))
-            tries = convert(tries, Annotated[int, Meta(ge=1)], "tries", "run_rounds")
+            attempts = convert(attempts, Annotated[int, Meta(ge=1)], "attempts", "run_rounds")
             if decisive:
                 require_known("planned round", decisive, [planned.name for planned in rounds])
             world = item.config.stash[OPTIONS].world or "live"
             round_file = item.config.rootpath / file if file else None
             run_once = partial(_run_once, item, world, item.name, round_file, case, precondition)
-            why_futile = partial(why_not_tested, round_name=decisive or rounds[-1].name, needs_state=needs_state)
-            most = max(tries, REPRODUCTION_TRIES) if _keeps(item.config, world) else tries
+            why_futile = partial(
+                why_not_tested, round_name=decisive or rounds[-1].name, needs_precondition=needs_precondition
+            )
+            most = max(attempts, REPRODUCTION_ATTEMPTS) if _keeps(item.config, world) else attempts
             executed = list(retry(run_once, most, until=_ends_test, why_futile=why_futile))
             _conclude(item, executed)
             misses = [why for run in executed if (why := why_futile(run))]
-            if len(executed) - len(misses) < tries:
+            if len(executed) - len(misses) < attempts:
                 raise UnsupportedError(
-                    f"inconclusive: {len(misses)} of {len(executed)} tries proved nothing; {misses[-1]}"
+                    f"inconclusive: {len(misses)} of {len(executed)} attempts proved nothing; {misses[-1]}"
                 )
 
     def _case(self, body: Rounds) -> tuple[Case, Precondition | None]:

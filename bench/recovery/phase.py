@@ -10,7 +10,7 @@ from bench.backend.injector import Injector
 from bench.backend.protocol import Backend
 from bench.checkers.liveness import recovery_deadline_s
 from bench.checkers.majorities import majorities
-from bench.core.errors import ViolationShownError
+from bench.core.errors import FailFastError
 from bench.core.timeline import (
     ApplicationStarted,
     FaultBegan,
@@ -79,7 +79,7 @@ class RecoveryPhase:
         """Run the whole recovery phase, record its result, and return whether the cluster is back in service.
 
         With `precedes_restart`, the caller restarts all nodes next.
-        Raises ViolationError for an invariant of the fuzzer, and ViolationShownError.
+        Raises ViolationError for an invariant of the fuzzer, and FailFastError.
         """
         backend = self._backend
         for group in backend.client_groups:
@@ -164,7 +164,7 @@ class RecoveryPhase:
         given_up = RecoveryFinished(backend.now_s, self._began.at_s, stall, StallOutcome.GAVE_UP_WITHOUT_RESTART)
         try:
             backend.lookout.look(given_up)  # Before the reads, which may wait long for a stalled node.
-        except ViolationShownError:
+        except FailFastError:
             backend.timeline.record(given_up)
             raise
         may_be_expected = any(entry.outage for entry in backend.expected) and not backend.lookout.has_failed

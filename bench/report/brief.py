@@ -8,7 +8,7 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from bench.analysis.periods import round_of, shows_in_recovery
+from bench.analysis.periods import reproduces_in_recovery, round_of
 from bench.checkers.liveness import NEVER_ENDED
 from bench.checkers.suspects import OLD_READS
 from bench.core.evidence import Evidence
@@ -118,7 +118,7 @@ def _case(view: RunView, finding: Finding, *, is_whole: bool) -> list[str]:
     rounds = list(view.evidence.records(RoundEnded))
     has_failed = finding.verdict.is_violation
     title, *items = terminal.faults(view.case, round_of(finding, rounds) if has_failed else None).splitlines()
-    if has_failed and shows_in_recovery(finding, rounds):
+    if has_failed and reproduces_in_recovery(finding, rounds):
         title += "; the violation showed in the recovery phase, after the last round"
     return [title, *(items if is_whole else _first(items, MAX_FAULTS, "  "))]
 

@@ -269,9 +269,9 @@ def _unserved_request(history: Sequence[Operation]) -> Iterator[Event]:
     if not history:
         return
     last = max(history, key=lambda operation: operation.invoked_s)
-    tries = [op for op in history if (op.client, op.request) == (last.client, last.request)]
-    if all(op.outcome is not Outcome.OK for op in tries):
+    attempts = [op for op in history if (op.client, op.request) == (last.client, last.request)]
+    if all(op.outcome is not Outcome.OK for op in attempts):
         request = last.request.describe_with_sequence()
-        text = f"failed to serve client {last.client}'s {request} {times(len(tries))}: {tries[0].reason}"
-        nodes = tuple(dict.fromkeys(op.node for op in tries))
-        yield Event(tries[0].invoked_s, nodes, text, EventKind.SUMMARY)
+        text = f"failed to serve client {last.client}'s {request} {times(len(attempts))}: {attempts[0].reason}"
+        nodes = tuple(dict.fromkeys(op.node for op in attempts))
+        yield Event(attempts[0].invoked_s, nodes, text, EventKind.SUMMARY)

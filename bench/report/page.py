@@ -140,7 +140,7 @@ def _finding_view(finding: Finding, view: RunView) -> FindingView:
         risk,
         active_faults=periods.active_faults(view.evidence, finding.at_s) if finding.verdict is Verdict.FAILED else [],
         round=periods.round_of(finding, rounds),
-        is_in_recovery=periods.shows_in_recovery(finding, rounds),
+        is_in_recovery=periods.reproduces_in_recovery(finding, rounds),
     )
 
 

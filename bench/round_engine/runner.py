@@ -18,11 +18,11 @@ from bench.checkers.liveness import recovery_deadline_s
 from bench.cluster.cluster import Cluster
 from bench.core.case import LoadSize, PlannedRound, Rounds
 from bench.core.errors import (
+    FailFastError,
     NoSuchNodeError,
     UnknownNodeError,
     UnsupportedError,
     ViolationError,
-    ViolationShownError,
     WaitTimeoutError,
 )
 from bench.core.operations import Access
@@ -211,7 +211,7 @@ class RoundRunner:
                 if missed:  # A wait that has timed out may have proven an outage.
                     self._lookout.look()
                 self._settle(planned.name, context.began_s, is_short=self._settles_briefly(missed))
-        except ViolationShownError:
+        except FailFastError:
             self._backend.timeline.record(self._end_of(planned, context, missed))
             raise
         except KeyboardInterrupt:

@@ -3,7 +3,7 @@
 A round injects faults and waits for states, and the checks of every run decide (docs/guides/rounds.md). The rounds use
 only `bench.api`, so any of them can be copied into a file of your own.
 
-Each module has the rounds of one topic. `observations` has the signs that a round has reached its state.
+Each module has the rounds of one topic. `observations` has the signs that a round has met its precondition.
 """
 
 from bench.round_engine.fault_round import Round, gather

@@ -62,9 +62,9 @@ class Trap:
         self._has_fired = False
 
     def spring(self, provoke: Provoke, prepare: Callable[[], object] | None = None) -> None:
-        """Begin the fault at one of the node's calls: by chance at a new one, or in a second try at the least tried.
+        """Begin the fault at one of the node's calls: by chance at a new one, or in a second attempt at the least tried.
 
-        `prepare` runs before each try, while no call is watched. Raises WaitTimeoutError if the call does not come.
+        `prepare` runs before each attempt, while no call is watched. Raises WaitTimeoutError if the call does not come.
         """
         cluster = self._cluster
         after = self._fault != "power_loss" and cluster.supports("after_file_calls")

@@ -47,10 +47,10 @@ SHRUNK = (
     "Shrinking may have left only a part of the bug, so half a fix may pass this test. "
     "To confirm a fix, also run `replay` on the case, which includes the one that was found."
 )
-UNTRIED_TRIES = 3
-"""The tries in the test of a case that was never replayed."""
-RARE_TRIES = 10
-"""The tries in the test of a case that has passed all its replays."""
+UNMEASURED_ATTEMPTS = 3
+"""The attempts in the test of a case that was never replayed."""
+RARE_ATTEMPTS = 10
+"""The attempts in the test of a case that has passed all its replays."""
 
 
 class KeptTest(NamedTuple):
@@ -86,7 +86,7 @@ def as_test(run: StoredRun, file: Path | None = None) -> KeptTest:
     manifest = run.manifest
     file = file or best_file(run)
     case = case_file.read(file) if file.exists() else None
-    if case and case.violation and (case.violation.tries or manifest.kind is not RunKind.UP):
+    if case and case.violation and (case.violation.attempts or manifest.kind is not RunKind.UP):
         return _test_of_finding(case, case.violation, manifest)
     findings = run.findings() if manifest.verdict else checking.recheck(run).findings
     found = findings.all if findings else ()
@@ -121,12 +121,14 @@ def _lacks_requests(evidence: Evidence) -> bool:
 
 def _test_of_finding(case: Case, violation: KeptViolation, manifest: Manifest) -> KeptTest:
     body = case.body
-    tries = violation.tries_needed or (RARE_TRIES if violation.tries else UNTRIED_TRIES)
+    attempts = violation.attempts_needed or (RARE_ATTEMPTS if violation.attempts else UNMEASURED_ATTEMPTS)
     found = f"On {manifest.began:%Y-%m-%d}, {_system(manifest)} was {violation.verdict}: {violation.reason}."
-    rate = f"With that bug, {violation.shown} of {violation.tries} tries failed, so the test makes {tries}."
-    if not violation.tries:
-        rate = f"The test makes {tries} tries."
-    warnings: tuple[str, ...] = () if violation.shown else (NO_RATE,)
+    rate = (
+        f"With that bug, {violation.reproduced} of {violation.attempts} attempts failed, so the test makes {attempts}."
+    )
+    if not violation.attempts:
+        rate = f"The test makes {attempts} attempts."
+    warnings: tuple[str, ...] = () if violation.reproduced else (NO_RATE,)
     if case.found:
         warnings += (SHRUNK,)
     name = f"against {violation.situation}"
@@ -137,7 +139,7 @@ def _test_of_finding(case: Case, violation: KeptViolation, manifest: Manifest) -
             about.append(NEEDS_NO_FAULT)
         marker["skip_untested"] = True
         return KeptTest(
-            write_test(_statements(body, manifest), name=name, about=about, marker=marker, attempts=tries), warnings
+            write_test(_statements(body, manifest), name=name, about=about, marker=marker, attempts=attempts), warnings
         )
     if not isinstance(body, Rounds):
         raise UserError(f"a schedule has no steps; copy {store.SMALLEST} into your tests as NAME.case.json")
@@ -145,7 +147,7 @@ def _test_of_finding(case: Case, violation: KeptViolation, manifest: Manifest) -
     executed = [f"{name}: {ROUNDS[name].description}" if name in ROUNDS else name for name in names]
     circumstances = dict.fromkeys(planned.circumstance for planned in body.rounds)
     executed += [f"{name}: {CIRCUMSTANCES[name].description}" for name in circumstances if name in CIRCUMSTANCES]
-    statements = write_rounds(body, violation, tries, manifest.file and str(_relative(Path(manifest.file))))
+    statements = write_rounds(body, violation, attempts, manifest.file and str(_relative(Path(manifest.file))))
     marker["workload"] = None if case.workload == OWN else case.workload
     about = [found, RUNS_ROUNDS, *executed, rate, *warnings]
     return KeptTest(write_test(statements, name=name, about=about, marker=marker, fixture="run_rounds"), warnings)

@@ -8,10 +8,10 @@ from enum import StrEnum
 from bench.cluster import Cluster
 from bench.core.errors import (
     DidNotStartError,
+    FailFastError,
     NodeCrashedError,
     UnsupportedError,
     ViolationError,
-    ViolationShownError,
     WaitTimeoutError,
 )
 from bench.core.operations import Outcome
@@ -63,7 +63,7 @@ def classify(error: BaseException, phase: Phase, cluster: Cluster, manifest: Man
     match error:
         case KeyboardInterrupt():
             return Finding(OUTCOME, Verdict.ERROR, "interrupted")
-        case ViolationShownError():
+        case FailFastError():
             reason = "the run stopped at its violation, without a recovery phase"
             return Finding(OUTCOME, Verdict.ERROR, reason, at_s=cluster.now_s, rule=STOPPED)
         case ViolationError():
@@ -110,7 +110,7 @@ def _failed_wait(cluster: Cluster, error: WaitTimeoutError | NodeCrashedError, m
         return failure
     if timeout_fails_test(manifest):
         return failure
-    return replace(failure, verdict=Verdict.ERROR, reason=f"did not reach its state: {failure.reason}")
+    return replace(failure, verdict=Verdict.ERROR, reason=f"did not meet its precondition: {failure.reason}")
 
 
 def _error(cluster: Cluster, error: BaseException) -> Finding:

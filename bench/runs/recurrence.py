@@ -23,24 +23,28 @@ from faults.phrases import counted
 
 SKIP = 125
 """The exit status for which `git bisect run` skips a commit."""
-MAX_FUTILE_TRIES = 4
-"""A replay gives up after this many tries in a row that cannot have shown the violation."""
-REPRODUCTION_TRIES = 10
-"""The most tries to make a case fail again, for shrinking it or for keeping its cluster."""
+MAX_FUTILE_ATTEMPTS = 4
+"""A replay gives up after this many attempts in a row that cannot have reproduced the violation."""
+REPRODUCTION_ATTEMPTS = 10
+"""The most attempts to make a case fail again, for shrinking it or for keeping its cluster."""
 NO_RATE = "it is not known to recur with these options; `shrink` measures that while the bug is there"
 
 T = TypeVar("T")
 
 
 def retry(
-    run_once: Callable[[], T], tries: int, *, until: Callable[[T], object], why_futile: Callable[[T], str] | None = None
+    run_once: Callable[[], T],
+    attempts: int,
+    *,
+    until: Callable[[T], object],
+    why_futile: Callable[[T], str] | None = None,
 ) -> Iterator[T]:
-    """Yield the results of `run_once`, `until` one of them decides, or until there were `tries`.
+    """Yield the results of `run_once`, `until` one of them decides, or until there were `attempts`.
 
-    A try does not count if `why_futile` gives a reason. `MAX_FUTILE_TRIES` of those in a row end the loop.
+    An attempt does not count if `why_futile` gives a reason. `MAX_FUTILE_ATTEMPTS` of those in a row end the loop.
     """
     futile = 0
-    while tries > 0 and futile < MAX_FUTILE_TRIES:
+    while attempts > 0 and futile < MAX_FUTILE_ATTEMPTS:
         result = run_once()
         yield result
         if until(result):
@@ -49,7 +53,7 @@ def retry(
             futile += 1
         else:
             futile = 0
-            tries -= 1
+            attempts -= 1
 
 
 class Answer(StrEnum):
@@ -69,7 +73,7 @@ def kept_violation(finding: Finding, coverage: Coverage, set_aside: Collection[s
         reason=finding.reason,
         precondition=finding.precondition,
         round=name,
-        needs_state=_needs_state(_executions(coverage, name), default=True),
+        needs_precondition=_needs_state(_executions(coverage, name), default=True),
         set_aside=tuple(set_aside),
     )
 
@@ -114,12 +118,14 @@ def with_rate(case: Case, runs: Sequence[Run]) -> Case:
     assert wanted is not None
     failed = [(run, finding) for run in runs if (finding := find_in(run, wanted))]
     executions = [result for run, _ in failed for result in _executions(run.coverage, wanted.round)]
-    needs_state = _needs_state(executions, default=wanted.needs_state)
+    needs_precondition = _needs_state(executions, default=wanted.needs_precondition)
     if isinstance(case.body, Rounds) and failed:
         case = case.repeated(max(_passes_until(finding, run, case.body) for run, finding in failed))
     if seen := [finding.precondition for _, finding in failed if finding.precondition]:
         wanted = replace(wanted, precondition=_common(seen))
-    return case.kept_for(replace(wanted, needs_state=needs_state, shown=len(failed), tries=len(runs)))
+    return case.kept_for(
+        replace(wanted, needs_precondition=needs_precondition, reproduced=len(failed), attempts=len(runs))
+    )
 
 
 def _common(preconditions: Sequence[Precondition]) -> Precondition:
@@ -132,7 +138,7 @@ def _common(preconditions: Sequence[Precondition]) -> Precondition:
 
 def without_rate(case: Case) -> Case:
     """Return a case that cannot count as fixed, for options under which its violation has never been seen."""
-    return case.kept_for(case.violation and replace(case.violation, shown=0, tries=0))
+    return case.kept_for(case.violation and replace(case.violation, reproduced=0, attempts=0))
 
 
 def with_repeat(case: Case, times: int) -> Case:
@@ -149,7 +155,7 @@ def _executions(coverage: Coverage, round_name: str) -> list[RoundResult]:
 def _needs_state(failed: Sequence[RoundResult], *, default: bool) -> bool:
     """Return whether a violation may need the state of its round. A run that the bench has stopped is no evidence."""
     executions = [result for result in failed if result.ended.missed != STOPPED_AT_VIOLATION]
-    return any(result.ended.missed or not result.why_not_reached for result in executions) if executions else default
+    return any(result.ended.missed or not result.unmet_precondition for result in executions) if executions else default
 
 
 def _passes_until(finding: Finding, run: Run, body: Rounds) -> int:
@@ -158,13 +164,13 @@ def _passes_until(finding: Finding, run: Run, body: Rounds) -> int:
     return max(1, math.ceil(begun / len(body.rounds)))
 
 
-def why_not_tested(run: Run, round_name: str, *, needs_state: bool = True) -> str:
-    """Return why a run that passes would prove nothing, or "". The round, if there is one, must reach its state.
+def why_not_tested(run: Run, round_name: str, *, needs_precondition: bool = True) -> str:
+    """Return why a run that passes would prove nothing, or "". The round, if there is one, must meet its precondition.
 
-    Without `needs_state`, it need only complete.
+    Without `needs_precondition`, it need only complete.
     """
     executions = _executions(run.coverage, round_name)
-    reasons = [result.why_not_reached if needs_state else result.ended.missed for result in executions]
+    reasons = [result.unmet_precondition if needs_precondition else result.ended.missed for result in executions]
     if executions and all(reasons):
         return f"{round_name}: {reasons[-1]}"
     if round_name and not executions:
@@ -179,10 +185,10 @@ def why_not_tested(run: Run, round_name: str, *, needs_state: bool = True) -> st
 
 
 class Recurrence:
-    """The tries of a case that stores its violation. The findings that are `set_aside` do not change the status.
+    """The attempts of a case that stores its violation. The findings that are `set_aside` do not change the status.
 
-    It counts as fixed after `needed` tries that have met the precondition; by default, as many as its rate requires.
-    Shrinking can swap one bug for another, so the case as it was found must then pass one such try too.
+    It counts as fixed after `needed` attempts that have met the precondition; by default, as many as its rate requires.
+    Shrinking can swap one bug for another, so the case as it was found must then pass one such attempt too.
     """
 
     def __init__(self, case: Case, set_aside: Collection[str] = (), needed: int | None = None) -> None:
@@ -190,7 +196,7 @@ class Recurrence:
         self._case = case
         self._violation = replace(case.violation, set_aside=(*case.violation.set_aside, *set_aside))
         self._set_aside = set_aside
-        self._needed = needed or case.violation.tries_needed
+        self._needed = needed or case.violation.attempts_needed
         self._found = Recurrence(case.as_found, set_aside, needed=1) if case.as_found else None
         self._runs: list[Run] = []
 
@@ -211,7 +217,7 @@ class Recurrence:
         yield from self.confirm(run_once)
 
     def confirm(self, run_once: Callable[[Case], Run]) -> Iterator[Run]:
-        """If the tries so far have passed, add and yield those of the case as it was found."""
+        """If the attempts so far have passed, add and yield those of the case as it was found."""
         if self._found and self._has_passed:
             yield from self._found.settle(run_once)
 
@@ -221,7 +227,7 @@ class Recurrence:
 
     @property
     def failed(self) -> list[Run]:
-        """The runs that have shown the violation."""
+        """The runs that have reproduced the violation."""
         own = [run for run in self._runs if find_in(run, self._violation)]
         return own + (self._found.failed if self._found else [])
 
@@ -239,7 +245,7 @@ class Recurrence:
         return names
 
     def _why_no_test(self, run: Run) -> str:
-        """Return why a run cannot have shown the violation, or "".
+        """Return why a run cannot have reproduced the violation, or "".
 
         A run ends at its first proof, a crash takes a node out of it, and an outage can cover another one. Any
         violation ends the repetition of rounds.
@@ -254,7 +260,7 @@ class Recurrence:
         for other in distinct_violations(run.findings):
             if has_skipped_rounds or other.verdict is Verdict.CRASH or other.verdict == kept.verdict:
                 return f"another violation may have hidden it, {situation(other)}"
-        return why_not_tested(run, kept.round, needs_state=kept.needs_state)
+        return why_not_tested(run, kept.round, needs_precondition=kept.needs_precondition)
 
     @property
     def _has_passed(self) -> bool:
@@ -278,32 +284,30 @@ class Recurrence:
         return 0 if is_clean else SKIP
 
     def summary(self) -> str:
-        """Return the counts of this case's own tries, and the reason if they are inconclusive."""
+        """Return the counts of this case's own attempts, and the reason if they are inconclusive."""
         shown = sum(run in self.failed for run in self._runs)
         reasons = [reason for run in self._runs if (reason := self._why_no_test(run))]
-        tries = len(self._runs)
-        counts = (
-            f"showed in {shown} of {counted(tries, 'try', 'tries')}, and {tries - len(reasons)} met its precondition"
-        )
+        attempts = len(self._runs)
+        counts = f"reproduced in {shown} of {counted(attempts, 'attempt', 'attempts')}, and {attempts - len(reasons)} met its precondition"
         is_undecided = reasons and not (self.failed or self._has_passed)
         return f"{counts}; the last that did not: {reasons[-1]}" if is_undecided else counts
 
     def lines(self) -> list[str]:
         """Return the answer with its counts, and then what else went wrong."""
         kept = self._violation
-        tries = counted(len(self.runs), "try", "tries")
+        attempts = counted(len(self.runs), "attempt", "attempts")
         lines = [f"{self.answer}: {kept.situation} {self.summary()}"]
         if kept.precondition:
             lines.append(f"  precondition: {kept.precondition}")
-        if kept.tries:
-            lines.append(f"  when the case was kept, it showed in {kept.shown} of {kept.tries}")
+        if kept.attempts:
+            lines.append(f"  when the case was kept, it reproduced in {kept.reproduced} of {kept.attempts}")
         if self._found and self._found.runs:
             lines.append(f"  in the case as it was found, it {self._found.summary()}")
         elif self.answer is Answer.INCONCLUSIVE and self._needed:
-            lines.append(f"  {counted(self._needed, 'try', 'tries')} must meet its precondition")
+            lines.append(f"  {counted(self._needed, 'attempt', 'attempts')} must meet its precondition")
         elif self.answer is Answer.INCONCLUSIVE:
             lines.append(f"  {NO_RATE}")
         for name, count in self.others.most_common():
             label = "set aside" if name in self._set_aside else "another finding"
-            lines.append(f"{label}, in {count} of {tries}: {name}")
+            lines.append(f"{label}, in {count} of {attempts}: {name}")
         return lines

@@ -21,7 +21,7 @@ from bench.checkers.preconditions import why_missed
 from bench.cluster import Cluster
 from bench.core.case import Case, Rounds
 from bench.core.coverage import Coverage
-from bench.core.errors import UnsupportedError, ViolationShownError, WaitTimeoutError
+from bench.core.errors import FailFastError, UnsupportedError, WaitTimeoutError
 from bench.core.evidence import Evidence
 from bench.core.timeline import Occasion, Record, RecoveryBegan, Remark, RoundsStopped, StacksDumped, StopCause, select
 from bench.core.verdict import (
@@ -377,7 +377,7 @@ class Session:
     def _keeps_faults_after(self, error: BaseException) -> bool:
         """Return whether faults outlast the blocks that this error ends. After a timeout, `recover` needs them."""
         is_failed_wait = isinstance(error, WaitTimeoutError) and timeout_fails_test(self._spec.manifest)
-        return self._keeps_faults or is_failed_wait or isinstance(error, ViolationShownError)
+        return self._keeps_faults or is_failed_wait or isinstance(error, FailFastError)
 
     # The end
 

@@ -22,11 +22,11 @@ QUIET = ("-qq", "--no-summary", "--capture=no")
 
 
 def replay_scenario(
-    file: Path, system: SystemSpec, runs: Path, tries: int, *, patience: float | None, keep: bool
+    file: Path, system: SystemSpec, runs: Path, attempts: int, *, patience: float | None, keep: bool
 ) -> Iterator[Run]:
-    """Yield the run of each try. With `keep`, the first one that fails is the last."""
+    """Yield the run of each attempt. With `keep`, the first one that fails is the last."""
     run_once = partial(_run_test, file, system, runs.absolute(), patience=patience, keep=keep)
-    return retry(run_once, tries, until=lambda run: keep and run.verdict.exit_status)
+    return retry(run_once, attempts, until=lambda run: keep and run.verdict.exit_status)
 
 
 def _run_test(file: Path, system: SystemSpec, runs: Path, *, patience: float | None, keep: bool) -> Run:

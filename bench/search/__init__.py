@@ -9,5 +9,5 @@
   `summary` says what a search has tested, and `changes` ranks the ways to test more.
   `settings_probe` measures for `doctor` whether the system's settings suit a search.
 * `pool` and `dask_cluster` start the workers, and `load` chooses their number. `remote` runs cases elsewhere.
-* `replay` tries a failed case again. `shrink` reduces it, and `shrinker` budgets that and saves a reliable result.
+* `replay` attempts a failed case again. `shrink` reduces it, and `shrinker` budgets that and saves a reliable result.
 """

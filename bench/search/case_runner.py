@@ -16,21 +16,21 @@ from bench.core.violation import KeptViolation
 from bench.recovery.phase import RecoveryMode
 from bench.report.brief import early_brief
 from bench.runs import store
-from bench.runs.recurrence import REPRODUCTION_TRIES, find_in, retry
+from bench.runs.recurrence import REPRODUCTION_ATTEMPTS, find_in, retry
 from bench.runs.runner import OnFailure, Run, run_case
 from bench.search.case_result import CaseResult
 from bench.search.context import CHECKS, CaseEvent, SearchContext
 from bench.search.load import ClusterCount, most_clusters
 from bench.search.pool import WorkerPool, processes, shared_events
-from bench.search.shrink import ROUNDS_PER_TRY, ShrinkProgress, shrink_case
+from bench.search.shrink import ROUNDS_PER_ATTEMPT, ShrinkProgress, shrink_case
 from bench.systems.described.threads import discard_library_logs
 from bench.systems.forkserver import preload
 from faults.processes.lifeline import die_with_parent
 from faults.processes.managed import launch
 from faults.processes.signals import interrupting
 
-TRIES_AS_FOUND = 2
-"""After this many tries to reproduce a failure, the further ones repeat the case's rounds."""
+ATTEMPTS_AS_FOUND = 2
+"""After this many attempts to reproduce a failure, the further ones repeat the case's rounds."""
 MAX_REPEAT = 100
 
 
@@ -108,11 +108,13 @@ class CaseRunner:
             yield from workers.map(self.run, cases, in_order=in_order, is_time_up=is_time_up)
 
     def reproduce(self, case: Case, is_time_up: Callable[[], bool] | None = None) -> Iterator[CaseResult]:
-        """Yield stored runs of the case, until one shows its violation, or any if it has none, or they are futile."""
-        cases = [case] * REPRODUCTION_TRIES
+        """Yield stored runs of the case, until one reproduces its violation, or any if it has none, or they are futile."""
+        cases = [case] * REPRODUCTION_ATTEMPTS
         if isinstance(case.body, Rounds):
-            times = max(2 * case.body.repeat, ROUNDS_PER_TRY // len(case.body.rounds))
-            cases[TRIES_AS_FOUND:] = [case.repeated(min(times, MAX_REPEAT))] * (REPRODUCTION_TRIES - TRIES_AS_FOUND)
+            times = max(2 * case.body.repeat, ROUNDS_PER_ATTEMPT // len(case.body.rounds))
+            cases[ATTEMPTS_AS_FOUND:] = [case.repeated(min(times, MAX_REPEAT))] * (
+                REPRODUCTION_ATTEMPTS - ATTEMPTS_AS_FOUND
+            )
         with closing(self.run_all(cases, is_time_up=is_time_up)) as results:
             yield from retry(
                 partial(next, results), len(cases), until=lambda result: result.find_repeat_of(case.violation)
@@ -121,7 +123,7 @@ class CaseRunner:
     def shrink(
         self, failed: CaseResult, is_time_up: Callable[[], bool] | None = None
     ) -> Generator[ShrinkProgress, None, None]:
-        """Shrink rounds or steps that have failed, and yield the progress after each try. Raises TimeUpError."""
+        """Shrink rounds or steps that have failed, and yield the progress after each attempt. Raises TimeUpError."""
         runner = replace(self, wanted=failed.wanted)
         yield from shrink_case(failed, partial(runner.run_all, is_time_up=is_time_up))
 

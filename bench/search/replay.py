@@ -1,4 +1,4 @@
-"""The tries of a live case: which ones get the stack hooks, and the exit status that they justify."""
+"""The attempts of a live case: which ones get the stack hooks, and the exit status that they justify."""
 
 import os
 from collections.abc import Iterable, Iterator
@@ -41,8 +41,8 @@ def stack_hooks(out: Console, case: Case, earlier: Verdict | None) -> Iterator[b
         yield is_added
 
 
-def decide(out: Console, runner: CaseRunner, case: Case, recurrence: Recurrence, tries: int | None) -> Iterator[Run]:
-    """Yield the tries for an answer. One with stack hooks cannot show a fix, so only an extra first one gets them."""
+def decide(out: Console, runner: CaseRunner, case: Case, recurrence: Recurrence, attempts: int | None) -> Iterator[Run]:
+    """Yield the attempts for an answer. One with stack hooks cannot show a fix, so only an extra first one gets them."""
 
     def run_once(tried: Case) -> Run:
         with showing(out, "replaying"):
@@ -53,11 +53,11 @@ def decide(out: Console, runner: CaseRunner, case: Case, recurrence: Recurrence,
         return result.run
 
     assert case.violation is not None
-    with stack_hooks(out, case, None if tries else Verdict(case.violation.verdict)) as is_added:
+    with stack_hooks(out, case, None if attempts else Verdict(case.violation.verdict)) as is_added:
         if is_added:
             yield recurrence.add(run_once(case))
-    if tries:
-        yield from map(recurrence.add, try_case(out, runner, case, tries))
+    if attempts:
+        yield from map(recurrence.add, try_case(out, runner, case, attempts))
         yield from recurrence.confirm(run_once)
     else:
         yield from recurrence.settle(run_once)
@@ -73,14 +73,14 @@ def exit_status(runs: Iterable[Run], recurrence: Recurrence | None, *, is_known_
     return (Verdict.UNKNOWN if verdict is Verdict.SKIPPED else verdict).exit_status
 
 
-def try_case(out: Console, runner: CaseRunner, case: Case, tries: int) -> Iterator[Run]:
-    if tries == 1:
+def try_case(out: Console, runner: CaseRunner, case: Case, attempts: int) -> Iterator[Run]:
+    if attempts == 1:
         with showing(out, "replaying"):
             run = runner.record(case)
         write_report(run.folder)
         yield run
     else:
-        with closing(runner.run_all([case] * tries)) as results:
+        with closing(runner.run_all([case] * attempts)) as results:
             yield from (result.run for result in follow(out, results) if result.run)
 
 

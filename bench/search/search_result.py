@@ -37,7 +37,7 @@ FILE = "search.json"
 BASIC_FAULTS = tuple(name for name, kind in KINDS.items() if kind.is_basic)
 """The faults that must have hit for VALID, if the chosen rounds have them."""
 MIN_ROUNDS = 10
-"""The different rounds that must have reached their state for VALID. Half of the chosen ones also suffice."""
+"""The different rounds that must have met their precondition for VALID. Half of the chosen ones also suffice."""
 MAX_NAME_LENGTH = 200
 """The limit for a violation's name in its file's name, which Linux limits to 255 bytes."""
 
@@ -70,8 +70,8 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     """The kinds that the user knows. They are in `failures` too, but count for no verdict."""
     faults_hit: frozenset[str] = frozenset()
     """The kinds of faults that have hit in the cases that are done."""
-    rounds_reached: frozenset[str] = frozenset()
-    """The rounds that have reached their state in those cases."""
+    preconditions_met: frozenset[str] = frozenset()
+    """The rounds that have met their precondition in those cases."""
     rounds_run: dict[str, tuple[int, float]] = {}
     """The number of runs and the seconds of each round in those cases. A resumed search goes on from there."""
 
@@ -119,7 +119,7 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         if missing:
             return f"too little was tested: no {listed(missing, 'or')} has hit; {self.how_to_go_on}"
         enough = min(MIN_ROUNDS, (len(rounds) + 1) // 2)
-        reached = sum(spec.name in self.rounds_reached for spec in rounds)
+        reached = sum(spec.name in self.preconditions_met for spec in rounds)
         if reached < enough:
             problem = f"only {counted(reached, 'different round')} reached the intended state, and {enough} are needed"
             return f"too little was tested: {problem}; {self.how_to_go_on}"
@@ -186,7 +186,7 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         if result.run:
             coverage = result.run.coverage
             self.faults_hit |= set(coverage.hit)
-            self.rounds_reached |= {planned.name for planned in coverage.reached}
+            self.preconditions_met |= {planned.name for planned in coverage.reached}
             for ended in coverage.rounds:
                 executions, seconds = self.rounds_run.get(ended.round.name, (0, 0.0))
                 self.rounds_run[ended.round.name] = (executions + 1, seconds + ended.at_s - ended.since_s)

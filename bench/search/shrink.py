@@ -1,9 +1,9 @@
-"""Shrinking of rounds and steps on real processes, where each try takes seconds and a failure recurs only sometimes.
+"""Shrinking of rounds and steps on real processes, where each attempt takes seconds and a failure recurs only sometimes.
 
     many rounds ──> one round ──┬──> no circumstance, or plain steps ──> fewer steps
                                 └──> the load alone, a smaller load, or fewer kinds of faults
 
-Tries run side by side, and each new one is derived from the smallest case so far.
+Attempts run side by side, and each new one is derived from the smallest case so far.
 """
 
 import dataclasses
@@ -26,7 +26,7 @@ from bench.runs.outcomes import STOPPED
 from bench.search.case_result import CaseResult
 from faults.kinds import Stop
 
-ROUNDS_PER_TRY = 6
+ROUNDS_PER_ATTEMPT = 6
 """A smaller case must fail within about this many rounds."""
 RARE = 4
 """If no part of a case fails that soon, its likeliest round is run this many times as often."""
@@ -41,11 +41,11 @@ LONG_WAIT_S = 4.0
 
 @dataclasses.dataclass(frozen=True)
 class ShrinkProgress:
-    """The state of shrinking after some tries."""
+    """The state of shrinking after some attempts."""
 
     smallest: CaseResult
     """The result of the smallest failing case so far."""
-    tries: int = 0
+    attempts: int = 0
     minimal: bool = False
     """Whether shrinking has finished: no further reduction preserves the violation."""
     larger: tuple[CaseResult, ...] = ()
@@ -59,7 +59,7 @@ class ShrinkProgress:
 def shrink_case(
     failed: CaseResult, run_cases: Callable[[Iterable[Case]], Generator[CaseResult, None, None]]
 ) -> Iterator[ShrinkProgress]:
-    """Shrink rounds or steps, and yield the progress after each try. `run_cases` must take its cases lazily."""
+    """Shrink rounds or steps, and yield the progress after each attempt. `run_cases` must take its cases lazily."""
     wanted = failed.wanted
     progress = ShrinkProgress(failed)
     waiting = list(_candidates(failed))
@@ -80,15 +80,15 @@ def shrink_case(
             for result in results:
                 repeat = result.find_repeat_of(wanted)
                 if repeat and _is_sound(repeat, failed) and size(repeat.case) < size(progress.case):
-                    progress = ShrinkProgress(repeat, progress.tries, larger=(*progress.larger, progress.smallest))
+                    progress = ShrinkProgress(repeat, progress.attempts, larger=(*progress.larger, progress.smallest))
                     waiting[:] = _candidates(repeat)
-                progress = dataclasses.replace(progress, tries=progress.tries + 1)
+                progress = dataclasses.replace(progress, attempts=progress.attempts + 1)
                 yield progress
                 running.discard(result.case.kept_for(None))
                 if had_several_rounds and not has_several_rounds(progress.case):
-                    break  # The tries of the other rounds would hold their workers for long, and then pass.
+                    break  # The attempts of the other rounds would hold their workers for long, and then pass.
                 if not waiting and all(size(case) >= size(progress.case) for case in running):
-                    break  # The tries that still run can no longer win.
+                    break  # The attempts that still run can no longer win.
     yield dataclasses.replace(progress, minimal=True)
 
 
@@ -110,11 +110,11 @@ def fallbacks(progress: ShrinkProgress) -> list[CaseResult]:
 
 
 def _with_enough_rounds(failed: CaseResult) -> CaseResult:
-    """Repeat a single round as in a try. A case that a search has found runs it only once."""
+    """Repeat a single round as in an attempt. A case that a search has found runs it only once."""
     body = failed.case.body
     if not isinstance(body, Rounds) or len(body.rounds) > 1:
         return failed
-    return dataclasses.replace(failed, case=failed.case.repeated(max(body.repeat, ROUNDS_PER_TRY)))
+    return dataclasses.replace(failed, case=failed.case.repeated(max(body.repeat, ROUNDS_PER_ATTEMPT)))
 
 
 def _is_sound(repeat: CaseResult, found: CaseResult) -> bool:
@@ -197,7 +197,7 @@ def _fewer_rounds(failed: CaseResult, case: Case) -> Iterator[Case]:
     def cases_of(*subsets: Sequence[object], factor: int = 1) -> Iterator[Case]:
         for subset in subsets:
             if len(subset) < len(rounds):
-                yield case.with_body(rounds=subset, repeat=factor * max(1, ROUNDS_PER_TRY // len(subset)))
+                yield case.with_body(rounds=subset, repeat=factor * max(1, ROUNDS_PER_ATTEMPT // len(subset)))
 
     yield from cases_of(*alone[:3], three_up_to_it)
     yield from cases_of(alone[0], factor=RARE)
@@ -213,7 +213,7 @@ def _without_circumstances(case: Case, body: Rounds) -> Iterator[Case]:
 
 
 def _as_steps(failed: CaseResult, case: Case, body: Rounds) -> Iterator[Case]:
-    """Yield the round as plain steps. Each comes with two seeds, because it has only one chance in a try."""
+    """Yield the round as plain steps. Each comes with two seeds, because it has only one chance in an attempt."""
     assert failed.run is not None
     if failed.finding.at_s is None:
         return

@@ -31,9 +31,9 @@ SHRINK_S = 240.0
 """The default time limit. At most half of a limit is for reducing a case, and the rest for measuring its rate."""
 QUICK_S = 50.0
 """The default time for reducing a case that is down to one round, or to steps."""
-RATE_TRIES = 6
+RATE_ATTEMPTS = 6
 """The replays that measure how often a case fails."""
-CERTAIN_TRIES = 4
+CERTAIN_ATTEMPTS = 4
 """If this many replays all fail, the remaining ones would not shorten the test."""
 RELIABLE = 0.5
 """The share of its replays in which a smaller case must fail."""
@@ -131,13 +131,13 @@ class Shrinker:
                 progress.detail = "Ctrl-C keeps the smallest case so far"
                 for best in steps:
                     self._save(best.smallest)
-                    tries = counted(best.tries, "try", "tries")
-                    progress.done = f"shrinking: {_describe_size(best.case)} after {tries}"
+                    attempts = counted(best.attempts, "attempt", "attempts")
+                    progress.done = f"shrinking: {_describe_size(best.case)} after {attempts}"
         finally:
             end = "nothing more can be removed" if best.minimal else "`shrink --for 10m` may reduce it further"
-            tries = counted(best.tries, "try", "tries")
+            attempts = counted(best.attempts, "attempt", "attempts")
             sizes = f"{_describe_size(best.case)}, from {failed.case.body.size}"
-            print_lines(self._out, f"shrunk to {sizes} in {tries}; {end}")
+            print_lines(self._out, f"shrunk to {sizes} in {attempts}; {end}")
         return best
 
     def _save_most_reliable(self, candidates: list[CaseResult], deadline_s: float) -> None:
@@ -170,7 +170,7 @@ class Shrinker:
         case = failed.case.kept_for(wanted)
         runs = []
         shown = 0
-        cases = [case] * RATE_TRIES
+        cases = [case] * RATE_ATTEMPTS
         # In order, because a replay that fails ends sooner, so the first results would overstate the rate.
         results = self._runner.run_all(cases, in_order=True, is_time_up=lambda: time.monotonic() > deadline_s)
         left_s = deadline_s - time.monotonic()
@@ -182,10 +182,10 @@ class Shrinker:
                     failed = replace(result, finding=finding, other_violations=())
                     shown += 1
                 progress.done = f"replaying the smallest case: {shown} of {len(runs)} failed"
-                progress.share = len(runs) / RATE_TRIES
+                progress.share = len(runs) / RATE_ATTEMPTS
                 yield replace(failed, case=with_rate(case, runs))
-                is_hopeless = may_give_up and len(runs) - shown > (1 - RELIABLE) * RATE_TRIES
-                if is_hopeless or shown == len(runs) == CERTAIN_TRIES:
+                is_hopeless = may_give_up and len(runs) - shown > (1 - RELIABLE) * RATE_ATTEMPTS
+                if is_hopeless or shown == len(runs) == CERTAIN_ATTEMPTS:
                     return
 
 
@@ -213,13 +213,15 @@ def _file_of(failed: CaseResult) -> Path:
 def _rate(measured: CaseResult) -> float:
     violation = measured.case.violation
     assert violation is not None
-    return violation.shown / violation.tries
+    return violation.reproduced / violation.attempts
 
 
 def _describe_rate(measured: CaseResult) -> str:
     violation = measured.case.violation
     assert violation is not None
-    return f"{measured.case.body.size}, failed again in {violation.shown} of {counted(violation.tries, 'replay')}"
+    return (
+        f"{measured.case.body.size}, failed again in {violation.reproduced} of {counted(violation.attempts, 'replay')}"
+    )
 
 
 def _describe_size(case: Case) -> str:

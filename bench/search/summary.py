@@ -4,10 +4,10 @@ from collections.abc import Iterator
 from functools import cache
 from typing import NamedTuple
 
-from bench.analysis.periods import round_of, shows_in_recovery
-from bench.checkers.fault_coverage import NOT_REACHED
+from bench.analysis.periods import reproduces_in_recovery, round_of
+from bench.checkers.fault_coverage import PRECONDITION_NOT_MET
 from bench.core.case import Rounds
-from bench.core.coverage import Coverage, never_reached
+from bench.core.coverage import Coverage, unmet_preconditions
 from bench.core.verdict import Finding, Verdict
 from bench.rounds.random_faults import overlapping_faults
 from bench.runs import case_file
@@ -120,12 +120,12 @@ def _bugs_by_round() -> dict[str, list[str]]:
     return bugs
 
 
-def where_it_showed(failure: CaseResult) -> str:
+def where_it_reproduced(failure: CaseResult) -> str:
     """Return the name of the round in which the violation showed, "the recovery phase", or "" if that is unknown."""
     if failure.run is None:
         return ""
     rounds = failure.run.coverage.rounds
-    if shows_in_recovery(failure.finding, rounds):
+    if reproduces_in_recovery(failure.finding, rounds):
         return "the recovery phase"
     ended = round_of(failure.finding, rounds)
     return ended.round.name if ended else ""
@@ -187,8 +187,8 @@ def _not_reached(search: Search, name: str, kind: str, weight: int = 1) -> Gap:
 
 def _untested_faults(search: Search) -> Iterator[Gap]:
     space = search.space
-    # A round that has reached its state without one of its faults does not need that fault on this system.
-    settled = search.result.rounds_reached - {overlapping_faults.__name__}
+    # A round that has met its precondition without one of its faults does not need that fault on this system.
+    settled = search.result.preconditions_met - {overlapping_faults.__name__}
     chosen = faults_of(spec for spec in space.rounds if spec.name not in settled)
     misses = _decided_coverage(search).misses
     for fault in faults_of(search.known_rounds.values()):
@@ -212,10 +212,10 @@ def _untested_messages(space: SearchSpace) -> Gap:
 def _untested_rounds(search: Search) -> Iterator[Gap]:
     space = search.space
     chosen = {spec.name: spec for spec in space.rounds}
-    missed = never_reached(_decided_coverage(search).results)
+    missed = unmet_preconditions(_decided_coverage(search).results)
     largest_size = len(space.system.definition.roles) or max(SIZES)
     for name, known in search.known_rounds.items():
-        if name in search.result.rounds_reached:
+        if name in search.result.preconditions_met:
             continue
         if name in missed:
             yield Gap(name, missed[name], kind="round")
@@ -262,6 +262,6 @@ def _skipped_checks(search: Search) -> Iterator[Gap]:
         for check, finding in skipped.items():
             by_check.setdefault(check, []).append(finding)
     for check, findings in by_check.items():
-        if findings[0].rule != NOT_REACHED:  # The table of rounds counts those.
+        if findings[0].rule != PRECONDITION_NOT_MET:  # The table of rounds counts those.
             reason = findings[0].reason.partition(";")[0]
             yield Gap(check, f"{reason} (in {len(findings)} of {counted(len(runs), 'case')})")

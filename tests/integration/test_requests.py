@@ -116,7 +116,7 @@ def test_a_write_that_is_retried_after_a_lost_response_takes_effect_once(cluster
             cluster.wait_until(partial(cluster.caught_up, node), f"{node} has caught up")
     cluster.wait_until_converged()
 
-    assert any(op.tries and op.ok for op in cluster.history), "no client had to retry, so nothing was tested"
+    assert any(op.merged_attempts and op.ok for op in cluster.history), "no client had to retry, so nothing was tested"
     for key in counters:
         assert_each_increment_counts_once(cluster, key)
     for node in cluster.nodes:

@@ -60,7 +60,7 @@ def run_once(case: Case, bug: Bug | None, timing: Timing) -> Run:
 
 
 def kept(bug: Bug, steps: tuple[Step, ...], folder: Path) -> Case:
-    """Return the case of a failure that has recurred so often that one try can show its fix."""
+    """Return the case of a failure that has recurred so often that one attempt can show its fix."""
     case = Case(system=str(write_description(DESIGN, folder)), workload="keys", body=Steps(steps=steps))
     run = run_once(case, bug, AS_FOUND)
     assert run.verdict.is_violation
@@ -103,7 +103,7 @@ def test_a_wait_follows_the_timing(bug: Bug, steps: tuple[Step, ...], timing: Ti
     assert answer(case, None, timing) is Answer.FIXED
 
 
-def test_a_try_with_stack_hooks_is_inconclusive(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_an_attempt_with_stack_hooks_is_inconclusive(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     case = kept(Bug.LOSES_WRITES, STEPS[Bug.LOSES_WRITES], tmp_path)
     monkeypatch.setenv(SWITCH, "1")
     assert answer(case, None) is Answer.INCONCLUSIVE

@@ -39,7 +39,7 @@ def test_views_that_stay_split_are_an_outage(
 
 @pytest.mark.usefixtures("toy")
 @pytest.mark.parametrize("name", CONTROLS)
-def test_a_round_without_writes_reaches_its_state(name: str, tmp_path: Path) -> None:
+def test_a_round_without_writes_meets_its_precondition(name: str, tmp_path: Path) -> None:
     run = run_round(name, tmp_path, system=str(SYSTEM))
 
     assert run.verdict is Verdict.VALID, explain(run.stored)

@@ -125,12 +125,12 @@ def _shrink(out: Console, failed: Simulation, simulate_all: SimulateAll) -> Case
     with suppress(KeyboardInterrupt), showing(out, "shrinking", SHRINK_S) as progress:
         progress.detail = "Ctrl-C keeps the smallest case so far"
         for best in shrink(failed, simulate_all):
-            progress.done = f"shrinking: {best.case.body.size} after {counted(best.tries, 'try', 'tries')}"
+            progress.done = f"shrinking: {best.case.body.size} after {counted(best.attempts, 'attempt', 'attempts')}"
             if time.monotonic() > progress.deadline_s:
                 break
-    tries = counted(best.tries, "try", "tries")
+    attempts = counted(best.attempts, "attempt", "attempts")
     end = "nothing more can be removed" if best.minimal else "a replay with --shrink may reduce it further"
-    print_lines(out, f"shrunk to {best.case.body.size}, from {failed.case.body.size} in {tries}; {end}")
+    print_lines(out, f"shrunk to {best.case.body.size}, from {failed.case.body.size} in {attempts}; {end}")
     return best.case
 
 

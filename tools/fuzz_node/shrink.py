@@ -23,11 +23,11 @@ SEEDS = (0, 1, 2)
 
 @dataclass(frozen=True)
 class Shrinking:
-    """The state of shrinking after some tries."""
+    """The state of shrinking after some attempts."""
 
     smallest: Simulation
     """The result of the smallest failing case so far."""
-    tries: int = 0
+    attempts: int = 0
     minimal: bool = False
     """Whether shrinking has finished: no further reduction preserves the violation."""
 
@@ -37,7 +37,7 @@ class Shrinking:
 
 
 def shrink(original: Simulation, simulate_all: SimulateAll) -> Iterator[Shrinking]:
-    """Shrink a case, yielding the progress after each try. The caller can stop at any time and keep the last result."""
+    """Shrink a case, yielding the progress after each attempt. The caller can stop at any time and keep the last result."""
     progress = Shrinking(original)
     rejected = {original.case}
     while not progress.minimal:
@@ -70,7 +70,7 @@ def _apply_reduction(
         candidates = [case for case in (*smaller[offset:], *smaller[:offset]) if case not in rejected]
         offset = None
         for case, result in zip(candidates, simulate_all(candidates), strict=False):
-            progress = replace(progress, tries=progress.tries + 1)
+            progress = replace(progress, attempts=progress.attempts + 1)
             if result.symptom == progress.smallest.symptom:
                 progress = replace(progress, smallest=result)
                 offset = smaller.index(case)

@@ -39,7 +39,7 @@ from bench.search.summary import (
     not_tested,
     round_rows,
     total_coverage,
-    where_it_showed,
+    where_it_reproduced,
 )
 from faults.phrases import counted
 
@@ -165,7 +165,7 @@ def _violation_as_json(search: Search, kind: str) -> dict[str, object]:
         "notes": finding.notes + finding.advice,
         "report": _report_of(failure),
         "replay": _replay_command(search, kind),
-        "round": where_it_showed(failure),
+        "round": where_it_reproduced(failure),
         "seconds": round(search.totals.found_s.get(kind, 0), 1),
     }
 
@@ -192,12 +192,12 @@ def _with_occurrences(search: Search, kind: str, *, names_round: bool = True) ->
     """Return the finding with a note on how often and where it showed. The waivers are left to the totals."""
     failure = search.result.failures[kind]
     cases = count(search.result.failing_seeds[kind])
-    where = where_it_showed(failure) if names_round else ""
+    where = where_it_reproduced(failure) if names_round else ""
     notes = list(failure.finding.notes)
     if cases > 1:
         notes.append(f"{cases} cases showed it, this one in {where}" if where else f"{cases} cases showed it")
     elif where:
-        notes.append(f"it showed in {where}")
+        notes.append(f"it reproduced in {where}")
     return replace(failure.finding, notes=tuple(notes), waived=())
 
 
@@ -261,7 +261,7 @@ def _totals(search: Search, seconds: float, *, is_whole: bool) -> Iterator[str]:
 
 def _covered(search: Search) -> str:
     result = search.result
-    rounds = f"{len(result.rounds_reached)} of {counted(len(search.space.rounds), 'kind')} of round"
+    rounds = f"{len(result.preconditions_met)} of {counted(len(search.space.rounds), 'kind')} of round"
     covered = f"covered: {rounds}, and {counted(len(result.faults_hit), 'kind')} of fault"
     points_tried, points_seen = crash_points(search)
     if points_seen:
@@ -290,7 +290,7 @@ def _cases_and_rounds(search: Search, seconds: float) -> str:
     rows = round_rows(search)
     executed = sum(row.executed for row in rows)
     reached = sum(row.reached for row in rows)
-    line = f"{cases} in {seconds:.0f} s; rounds that reached their state: {reached} of {executed}"
+    line = f"{cases} in {seconds:.0f} s; rounds that met their precondition: {reached} of {executed}"
     if search.totals.interrupted:
         line += "; the rounds and operations of interrupted cases are not counted"
     return line

@@ -39,7 +39,7 @@ LOAD_WRITES = 30
 MAX_LOG_CHARS = 200
 KEEP_DATA = 'make `command` keep all data of a node in {data}, if necessary with working_folder = "{data}"'
 JOIN = "add an `init` action that joins them, or give each node its peers in `command`"
-REPLAY_TRIES = 3
+REPLAY_ATTEMPTS = 3
 
 
 class Replay(NamedTuple):
@@ -102,15 +102,15 @@ def check_up(
 
 
 def _reproduce(case: Case, found: Finding, runs: Path) -> Replay:
-    """Run the case until it shows the violation `found`, and store it with that violation and its rate."""
+    """Run the case until it reproduces the violation `found`, and store it with that violation and its rate."""
     wanted = kept_violation(found, Coverage())
     run_once = partial(run_case, case, runs=runs, world="live", name=REQUIRED.name, recovery=RecoveryMode.QUICK)
-    tries = list(retry(run_once, REPLAY_TRIES, until=lambda run: find_in(run, wanted)))
-    last = tries[-1]
+    attempts = list(retry(run_once, REPLAY_ATTEMPTS, until=lambda run: find_in(run, wanted)))
+    last = attempts[-1]
     reproduced = find_in(last, wanted)
     kept = case.kept_for(kept_violation(reproduced or found, last.coverage))
-    store.write_atomically(last.folder / store.CASE, with_rate(kept, tries).to_json())
-    misses = tries[:-1] if reproduced else tries
+    store.write_atomically(last.folder / store.CASE, with_rate(kept, attempts).to_json())
+    misses = attempts[:-1] if reproduced else attempts
     others = {str(situation(other)): (other, run) for run in misses for other in distinct_violations(run.findings)}
     return Replay(last, reproduced, list(others.values()))
 

@@ -32,14 +32,14 @@ def replay(terminal: Terminal, scenario: str, *options: str) -> subprocess.Compl
     return run_python("-c", REPLAY, "replay", "mine", *options, cwd=terminal.folder, env=terminal.environment)
 
 
-def test_each_try_counts_whatever_the_configuration_of_pytest(terminal: Terminal) -> None:
+def test_each_attempt_counts_whatever_the_configuration_of_pytest(terminal: Terminal) -> None:
     (terminal.folder / "pytest.ini").write_text("[pytest]\naddopts = --collect-only")
     (terminal.folder / "conftest.py").write_text("raise SystemExit(0)")
     terminal.environment |= {"PYTEST_ADDOPTS": "--collect-only", "PYTEST_PLUGINS": "no_such_plugin"}
-    done = replay(terminal, FAILS_ONCE, "--tries=2", "--json")
+    done = replay(terminal, FAILS_ONCE, "--attempts=2", "--json")
     assert done.returncode == 1, done.stderr
     (result,) = json.loads(done.stdout)
-    assert result["tries"] == {"FAILED": 1, "VALID": 1}
+    assert result["attempts"] == {"FAILED": 1, "VALID": 1}
 
 
 @pytest.mark.parametrize(

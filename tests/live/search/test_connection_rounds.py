@@ -52,9 +52,9 @@ def test_the_round_finds_its_bug(name: str, tmp_path: Path) -> None:
 def test_the_corrected_toy_passes(name: str, tmp_path: Path) -> None:
     runs = (run_once(name, CONTROLS[name]._replace(bug="none"), seed, tmp_path) for seed in SEEDS)
     run = next((run for run in runs if run.verdict not in (Verdict.ERROR, Verdict.UNKNOWN)), None)
-    assert run, "the round never reached its state"
+    assert run, "the round never met its precondition"
     assert run.verdict is Verdict.VALID, explain(run.stored)
-    assert any(not result.why_not_reached for result in run.coverage.results), run.coverage.results
+    assert any(not result.unmet_precondition for result in run.coverage.results), run.coverage.results
 
 
 @live

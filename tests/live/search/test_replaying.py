@@ -31,7 +31,7 @@ FORGETFUL = TOYS / "forgetful.toml"
 MAIN = """
 import os, runpy
 from bench.search import shrinker
-shrinker.RATE_TRIES = 1
+shrinker.RATE_ATTEMPTS = 1
 os.dup2(1, 2)
 runpy.run_module("bench", run_name="__main__")
 """
@@ -65,29 +65,31 @@ def final_output(process: forked.Process) -> str:
         (os.kill, signal.SIGTERM, 143, " by SIGTERM"),
     ],
 )
-def test_signal_stops_all_clusters_and_reports_finished_tries(
+def test_signal_stops_all_clusters_and_reports_finished_attempts(
     send: Callable[[int, int], None], number: int, status: int, suffix: str, bench: Start, tmp_path: Path
 ) -> None:
     """A terminal signals the whole process group, and `kill` a single process."""
-    replay = bench("replay", RELIABLE_CASE, "--world", "live", "--jobs", "2", "--tries", "99", "--json")
-    wait_until(lambda: re.search("(?m)^INVALID", replay.stdout()), "the first try ends", 60, seen=replay.stdout)
+    replay = bench("replay", RELIABLE_CASE, "--world", "live", "--jobs", "2", "--attempts", "99", "--json")
+    wait_until(lambda: re.search("(?m)^INVALID", replay.stdout()), "the first attempt ends", 60, seen=replay.stdout)
     wait_until(lambda: len(list(tmp_path.glob("forget_vote/*/nodes/n1/trace.jsonl"))) > 2, "others are under way")
     started = psutil.Process(replay.pid).children(recursive=True)
     send(replay.pid, number)
     output = final_output(replay)
     assert replay.returncode == status, output
     assert re.search(r"(\d+) of \1 INVALID", output), output
-    assert '"tries": {' in output
+    assert '"attempts": {' in output
     assert output.endswith(f"bench: interrupted{suffix}\n")
     assert not psutil.wait_procs(started, timeout=30)[1], "nothing is left running"
 
 
 @pytest.mark.long
-def test_each_try_reports_why_its_cluster_did_not_start(bench: Start, tmp_path: Path) -> None:
+def test_each_attempt_reports_why_its_cluster_did_not_start(bench: Start, tmp_path: Path) -> None:
     broken_toxiproxy = tmp_path / "toxiproxy-server"
     broken_toxiproxy.write_text('#!/bin/sh\n[ "$1" = -version ] && echo toxiproxy-server version 9\n')
     broken_toxiproxy.chmod(0o755)
-    replay = bench("replay", RELIABLE_CASE, "--world", "live", "--tries", "2", "--repeat", "1", server=broken_toxiproxy)
+    replay = bench(
+        "replay", RELIABLE_CASE, "--world", "live", "--attempts", "2", "--repeat", "1", server=broken_toxiproxy
+    )
     output = final_output(replay)
     assert replay.returncode == 2, output
     assert len(re.findall("ERROR +[0-9].* did not start on", output)) == 2, output

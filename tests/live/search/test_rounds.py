@@ -114,7 +114,7 @@ def test_the_round_finds_its_bug(name: str, tmp_path: Path) -> None:
 def test_the_corrected_toy_passes(name: str, tmp_path: Path) -> None:
     runs = (run_once(name, "none", seed, tmp_path) for seed in range(CLUSTERS))
     run = next((run for run in runs if run.verdict not in (Verdict.ERROR, Verdict.UNKNOWN)), None)
-    assert run, "the round never reached its state"
+    assert run, "the round never met its precondition"
     assert run.verdict is Verdict.VALID, explain(run.stored)
 
 

@@ -14,7 +14,7 @@ from bench.api import Cluster
 from bench.commands.main import cli
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
-from bench.runs.recurrence import REPRODUCTION_TRIES
+from bench.runs.recurrence import REPRODUCTION_ATTEMPTS
 from bench.scenarios import test_basics
 from bench.scenarios.known_bugs import THIRD_PARTY_BUGS
 from bench.systems.spec import SHIPPED, SystemSpec
@@ -222,7 +222,7 @@ def test_a_queue_and_an_eventual_store_survive_the_loss_of_the_leader(system: st
 
 @pytest.mark.long
 @pytest.mark.timeout(900)
-@pytest.mark.parametrize("name", sorted(THIRD_PARTY_BUGS.keys() - {"etcd_13766"}))  # That one needs several tries.
+@pytest.mark.parametrize("name", sorted(THIRD_PARTY_BUGS.keys() - {"etcd_13766"}))  # That one needs several attempts.
 def test_a_bug_shows_on_the_affected_version_only(name: str, tmp_path: Path) -> None:
     """Some of these bugs are races, which only every second replay hits."""
     bug = THIRD_PARTY_BUGS[name]
@@ -236,7 +236,7 @@ def test_a_bug_shows_on_the_affected_version_only(name: str, tmp_path: Path) -> 
         (run,) = json.loads(result.stdout)
         return str(run["verdict"])
 
-    verdicts = (replay(bug.affected) for _ in range(REPRODUCTION_TRIES))
+    verdicts = (replay(bug.affected) for _ in range(REPRODUCTION_ATTEMPTS))
     first = next((verdict for verdict in verdicts if verdict != "VALID"), "VALID")
     assert first in (NO_PROOFS.get(name, "INVALID"), OTHER_FORMS.get(name))
     assert not bug.fixed or replay(bug.fixed) == "VALID"

@@ -46,7 +46,7 @@ def test_views_that_converge_are_valid_and_the_status_shows_them_meanwhile(tmp_p
 
 @pytest.mark.parametrize("name", long_except(["dropped_node[cut]"], WITHOUT_WRITES))
 @pytest.mark.timeout(300)
-def test_a_round_without_writes_reaches_its_state(name: str, tmp_path: Path) -> None:
+def test_a_round_without_writes_meets_its_precondition(name: str, tmp_path: Path) -> None:
     done = run_round(name, tmp_path, system=str(SYSTEM))
 
     assert done.verdict is Verdict.VALID, explain(done.stored)
@@ -67,7 +67,7 @@ def test_a_fault_that_outlasts_the_lists_finds_a_node_that_never_rejoins(name: s
     assert "not list" in done.decisive.reason
 
 
-def test_doctor_tries_a_cluster_without_data(tmp_path: Path) -> None:
+def test_doctor_attempts_a_cluster_without_data(tmp_path: Path) -> None:
     result = CliRunner().invoke(cli, ["doctor", "--system", str(SYSTEM)], env={"BENCH_RUNS": str(tmp_path)})
 
     assert result.exit_code == 0, result.output

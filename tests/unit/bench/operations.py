@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Iterable
 
 from bench.core.evidence import Evidence
-from bench.core.operations import Operation, Outcome, Request, Response, Try
+from bench.core.operations import Operation, Outcome, Request, Response, WriteAttempt
 from bench.core.timeline import Record
 from bench.core.verdict import Finding, first_violation
 from bench.workloads.key_value import CLIENTS
@@ -15,14 +15,14 @@ LOST = Response(Outcome.UNKNOWN, "ReadTimeout")
 MISMATCH = Response(Outcome.FAILED, "cas mismatch")
 
 
-def done(at_s: float, request: Request, index: int, node: str = "n1", tries: int = 0) -> Operation:
+def done(at_s: float, request: Request, index: int, node: str = "n1", attempts: int = 0) -> Operation:
     """Return an acknowledged write that took 0.1 s."""
-    return operation(at_s, request, Response(Outcome.OK, modify_index=index), node, tries)
+    return operation(at_s, request, Response(Outcome.OK, modify_index=index), node, attempts)
 
 
-def operation(at_s: float, request: Request, response: Response, node: str = "n1", tries: int = 0) -> Operation:
-    attempts = tuple(Try(node, at_s + number / 100) for number in range(tries))
-    return Operation(0, node, request, response, at_s, at_s + 0.1, attempts)
+def operation(at_s: float, request: Request, response: Response, node: str = "n1", attempts: int = 0) -> Operation:
+    merged = tuple(WriteAttempt(node, at_s + number / 100) for number in range(attempts))
+    return Operation(0, node, request, response, at_s, at_s + 0.1, merged)
 
 
 def read(at_s: float, key: str, value: str | None, node: str = "n1", by: Freshness = Freshness.STALE) -> Operation:

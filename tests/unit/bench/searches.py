@@ -53,6 +53,6 @@ def simulate_clusters(monkeypatch: pytest.MonkeyPatch, finding_of: Callable[[int
     monkeypatch.setattr("bench.search.case_runner.run_case", run_simulated)
     monkeypatch.setattr(CaseRunner, "workers", lambda _: nullcontext(this_process()))
     monkeypatch.setattr("bench.commands.common.cases.fetch_programs", lambda _: None)
-    monkeypatch.setattr("bench.search.shrinker.RATE_TRIES", 1)
-    monkeypatch.setattr("bench.search.shrink.ROUNDS_PER_TRY", 1)
+    monkeypatch.setattr("bench.search.shrinker.RATE_ATTEMPTS", 1)
+    monkeypatch.setattr("bench.search.shrink.ROUNDS_PER_ATTEMPT", 1)
     monkeypatch.setattr("bench.search.shrink.candidate_steps", lambda *_: [])

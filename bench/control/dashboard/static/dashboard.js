@@ -4,7 +4,7 @@
 import { draw } from "/report/chart.js";
 
 let token = location.hash.slice(1);
-const POLL_MS = 250, PICTURE_MS = 1000, CHECK_MS = 1000, MAX_TRIES = 5, MAX_LOG_ENTRIES = 300;
+const POLL_MS = 250, PICTURE_MS = 1000, CHECK_MS = 1000, MAX_ATTEMPTS = 5, MAX_LOG_ENTRIES = 300;
 const $ = (selector, inside = document) => inside.querySelector(selector);
 const create = (name, properties) => Object.assign(document.createElement(name), properties);
 const showMessage = (text) => { $("#message").textContent = text; };
@@ -374,13 +374,13 @@ const untilVisible = () => new Promise((resolve) => {
 let ended = false;
 
 async function watch() {
-  for (let tries = 0; !ended; await pause(POLL_MS)) {
+  for (let attempts = 0; !ended; await pause(POLL_MS)) {
     await untilVisible();
     try {
       show(await (await request(`/poll?after=${last}`)).json());
-      tries = 0;
+      attempts = 0;
     } catch {
-      ended = (tries += 1) >= MAX_TRIES;
+      ended = (attempts += 1) >= MAX_ATTEMPTS;
     }
   }
   $("main").inert = true;

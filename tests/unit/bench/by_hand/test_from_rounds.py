@@ -81,8 +81,8 @@ def test_no_leader_is_awaited_while_all_nodes_are_down() -> None:
 
 
 def test_an_operators_request_that_has_failed_is_a_step_without_its_retries() -> None:
-    tries = [Operation(2, "n1", Transfer("n2"), Response(Outcome.FAILED), at_s, at_s + 0.1) for at_s in (11, 12)]
-    evidence = Evidence(tuple(tries), {}, in_order(*BEFORE))
+    attempts = [Operation(2, "n1", Transfer("n2"), Response(Outcome.FAILED), at_s, at_s + 0.1) for at_s in (11, 12)]
+    evidence = Evidence(tuple(attempts), {}, in_order(*BEFORE))
 
     (found,) = candidate_steps(Finding("check", Verdict.OUTAGE, "", 23, since_s=13), evidence, CASE)
 

@@ -8,7 +8,7 @@ import pytest
 
 from bench.checkers.availability import enough_operations_succeed, gaps_of
 from bench.core.evidence import Evidence
-from bench.core.operations import Access, Invoke, Operation, Outcome, Response, Try
+from bench.core.operations import Access, Invoke, Operation, Outcome, Response, WriteAttempt
 from bench.core.timeline import (
     ScenarioEnded,
 )
@@ -20,8 +20,8 @@ REFUSED = Response(Outcome.FAILED, "not leader")
 LOST = Response(Outcome.UNKNOWN, "no response")
 
 
-def write(since_s: float, until_s: float, response: Response = OK, *tries: Try) -> Operation:
-    return Operation(0, "n1", Put("k", "v"), response, since_s, until_s, tries)
+def write(since_s: float, until_s: float, response: Response = OK, *attempts: WriteAttempt) -> Operation:
+    return Operation(0, "n1", Put("k", "v"), response, since_s, until_s, attempts)
 
 
 @pytest.mark.parametrize(
@@ -32,7 +32,7 @@ def write(since_s: float, until_s: float, response: Response = OK, *tries: Try) 
         pytest.param([write(1, 2, REFUSED), write(5, 5.5)], [(1, 2), (5, 5.5)], id="idle after a failure"),
         pytest.param([write(1, 2), write(2.5, 3)], [(1, 2), (2.5, 3)], id="a pause after a success"),
         pytest.param([write(9.5, 9.9)], [], id="after the scenario"),
-        pytest.param([write(1, 8, OK, Try("n1", 1), Try("n2", 5))], [(1, 8)], id="several attempts"),
+        pytest.param([write(1, 8, OK, WriteAttempt("n1", 1), WriteAttempt("n2", 5))], [(1, 8)], id="several attempts"),
         pytest.param([write(4, math.inf, LOST)], [(4, 9)], id="pending"),
         pytest.param([Operation(0, "n1", Get("k"), LOST, 1, 9)], [], id="a read"),
         *(

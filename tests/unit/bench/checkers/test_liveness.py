@@ -16,7 +16,7 @@ from bench.core.case import Case, Settings
 from bench.core.errors import ViolationError
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.expected import Expected
-from bench.core.operations import Leave, Operation, Outcome, Request, Response, Try
+from bench.core.operations import Leave, Operation, Outcome, Request, Response, WriteAttempt
 from bench.core.schedule import Schedule
 from bench.core.timeline import (
     ApplicationStarted,
@@ -104,9 +104,9 @@ def up(nodes: Iterable[str] = THREE, **more: Iterable[TraceRecord]) -> dict[str,
 
 
 def operation(
-    at_s: float, request: Request, response: Response = LOST, node: str = "n1", tries: tuple[Try, ...] = ()
+    at_s: float, request: Request, response: Response = LOST, node: str = "n1", attempts: tuple[WriteAttempt, ...] = ()
 ) -> Operation:
-    return Operation(0, node, request, response, at_s, at_s + 0.5, tries)
+    return Operation(0, node, request, response, at_s, at_s + 0.5, attempts)
 
 
 def evidence_of(
@@ -345,14 +345,14 @@ def test_history_alone_shows_an_outage_and_its_length(request_: Request, name: s
     assert check_history([*history, operation(7.0, request_, OK)]).verdict is Verdict.VALID
 
 
-TRIES = tuple(Try(THREE[at_s % 3], at_s) for at_s in range(2, 20))
+ATTEMPTS = tuple(WriteAttempt(THREE[at_s % 3], at_s) for at_s in range(2, 20))
 
 
 @pytest.mark.parametrize(
     ("history", "verdict"),
     [
         pytest.param(requests(response=REFUSED), "OUTAGE", id="rejections"),
-        pytest.param([Operation(0, "n1", PUT, OK, 2, 20, TRIES)], "OUTAGE", id="attempts of one write"),
+        pytest.param([Operation(0, "n1", PUT, OK, 2, 20, ATTEMPTS)], "OUTAGE", id="attempts of one write"),
         pytest.param(requests() + requests(response=OK, request=FRESH), "OUTAGE", id="only reads succeed"),
         pytest.param(requests(2, 11) + requests(11, 30, OK), "VALID", id="brief"),
         pytest.param(requests(request=Get("k")), "VALID", id="stale reads"),

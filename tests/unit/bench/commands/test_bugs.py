@@ -38,7 +38,7 @@ def test_the_list_leads_from_a_symptom_to_its_bugs() -> None:
 
 @pytest.mark.parametrize("name", known_bugs.BUGS)
 def test_correct_node_passes_case_of_each_bug(name: str) -> None:
-    """test_regression.py checks that the case shows the bug."""
+    """test_regression.py checks that the case reproduces the bug."""
     case = case_file.load(known_bugs.BUGS[name].case_file)
     assert case.flaw == name
     assert simulate(msgspec.structs.replace(case, flaw=None)).violation is None

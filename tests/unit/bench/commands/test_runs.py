@@ -216,8 +216,8 @@ def test_a_generated_test_names_the_bundled_node(runs: Path) -> None:
         assert "Recorded by hand on the bundled node, on " in bench("show", "last", "--as-test").output
 
 
-def test_the_test_of_a_finding_has_its_seed_and_the_tries_that_its_rate_needs(runs: Path) -> None:
-    kept = KeptViolation(verdict="OUTAGE", situation=Situation("no writes"), shown=3, tries=6)
+def test_the_test_of_a_finding_has_its_seed_and_the_attempts_that_its_rate_needs(runs: Path) -> None:
+    kept = KeptViolation(verdict="OUTAGE", situation=Situation("no writes"), reproduced=3, attempts=6)
     with start_up_run(runs) as recording:
         case = Case(seed=7, violation=kept, body=Steps(steps=(Wait(1),)))
         (recording.folder / store.CASE).write_bytes(case.to_json())

@@ -29,7 +29,7 @@ def test_the_hooks_follow_the_variable_or_else_the_violation(
 
     monkeypatch.setattr("bench.commands.common.cases.fetch_programs", lambda _: None)
     monkeypatch.setattr("bench.search.case_runner.CaseRunner.run", report_hooks)
-    violation = KeptViolation(verdict=verdict, situation=Situation("no writes"), shown=6, tries=6)
+    violation = KeptViolation(verdict=verdict, situation=Situation("no writes"), reproduced=6, attempts=6)
     case = Case(system="etcd", body=Rounds(rounds=(PlannedRound("long_cut"),)), violation=violation)
     file = tmp_path / "case.json"
     file.write_bytes(case.to_json())

@@ -93,7 +93,7 @@ def test_retry_in_flight_does_not_change_acknowledged_write() -> None:
     (operation,) = history
     assert operation.outcome == Outcome.OK
     assert operation.completed_s == 2.0
-    assert len(operation.tries) == 2
+    assert len(operation.merged_attempts) == 2
 
 
 def test_unpaired_events_are_rejected() -> None:

@@ -23,7 +23,7 @@ from bench.core.operations import (
     Response,
     TakeSnapshot,
     Transfer,
-    Try,
+    WriteAttempt,
 )
 from bench.core.workload import ClientState, OpGenerator, Rate, Workload, retrying, until_done
 from bench.simulated.backend import SimulatedCluster
@@ -109,7 +109,7 @@ def test_attempts_of_a_write_merge_into_one_operation() -> None:
     assert write.node == "n3"
     assert write.invoked_s == 2.0
     assert write.completed_s == 7.0
-    assert write.tries == (Try("n1", 2.0), Try("n2", 4.0), Try("n3", 6.0))
+    assert write.merged_attempts == (WriteAttempt("n1", 2.0), WriteAttempt("n2", 4.0), WriteAttempt("n3", 6.0))
 
 
 def test_write_fails_only_if_every_attempt_fails() -> None:
@@ -139,7 +139,7 @@ def test_different_writes_are_not_merged(other: dict[str, Any]) -> None:
     history = History()
     for request in (SECOND_WRITE, msgspec.structs.replace(SECOND_WRITE, **other)):
         history.completed(history.invoked(1, "n1", request, 1.0), DONE, 2.0)
-    assert [operation.tries for operation in history] == [(), ()]
+    assert [operation.merged_attempts for operation in history] == [(), ()]
 
 
 def test_writes_without_client_id_are_not_merged() -> None:
@@ -172,7 +172,7 @@ def test_retries_keep_the_sequence_number_and_reads_have_none() -> None:
     read = generator.send(completed(write, DONE))
     assert read == Get("b")
     assert generator.send(completed(read, DONE)) == Put("b", "v", client_id="me", sequence=2)
-    assert [(op.outcome, len(op.tries)) for op in seen] == [(Outcome.OK, 4)]
+    assert [(op.outcome, len(op.merged_attempts)) for op in seen] == [(Outcome.OK, 4)]
 
 
 def test_cas_mismatch_is_not_retried() -> None:
@@ -212,8 +212,8 @@ def test_until_done_stops_when_retry_is_not_allowed() -> None:
 
 def test_retried_batch_is_one_write() -> None:
     batch = SetAll((Item("a", "1"), Item("b", "2")), client_id="me", sequence=1)
-    tries = [completed(batch, LOST), completed(batch, DONE)]
-    assert [part.request for part in split_by_key(merge_attempts(*tries))] == [Put("a", "1"), Put("b", "2")]
+    attempts = [completed(batch, LOST), completed(batch, DONE)]
+    assert [part.request for part in split_by_key(merge_attempts(*attempts))] == [Put("a", "1"), Put("b", "2")]
 
 
 # Named workloads

@@ -100,7 +100,7 @@ def test_a_wrong_marker_is_an_error_of_one_line(pytester: pytest.Pytester, argum
     [
         ("", "", "run_rounds needs a round*"),
         ("", "PlannedRound('magic')", "*round*magic*"),
-        ("", "PlannedRound('power_loss'), tries=0", "*tries*"),
+        ("", "PlannedRound('power_loss'), attempts=0", "*attempts*"),
         ("", "PlannedRound('power_loss'), decisive='magic'", "*round*magic*"),
         ("spare=1", "PlannedRound('power_loss')", "run_rounds cannot follow spare*"),
     ],

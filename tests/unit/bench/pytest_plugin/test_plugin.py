@@ -303,14 +303,14 @@ def test_a_case_of_rounds_is_a_regression_test_with_the_rounds_beside_it(pyteste
 
 
 @pytest.mark.parametrize("options", [[], ["--cluster-keep"], ["--pdb"]])
-def test_a_case_that_never_reaches_its_state_is_skipped(
+def test_a_case_that_never_meets_its_precondition_is_skipped(
     pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch, options: list[str]
 ) -> None:
-    violation = KeptViolation(verdict="CRASH", situation=Situation("crash"), round="hopeless", shown=6, tries=6)
+    violation = KeptViolation(verdict="CRASH", situation=Situation("crash"), round="hopeless", reproduced=6, attempts=6)
     write_rounds(pytester.path)
     (pytester.path / "found.case.json").write_bytes(case_of("hopeless").kept_for(violation).to_json())
     monkeypatch.setattr("bench.pytest_plugin.runs.fetch", lambda *_: None)
-    monkeypatch.setattr("bench.runs.recurrence.MAX_FUTILE_TRIES", 1)
+    monkeypatch.setattr("bench.runs.recurrence.MAX_FUTILE_ATTEMPTS", 1)
     monkeypatch.setattr(
         "bench.pytest_plugin.cases.run_case", lambda case, world, **rest: run_case(case, world="simulated", **rest)
     )
@@ -322,7 +322,7 @@ def test_a_case_that_never_reaches_its_state_is_skipped(
 def test_rounds_are_run_by_name_and_prove_nothing_unless_they_complete(
     pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("bench.runs.recurrence.MAX_FUTILE_TRIES", 1)
+    monkeypatch.setattr("bench.runs.recurrence.MAX_FUTILE_ATTEMPTS", 1)
     write_rounds(pytester.path)
     tests = f"""
 del pytestmark

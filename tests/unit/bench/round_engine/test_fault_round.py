@@ -79,10 +79,10 @@ def run_once(folder: Path, *names: str, flaw: str | None = None) -> Run:
     return run_case(case, runs=folder / "runs", world="simulated", visibility=Visibility.BLACK_BOX, round_file=file)
 
 
-def test_a_test_reaches_its_state_each_time_among_other_rounds(tmp_path: Path) -> None:
+def test_a_test_meets_its_precondition_each_time_among_other_rounds(tmp_path: Path) -> None:
     run = run_once(tmp_path, "test_a_write_survives_a_partition", "power_loss", "test_a_write_survives_a_partition")
     assert run.verdict is Verdict.VALID, run.decisive.reason
-    assert [result.why_not_reached for result in run.coverage.results] == ["", "", ""]
+    assert [result.unmet_precondition for result in run.coverage.results] == ["", "", ""]
 
 
 def test_it_finds_a_bug(tmp_path: Path) -> None:
@@ -114,7 +114,7 @@ def test_its_error_is_the_only_complaint(name: str, verdict: Verdict, words: str
 
 def test_each_of_its_faults_must_hit(tmp_path: Path) -> None:
     (result,) = run_once(tmp_path, "test_one_fault_misses").coverage.results
-    assert result.why_not_reached.startswith("its fault pause hit nothing")
+    assert result.unmet_precondition.startswith("its fault pause hit nothing")
 
 
 def test_the_next_round_has_the_load_again_after_a_recovery(tmp_path: Path) -> None:

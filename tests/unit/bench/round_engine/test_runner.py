@@ -111,13 +111,15 @@ def test_the_recovery_reads_unknown_writes_too_and_again_after_a_restart_of_all_
 
 
 @pytest.mark.parametrize("before", [(), ("contention",)])
-def test_a_case_in_which_no_round_with_a_fault_reaches_its_state_is_unknown(before: tuple[str], tmp_path: Path) -> None:
+def test_a_case_in_which_no_round_with_a_fault_meets_its_precondition_is_unknown(
+    before: tuple[str], tmp_path: Path
+) -> None:
     run = simulate(case_of(*before, "hopeless"), tmp_path)
     assert run.verdict == Verdict.UNKNOWN
-    assert "no round reached its state" in run.decisive.reason
+    assert "no round met its precondition" in run.decisive.reason
 
 
-def test_a_round_reaches_its_state_only_if_that_is_observed_and_its_own_fault_hits(tmp_path: Path) -> None:
+def test_a_round_meets_its_precondition_only_if_that_is_observed_and_its_own_fault_hits(tmp_path: Path) -> None:
     run = simulate(case_of("harmless", "unseen", "blind", "too_late"), tmp_path)
     assert run.verdict is Verdict.VALID
     assert [turn.name for turn in run.coverage.reached] == ["harmless"]

@@ -24,7 +24,7 @@ SAMPLE = {"weakest_majority[cut]", "power_loss", "conflicting_tails", "late_appe
 @pytest.mark.parametrize("nodes", long_except({3}, SIZES))
 @pytest.mark.parametrize("name", SIMULATED)
 @pytest.mark.usefixtures("invariants", "few_reads")
-def test_the_round_reaches_its_state_on_the_correct_node(name: str, nodes: int, tmp_path: Path) -> None:
+def test_the_round_meets_its_precondition_on_the_correct_node(name: str, nodes: int, tmp_path: Path) -> None:
     run = run_once(
         name, Control(None, max(nodes, ROUNDS[name].minimum), COMPACTING, Visibility.TRACES), nodes, tmp_path
     )
@@ -36,14 +36,14 @@ def test_the_round_reaches_its_state_on_the_correct_node(name: str, nodes: int, 
         (result,) = run.coverage.results
         assert result.ended.observations
         if nodes == 3:  # In a larger cluster, another node than the chosen one may win an election.
-            assert bool(result.why_not_reached) == (name == "late_vote"), result  # Pre-vote prevents its state.
+            assert bool(result.unmet_precondition) == (name == "late_vote"), result  # Pre-vote prevents its state.
 
 
 def test_a_snapshot_that_the_lagging_node_takes_itself_does_not_count(tmp_path: Path) -> None:
     long_log = replace(COMPACTING, node=replace(COMPACTING.node, trailing_logs=100_000))
     run = run_once("overtaking_snapshots", Control(None, settings=long_log), 0, tmp_path)
     (result,) = run.coverage.results
-    assert result.why_not_reached == "completed, but it was not observed that the lagging node gets a snapshot"
+    assert result.unmet_precondition == "completed, but it was not observed that the lagging node gets a snapshot"
 
 
 @pytest.mark.parametrize("name", long_except(SAMPLE, CONTROLS))

@@ -137,7 +137,7 @@ def test_a_finding_is_shrunk_to_one_round_that_fails_again(tmp_path: Path, monke
 
 
 def test_a_case_that_passes_is_not_shrunk(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("bench.search.case_runner.REPRODUCTION_TRIES", 1)
+    monkeypatch.setattr("bench.search.case_runner.REPRODUCTION_ATTEMPTS", 1)
     (tmp_path / "passing.json").write_bytes(case_of("harmless").to_json())
     result = bench(tmp_path, "shrink passing.json --rounds rounds.py")
     assert result.exit_code == 2
@@ -207,8 +207,8 @@ def test_a_mistake_in_the_options_is_named(options: str, words: str, tmp_path: P
 def test_a_known_bug_takes_the_options_of_a_case(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (file := tmp_path / "known.json").write_bytes(case_of("harmless").to_json())
     monkeypatch.setitem(THIRD_PARTY_BUGS, "known", SimpleNamespace(file=file, affected="konsul", fixed=None))
-    result = bench(tmp_path, "replay known --world live --tries 2 --jobs 1 --rounds rounds.py --json")
-    assert [(it["system"], it["tries"]) for it in json.loads(result.stdout)] == [("konsul", {"VALID": 2})]
+    result = bench(tmp_path, "replay known --world live --attempts 2 --jobs 1 --rounds rounds.py --json")
+    assert [(it["system"], it["attempts"]) for it in json.loads(result.stdout)] == [("konsul", {"VALID": 2})]
 
 
 def test_shrink_takes_the_options_of_explore(tmp_path: Path) -> None:

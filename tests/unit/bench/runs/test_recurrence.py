@@ -23,8 +23,12 @@ STUCK = Finding("check", Verdict.OUTAGE, "", 0.5, situation=Situation("no writes
 STUCK_EARLIER = replace(STUCK, situation=Situation("no writes", faults=("cut",)))
 LOST = Finding("check", Verdict.INVALID, "", situation=Situation("lost write"))
 CRASHED = Finding("check", Verdict.CRASH, "", situation=Situation("crash"))
-KEPT_LOSS = KeptViolation(verdict="INVALID", situation=Situation("lost write", faults=("pause",)), shown=6, tries=6)
-KEPT = KeptViolation(verdict="OUTAGE", situation=Situation("no writes", faults=("pause",)), round="r", shown=6, tries=6)
+KEPT_LOSS = KeptViolation(
+    verdict="INVALID", situation=Situation("lost write", faults=("pause",)), reproduced=6, attempts=6
+)
+KEPT = KeptViolation(
+    verdict="OUTAGE", situation=Situation("no writes", faults=("pause",)), round="r", reproduced=6, attempts=6
+)
 CASE = Case(body=Rounds(rounds=(PlannedRound("r"),)))
 
 
@@ -32,7 +36,7 @@ def run(*findings: Finding, missed: str = "", is_seen: bool = True, passes: int 
     observations = (("a node lags", is_seen),)
     rounds = tuple(RoundEnded(at_s + 1, at_s, PlannedRound("r"), missed, (), observations) for at_s in range(passes))
     coverage = Coverage(rounds=rounds, results=tuple(map(RoundResult, rounds)))
-    return Run("try", Path(), (Finding("outcome", Verdict.VALID, ""), *findings), 0, None, coverage)
+    return Run("attempt", Path(), (Finding("outcome", Verdict.VALID, ""), *findings), 0, None, coverage)
 
 
 def replayed(runs: Iterable[Run], kept: KeptViolation = KEPT, *set_aside: str) -> Recurrence:
@@ -42,14 +46,16 @@ def replayed(runs: Iterable[Run], kept: KeptViolation = KEPT, *set_aside: str) -
     return recurrence
 
 
-@pytest.mark.parametrize(("shown", "tries", "needed"), [(6, 6, 2), (3, 6, 6), (1, 6, 23), (0, 6, None), (0, 0, None)])
-def test_a_rarer_violation_needs_more_tries(shown: int, tries: int, needed: int | None) -> None:
-    kept = KeptViolation(verdict="CRASH", situation=Situation("crash"), shown=shown, tries=tries)
-    assert kept.tries_needed == needed
+@pytest.mark.parametrize(
+    ("shown", "attempts", "needed"), [(6, 6, 2), (3, 6, 6), (1, 6, 23), (0, 6, None), (0, 0, None)]
+)
+def test_a_rarer_violation_needs_more_attempts(shown: int, attempts: int, needed: int | None) -> None:
+    kept = KeptViolation(verdict="CRASH", situation=Situation("crash"), reproduced=shown, attempts=attempts)
+    assert kept.attempts_needed == needed
 
 
 @pytest.mark.parametrize(
-    ("runs", "answer", "tries", "status"),
+    ("runs", "answer", "attempts", "status"),
     [
         ([run(), run(STUCK), run()], Answer.REPRODUCED, 2, 3),
         ([run()] * 9, Answer.FIXED, 2, 0),
@@ -65,12 +71,12 @@ def test_a_rarer_violation_needs_more_tries(shown: int, tries: int, needed: int 
         ([run(CRASHED)] * 9, Answer.INCONCLUSIVE, 4, SKIP),
     ],
 )
-def test_it_is_fixed_only_after_enough_tries_that_met_its_precondition(
-    runs: list[Run], answer: Answer, tries: int, status: int
+def test_it_is_fixed_only_after_enough_attempts_that_met_its_precondition(
+    runs: list[Run], answer: Answer, attempts: int, status: int
 ) -> None:
     recurrence = replayed(runs)
     assert recurrence.answer == answer
-    assert len(recurrence.runs) == tries
+    assert len(recurrence.runs) == attempts
     assert recurrence.exit_status == status
 
 
@@ -103,19 +109,19 @@ def test_a_case_without_a_precondition_gets_one_with_its_own_deadline(tmp_path: 
 def test_the_next_bug_is_reported_apart() -> None:
     assert replayed([run(STUCK_EARLIER, missed="it timed out")] * 9).lines() == [
         (
-            "inconclusive: no writes after pause showed in 0 of 4 tries, and 0 met its precondition; "
+            "inconclusive: no writes after pause reproduced in 0 of 4 attempts, and 0 met its precondition; "
             "the last that did not: another violation may have hidden it, no writes after cut"
         ),
-        "  when the case was kept, it showed in 6 of 6",
-        "  2 tries must meet its precondition",
-        "another finding, in 4 of 4 tries: no writes after cut",
+        "  when the case was kept, it reproduced in 6 of 6",
+        "  2 attempts must meet its precondition",
+        "another finding, in 4 of 4 attempts: no writes after cut",
     ]
 
 
 def test_a_violation_that_is_set_aside_is_counted_but_does_not_change_the_status() -> None:
     recurrence = replayed([run(STUCK_EARLIER)] * 9, KEPT_LOSS, "no writes after cut")
     assert recurrence.exit_status == 0
-    assert recurrence.lines()[-1] == "set aside, in 2 of 2 tries: no writes after cut"
+    assert recurrence.lines()[-1] == "set aside, in 2 of 2 attempts: no writes after cut"
 
 
 def test_a_similar_violation_that_is_set_aside_is_another_one() -> None:
@@ -134,7 +140,7 @@ def test_without_a_rate_nothing_is_called_fixed() -> None:
     unmeasured = KeptViolation(verdict="OUTAGE", situation=KEPT.situation, round="r")
     assert replayed([run()] * 9, unmeasured).answer is Answer.INCONCLUSIVE
     assert replayed([run()] * 9, unmeasured).exit_status == SKIP
-    never_recurred = KeptViolation(verdict="OUTAGE", situation=KEPT.situation, round="r", tries=6)
+    never_recurred = KeptViolation(verdict="OUTAGE", situation=KEPT.situation, round="r", attempts=6)
     assert replayed([run()] * 9, never_recurred).exit_status == SKIP
 
 
@@ -151,18 +157,18 @@ def test_a_case_keeps_its_rate_and_only_the_repetitions_that_it_needs() -> None:
     stored = Case.from_json(measured.to_json())
     assert stored.violation is not None
     assert stored.body == case.body.repeated(2)
-    assert stored.violation.shown == 2
-    assert stored.violation.tries == 3
+    assert stored.violation.reproduced == 2
+    assert stored.violation.attempts == 3
 
 
 @pytest.mark.parametrize(("times", "needed"), [(1, None), (9, 2)])
 def test_the_rate_does_not_hold_for_fewer_repetitions(times: int, needed: int | None) -> None:
     case = with_repeat(Case(body=Rounds(rounds=(PlannedRound("r"),), repeat=6), violation=KEPT), times)
     assert case.violation is not None
-    assert case.violation.tries_needed == needed
+    assert case.violation.attempts_needed == needed
 
 
-def test_a_try_whose_repetitions_another_violation_has_ended_shows_no_fix() -> None:
+def test_an_attempt_whose_repetitions_another_violation_has_ended_shows_no_fix() -> None:
     recurrence = Recurrence(CASE.repeated(5).kept_for(KEPT_LOSS), ["no writes after cut"])
     list(recurrence.settle(lambda _: run(STUCK_EARLIER)))
     assert recurrence.answer is Answer.INCONCLUSIVE

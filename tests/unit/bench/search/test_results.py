@@ -33,7 +33,7 @@ def search_with(monkeypatch: pytest.MonkeyPatch, runs: Path, results: str) -> Se
     monkeypatch.setattr(CaseRunner, "run", run)
     space = SearchSpace().with_rounds([ROUNDS["contention"]])
     search = Search(space, CaseRunner(runs), ranges_of(range(len(results.split()))))
-    search.result.rounds_reached = frozenset({"contention"})
+    search.result.preconditions_met = frozenset({"contention"})
     list(search.run(this_process()))
     return search.result
 

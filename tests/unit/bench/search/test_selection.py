@@ -217,7 +217,7 @@ def result_of(space: SearchSpace, hit: Iterable[str], reached: Iterable[str], un
         done=ranges_of(range(12)),
         unknown=ranges_of(range(12, 12 + unknown)),
         faults_hit=frozenset(hit),
-        rounds_reached=frozenset(reached),
+        preconditions_met=frozenset(reached),
     )
 
 

@@ -48,7 +48,7 @@ def scripted(fails: Fails, folder: Path) -> CaseRunner:
                 if isinstance(planned, PlannedRound)
             )
             findings = (OTHER_BUG, LOST_WRITE) if fails(case) else (OTHER_BUG,)
-            return Run("try", folder, findings, 0, None, coverage=Coverage(rounds=executed))
+            return Run("attempt", folder, findings, 0, None, coverage=Coverage(rounds=executed))
 
     return Scripted()
 
@@ -109,7 +109,7 @@ def test_many_steps_lose_their_later_part_at_once(shrink: Shrink) -> None:
     found = tuple(steps.Inject(Pause(f"n{number % 3 + 1}", for_s=number)) for number in range(32))
     smallest = shrink(Case(body=Steps(steps=found)), lambda case: found[0] in case.body.entries)
     assert smallest.case.body.entries == found[:1]
-    assert smallest.tries < len(found)
+    assert smallest.attempts < len(found)
 
 
 def test_the_waits_around_a_removed_fault_become_one(shrink: Shrink) -> None:
@@ -165,16 +165,16 @@ STUCK = finding(Verdict.OUTAGE, "no writes", "", "pause", "cut")
     ],
 )
 def test_shrinking_keeps_to_its_finding(found: Finding, shrunk: Finding, repeats: bool) -> None:
-    result = CaseResult.of(CASE, Run("try", Path(), (shrunk,), 0, None))
+    result = CaseResult.of(CASE, Run("attempt", Path(), (shrunk,), 0, None))
     assert bool(result.find_repeat_of(CaseResult(CASE, found).wanted)) == repeats
 
 
 def test_shrinking_prefers_the_name_of_its_finding_and_never_turns_to_one_that_is_set_aside() -> None:
     known = finding(Verdict.INVALID, Anomaly.LOST_WRITE, "", "crash")
-    both = CaseResult.of(CASE, Run("try", Path(), (known, LOST), 0, None))
+    both = CaseResult.of(CASE, Run("attempt", Path(), (known, LOST), 0, None))
     repeat = both.find_repeat_of(CaseResult(CASE, LOST).wanted)
     assert repeat is not None
     assert repeat.kind == "lost write after power_loss"
 
     (_, new) = both.beside(["lost write after crash"]).by_kind()
-    assert CaseResult.of(CASE, Run("try", Path(), (known,), 0, None)).find_repeat_of(new.wanted) is None
+    assert CaseResult.of(CASE, Run("attempt", Path(), (known,), 0, None)).find_repeat_of(new.wanted) is None

@@ -28,7 +28,7 @@ from bench.search.cases import SearchSpace
 from bench.search.context import CaseEvent
 from bench.search.explore import Search
 from bench.search.pool import WorkerPool
-from bench.search.summary import best_changes, not_tested, round_rows, total_coverage, where_it_showed
+from bench.search.summary import best_changes, not_tested, round_rows, total_coverage, where_it_reproduced
 from bench.systems.spec import SystemSpec
 from tests.unit.bench.cases import PASSED
 from tests.unit.bench.searches import this_process
@@ -78,7 +78,7 @@ def test_a_fault_that_never_hit_is_listed_as_not_tested(search: Search) -> None:
     assert not_tested(search)["pause"] == "n1 was down"
 
 
-def test_a_crash_point_is_tried_only_if_its_round_reached_its_state(search: Search) -> None:
+def test_a_crash_point_is_tried_only_if_its_round_met_its_precondition(search: Search) -> None:
     assert "1 of 2 crash points tried" in run_once(search, [[PASSED]])
     assert [(row.round, row.executed, row.reached, row.seconds) for row in round_rows(search)] == [(ROUND, 2, 1, 5)]
 
@@ -96,7 +96,7 @@ def test_the_last_round_is_not_blamed_for_the_recovery_or_for_other_rounds(
 ) -> None:
     coverage = Coverage(rounds=(RoundEnded(2, 0, PlannedRound(first)), RoundEnded(5, 2, PlannedRound(ROUND))))
     run_once(search, [[Finding("check", Verdict.CRASH, "n2 exited", at_s)]], coverage)
-    assert where_it_showed(search.result.failures["check"]) == where
+    assert where_it_reproduced(search.result.failures["check"]) == where
     assert [row.round for row in round_rows(search) if row.found] == credited
 
 
@@ -105,7 +105,7 @@ def test_a_round_with_a_stand_in_counts_but_not_for_its_public_bugs(search: Sear
     name = "power_loss"
     ended = RoundEnded(2, 0, PlannedRound(name), observations=(("it read", True),), has_stand_in=has_stand_in)
     summary = run_once(search, [[PASSED]], Coverage(rounds=(ended,), results=(RoundResult(ended),)))
-    assert search.result.rounds_reached == {name}
+    assert search.result.preconditions_met == {name}
     assert ("a random node stood in for the leader in 1 kind of round" in summary) == has_stand_in
     for text in summary_text(search, seconds=1, verbose=True), write_summary_page(search, seconds=1).read_text():
         assert "tested: nats_7564, zookeeper_2003; modelled on nats-server#7564" in text

@@ -159,7 +159,7 @@ def test_leave_removes_the_voter() -> None:
 def test_every_kind_of_write_is_retried_until_decided() -> None:
     crashes = [Crash(at_s=at_s, for_s=0.5, node="leader") for at_s in range(2, 40, 4)]
     world, _ = run_faults(Clients(at_s=0, for_s=40, number=5), *crashes, length_s=40)
-    retried = {type(write.request) for write in world.history if write.tries and write.is_final}
+    retried = {type(write.request) for write in world.history if write.merged_attempts and write.is_final}
     assert retried >= {Put, Cas, Delete, SetAll}
     writes = [
         (op, op.request.client_id, op.request.sequence) for op in world.history if isinstance(op.request, WriteRequest)

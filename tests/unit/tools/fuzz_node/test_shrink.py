@@ -48,14 +48,14 @@ def violation_of(case: Case, check: str = "property", at_s: float | None = None)
     return Simulation(case, Finding(check, Verdict.INVALID, "it is broken", at_s))
 
 
-def fake_tries(fails: Callable[[Case], bool]) -> SimulateAll:
+def fake_attempts(fails: Callable[[Case], bool]) -> SimulateAll:
     """Return a stand-in for the simulator that reports a violation whenever `fails` is true."""
     return lambda cases: (violation_of(case) if fails(case) else Simulation(case, PASSED) for case in cases)
 
 
 def smallest(fails: Callable[[Case], bool], case: Case = LARGE) -> Case:
     assert fails(case)
-    *_, last = shrink(violation_of(case), fake_tries(fails))
+    *_, last = shrink(violation_of(case), fake_attempts(fails))
     assert last.minimal
     return last.case
 
@@ -112,15 +112,15 @@ def test_times_become_shorter_and_round() -> None:
 def test_case_is_first_truncated_at_the_violation() -> None:
     tried: list[Case] = []
 
-    def tries(cases: Iterable[Case]) -> Iterator[Simulation]:
+    def attempts(cases: Iterable[Case]) -> Iterator[Simulation]:
         for case in cases:
             tried.append(case)
             yield Simulation(case, PASSED)
 
-    *_, last = shrink(violation_of(LARGE, at_s=2.2), tries)
+    *_, last = shrink(violation_of(LARGE, at_s=2.2), attempts)
     assert kinds(tried[0]) == ["Clients", "Crash", "MessageFaults", "Cut"]
     assert tried[0].schedule.length_s == 2.201
-    assert last.tries == len(tried) == len(set(tried))
+    assert last.attempts == len(tried) == len(set(tried))
 
 
 def test_removals_are_tried_with_other_seeds() -> None:
@@ -148,7 +148,7 @@ def test_one_less_removes_each_fault_and_one_client() -> None:
 def test_size_strictly_decreases(seed: int) -> None:
     case = case_of(seed, 5)
     sizes: list[Size] = []
-    for step in shrink(violation_of(case), fake_tries(lambda case: hash(case.to_json()) % 3 == 0)):
+    for step in shrink(violation_of(case), fake_attempts(lambda case: hash(case.to_json()) % 3 == 0)):
         if not sizes or size(step.case) != sizes[-1]:
             sizes.append(size(step.case))
     assert sizes == sorted(set(sizes), reverse=True)

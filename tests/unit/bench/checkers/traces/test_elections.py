@@ -10,7 +10,7 @@ from bench.checkers.traces.clocks import MAX_RATIO, drift_bounded_until_s, drift
 from bench.checkers.traces.elections import one_leader_at_a_time
 from bench.core.case import NodeSettings, Settings
 from bench.core.evidence import Evidence, TraceRecord
-from bench.core.operations import Operation, Outcome, Request, Response, Try
+from bench.core.operations import Operation, Outcome, Request, Response, WriteAttempt
 from bench.core.timeline import (
     Killed,
     Record,
@@ -256,7 +256,12 @@ def test_overlapping_faults_are_counted_separately(messages: int, verdict: Verdi
 
 
 def test_client_cut_counts_retries() -> None:
-    write = operation(0.5, Put("k", "1"), node="n2", tries=(Try("n2", 0.5), Try("n1", 2.0), Try("n2", 4.0)))
+    write = operation(
+        0.5,
+        Put("k", "1"),
+        node="n2",
+        merged_attempts=(WriteAttempt("n2", 0.5), WriteAttempt("n1", 2.0), WriteAttempt("n2", 4.0)),
+    )
     assert faults_hit(evidence(*cut(1, 3, 0, "client->n1"), history=(write,))).verdict is Verdict.VALID
 
 

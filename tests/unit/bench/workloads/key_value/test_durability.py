@@ -9,7 +9,7 @@ from functools import partial
 import pytest
 
 from bench.core.evidence import Evidence
-from bench.core.operations import NO_RESPONSE, Operation, Outcome, Response, Try
+from bench.core.operations import NO_RESPONSE, Operation, Outcome, Response, WriteAttempt
 from bench.core.timeline import (
     Converged,
     Exited,
@@ -117,9 +117,9 @@ def test_a_write_may_be_seen_before_it_is_acknowledged() -> None:
 
 
 def test_retries_count_as_one_write() -> None:
-    tries = (Try("n1", 1.0), Try("n2", 2.0))
+    attempts = (WriteAttempt("n1", 1.0), WriteAttempt("n2", 2.0))
     again = Operation(
-        0, "n2", Put("k", "a", client_id="me", sequence=1), Response(Outcome.OK, modify_index=5), 1, 2.1, tries
+        0, "n2", Put("k", "a", client_id="me", sequence=1), Response(Outcome.OK, modify_index=5), 1, 2.1, attempts
     )
     assert check(again, fresh_read(3, "a")).verdict is Verdict.VALID
     assert check(again, fresh_read(3, None)).verdict is Verdict.INVALID

@@ -139,12 +139,12 @@ RETRIED = Put("k", "a", client_id="me", sequence=1)
 
 
 def test_reappearing_retried_write_is_detected() -> None:
-    history = [done(1, RETRIED, 5, tries=2), SECOND, fresh(3, "k", "b"), fresh(4, "k", "a")]
+    history = [done(1, RETRIED, 5, attempts=2), SECOND, fresh(3, "k", "b"), fresh(4, "k", "a")]
     assert violation_in(as_evidence(history))
 
 
 def test_visible_refused_retry_is_detected() -> None:
-    refused = operation(2, Cas("k", "b", 0, client_id="me", sequence=2), MISMATCH, tries=2)
+    refused = operation(2, Cas("k", "b", 0, client_id="me", sequence=2), MISMATCH, attempts=2)
     assert not violation_in(as_evidence([FIRST, refused, read(3, "k", "a")]))
     assert violation_in(as_evidence([FIRST, refused, read(3, "k", "b")]))
 
@@ -152,10 +152,10 @@ def test_visible_refused_retry_is_detected() -> None:
 @pytest.mark.parametrize(
     "history",
     [
-        [done(1, RETRIED, 5, tries=2), fresh(1.5, "k", "a"), SECOND],
-        [done(1, RETRIED, 5, tries=2), SECOND, read(3, "k", "a")],
-        [done(1, RETRIED, 5, tries=2), SECOND, done(3, Put("k", "a"), 9), fresh(4, "k", "a")],
-        [operation(1, RETRIED, LOST, tries=2), SECOND, fresh(4, "k", "a")],
+        [done(1, RETRIED, 5, attempts=2), fresh(1.5, "k", "a"), SECOND],
+        [done(1, RETRIED, 5, attempts=2), SECOND, read(3, "k", "a")],
+        [done(1, RETRIED, 5, attempts=2), SECOND, done(3, Put("k", "a"), 9), fresh(4, "k", "a")],
+        [operation(1, RETRIED, LOST, attempts=2), SECOND, fresh(4, "k", "a")],
     ],
     ids=["not overwritten", "a stale read", "written by another too", "unknown"],
 )
@@ -203,7 +203,7 @@ def evidence_of(seed: int) -> Evidence:
 
 def test_linearizable_read_is_fresh_despite_drift() -> None:
     fast = active(ClockDrift("n2", 10.0), 0.5)
-    history = [done(1, RETRIED, 5, tries=2), SECOND, fresh(4, "k", "a")]
+    history = [done(1, RETRIED, 5, attempts=2), SECOND, fresh(4, "k", "a")]
     assert violation_in(as_evidence(history, fast))
 
 
@@ -224,12 +224,12 @@ def test_duplicated_request_may_bring_a_value_back() -> None:
 
 
 def test_write_rejected_during_noise_may_apply() -> None:
-    refused = operation(1, RETRIED, Response(Outcome.FAILED, "no leader"), tries=2)
+    refused = operation(1, RETRIED, Response(Outcome.FAILED, "no leader"), attempts=2)
     assert not violation_in(as_evidence([refused, fresh(3, "k", "a")], NOISE))
 
 
 def test_lease_read_proves_a_duplicate_only_with_bounded_drift() -> None:
-    history = [done(1, RETRIED, 5, tries=2), SECOND, read(4, "k", "a", by=Freshness.LEASE)]
+    history = [done(1, RETRIED, 5, attempts=2), SECOND, read(4, "k", "a", by=Freshness.LEASE)]
     fast = active(ClockDrift("n2", 10.0), 0.5)
     assert violation_in(as_evidence(history))
     assert not violation_in(as_evidence(history, fast))
