@@ -51,7 +51,7 @@ def enough_operations_succeed(evidence: Evidence) -> list[Finding]:
     return []
 
 
-def gaps_of(evidence: Evidence) -> list[WriteGap]:
+def skips_of(evidence: Evidence) -> list[WriteGap]:
     """Return the gaps between acknowledgements, longest first. Their lengths leave out stalls of the bench."""
     end_s = evidence.end_s
     writes = [

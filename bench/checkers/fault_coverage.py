@@ -7,7 +7,7 @@ from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Sequence
 
 from bench.analysis.periods import Period, fault_periods
-from bench.checkers.availability import gaps_of
+from bench.checkers.availability import skips_of
 from bench.checkers.majorities import majorities
 from bench.core.coverage import Coverage, RoundResult, unmet_preconditions
 from bench.core.evidence import Evidence
@@ -99,7 +99,7 @@ def _first_miss(faults: Sequence[tuple[Fault, Hits | None]], *, allows_chance: b
 
 
 def unreached_rounds(evidence: Evidence) -> list[Finding]:
-    """Return a line under "not tested" for each round that was run, but never met its precondition."""
+    """Return a line under "skipped" for each round that was run, but never met its precondition."""
     reasons = unmet_preconditions(round_results(evidence))
     return [
         Finding(f"the state of {name}", Verdict.SKIPPED, why, rule=PRECONDITION_NOT_MET)
@@ -108,17 +108,17 @@ def unreached_rounds(evidence: Evidence) -> list[Finding]:
 
 
 def unfollowed_calls(evidence: Evidence) -> list[Finding]:
-    """Return a line under "not tested" for each interface of the kernel whose calls the bench does not follow."""
+    """Return a line under "skipped" for each interface of the kernel whose calls the bench does not follow."""
     return [Finding(record.interface, Verdict.SKIPPED, record.effect) for record in evidence.records(NotFollowed)]
 
 
 def without_packet_drops(evidence: Evidence) -> list[Finding]:
-    """Return a line under "not tested" if the machine has made the bench fall back to toxics."""
+    """Return a line under "skipped" if the machine has made the bench fall back to toxics."""
     return [Finding(REAL_PARTITIONS, Verdict.SKIPPED, record.effect) for record in evidence.records(NoPacketDrops)]
 
 
 def half_closes(evidence: Evidence) -> list[Finding]:
-    """Return a line under "not tested" if a program has half-closed a connection, whose response the proxy loses."""
+    """Return a line under "skipped" if a program has half-closed a connection, whose response the proxy loses."""
     first = next(iter(evidence.records(HalfClosed)), None)
     return [Finding("half-close", Verdict.SKIPPED, first.effect)] if first else []
 
@@ -204,7 +204,7 @@ def _durations_ms(evidence: Evidence, rounds: Sequence[RoundEnded]) -> Counter[s
 def _write_gaps_ms(evidence: Evidence, rounds: Sequence[RoundEnded]) -> Counter[str]:
     """Return the longest time without an acknowledged write within the rounds of each name."""
     longest_ms = Counter[str]()
-    gaps = gaps_of(evidence)
+    gaps = skips_of(evidence)
     for ended in rounds:
         overlaps_s = (min(gap.until_s, ended.at_s) - max(gap.since_s, ended.since_s) for gap in gaps)
         gap_ms = round(1000 * max(overlaps_s, default=0))
@@ -214,7 +214,7 @@ def _write_gaps_ms(evidence: Evidence, rounds: Sequence[RoundEnded]) -> Counter[
 
 def _outages(evidence: Evidence, rounds: Sequence[RoundEnded]) -> Iterator[tuple[float, str]]:
     """Yield the length and the round of the longer gaps between writes, as far as a majority was healthy."""
-    longest = gaps_of(evidence)[: GAPS_PER_ROUND * len(rounds)]
+    longest = skips_of(evidence)[: GAPS_PER_ROUND * len(rounds)]
     for gap, majority in itertools.product(longest, majorities(evidence)):
         since_s = max(gap.since_s, majority.since_s)
         until_s = min(gap.until_s, majority.until_s)

@@ -20,7 +20,7 @@ from typing import NamedTuple
 from bench.analysis.backoff import backoff_periods
 from bench.analysis.periods import Period, awake_between, cluster_fault_periods, down_periods
 from bench.analysis.views import have_ignored_partition
-from bench.checkers.availability import MAX_RETRY_DELAY_S, gaps_of
+from bench.checkers.availability import MAX_RETRY_DELAY_S, skips_of
 from bench.checkers.followers import leaders_between
 from bench.checkers.majorities import ROUND_TRIPS, Majority, majorities, small_latencies
 from bench.checkers.notes import RecentFault, causes_since_s, recent_faults, with_suggestion
@@ -113,7 +113,7 @@ def healthy_majority_is_available(evidence: Evidence) -> list[Finding]:
     outages = [outage for outage in suspected if outage is not None]
 
     reason = f"no outage of {deadline_s:g} s in {examined_s:.1f} s with a healthy majority"
-    if gaps := gaps_of(evidence):
+    if gaps := skips_of(evidence):
         reason += f"; writes waited up to {gaps[0].lasted_s:.2f} s"
     if outages:
         why_not = f"each outage is waived, or reported by {RECOVERY}"
@@ -214,7 +214,7 @@ def reaches_stalled_recovery(evidence: Evidence, since_s: float, until_s: float)
 
 
 def stalls_of_the_bench(evidence: Evidence) -> list[Finding]:
-    """List the time for which the bench stalled as not tested. It could have hidden an outage."""
+    """List the time for which the bench stalled as skipped. It could have hidden an outage."""
     stalls = _stalls(evidence)
     if not stalls:
         return []

@@ -50,7 +50,7 @@ def views_converge(evidence: Evidence) -> list[Finding]:
 
 
 def _undecided(evidence: Evidence) -> list[Finding]:
-    """List as not tested the views that have differed for a while at the end of a healed run without a recovery phase."""
+    """List as skipped the views that have differed for a while at the end of a healed run without a recovery phase."""
     end_s = evidence.end_s
     if any(evidence.records(RecoveryBegan)) or active_faults(evidence, end_s):
         return []

@@ -647,7 +647,7 @@ class Cluster:
         `port` names another of the description's ports, as in ``cluster.client_address("n1", "sentinel")``. A port that
         is not for clients has no client link, so its own address is returned. Raises UserError for an unknown one.
 
-        The keys that your client writes outside `record` are not tested; see `share_keys`. With `recorded`, you vouch
+        The keys that your client writes outside `record` are skipped; see `share_keys`. With `recorded`, you vouch
         that every write is inside `record`, and the bench does not look at the bytes.
         """
         routes = self.backend.links.client_routes(self.resolve(node), recorded=recorded)
@@ -726,7 +726,7 @@ class Cluster:
 
             cluster.share_keys("visits", "session:*")
 
-        These keys are not tested, for the whole run. A ``*`` matches any text. The call is needed only where the bench
+        These keys are skipped, for the whole run. A ``*`` matches any text. The call is needed only where the bench
         cannot decode the requests, as under TLS. Without arguments, it declares that they write none of the keys.
         """
         self.timeline.record(KeysShared(self.now_s, keys))

@@ -25,11 +25,11 @@ from faults.errors import printable
 MARKS = {"ok": "[green]ok[/]      ", "skipped": "[dim]skipped[/] ", "failed": "[bold red]FAILED[/]  "}
 INDENT = " " * 8
 """The width of the marks."""
-NOT_TESTED = """
-not tested: partitions, power loss and the loss of the leader
+SKIPPED = """
+skipped: partitions, power loss and the loss of the leader
   so stale reads, and writes that are not synced or not replicated, can pass these steps"""
-NOT_TESTED_WITHOUT_DATA = """
-not tested: partitions, so a node that never rejoins can pass these steps; and data, because there are no writes"""
+SKIPPED_WITHOUT_DATA = """
+skipped: partitions, so a node that never rejoins can pass these steps; and data, because there are no writes"""
 
 
 def print_checkup(system: SystemSpec, patience: float | None) -> bool:
@@ -61,7 +61,7 @@ def print_checkup(system: SystemSpec, patience: float | None) -> bool:
         _print_probe(out, probe)
     else:
         print_lines(out, "not measured: failovers and snapshots, which need a leader, partitions and writes")
-        print_lines(out, NOT_TESTED_WITHOUT_DATA if system.definition.why_unsupported("workload") else NOT_TESTED)
+        print_lines(out, SKIPPED_WITHOUT_DATA if system.definition.why_unsupported("workload") else SKIPPED)
     print_lines(out, "the description works; search for bugs with")
     print_lines(out, f"  {PROGRAM} explore --system {shlex.quote(_relative(str(system)))} --for 2m")
     if changes := description_changes(system):
@@ -84,7 +84,7 @@ def _print_probe(out: Console, probe: Run) -> None:
     if probe.verdict.is_violation or probe.verdict is Verdict.ERROR or not rounds:
         print_lines(out, f"the run that measured this is {probe.verdict}: {probe.decisive.reason}")
         print_lines(out, f"to see it: {PROGRAM} show {probe.stored.id}")
-    print_lines(out, "\nnot tested: power loss and most other faults, so a store with bugs can pass these steps")
+    print_lines(out, "\nskipped: power loss and most other faults, so a store with bugs can pass these steps")
 
 
 def _print_step(out: Console, result: StepResult) -> None:

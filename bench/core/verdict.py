@@ -39,7 +39,7 @@ class Verdict(StrEnum):
     VALID = "VALID"
     """The check examined the run and found no violation."""
     SKIPPED = "SKIPPED"
-    """Not tested: the cluster lacks a capability, or a check had nothing to examine."""
+    """Skipped: the cluster lacks a capability, or a check had nothing to examine."""
 
     @property
     def is_violation(self) -> bool:
@@ -206,9 +206,9 @@ def situation(finding: Finding) -> Situation:
     return finding.situation or Situation(str(finding.anomaly or check))
 
 
-def passed(check: str, examined: int, reason: str, why_not_tested: str) -> Finding:
+def passed(check: str, examined: int, reason: str, why_skipped: str) -> Finding:
     """Return the finding of a check that saw no violation in `examined` items: VALID, or SKIPPED if there were none."""
-    return Finding(check, Verdict.VALID, reason) if examined else Finding(check, Verdict.SKIPPED, why_not_tested)
+    return Finding(check, Verdict.VALID, reason) if examined else Finding(check, Verdict.SKIPPED, why_skipped)
 
 
 def by_precedence(findings: Iterable[Finding]) -> list[Finding]:

@@ -16,7 +16,7 @@ from bench.core.violation import Precondition
 from bench.pytest_plugin import reporting, runs
 from bench.pytest_plugin.options import OPTIONS
 from bench.runs import case_file
-from bench.runs.recurrence import REPRODUCTION_ATTEMPTS, Answer, Recurrence, find_in, retry, why_not_tested
+from bench.runs.recurrence import REPRODUCTION_ATTEMPTS, Answer, Recurrence, find_in, retry, why_inconclusive
 from bench.runs.runner import Run, run_case, worst_run
 from bench.runs.specs import LEFT_OUT
 from bench.systems.described.threads import mute_drivers
@@ -93,7 +93,7 @@ class RoundsFixture:
             round_file = item.config.rootpath / file if file else None
             run_once = partial(_run_once, item, world, item.name, round_file, case, precondition)
             why_futile = partial(
-                why_not_tested, round_name=decisive or rounds[-1].name, needs_precondition=needs_precondition
+                why_inconclusive, round_name=decisive or rounds[-1].name, needs_precondition=needs_precondition
             )
             most = max(attempts, REPRODUCTION_ATTEMPTS) if _keeps(item.config, world) else attempts
             executed = list(retry(run_once, most, until=_ends_test, why_futile=why_futile))
@@ -107,7 +107,7 @@ class RoundsFixture:
     def _case(self, body: Rounds) -> tuple[Case, Precondition | None]:
         """Return the case that runs these rounds on the cluster of the marker, and the marker's precondition."""
         marker = dict(self._marker)
-        if unusable := marker.keys() & {"spare", "start", "checks", "needs", "skip_untested"}:
+        if unusable := marker.keys() & {"spare", "start", "checks", "needs", "skip_inconclusive"}:
             raise UserError(f"run_rounds cannot follow {', '.join(sorted(unusable))} in the marker; remove that")
         workload = marker.pop("workload")  # As in a search, it selects the load and leaves the system as it is.
         spec = runs.spec_of_marker(self._item, **marker)

@@ -30,7 +30,7 @@ IS_RUNNING = pytest.StashKey[bool]()
 """Present in a test's stash while its body runs."""
 MARKER = (
     "cluster(nodes=3, system=, workload=, checks=, needs=, spare=, settings=, profile=, patience=, flaw=, "
-    "seed=, start=, precondition=, skip_untested=): the test's cluster"
+    "seed=, start=, precondition=, skip_inconclusive=): the test's cluster"
 )
 HELP = {
     "system": "the system under test, such as etcd or mydb.toml (default: the bundled node); on the command line, it "

@@ -45,7 +45,7 @@ if TYPE_CHECKING:
 
 STDERR = 2
 MARKER = "the cluster marker"
-PER_TEST = ("needs", "skip_untested")
+PER_TEST = ("needs", "skip_inconclusive")
 """The arguments of the marker that may differ between the tests of a shared cluster."""
 
 
@@ -124,7 +124,7 @@ def spec_of_marker(
 class ClusterRun:
     """The run of one test, or of a module that shares a cluster. The arguments are the marker's. Raises UserError."""
 
-    def __init__(self, owner: pytest.Item | pytest.Module, *, skip_untested: bool = False, **marker: Any) -> None:
+    def __init__(self, owner: pytest.Item | pytest.Module, *, skip_inconclusive: bool = False, **marker: Any) -> None:
         self._spec = spec_of_marker(owner, **marker)
         self.limit_s = self._spec.limit_s
         self._owner = owner
@@ -133,7 +133,7 @@ class ClusterRun:
         self._is_shared = isinstance(owner, pytest.Module)
         if self._is_shared and self._spec.precondition:
             raise UserError("shared_cluster cannot check a precondition: that needs a run of its own; use `cluster`")
-        self._marker = {**(spec_of_marker.__kwdefaults__ or {}), **marker, "skip_untested": skip_untested}
+        self._marker = {**(spec_of_marker.__kwdefaults__ or {}), **marker, "skip_inconclusive": skip_inconclusive}
         self._reported_waivers = Counter[str]()
         self._life = contextlib.ExitStack()
         self._stage: Literal["in test", "between tests", "kept for pdb", "stopped"] = "in test"
@@ -240,7 +240,7 @@ class ClusterRun:
             if run:
                 report_or_discard(self._config, run)
         decisive = by_precedence(findings)[0]
-        if error is None and self._marker_of(item)["skip_untested"] and decisive.verdict is Verdict.UNKNOWN:
+        if error is None and self._marker_of(item)["skip_inconclusive"] and decisive.verdict is Verdict.UNKNOWN:
             raise UnsupportedError(f"inconclusive: {decisive.check}: {decisive.reason}")
         if error is None and run and run.missed:
             raise UnsupportedError(f"inconclusive: {run.missed}")

@@ -60,8 +60,8 @@ class RecoveryCheck(StrEnum):
 class CheckState(StrEnum):
     MET = "met"
     REFUSED = "refused"
-    NOT_TRIED = "not tried"
-    NOT_TESTED = "not tested"
+    INCONCLUSIVE = "inconclusive"
+    SKIPPED = "skipped"
     """This system or this kind of run cannot show it."""
 
 
@@ -75,7 +75,7 @@ class ChecklistRow(NamedTuple):
 
     @property
     def is_open(self) -> bool:
-        return self.state in (CheckState.REFUSED, CheckState.NOT_TRIED)
+        return self.state in (CheckState.REFUSED, CheckState.INCONCLUSIVE)
 
 
 Result = tuple[CheckState, str]
@@ -120,13 +120,11 @@ class RecoveryChecklist:
         rows += [ChecklistRow(node, RecoveryCheck.RESTART, *self._restart(node)) for node in self.roster.members]
         for node, standing in self.roster.items():
             if standing is not Standing.MEMBER:
-                rows.append(ChecklistRow(node, RecoveryCheck.RUNNING, CheckState.NOT_TESTED, f"is {standing}"))
+                rows.append(ChecklistRow(node, RecoveryCheck.RUNNING, CheckState.SKIPPED, f"is {standing}"))
         called = {op.request.function for op in self._evidence.history}
         for function in self._began.functions:
             if function not in called:
-                rows.append(
-                    ChecklistRow(function, RecoveryCheck.FUNCTION, CheckState.NOT_TESTED, "no client called it")
-                )
+                rows.append(ChecklistRow(function, RecoveryCheck.FUNCTION, CheckState.SKIPPED, "no client called it"))
         return [*rows, *_function_rows(self._evidence, self.roster), *_round_rows(self._evidence)]
 
     @cached_property
@@ -175,24 +173,24 @@ class RecoveryChecklist:
 
     def _cluster_write(self) -> Result:
         if why := self._why_no_write():
-            return CheckState.NOT_TESTED, why
+            return CheckState.SKIPPED, why
         for key in self.unwritten_shards:
             reasons = sorted({op.reason for op in self._writes if key in op.request.objects})
             if not reasons:
-                return CheckState.NOT_TRIED, f"was sent no new write for the shard of the key {key}"
+                return CheckState.INCONCLUSIVE, f"was sent no new write for the shard of the key {key}"
             return CheckState.REFUSED, f"acknowledged no new write for the shard of the key {key} ({reasons[0]})"
         for op in self._writes:
             if op.ok:
                 return CheckState.MET, f"{op.node} acknowledged one at {op.completed_s:.4f}"
         if not self._writes:
-            return CheckState.NOT_TRIED, "was sent no new write"
+            return CheckState.INCONCLUSIVE, "was sent no new write"
         leader = self.roster.leader and self.roster.leader.node
         last = max(self._writes, key=lambda op: (op.node == leader, op.invoked_s))
         return CheckState.REFUSED, f"acknowledged no new write ({last.node}: {last.reason})"
 
     def _cluster_read(self) -> Result:
         if why := self._why_no_read():
-            return CheckState.NOT_TESTED, why
+            return CheckState.SKIPPED, why
         if unread := self.unread_by_cluster():
             return _unserved(unread, self._reads)
         return CheckState.MET, "some node served each read"
@@ -201,10 +199,10 @@ class RecoveryChecklist:
         """Return whether the members' views have agreed for long enough. `part` is a capability, and their field."""
         evidence = self._evidence
         if part in self._began.lacks:
-            return CheckState.NOT_TESTED, f"the description has no `{part}`"
+            return CheckState.SKIPPED, f"the description has no `{part}`"
         members = [node for node in self.roster.with_clients if node not in self._down]
         needed_s = agreement_s(evidence, self._began)
-        result = CheckState.NOT_TRIED, f"did not report its {part} on every member"
+        result = CheckState.INCONCLUSIVE, f"did not report its {part} on every member"
         agreed: ViewsPolled | None = None
         for polled in evidence.records(ViewsPolled):
             if polled.since_s < self.since_s or not {view.node for view in polled.views}.issuperset(members):
@@ -224,7 +222,7 @@ class RecoveryChecklist:
     def _members(self) -> Result:
         state, detail = self._views("members", views.of_members)
         if state is CheckState.MET and views.have_ignored_partition(self._evidence):
-            return CheckState.NOT_TESTED, "had lists of members that never changed, not even during a partition"
+            return CheckState.SKIPPED, "had lists of members that never changed, not even during a partition"
         return state, detail
 
     def _why_no_write(self) -> str:
@@ -257,15 +255,15 @@ class RecoveryChecklist:
 
     def _write(self, node: str) -> Result:
         if why := self._why_no_write() or self._why_no_requests(node):
-            return CheckState.NOT_TESTED, why
+            return CheckState.SKIPPED, why
         own = [op for op in self._writes if op.node == node]
         if not own:
-            return CheckState.NOT_TRIED, "was sent no new write"
+            return CheckState.INCONCLUSIVE, "was sent no new write"
         if self.awaits_write(node):
             return CheckState.REFUSED, f"acknowledged no new write, although other nodes do ({own[-1].reason})"
         written_s = min((op.completed_s for op in self._writes if op.ok), default=math.inf)
         if math.isinf(written_s):
-            return CheckState.NOT_TRIED, "had no new write to take part in"
+            return CheckState.INCONCLUSIVE, "had no new write to take part in"
         for converged in self._evidence.records(timeline.Converged):
             if converged.since_s >= written_s and node in converged.nodes:
                 return CheckState.MET, f"had applied it by {converged.at_s:.4f}"
@@ -278,7 +276,7 @@ class RecoveryChecklist:
             return CheckState.MET, "acknowledged it"
         if not self.unread(node):
             return CheckState.MET, "returned it"
-        return CheckState.NOT_TESTED, "no write was made to depend on it, and it reports no applied index"
+        return CheckState.SKIPPED, "no write was made to depend on it, and it reports no applied index"
 
     def _needs_bare_majority(self, node: str) -> bool:
         """Return whether only a write that needs the node shows that it replicates: it may refuse or forward reads."""
@@ -294,10 +292,10 @@ class RecoveryChecklist:
 
     def _write_on_bare_majority(self, node: str) -> Result:
         if self._began.is_short:
-            return CheckState.NOT_TESTED, NEEDS_DIAGNOSIS
+            return CheckState.SKIPPED, NEEDS_DIAGNOSIS
         if "pause" in self._began.lacks:
             return (
-                CheckState.NOT_TESTED,
+                CheckState.SKIPPED,
                 "only a pause of other nodes shows it; the description or --faults leaves that out",
             )
         majorities = [record for record in self._evidence.records(timeline.BareMajority) if node in record.nodes]
@@ -306,7 +304,7 @@ class RecoveryChecklist:
             if op.ok:
                 return CheckState.MET, f"the majority of the write at {op.completed_s:.4f} needed it"
         if not tried:
-            return CheckState.NOT_TRIED, "was not needed for the majority of a new write"
+            return CheckState.INCONCLUSIVE, "was not needed for the majority of a new write"
         leader = self.roster.leader
         assert leader is not None
         running = sorted(majorities[-1].nodes)
@@ -320,14 +318,14 @@ class RecoveryChecklist:
 
     def _read(self, node: str) -> Result:
         if why := self._why_no_read() or self._why_no_requests(node):
-            return CheckState.NOT_TESTED, why
+            return CheckState.SKIPPED, why
         own = [op for op in self._reads if op.node == node]
         unread = self.unread(node)
         if not unread:
             return CheckState.MET, f"served {counted(sum(op.ok for op in own), 'read')}"
         refusals = [op for op in own if not op.ok]
         if refusals and not self._must_serve(refusals[-1]):
-            return CheckState.NOT_TESTED, "refuses or redirects reads that another node serves"
+            return CheckState.SKIPPED, "refuses or redirects reads that another node serves"
         state, detail = _unserved(unread, own)
         served = (op for op in self._evidence.history if op.ok and op.node == node)
         if refusals and not any(op.request.function == refusals[-1].request.function for op in served):
@@ -336,16 +334,16 @@ class RecoveryChecklist:
 
     def _restart(self, node: str) -> Result:
         if not any(self._evidence.records(timeline.RoundsPlanned)):
-            return CheckState.NOT_TESTED, "only a run of rounds ends with that restart"
+            return CheckState.SKIPPED, "only a run of rounds ends with that restart"
         if set(RESTART_OF_ALL).intersection(self._began.lacks):
-            return CheckState.NOT_TESTED, "the description or --faults leaves that restart out"
+            return CheckState.SKIPPED, "the description or --faults leaves that restart out"
         if cause := _cause_of_early_end(self._evidence):
-            return CheckState.NOT_TESTED, f"{cause} has ended the run before that restart"
+            return CheckState.SKIPPED, f"{cause} has ended the run before that restart"
         if self._began.precedes_restart:
-            return CheckState.NOT_TRIED, "did not get past the recovery phase before that restart"
+            return CheckState.INCONCLUSIVE, "did not get past the recovery phase before that restart"
         announced = (began.at_s for began in self._evidence.records(RecoveryBegan) if began.precedes_restart)
         if self._starts[node].at_s < max(announced, default=math.inf):
-            return CheckState.NOT_TRIED, "was not restarted with all other nodes"
+            return CheckState.INCONCLUSIVE, "was not restarted with all other nodes"
         return self._running(node)
 
     def _has_clients(self, node: str) -> bool:
@@ -382,7 +380,7 @@ def _unserved(unread: Sequence[Request], sent: Sequence[Operation]) -> Result:
     if len(unread) > 1:
         reads += f" and {counted(len(unread) - 1, 'more read')}"
     if not sent:
-        return CheckState.NOT_TRIED, f"was not sent {reads}"
+        return CheckState.INCONCLUSIVE, f"was not sent {reads}"
     last = next((op for op in reversed(sent) if op.request == unread[0]), sent[-1])
     return CheckState.REFUSED, f"did not serve {reads} ({last.reason or 'its responses stayed incomplete'})"
 
@@ -403,7 +401,7 @@ def _function_rows(evidence: Evidence, roster: Roster) -> Iterator[ChecklistRow]
             )
         else:
             ((error, _),) = Counter(op.reason for op in ops).most_common(1)
-            state = CheckState.NOT_TRIED if _is_broken(ops, evidence) else CheckState.NOT_TESTED
+            state = CheckState.INCONCLUSIVE if _is_broken(ops, evidence) else CheckState.SKIPPED
             yield ChecklistRow(
                 function, RecoveryCheck.FUNCTION, state, f"never succeeded in {counted(len(ops), 'call')} ({error})"
             )
@@ -413,7 +411,7 @@ def _function_rows(evidence: Evidence, roster: Roster) -> Iterator[ChecklistRow]
             yield ChecklistRow(
                 "digest",
                 RecoveryCheck.FUNCTION,
-                CheckState.NOT_TRIED,
+                CheckState.INCONCLUSIVE,
                 f"never succeeded on {failure.node} ({failure.reason})",
             )
             return
@@ -464,11 +462,11 @@ def _round_rows(evidence: Evidence) -> Iterator[ChecklistRow]:
             yield ChecklistRow(
                 CLUSTER,
                 RecoveryCheck.ROUNDS,
-                CheckState.NOT_TRIED,
+                CheckState.INCONCLUSIVE,
                 f"ran only {executed} of {planned.count} rounds: {why}",
             )
         elif why:
-            yield ChecklistRow(CLUSTER, RecoveryCheck.ROUNDS, CheckState.NOT_TESTED, f"stopped early: {why}")
+            yield ChecklistRow(CLUSTER, RecoveryCheck.ROUNDS, CheckState.SKIPPED, f"stopped early: {why}")
         else:
             yield ChecklistRow(CLUSTER, RecoveryCheck.ROUNDS, CheckState.MET, counted(executed, "round"))
 
@@ -511,16 +509,16 @@ def _users_workload(began: RecoveryBegan, evidence: Evidence) -> Workload:
 def recovery_checks_pass(evidence: Evidence) -> list[Finding]:
     """Check that every member has shown all that it must since the last fault.
 
-    A row that was tried and refused is an OUTAGE, and one that was not tried is an ERROR. Each row that the run cannot
-    show is listed as not tested. A run without a recovery phase has no table, and its outcome is not VALID.
+    A row that was tried and refused is an OUTAGE, and one that was inconclusive is an ERROR. Each row that the run cannot
+    show is listed as skipped. A run without a recovery phase has no table, and its outcome is not VALID.
     """
     rows = recovery_checks(evidence)
     if not rows:
         return []
     *_, ended = evidence.records(RecoveryFinished)
     refused = [row for row in rows if row.state is CheckState.REFUSED]
-    untried = [row for row in rows if row.state is CheckState.NOT_TRIED]
-    untested = [row for row in rows if row.state is CheckState.NOT_TESTED]
+    untried = [row for row in rows if row.state is CheckState.INCONCLUSIVE]
+    skipped = [row for row in rows if row.state is CheckState.SKIPPED]
     if ended.stall and ended.outcome is timeline.StallOutcome.NO_MAJORITY:
         finding = Finding(CHECK, Verdict.UNKNOWN, f"{ended.stall.reason}; stop fewer nodes")
     elif ended.stall and ended.outcome is timeline.StallOutcome.CUT_SHORT:
@@ -529,7 +527,7 @@ def recovery_checks_pass(evidence: Evidence) -> list[Finding]:
         )
     elif ended.stall and (refused or untried):
         if service_recovers(evidence).verdict is Verdict.OUTAGE:  # That finding has the row, and the outage's length.
-            return list(_not_tested(untested))
+            return list(_skipped(skipped))
         reason = f"{summarize(refused or untried)}; even if that is by design, it has left members unchecked"
         finding = Finding(CHECK, Verdict.ERROR, reason)
     elif refused:
@@ -543,12 +541,12 @@ def recovery_checks_pass(evidence: Evidence) -> list[Finding]:
         finding = Finding(CHECK, Verdict.UNKNOWN, f"{summarize(unchanged)}; {LIST_LIVE_MEMBERS}")
     else:
         members = sorted(row.subject for row in rows if row.check is RecoveryCheck.RESTART)
-        counts = f"{len(rows) - len(untested)} met"
-        if untested:
-            counts += f" and {len(untested)} not tested"
+        counts = f"{len(rows) - len(skipped)} met"
+        if skipped:
+            counts += f" and {len(skipped)} skipped"
         reason = f"{counts}, with the members {', '.join(members)}"
         finding = Finding(CHECK, Verdict.VALID, reason)
-    return [finding, *_not_tested(untested)]
+    return [finding, *_skipped(skipped)]
 
 
 def _shows_service(row: ChecklistRow) -> bool:
@@ -566,7 +564,7 @@ def summarize(rows: Sequence[ChecklistRow]) -> str:
     return f"{CLUSTER if CLUSTER in subjects else listed(list(subjects))} {rows[0].detail}"
 
 
-def _not_tested(rows: Sequence[ChecklistRow]) -> Iterator[Finding]:
+def _skipped(rows: Sequence[ChecklistRow]) -> Iterator[Finding]:
     groups: dict[tuple[RecoveryCheck, str], list[str]] = defaultdict(list)
     for row in rows:
         groups[row.check, row.detail].append(row.subject)

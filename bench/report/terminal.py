@@ -110,7 +110,7 @@ def applicable_recovery_checks(evidence: Evidence, items: Sequence[Finding]) -> 
     rows = recovery_checks(evidence)
     if first_violation(items) is None:
         return rows
-    return [row for row in rows if row.state is not CheckState.NOT_TESTED or row.detail == NEEDS_DIAGNOSIS]
+    return [row for row in rows if row.state is not CheckState.SKIPPED or row.detail == NEEDS_DIAGNOSIS]
 
 
 def system_of(manifest: Manifest) -> str:
@@ -201,19 +201,19 @@ def outcome(run: StoredRun) -> str:
 
 
 def findings(items: Iterable[Finding], evidence: Evidence | None = None, system: str = "") -> list[str]:
-    """Return the findings `by_precedence`, the waivers that were applied, and what was not tested."""
+    """Return the findings `by_precedence`, the waivers that were applied, and what was skipped."""
     ordered = by_precedence(items)
     lines: list[str] = []
-    not_tested = []
+    skipped = []
     for item in _without_repeats(ordered, system):
         if item.verdict is Verdict.SKIPPED:
-            not_tested.append(f"  {item.check}: {item.reason}")
-            not_tested += [f"    {line}" for line in item.details]
+            skipped.append(f"  {item.check}: {item.reason}")
+            skipped += [f"    {line}" for line in item.details]
         else:
             lines += finding(item, evidence, system)
     lines += waivers(count_waivers(ordered))
-    if not_tested:
-        lines += ["not tested", *not_tested]
+    if skipped:
+        lines += ["skipped", *skipped]
     return lines
 
 
@@ -340,8 +340,8 @@ def result_by_hand(run: StoredRun) -> list[str]:
         lines = findings(notable(stored.all), system=system_of(run.manifest))
     skipped = [found for found in stored.offline if found.verdict is Verdict.SKIPPED]
     worth_a_line = [found for found in skipped if found.check in (REAL_PARTITIONS, views.CHECK)]
-    untested = [found for found in stored.online if found.verdict is Verdict.SKIPPED]
-    lines += findings([*untested, *worth_a_line])
+    skipped_items = [found for found in stored.online if found.verdict is Verdict.SKIPPED]
+    lines += findings([*skipped_items, *worth_a_line])
     lines += _notes_by_hand(run)
     if (run.folder / CASE).exists():
         lines += ["to keep these steps as a test:", f"  {PROGRAM} show {run.id} --as-test > test_by_hand.py"]

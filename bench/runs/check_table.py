@@ -23,8 +23,8 @@ class Use(Enum):
     EVERY_RUN = auto()
     ON_REQUEST = auto()
     """Only a test that names the check in its `checks` has it."""
-    NOT_TESTED = auto()
-    """The function only lists what a run has not tested. It follows the checks of every run."""
+    LISTS_SKIPPED = auto()
+    """The function only lists what a run has skipped. It follows the checks of every run."""
 
 
 class CheckRow(NamedTuple):
@@ -52,13 +52,13 @@ def table(of_workload: Iterable[Check], of_test: Iterable[Check]) -> list[CheckR
         CheckRow(fault_coverage.no_bench_failure),
         CheckRow(checklist.recovery_checks_pass),
         CheckRow(availability.enough_operations_succeed),
-        CheckRow(fault_coverage.unfollowed_calls, Use.NOT_TESTED),
-        CheckRow(unrecorded.keys_of_other_clients, Use.NOT_TESTED),
-        CheckRow(client_errors.client_errors, Use.NOT_TESTED),
-        CheckRow(fault_coverage.without_packet_drops, Use.NOT_TESTED),
-        CheckRow(fault_coverage.half_closes, Use.NOT_TESTED),
-        CheckRow(liveness.stalls_of_the_bench, Use.NOT_TESTED),
-        CheckRow(fault_coverage.unreached_rounds, Use.NOT_TESTED),
+        CheckRow(fault_coverage.unfollowed_calls, Use.LISTS_SKIPPED),
+        CheckRow(unrecorded.keys_of_other_clients, Use.LISTS_SKIPPED),
+        CheckRow(client_errors.client_errors, Use.LISTS_SKIPPED),
+        CheckRow(fault_coverage.without_packet_drops, Use.LISTS_SKIPPED),
+        CheckRow(fault_coverage.half_closes, Use.LISTS_SKIPPED),
+        CheckRow(liveness.stalls_of_the_bench, Use.LISTS_SKIPPED),
+        CheckRow(fault_coverage.unreached_rounds, Use.LISTS_SKIPPED),
     ]
 
 

@@ -89,7 +89,7 @@ def workload_of(own: Collection[Check], system: Provider) -> Workload | None:
 
 
 def check_all(checks: Iterable[AnyCheck], evidence: Evidence, run: RunCheck | None = None) -> tuple[Finding, ...]:
-    """Return the findings of the checks with their notes, and what was not tested. `run` replaces `run_check`."""
+    """Return the findings of the checks with their notes, and what was skipped. `run` replaces `run_check`."""
     if run is None:
         with time_limits(LIMIT_S) as limit:
             return check_all(checks, evidence, partial(run_check, limit=limit))
@@ -97,12 +97,12 @@ def check_all(checks: Iterable[AnyCheck], evidence: Evidence, run: RunCheck | No
     without_data = [NO_DATA] if is_without_data(evidence) else []
     if without_data:
         checks = tuple(check for check in checks if check not in CHECKS_OF_DATA)
-    not_tested = [row.check for row in BUILT_IN_CHECKS.values() if row.use is Use.NOT_TESTED]
+    skipped = [row.check for row in BUILT_IN_CHECKS.values() if row.use is Use.LISTS_SKIPPED]
     findings = [
         *_findings_of(checks, evidence, run),
         *_other_workloads(evidence, checks),
         *without_data,
-        *_findings_of(not_tested, evidence, run),
+        *_findings_of(skipped, evidence, run),
     ]
     noted = [with_notes(finding, evidence) for finding in findings]
     linked = [unless_client_error(finding, evidence) for finding in with_consequences(noted, evidence)]
@@ -292,7 +292,7 @@ def check_run(
 
 
 def _run_without_recovery(check: AnyCheck, evidence: Evidence, *, is_running: bool) -> list[Finding]:
-    """Run a check on a run by hand. A check that cannot decide for lack of a recovery phase counts as not tested."""
+    """Run a check on a run by hand. A check that cannot decide for lack of a recovery phase counts as skipped."""
     findings = run_check(check, evidence)
     if not any(finding.verdict is Verdict.UNKNOWN for finding in findings):
         return findings

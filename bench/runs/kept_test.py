@@ -137,7 +137,7 @@ def _test_of_finding(case: Case, violation: KeptViolation, manifest: Manifest) -
         about = [found, f"{rate} {CHECKED}", *warnings]
         if not any(isinstance(step, Inject | Restart | Administer) for step in body.steps):
             about.append(NEEDS_NO_FAULT)
-        marker["skip_untested"] = True
+        marker["skip_inconclusive"] = True
         return KeptTest(
             write_test(_statements(body, manifest), name=name, about=about, marker=marker, attempts=attempts), warnings
         )

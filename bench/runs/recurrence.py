@@ -164,7 +164,7 @@ def _passes_until(finding: Finding, run: Run, body: Rounds) -> int:
     return max(1, math.ceil(begun / len(body.rounds)))
 
 
-def why_not_tested(run: Run, round_name: str, *, needs_precondition: bool = True) -> str:
+def why_inconclusive(run: Run, round_name: str, *, needs_precondition: bool = True) -> str:
     """Return why a run that passes would prove nothing, or "". The round, if there is one, must meet its precondition.
 
     Without `needs_precondition`, it need only complete.
@@ -260,7 +260,7 @@ class Recurrence:
         for other in distinct_violations(run.findings):
             if has_skipped_rounds or other.verdict is Verdict.CRASH or other.verdict == kept.verdict:
                 return f"another violation may have hidden it, {situation(other)}"
-        return why_not_tested(run, kept.round, needs_precondition=kept.needs_precondition)
+        return why_inconclusive(run, kept.round, needs_precondition=kept.needs_precondition)
 
     @property
     def _has_passed(self) -> bool:

@@ -24,7 +24,7 @@ FEATURES = {
     "terms": "two leaders in one term",
     "after_file_calls": "kills right after a file call",
 }
-"""Further capabilities, each with what is not tested without it."""
+"""Further capabilities, each with what is skipped without it."""
 FEATURE_WEIGHT = 4
 """The weight of something that every round would test, such as another request. Rounds weigh from 1 to 8."""
 MAX_NAMED = 2
@@ -35,8 +35,8 @@ SLOW_FAILOVER_S = 2.5
 """With an election timeout of 0.5 s, a failover of hashicorp/raft takes about 1.5 s."""
 
 
-class Gap(NamedTuple):
-    """Something that was not tested."""
+class Skipped(NamedTuple):
+    """Something that was skipped."""
 
     name: str
     reason: str
@@ -53,37 +53,37 @@ class Change(NamedTuple):
     """An instruction, such as "add [leader] or a function leader", with the gaps that it closes."""
 
     advice: str
-    gaps: tuple[Gap, ...]
+    skips: tuple[Skipped, ...]
 
     @property
     def weight(self) -> int:
-        return sum(gap.weight for gap in self.gaps)
+        return sum(skip.weight for skip in self.skips)
 
     @property
     def benefit(self) -> str:
         """The additional coverage, such as "17 more rounds" or "compare-and-set"."""
         parts = []
-        rounds = [gap.name for gap in self.gaps if gap.kind == "round"]
-        faults = [gap.name for gap in self.gaps if gap.kind == "fault"]
+        rounds = [skip.name for skip in self.skips if skip.kind == "round"]
+        faults = [skip.name for skip in self.skips if skip.kind == "fault"]
         if rounds:
             parts.append(counted(len(rounds), "more round"))
         if len(faults) > MAX_NAMED:
             parts.append(f"{len(faults)} more faults")
         elif faults and not rounds:
             parts += faults
-        parts += [gap.name for gap in self.gaps if not gap.kind]
+        parts += [skip.name for skip in self.skips if not skip.kind]
         return listed(parts)
 
     def __str__(self) -> str:
         return f"{self.advice}: tests {self.benefit}"
 
 
-def rank(gaps: Iterable[Gap]) -> list[Change]:
+def rank(skips: Iterable[Skipped]) -> list[Change]:
     """Return the changes that close these gaps, beginning with the one that would test most."""
-    by_change: dict[str, list[Gap]] = {}
-    for gap in gaps:
-        if gap.change:
-            by_change.setdefault(gap.change, []).append(gap)
+    by_change: dict[str, list[Skipped]] = {}
+    for skip in skips:
+        if skip.change:
+            by_change.setdefault(skip.change, []).append(skip)
     changes = [Change(advice, tuple(closed)) for advice, closed in by_change.items()]
     return sorted(changes, key=lambda change: -change.weight)
 
@@ -108,12 +108,12 @@ def settings_changes(rounds: Sequence[RoundEnded], min_lags: int = 2) -> Iterato
     if len(seen) >= min_lags and not any(seen):
         reason = f"no lagging node was seen to receive a snapshot in {counted(len(seen), 'attempt')}"
         advice = "if the system allows it, keep fewer log entries, and check compacts_after and keeps_entries"
-        yield Change(f"{reason}; {advice}", (Gap("the installation of snapshots", reason),))
+        yield Change(f"{reason}; {advice}", (Skipped("the installation of snapshots", reason),))
     failovers_s = measured_failovers_s(rounds)
     if len(failovers_s) >= MIN_FAILOVERS and median_low(failovers_s) > SLOW_FAILOVER_S:
         reason = f"a failover took {median_low(failovers_s):.1f} s (median of {len(failovers_s)})"
         advice = "if the system allows it, shorten the election timeout"
-        yield Change(f"{reason}; {advice}", (Gap("more elections in the same time", reason),))
+        yield Change(f"{reason}; {advice}", (Skipped("more elections in the same time", reason),))
 
 
 def description_changes(system: SystemSpec) -> list[Change]:
@@ -121,37 +121,37 @@ def description_changes(system: SystemSpec) -> list[Change]:
 
     It starts no cluster. Raises UserError if the description is invalid.
     """
-    gaps = [impossible_round(system, round_) for round_ in ROUNDS.values() if round_.weight]
-    gaps += [impossible_fault(system, fault) for fault in faults_of(ROUNDS.values())]
-    gaps += impossible_features(system)
-    return rank(gap for gap in gaps if gap and gap.is_in_description)
+    skips = [impossible_round(system, round_) for round_ in ROUNDS.values() if round_.weight]
+    skips += [impossible_fault(system, fault) for fault in faults_of(ROUNDS.values())]
+    skips += impossible_features(system)
+    return rank(skip for skip in skips if skip and skip.is_in_description)
 
 
-def impossible_round(system: SystemSpec, round_: Round, left_out: Collection[str] = ()) -> Gap | None:
+def impossible_round(system: SystemSpec, round_: Round, left_out: Collection[str] = ()) -> Skipped | None:
     """Return the gap if the machine, the system or the faults that are `left_out` rule out this round."""
-    gap = impossible(system, round_.name, (round_.name, round_.family, *round_.needs), left_out)
-    if gap is None:
+    skip = impossible(system, round_.name, (round_.name, round_.family, *round_.needs), left_out)
+    if skip is None:
         return None
-    change = gap.change if round_.weight else ""  # A round without weight would still have to be named.
-    return gap._replace(change=change, kind="round", weight=round_.weight)
+    change = skip.change if round_.weight else ""  # A round without weight would still have to be named.
+    return skip._replace(change=change, kind="round", weight=round_.weight)
 
 
-def impossible_fault(system: SystemSpec, fault: str, left_out: Collection[str] = ()) -> Gap | None:
+def impossible_fault(system: SystemSpec, fault: str, left_out: Collection[str] = ()) -> Skipped | None:
     """Return the gap if the machine or the system rules out this fault, or if it is `left_out`."""
-    gap = impossible(system, fault, [fault], left_out)
-    return gap._replace(kind="fault") if gap else None
+    skip = impossible(system, fault, [fault], left_out)
+    return skip._replace(kind="fault") if skip else None
 
 
-def impossible_features(system: SystemSpec) -> Iterator[Gap]:
+def impossible_features(system: SystemSpec) -> Iterator[Skipped]:
     """Yield the `FEATURES` that a key-value system or this machine lacks."""
     if system.definition.why_unsupported("put"):
         return
     for need, feature in FEATURES.items():
-        if gap := impossible(system, feature, [need]):
-            yield gap._replace(weight=FEATURE_WEIGHT)
+        if skip := impossible(system, feature, [need]):
+            yield skip._replace(weight=FEATURE_WEIGHT)
 
 
-def impossible(system: SystemSpec, name: str, needs: Collection[str], left_out: Collection[str] = ()) -> Gap | None:
+def impossible(system: SystemSpec, name: str, needs: Collection[str], left_out: Collection[str] = ()) -> Skipped | None:
     """Return the gap `name` with its first obstacle, or None if all `needs` are met."""
     definition = system.definition
     obstacles = []
@@ -169,7 +169,7 @@ def impossible(system: SystemSpec, name: str, needs: Collection[str], left_out: 
         return None
     reason, change = obstacles[0]
     is_enough = all(obstacle.change == change for obstacle in obstacles)
-    return Gap(name, reason, change if is_enough else "", is_in_description=is_in_description)
+    return Skipped(name, reason, change if is_enough else "", is_in_description=is_in_description)
 
 
 def _change_outside_description(need: str) -> str:

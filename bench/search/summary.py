@@ -17,7 +17,7 @@ from bench.search.cases import SIZES, SearchSpace
 from bench.search.changes import (
     FEATURE_WEIGHT,
     Change,
-    Gap,
+    Skipped,
     impossible_fault,
     impossible_features,
     impossible_round,
@@ -63,7 +63,7 @@ class RoundRow(NamedTuple):
         parts = [STAND_IN] if self.has_stand_in else []
         if self.shows:
             is_tested = self.reached and not self.has_stand_in
-            parts.append(f"{'tested' if is_tested else 'not tested'}: {', '.join(self.shows)}")
+            parts.append(f"{'tested' if is_tested else 'skipped'}: {', '.join(self.shows)}")
         if self.sources:
             parts.append(f"modelled on {self.sources}")
         return "; ".join(parts)
@@ -131,20 +131,20 @@ def where_it_reproduced(failure: CaseResult) -> str:
     return ended.round.name if ended else ""
 
 
-def not_tested(search: Search) -> dict[str, str]:
+def skip_reasons(search: Search) -> dict[str, str]:
     """Return each gap of the search, with its reason. Gaps that have the same reason are joined."""
     chosen = {spec.name for spec in search.space.rounds}
     are_most_chosen = 2 * len(chosen) > len(search.known_rounds)
     by_reason: dict[str, list[str]] = {}
-    for gap in _gaps(search):
-        is_one_of_many = gap.kind == "round" and gap.reason == NOT_CHOSEN and not are_most_chosen
-        by_reason.setdefault(gap.reason, []).append("all other rounds" if is_one_of_many else gap.name)
+    for skip in _skips(search):
+        is_one_of_many = skip.kind == "round" and skip.reason == NOT_CHOSEN and not are_most_chosen
+        by_reason.setdefault(skip.reason, []).append("all other rounds" if is_one_of_many else skip.name)
     return {", ".join(dict.fromkeys(names)): reason for reason, names in by_reason.items()}
 
 
-def count_gaps(search: Search) -> int:
-    """Return the number of rounds, faults, checks and setups that were not tested."""
-    return sum(1 for _ in _gaps(search))
+def count_skips(search: Search) -> int:
+    """Return the number of rounds, faults, checks and setups that were skipped."""
+    return sum(1 for _ in _skips(search))
 
 
 def best_changes(search: Search) -> list[Change]:
@@ -152,19 +152,19 @@ def best_changes(search: Search) -> list[Change]:
 
     Many cases without a verdict, and then the system's settings, come first: they would limit a longer search too.
     """
-    changes = [*settings_changes(total_coverage(search).rounds), *rank(_gaps(search))]
+    changes = [*settings_changes(total_coverage(search).rounds), *rank(_skips(search))]
     if search.unknown and search.result.lacks_verdicts:
-        lost = Gap(f"the rounds of {counted(count(search.unknown), 'more case')}", "no verdict")
+        lost = Skipped(f"the rounds of {counted(count(search.unknown), 'more case')}", "no verdict")
         changes.insert(0, Change('remove the cause of "no verdict" above', (lost,)))
     return changes
 
 
-def _gaps(search: Search) -> Iterator[Gap]:
-    yield from _untested_faults(search)
+def _skips(search: Search) -> Iterator[Skipped]:
+    yield from _skipped_faults(search)
     yield from impossible_features(search.space.system)
-    yield _untested_messages(search.space)
-    yield from _untested_rounds(search)
-    yield from _untested_setups(search)
+    yield _skipped_messages(search.space)
+    yield from _skipped_rounds(search)
+    yield from _skipped_setups(search)
     yield from _skipped_checks(search)
 
 
@@ -180,12 +180,12 @@ def _only_round(failure: CaseResult) -> str:
     return names.pop() if len(names) == 1 else ""
 
 
-def _not_reached(search: Search, name: str, kind: str, weight: int = 1) -> Gap:
+def _not_reached(search: Search, name: str, kind: str, weight: int = 1) -> Skipped:
     change = "go on past violations with --resume --keep-going" if search.has_stopped else search.result.how_to_go_on
-    return Gap(name, f"no case with a verdict got there; {change}", change, kind, weight)
+    return Skipped(name, f"no case with a verdict got there; {change}", change, kind, weight)
 
 
-def _untested_faults(search: Search) -> Iterator[Gap]:
+def _skipped_faults(search: Search) -> Iterator[Skipped]:
     space = search.space
     # A round that has met its precondition without one of its faults does not need that fault on this system.
     settled = search.result.preconditions_met - {overlapping_faults.__name__}
@@ -194,22 +194,22 @@ def _untested_faults(search: Search) -> Iterator[Gap]:
     for fault in faults_of(search.known_rounds.values()):
         if fault in search.result.faults_hit:
             continue
-        if gap := impossible_fault(space.system, fault, space.left_out):
-            yield gap
+        if skip := impossible_fault(space.system, fault, space.left_out):
+            yield skip
         elif fault in misses:
-            yield Gap(fault, misses[fault], kind="fault")
+            yield Skipped(fault, misses[fault], kind="fault")
         elif fault in chosen:
             yield _not_reached(search, fault, "fault")
         else:
-            yield Gap(fault, NOT_CHOSEN, kind="fault")
+            yield Skipped(fault, NOT_CHOSEN, kind="fault")
 
 
-def _untested_messages(space: SearchSpace) -> Gap:
+def _skipped_messages(space: SearchSpace) -> Skipped:
     udp = "delay, duplication and reordering of datagrams, " if space.system.definition.udp_ports else ""
-    return Gap(f"{udp}duplication and reordering of messages within a TCP connection", "no live fault does that")
+    return Skipped(f"{udp}duplication and reordering of messages within a TCP connection", "no live fault does that")
 
 
-def _untested_rounds(search: Search) -> Iterator[Gap]:
+def _skipped_rounds(search: Search) -> Iterator[Skipped]:
     space = search.space
     chosen = {spec.name: spec for spec in space.rounds}
     missed = unmet_preconditions(_decided_coverage(search).results)
@@ -218,17 +218,17 @@ def _untested_rounds(search: Search) -> Iterator[Gap]:
         if name in search.result.preconditions_met:
             continue
         if name in missed:
-            yield Gap(name, missed[name], kind="round")
+            yield Skipped(name, missed[name], kind="round")
         elif name in chosen:
             yield _not_reached(search, name, "round", chosen[name].weight)
-        elif gap := impossible_round(space.system, known, space.left_out):
-            yield gap
+        elif skip := impossible_round(space.system, known, space.left_out):
+            yield skip
         else:
             is_default = known.weight > 0 and known.minimum <= largest_size
-            yield Gap(name, NOT_CHOSEN, CHOOSE_ALL if is_default else "", "round", known.weight)
+            yield Skipped(name, NOT_CHOSEN, CHOOSE_ALL if is_default else "", "round", known.weight)
 
 
-def _untested_setups(search: Search) -> Iterator[Gap]:
+def _skipped_setups(search: Search) -> Iterator[Skipped]:
     """Yield what another workload, description or disk model would test."""
     space = search.space
     system = space.system.definition
@@ -238,22 +238,22 @@ def _untested_setups(search: Search) -> Iterator[Gap]:
     others = [workload for workload in supported_workloads(system) if workload.name not in space.workloads]
     first_by_checks = {workload.checks: workload.name for workload in reversed(others)}
     for name in first_by_checks.values():
-        yield _setup_gap(f"the workload {name}", "search again with --workload NAME")
+        yield _setup_skip(f"the workload {name}", "search again with --workload NAME")
     can_damage = impossible_fault(space.system, "damaged_files", space.left_out) is None
     if can_damage and not system.checksummed_files and "damaged_files" not in faults_hit:
-        yield Gap("checksums", CHECKSUMS, CHECKSUMS, weight=len(CHECKSUM_ROUNDS))
+        yield Skipped("checksums", CHECKSUMS, CHECKSUMS, weight=len(CHECKSUM_ROUNDS))
     if system.compacts_after(space.case_of(0).plan) is None:
         reason = f"it is unknown whether one happened; {COMPACTIONS.advice}"
-        yield Gap("compactions", reason, COMPACTIONS.advice, weight=FEATURE_WEIGHT)
+        yield Skipped("compactions", reason, COMPACTIONS.advice, weight=FEATURE_WEIGHT)
     if "power_loss" in faults_hit and space.disk != "posix":
-        yield _setup_gap("missing syncs of folders", "search again with --disk posix")
+        yield _setup_skip("missing syncs of folders", "search again with --disk posix")
 
 
-def _setup_gap(name: str, change: str) -> Gap:
-    return Gap(name, change, change, weight=FEATURE_WEIGHT)
+def _setup_skip(name: str, change: str) -> Skipped:
+    return Skipped(name, change, change, weight=FEATURE_WEIGHT)
 
 
-def _skipped_checks(search: Search) -> Iterator[Gap]:
+def _skipped_checks(search: Search) -> Iterator[Skipped]:
     """Yield each check that a case with a verdict has skipped, with one reason and the number of such cases."""
     runs = search.totals.runs(decided=True)
     by_check: dict[str, list[Finding]] = {}
@@ -264,4 +264,4 @@ def _skipped_checks(search: Search) -> Iterator[Gap]:
     for check, findings in by_check.items():
         if findings[0].rule != PRECONDITION_NOT_MET:  # The table of rounds counts those.
             reason = findings[0].reason.partition(";")[0]
-            yield Gap(check, f"{reason} (in {len(findings)} of {counted(len(runs), 'case')})")
+            yield Skipped(check, f"{reason} (in {len(findings)} of {counted(len(runs), 'case')})")

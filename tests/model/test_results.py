@@ -284,4 +284,4 @@ def test_the_correct_register_passes_only_the_checks_that_examined_something(tmp
         "healthy_majority_is_available",
     ):
         assert check not in passed, output
-        assert check in output.partition("not tested")[2]
+        assert check in output.partition("skipped")[2]

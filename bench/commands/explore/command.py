@@ -76,7 +76,7 @@ from faults.phrases import counted
 @click.option("--dask", metavar="local|ADDRESS", help="Run the seeds on a Dask cluster.")
 @click.option("--no-shrink", is_flag=True, help="Report a failing case as it was found.")
 @click.option("--keep-all", is_flag=True, help="Also keep the runs that pass.")
-@click.option("--verbose", "-v", is_flag=True, help="Print every case, round and event, and all that was not tested.")
+@click.option("--verbose", "-v", is_flag=True, help="Print every case, round and event, and all that was skipped.")
 @json_option
 @click.option("--junit", type=click.Path(path_type=Path), metavar="FILE", help="Also write JUnit XML.")
 def explore_command(

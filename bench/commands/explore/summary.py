@@ -34,10 +34,10 @@ from bench.search.shrinker import offer_test
 from bench.search.summary import (
     STAND_IN,
     best_changes,
-    count_gaps,
+    count_skips,
     crash_points,
-    not_tested,
     round_rows,
+    skip_reasons,
     total_coverage,
     where_it_reproduced,
 )
@@ -73,12 +73,12 @@ def summary_text(search: Search, seconds: float, *, verbose: bool = False) -> st
     if verbose:
         lines += _table_of_rounds(search)
         lines += _footer(total_coverage(search))
-        lines.append("not tested")
-        lines += [f"  {gap}: {reason}" for gap, reason in not_tested(search).items()]
+        lines.append("skipped")
+        lines += [f"  {gap}: {reason}" for gap, reason in skip_reasons(search).items()]
         heading = "to test more"
     else:
         changes = changes[:MAX_CHANGES_SHOWN]
-        heading = f"not tested: {count_gaps(search)} rounds, faults and checks, which the summary lists"
+        heading = f"skipped: {count_skips(search)} rounds, faults and checks, which the summary lists"
         if changes:
             heading += ". To test more:"
     lines.append(heading)
@@ -108,7 +108,7 @@ def write_summary_page(search: Search, seconds: float) -> Path:
         violations=violations,
         rounds=round_rows(search),
         changes=best_changes(search),
-        not_tested=not_tested(search),
+        skipped=skip_reasons(search),
     )
     file = folder / f"summary-{datetime.now(UTC):%Y%m%dT%H%M%SZ}-{os.getpid()}.html"
     folder.mkdir(parents=True, exist_ok=True)
@@ -146,9 +146,9 @@ def summary_as_json(search: Search, seconds: float) -> dict[str, object]:
         "faults": faults,
         "violations": [_violation_as_json(search, kind) for kind in search.result.kinds],
         "waived": dict(coverage.waived.most_common()),
-        "not_tested": not_tested(search),
+        "skipped": skip_reasons(search),
         "changes": [
-            {"change": change.advice, "weight": change.weight, "tests": [gap.name for gap in change.gaps]}
+            {"change": change.advice, "weight": change.weight, "tests": [gap.name for gap in change.skips]}
             for change in best_changes(search)
         ],
     }
@@ -245,7 +245,7 @@ def _totals(search: Search, seconds: float, *, is_whole: bool) -> Iterator[str]:
     yield from undecided if is_whole else undecided[:MAX_UNDECIDED_SHOWN]
     yield _covered(search)
     if stand_ins := sum(row.has_stand_in for row in round_rows(search)):
-        yield f"{STAND_IN} in {counted(stand_ins, 'kind')} of round, so bugs that need the leader were not tested"
+        yield f"{STAND_IN} in {counted(stand_ins, 'kind')} of round, so bugs that need the leader were skipped"
     operations = f"{counted(coverage.acknowledged, 'operation')} acknowledged"
     if coverage.writes:
         share = coverage.verified_writes / coverage.writes

@@ -202,7 +202,7 @@ def test_the_corrected_store_passes(name: str, tmp_path: Path) -> None:
     if name == "power loss, appended":
         assert any("n1 had synced all its data [ext4 model]" in finding.reason for finding in run.findings)
     if name == "power loss, mmap":
-        assert "mmap: a full disk does not fail" in explain(run.stored, whole=True).partition("not tested")[2]
+        assert "mmap: a full disk does not fail" in explain(run.stored, whole=True).partition("skipped")[2]
 
 
 def test_a_power_loss_that_finds_no_file_is_unknown(tmp_path: Path) -> None:

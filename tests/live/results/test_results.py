@@ -163,7 +163,7 @@ def test_only_files_with_checksums_are_damaged(tmp_path: Path) -> None:
     assert [damage.file for damage in run.stored.evidence().records(FileDamaged)] == ["1.wal"]
 
 
-# FAILED, and not tested
+# FAILED, and skipped
 
 
 @pytest.mark.long

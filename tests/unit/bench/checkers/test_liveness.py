@@ -195,7 +195,7 @@ UNHEALTHY: dict[str, list[Record]] = {
 
 
 @pytest.mark.parametrize("why", UNHEALTHY)
-def test_faults_on_two_of_three_nodes_leave_liveness_untested(why: str) -> None:
+def test_faults_on_two_of_three_nodes_leave_liveness_skipped(why: str) -> None:
     finding = check(timeline=UNHEALTHY[why])
     assert finding.verdict is Verdict.SKIPPED
     assert finding.reason == "no majority was healthy for 10 s"
@@ -274,7 +274,7 @@ def test_instant_restart_resets_the_interval() -> None:
     assert [majority.since_s for majority in majorities(evidence_of(traces, *restarts))] == [0.0, 4.0]
 
 
-def test_unknown_or_changing_membership_leaves_liveness_untested() -> None:
+def test_unknown_or_changing_membership_leaves_liveness_skipped() -> None:
     strangers = {node: (event_at(0.0, "start"),) for node in THREE}
     assert check(traces=strangers).verdict is Verdict.SKIPPED
     assert check(traces={}).verdict is Verdict.SKIPPED
@@ -467,7 +467,7 @@ def test_a_stall_of_the_bench_is_no_outage_and_hides_none_that_outlasts_it() -> 
     assert check_history(before + in_flight + requests(15), stall).verdict is Verdict.OUTAGE
 
 
-def test_a_stall_of_the_bench_is_listed_as_not_tested() -> None:
+def test_a_stall_of_the_bench_is_listed_as_skipped() -> None:
     findings = check_all([], evidence_of(LED, BenchStalled(15, 3, 12)))
     (finding,) = (finding for finding in findings if "stalled for 12.0 s" in finding.reason)
     assert finding.verdict is Verdict.SKIPPED

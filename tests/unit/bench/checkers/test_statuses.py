@@ -132,7 +132,7 @@ def test_only_a_concurrent_poll_may_return_an_older_term(since_s: float, result:
     assert verdict(status(1, "n1", term=4), status(2, "n1", term=3, since_s=since_s)) == result
 
 
-def test_statuses_without_terms_or_digests_are_not_tested() -> None:
+def test_statuses_without_terms_or_digests_are_skipped() -> None:
     assert verdict(status(1, "n1", term=None, digest="")) is Verdict.SKIPPED
 
 

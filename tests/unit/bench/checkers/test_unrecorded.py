@@ -76,7 +76,7 @@ def test_a_violation_that_they_could_explain_is_an_error(last: Operation, timeli
         pytest.param([*other_client(25), KeysShared(26, ("k*",))], id="the test has declared the key"),
     ],
 )
-def test_a_key_that_they_have_written_is_not_tested(timeline: list[Record]) -> None:
+def test_a_key_that_they_have_written_is_skipped(timeline: list[Record]) -> None:
     findings = check_all(CLIENTS, Evidence((OLD, NEW, fresh_read(30, None)), {}, tuple(timeline)))
     assert {finding.verdict for finding in findings} <= {Verdict.VALID, Verdict.SKIPPED}
     assert "'k'" in next(finding.reason for finding in findings if finding.check == "keys_of_other_clients")

@@ -103,7 +103,7 @@ def test_without_data_the_views_must_agree_for_a_period(polls: dict[int, tuple[V
     assert (recovery_without_data(Pause("n3"), polls).verdict is Verdict.VALID) == is_valid
 
 
-def test_lists_that_never_changed_during_a_partition_are_not_tested() -> None:
+def test_lists_that_never_changed_during_a_partition_are_skipped() -> None:
     finding = recovery_without_data(Cut(sources=("n3",)), {2: WHOLE, 4: WHOLE, 9: WHOLE})
 
     assert finding.verdict is Verdict.UNKNOWN

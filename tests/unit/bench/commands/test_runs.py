@@ -223,7 +223,7 @@ def test_the_test_of_a_finding_has_its_seed_and_the_attempts_that_its_rate_needs
         (recording.folder / store.CASE).write_bytes(case.to_json())
         test = bench("show", "last", "--as-test").output
     assert "seed=7," in test
-    assert "skip_untested=True" in test
+    assert "skip_inconclusive=True" in test
     assert "The bug needs no fault" in test
     assert "range(6))\ndef test_against_no_writes(cluster, attempt):" in test
 

@@ -141,7 +141,7 @@ def test_a_bad_option_is_a_usage_error(pytester: pytest.Pytester, option: str, m
 
 def test_the_guide_lists_every_option_and_every_argument_of_the_marker() -> None:
     rows = set(re.findall(r"^\| `([\w-]+)` \|", PAGES["docs/guides/pytest.md"], re.MULTILINE))
-    arguments = {"skip_untested", *inspect.getfullargspec(spec_of_marker).kwonlyargs}
+    arguments = {"skip_inconclusive", *inspect.getfullargspec(spec_of_marker).kwonlyargs}
     assert {f"--cluster-{name}" for name in HELP} <= rows
     assert arguments <= rows
     assert arguments == set(re.findall(r"(\w+)=", MARKER))

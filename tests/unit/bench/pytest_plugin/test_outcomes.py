@@ -13,9 +13,9 @@ from tests.unit.bench.pytest_plugin.sessions import run
         ("cluster(needs=['prometheus'])", "pass", "skipped", "needs wall-clock time"),
         ("cluster()", "cluster.begin(ClockJump('n1', 60))", "skipped", "no wall clock"),
         ("cluster(system='etcd')", "pass", "skipped", "only the bundled node"),
-        ("cluster(skip_untested=True)", "cluster.put('a', '1')", "passed", ""),
+        ("cluster(skip_inconclusive=True)", "cluster.put('a', '1')", "passed", ""),
         (
-            "cluster(skip_untested=True, checks=[undecided])",
+            "cluster(skip_inconclusive=True, checks=[undecided])",
             "cluster.put('a', '1')",
             "skipped",
             "inconclusive: undecided",

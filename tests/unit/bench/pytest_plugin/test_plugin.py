@@ -177,8 +177,8 @@ def test_known_bug(db): assert False
 def test_misses(db): miss(db)
 def test_passes(db): db.put("x", "1")
 def test_misses_again(db): miss(db)
-@pytest.mark.cluster(skip_untested=True)
-def test_untested(db): miss(db)
+@pytest.mark.cluster(skip_inconclusive=True)
+def test_skipped(db): miss(db)
 def test_error(db): db.timeline.record(BenchFailed(db.now_s, "a proxy died"))
 @pytest.mark.xfail
 def test_known_violation(db): db.put("bad", "1")
@@ -191,7 +191,7 @@ def test_violation(db): db.put("bad", "1")
         "misses": "UNKNOWN",
         "passes": "VALID",
         "misses_again": "UNKNOWN",
-        "untested": "UNKNOWN",
+        "skipped": "UNKNOWN",
         "error": "ERROR",
         "known_violation": "INVALID",
         "violation": "INVALID",

@@ -41,14 +41,14 @@ def test_a_whole_recovery_is_valid_and_lists_what_it_did_not_test(evidence: Evid
     finding, restart, functions = recovery_checks_pass(evidence)
 
     assert finding.verdict is Verdict.VALID
-    assert re.fullmatch(r"\d+ met and \d+ not tested, with the members n1, n2, n3", finding.reason)
+    assert re.fullmatch(r"\d+ met and \d+ skipped, with the members n1, n2, n3", finding.reason)
     assert restart.verdict is functions.verdict is Verdict.SKIPPED
     assert "restart of all nodes" in restart.check
     assert "cas" in functions.reason
 
 
 @pytest.mark.parametrize("words", PARTS)
-def test_a_row_that_was_not_tried_is_an_error(evidence: Evidence, words: str) -> None:
+def test_a_row_that_was_inconclusive_is_an_error(evidence: Evidence, words: str) -> None:
     history = tuple(op for op in evidence.history if not PARTS[words](op))
 
     finding, *_ = recovery_checks_pass(replace(evidence, history=history))
@@ -117,7 +117,7 @@ def test_a_bare_majority_that_cannot_write_names_the_paused_node() -> None:
     assert f"with {paused} paused by the bench, {running} acknowledged no write" in finding.reason
 
 
-def test_a_write_that_would_take_a_pause_is_not_tested_if_pauses_are_left_out() -> None:
+def test_a_write_that_would_take_a_pause_is_skipped_if_pauses_are_left_out() -> None:
     with SimulatedCluster(plan(3, seed=1), left_out={"pause", "applied_index"}) as cluster:
         follower = cluster.restart(cluster.others(cluster.wait_for_leader())[0])
         cluster.recover()
@@ -125,7 +125,7 @@ def test_a_write_that_would_take_a_pause_is_not_tested_if_pauses_are_left_out() 
 
     assert not list(evidence.records(BareMajority))
     states = {row.subject: row.state for row in recovery_checks(evidence) if row.check is RecoveryCheck.WRITE}
-    assert states[follower] is CheckState.NOT_TESTED
+    assert states[follower] is CheckState.SKIPPED
 
 
 @pytest.mark.parametrize("left_out", ["crash", "full_restart"])

@@ -123,10 +123,10 @@ def test_a_round_meets_its_precondition_only_if_that_is_observed_and_its_own_fau
     run = simulate(case_of("harmless", "unseen", "blind", "too_late"), tmp_path)
     assert run.verdict is Verdict.VALID
     assert [turn.name for turn in run.coverage.reached] == ["harmless"]
-    not_tested = explain(run.stored).partition("not tested")[2]
-    assert "unseen: completed, but it was not observed that all nodes lead" in not_tested
-    assert "blind: completed, but the round states no observation" in not_tested
-    assert "too_late: its fault pause hit nothing" in not_tested
+    skipped = explain(run.stored).partition("skipped")[2]
+    assert "unseen: completed, but it was not observed that all nodes lead" in skipped
+    assert "blind: completed, but the round states no observation" in skipped
+    assert "too_late: its fault pause hit nothing" in skipped
 
 
 @pytest.mark.parametrize(("name", "verdict"), [("unseen", Verdict.VALID), ("too_late", Verdict.UNKNOWN)])
@@ -151,7 +151,7 @@ def test_the_first_violation_ends_the_repetitions(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("later", [(), ("harmless",)])
-def test_what_is_skipped_after_a_proof_is_not_tested(later: tuple[str, ...], tmp_path: Path) -> None:
+def test_what_is_skipped_after_a_proof_is_skipped(later: tuple[str, ...], tmp_path: Path) -> None:
     run = simulate(case_of(FAILING, *later, flaw="ack_on_append"), tmp_path)
 
     assert run.verdict is Verdict.INVALID

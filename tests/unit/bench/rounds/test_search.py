@@ -41,7 +41,7 @@ def test_the_summary_has_a_row_for_each_chosen_round_and_names_the_others(tmp_pa
     assert result.exit_code == 0, result.output
     assert rows == {"harmless": (True, "mydb#1"), "hopeless": (False, "")}
     assert [row["fault"] for row in summary["faults"]] == ["pause"]
-    gaps = {name: why for names, why in summary["not_tested"].items() for name in names.split(", ")}
+    gaps = {name: why for names, why in summary["skipped"].items() for name in names.split(", ")}
     assert gaps["longer_log"] == gaps["crash"] == "left out by --faults"
     assert gaps["hopeless"] == "timed out after 0.1 s waiting until: two nodes lead"
     assert "not chosen" in gaps["all other rounds"]
@@ -173,7 +173,7 @@ def test_a_resumed_search_keeps_what_its_earlier_cases_have_reached(tmp_path: Pa
     assert finished["done_earlier"] == 2
     assert finished["summary"]["cases"] == {}
     assert finished["summary"]["verdict"] == "VALID"
-    assert "once" not in ", ".join(finished["summary"]["not_tested"]).split(", ")
+    assert "once" not in ", ".join(finished["summary"]["skipped"]).split(", ")
 
 
 def test_the_summary_of_a_resumed_search_has_its_earlier_violations(tmp_path: Path) -> None:

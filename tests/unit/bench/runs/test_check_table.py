@@ -45,7 +45,7 @@ def test_each_built_in_check_is_found_by_a_name_of_its_own() -> None:
             assert find(name_of(row.check)) is row.check
 
 
-def test_a_built_in_check_may_have_several_findings_and_what_was_not_tested_follows() -> None:
+def test_a_built_in_check_may_have_several_findings_and_what_was_skipped_follows() -> None:
     timeline = (NoPacketDrops(0, "no permission"), Exited(1, "n1", 1), Exited(2, "n2", -11))
     findings = check_all([BUILT_IN_CHECKS["no_node_crashes"].check], Evidence((), {}, timeline))
     assert [finding.verdict for finding in findings] == [Verdict.CRASH, Verdict.CRASH, Verdict.SKIPPED]
@@ -60,7 +60,7 @@ def test_a_built_in_check_may_have_several_findings_and_what_was_not_tested_foll
         (RoundEnded(2, 1, PlannedRound("power_loss"), missed="it timed out"), "the state of power_loss"),
     ],
 )
-def test_whatever_limits_a_run_is_listed_as_not_tested(record: Record, name: str) -> None:
+def test_whatever_limits_a_run_is_listed_as_skipped(record: Record, name: str) -> None:
     findings = check_all([], Evidence((), {}, (record,)))
     assert {finding.check: finding.verdict for finding in findings} == {name: Verdict.SKIPPED}
 

@@ -94,7 +94,7 @@ def test_scenario_cannot_suppress_a_violation(tmp_path: Path, monkeypatch: pytes
 
 
 @pytest.mark.parametrize("seed", range(5))
-def test_frozen_leader_clock_leaves_the_lease_untested(seed: int, tmp_path: Path) -> None:
+def test_frozen_leader_clock_leaves_the_lease_skipped(seed: int, tmp_path: Path) -> None:
     faults = (
         Clients(at_s=0, for_s=8, number=4),
         ClockDrift(at_s=1.5, for_s=4, node="leader", rate=0),

@@ -6,7 +6,7 @@ from pathlib import Path
 
 from bench.rounds import ROUNDS
 from bench.search.cases import SearchSpace
-from bench.search.changes import Gap, description_changes, rank
+from bench.search.changes import Skipped, description_changes, rank
 from bench.systems.spec import SystemSpec
 
 MINIMAL = """
@@ -32,14 +32,14 @@ def test_the_best_change_enables_exactly_the_rounds_that_it_promises(tmp_path: P
     after = describe(tmp_path / "after.toml", MINIMAL + LEADER)
     best, *_ = description_changes(before)
     enabled = runnable(after) - runnable(before)
-    assert {gap.name for gap in best.gaps} == enabled
+    assert {skip.name for skip in best.skips} == enabled
     assert str(best) == f"add [leader] or a function leader: tests {len(enabled)} more rounds"
     assert best.advice not in [change.advice for change in description_changes(after)]
 
 
 def test_a_round_with_two_obstacles_counts_for_neither_change(tmp_path: Path) -> None:
     changes = description_changes(describe(tmp_path / "system.toml", MINIMAL))
-    promised = {gap.name for change in changes for gap in change.gaps}
+    promised = {skip.name for change in changes for skip in change.skips}
     assert "uncommitted_change" in promised, "it needs only leave"
     assert "removed_and_back" not in promised, "it needs join and leave"
 
@@ -63,6 +63,6 @@ def test_advice_names_only_the_missing_actions(tmp_path: Path) -> None:
 
 
 def test_changes_are_ranked_by_weight_and_not_by_number() -> None:
-    light = [Gap(name, "", "light", "round") for name in "ab"]
-    gaps = [*light, Gap("c", "", "heavy", "round", weight=3), Gap("d", "no change helps", weight=9)]
-    assert list(map(str, rank(gaps))) == ["heavy: tests 1 more round", "light: tests 2 more rounds"]
+    light = [Skipped(name, "", "light", "round") for name in "ab"]
+    skips = [*light, Skipped("c", "", "heavy", "round", weight=3), Skipped("d", "no change helps", weight=9)]
+    assert list(map(str, rank(skips))) == ["heavy: tests 1 more round", "light: tests 2 more rounds"]

@@ -28,7 +28,7 @@ from bench.search.cases import SearchSpace
 from bench.search.context import CaseEvent
 from bench.search.explore import Search
 from bench.search.pool import WorkerPool
-from bench.search.summary import best_changes, not_tested, round_rows, total_coverage, where_it_reproduced
+from bench.search.summary import best_changes, round_rows, skip_reasons, total_coverage, where_it_reproduced
 from bench.systems.spec import SystemSpec
 from tests.unit.bench.cases import PASSED
 from tests.unit.bench.searches import this_process
@@ -72,10 +72,10 @@ def run_once(search: Search, cases: list[list[Finding] | None], coverage: Covera
     return summary_text(search, seconds=1)
 
 
-def test_a_fault_that_never_hit_is_listed_as_not_tested(search: Search) -> None:
+def test_a_fault_that_never_hit_is_listed_as_skipped(search: Search) -> None:
     run_once(search, [[PASSED]])
     assert search.result.verdict is Verdict.UNKNOWN
-    assert not_tested(search)["pause"] == "n1 was down"
+    assert skip_reasons(search)["pause"] == "n1 was down"
 
 
 def test_a_crash_point_is_tried_only_if_its_round_met_its_precondition(search: Search) -> None:
@@ -108,8 +108,11 @@ def test_a_round_with_a_stand_in_counts_but_not_for_its_public_bugs(search: Sear
     assert search.result.preconditions_met == {name}
     assert ("a random node stood in for the leader in 1 kind of round" in summary) == has_stand_in
     for text in summary_text(search, seconds=1, verbose=True), write_summary_page(search, seconds=1).read_text():
-        assert "tested: nats_7564, zookeeper_2003; modelled on nats-server#7564" in text
-        assert ("for the leader; not tested: nats_7564" in text) == has_stand_in
+        assert (
+            f"{'skipped' if has_stand_in else 'tested'}: nats_7564, zookeeper_2003; modelled on nats-server#7564"
+            in text
+        )
+        assert ("for the leader; skipped: nats_7564" in text) == has_stand_in
 
 
 def test_the_longest_outage_names_its_round(search: Search) -> None:
@@ -118,7 +121,7 @@ def test_the_longest_outage_names_its_round(search: Search) -> None:
 
 
 @pytest.mark.parametrize("peers", ["peers", "peers over udp"])
-def test_the_missing_faults_of_messages_are_listed_as_not_tested(peers: str, tmp_path: Path) -> None:
+def test_the_missing_faults_of_messages_are_listed_as_skipped(peers: str, tmp_path: Path) -> None:
     (tmp_path / "system.toml").write_text(f"""
         command = "true {{client}} {{peer}}"
         ports = {{ client = "clients", peer = "{peers}" }}
@@ -130,9 +133,9 @@ def test_the_missing_faults_of_messages_are_listed_as_not_tested(peers: str, tmp
         CaseRunner(tmp_path),
         ((0, 9),),
     )
-    gaps = " ".join(not_tested(search))
-    assert "duplication and reordering of messages within a TCP connection" in gaps
-    assert ("delay, duplication and reordering of datagrams" in gaps) == ("udp" in peers)
+    skips = " ".join(skip_reasons(search))
+    assert "duplication and reordering of messages within a TCP connection" in skips
+    assert ("delay, duplication and reordering of datagrams" in skips) == ("udp" in peers)
 
 
 def test_an_unknown_case_at_the_time_limit_is_counted_with_its_rounds(search: Search) -> None:
@@ -153,8 +156,8 @@ def test_a_check_that_only_some_cases_skip_is_counted(search: Search) -> None:
     met = Finding("recovery_check", Verdict.VALID, "all nodes restarted")
     skipped = Finding("recovery_check", Verdict.SKIPPED, "no restart")
     run_once(search, [[met], [PASSED, skipped, skipped], [met]])
-    assert not_tested(search)["recovery_check"] == "no restart (in 1 of 3 cases)"
-    assert PASSED.check not in not_tested(search)
+    assert skip_reasons(search)["recovery_check"] == "no restart (in 1 of 3 cases)"
+    assert PASSED.check not in skip_reasons(search)
 
 
 def test_a_short_search_is_advised_to_go_on_before_anything_else(search: Search) -> None:
@@ -295,7 +298,7 @@ def test_a_round_that_gave_a_finding_rests_and_then_runs_again(
     assert executions[1] in returns_in  # Two cores run about 200 rounds in ten minutes.
 
 
-def test_caveats_stay_on_the_screen_and_only_verbose_lists_rounds_and_gaps(search: Search) -> None:
+def test_caveats_stay_on_the_screen_and_only_verbose_lists_rounds_and_skips(search: Search) -> None:
     coverage = replace(COVERAGE, writes=10, verified_writes=4)
     summary = run_once(search, [[PASSED], [Finding("outcome", Verdict.UNKNOWN, "n3 is stuck")]], coverage)
     whole = summary_text(search, seconds=1, verbose=True)

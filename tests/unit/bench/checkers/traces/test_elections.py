@@ -298,7 +298,7 @@ def clock(at_s: float, node: str, rate: float, until_s: float = math.inf) -> lis
 
 @pytest.mark.parametrize("check", [one_leader_at_a_time, no_disruptive_elections])
 @pytest.mark.parametrize("rate", [0.0, 0.4, 2.5])
-def test_excessive_drift_leaves_leases_untested(check: Any, rate: float) -> None:
+def test_excessive_drift_leaves_leases_skipped(check: Any, rate: float) -> None:
     disturbed = [*leads(1, 2), ended(3, "higher term", 3, by="n2")]
     finding = check(evidence(*clock(0.2, "n1", 1.05, 0.5), *clock(0.5, "n1", rate), n1=disturbed, n2=leads(2, 3)))
     assert finding.verdict is Verdict.SKIPPED

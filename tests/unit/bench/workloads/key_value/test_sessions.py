@@ -163,7 +163,7 @@ def test_history_without_proof_of_a_duplicate_passes(history: list[Operation]) -
     assert not violation_in(as_evidence(history))
 
 
-def test_history_without_reads_is_not_tested() -> None:
+def test_history_without_reads_is_skipped() -> None:
     refused = operation(1, Put("k", "a"), Response(Outcome.FAILED, "not leader"))
     assert {check(as_evidence([refused])).verdict for check in CHECKS} == {Verdict.SKIPPED}
 
