@@ -19,11 +19,11 @@ from bench.commands.common.cases import (
     as_json,
     case_options,
     find_case,
+    ignore_option,
     json_option,
     prepare_runner,
     print_run,
     round_file_option,
-    set_aside_option,
 )
 from bench.commands.common.options import refuse
 from bench.control.keep import replay_until_kept
@@ -59,7 +59,7 @@ from faults.phrases import counted
 @click.option("--diagnose", is_flag=True, help="Run on after a failure, and see if waiting or a restart ends it.")
 @click.option("--keep-all", is_flag=True, help="Also keep the attempts that pass, for comparison.")
 @click.option("--repeat", type=click.IntRange(1, 100), help="Run the rounds or the schedule up to N times in a run.")
-@set_aside_option
+@ignore_option
 @round_file_option
 @json_option
 def replay_command(options: CaseOptions, source: str, wants_json: bool, **choices: Any) -> None:
@@ -82,7 +82,7 @@ def replay_command(options: CaseOptions, source: str, wants_json: bool, **choice
     if replay.keep:
         if replay.world == "simulated":
             raise click.UsageError("--keep is for real processes; leave out --world")
-        refuse("conflicts with --keep, which is interactive; leave it out", "--jobs", "--json", "--set-aside")
+        refuse("conflicts with --keep, which is interactive; leave it out", "--jobs", "--json", "--ignore")
         refuse("conflicts with --keep, which stops at the failure; leave it out", "--diagnose")
     elif (replay.attempts or 1) == 1:
         refuse("is for several runs; add --attempts", "--jobs")
@@ -119,7 +119,7 @@ class _Replay:
     diagnose: bool
     keep_all: bool
     repeat: int | None
-    set_aside: tuple[str, ...]
+    ignored: tuple[str, ...]
     round_file: str | None
     recurrence: Recurrence | None = None
     """The attempts of a live case that stores its violation."""
@@ -149,17 +149,17 @@ class _Replay:
         if attempts == 1:  # Several attempts run in other processes, and each gets only a line.
             runner = replace(runner, explain=partial(print_lines, self.out))
         if case.violation and not (bug or self.keep):
-            if str(case.violation.situation) in self.set_aside:
+            if str(case.violation.situation) in self.ignored:
                 advice = "the case was kept for it; name only others"
-                raise UserError(f"cannot set {case.violation.situation} aside: {advice}")
-            self.recurrence = Recurrence(case, self.set_aside)
+                raise UserError(f"cannot ignore {case.violation.situation}: {advice}")
+            self.recurrence = Recurrence(case, self.ignored)
             return decide(self.out, runner, case, self.recurrence, self.attempts)
         click.get_current_context().with_resource(stack_hooks(self.out, case, earlier))
         if self.keep:
             print_lines(self.out, "replaying until the violation shows")
             show = partial(print_case_result, console(stderr=True))
             return replay_until_kept(partial(runner.record, case), attempts, lambda run: show(CaseResult.of(case, run)))
-        refuse("is for a live case that stores its violation; leave it out", "--set-aside")
+        refuse("is for a live case that stores its violation; leave it out", "--ignore")
         return try_case(self.out, runner, case, attempts)
 
     @property
@@ -169,7 +169,7 @@ class _Replay:
     def _simulate(self, case: Case, name: str, options: CaseOptions) -> Iterator[Run]:
         if reason := SystemSpec.parse(case.system).why_not_simulated:
             raise UserError(f"{reason}; add --world live")
-        refuse("is for real processes; add --world live", "--disk", "--keep-all", "--attempts", "--set-aside")
+        refuse("is for real processes; add --world live", "--disk", "--keep-all", "--attempts", "--ignore")
         with showing(self.out, "replaying"):
             run = run_case(
                 case,
@@ -206,7 +206,7 @@ class _Replay:
 def _try_scenario(file: Path, options: CaseOptions, attempts: int, *, keep: bool) -> Iterator[Run]:
     from bench.runs.scenario_replay import replay_scenario  # Pytest is slow to import.
 
-    unused = ("--repeat", "--jobs", "--rounds", "--black-box", "--disk", "--world", "--set-aside", "--diagnose")
+    unused = ("--repeat", "--jobs", "--rounds", "--black-box", "--disk", "--world", "--ignore", "--diagnose")
     refuse("is not for a scenario; leave it out", *unused)
     assert options.system is not None
     print_lines(console(stderr=True), f"running on {options.system}")

@@ -89,8 +89,8 @@ class StopCause(StrEnum):
     """A round has raised an error, which is then the run's outcome."""
     INVALID = "invalid"
     """The run is already INVALID, so the recovery phase skips its restart of all nodes."""
-    SET_ASIDE = "set_aside"
-    """The search has set the run's violation aside. A cluster that does not serve then gets no recovery phase."""
+    IGNORED = "ignored"
+    """The search has ignored the run's violation. A cluster that does not serve then gets no recovery phase."""
 
 
 class RoundsStopped(Record, frozen=True):

@@ -230,10 +230,10 @@ def first_violation(findings: Iterable[Finding]) -> Finding | None:
     return next((finding for finding in by_precedence(findings) if finding.verdict.is_violation), None)
 
 
-def distinct_violations(findings: Iterable[Finding], set_aside: Collection[str] = ()) -> list[Finding]:
+def distinct_violations(findings: Iterable[Finding], ignored: Collection[str] = ()) -> list[Finding]:
     """Return the first violation of each situation.
 
-    All proofs count as one, because one bug often fails several checks. A proof that is `set_aside` hides no other.
+    All proofs count as one, because one bug often fails several checks. A proof that is `ignored` hides no other.
     """
     first: dict[str, Finding] = {}
     has_proof = False
@@ -243,7 +243,7 @@ def distinct_violations(findings: Iterable[Finding], set_aside: Collection[str] 
         if finding.verdict.is_violation and not is_explained:
             name = str(situation(finding))
             first.setdefault(name, finding)
-            has_proof |= is_proof and name not in set_aside
+            has_proof |= is_proof and name not in ignored
     return list(first.values())
 
 

@@ -87,8 +87,8 @@ class KeptViolation(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
     """The round whose state an attempt must reach, if the case has rounds."""
     needs_precondition: bool = True
     """False if the violation also showed when that round had merely completed."""
-    set_aside: tuple[str, ...] = ()
-    """The names that its search had set aside. They are other violations, however similar."""
+    ignored: tuple[str, ...] = ()
+    """The names that its search had ignored. They are other violations, however similar."""
     reproduced: Annotated[int, msgspec.Meta(ge=0, le=1000)] = 0
     attempts: Annotated[int, msgspec.Meta(ge=0, le=1000)] = 0
     """The replays of the case with the bug, of which `reproduced` have shown it. The run that has found it is none."""

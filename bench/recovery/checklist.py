@@ -449,8 +449,8 @@ def _cause_of_early_end(evidence: Evidence) -> str:
             return "the error of a round"
         if stopped.cause is timeline.StopCause.INVALID:
             return "an INVALID"
-        if stopped.cause is timeline.StopCause.SET_ASIDE:
-            return "a finding that is set aside"
+        if stopped.cause is timeline.StopCause.IGNORED:
+            return "a finding that is ignored"
     return ""
 
 

@@ -62,7 +62,7 @@ class Answer(StrEnum):
     INCONCLUSIVE = "inconclusive"
 
 
-def kept_violation(finding: Finding, coverage: Coverage, set_aside: Collection[str] = ()) -> KeptViolation:
+def kept_violation(finding: Finding, coverage: Coverage, ignored: Collection[str] = ()) -> KeptViolation:
     """Return what a case stores about a violation that has shown in a run with this coverage."""
     likely = likely_round(finding, coverage.rounds)
     name = likely.round.name if likely else ""
@@ -74,7 +74,7 @@ def kept_violation(finding: Finding, coverage: Coverage, set_aside: Collection[s
         precondition=finding.precondition,
         round=name,
         needs_precondition=_needs_state(_executions(coverage, name), default=True),
-        set_aside=tuple(set_aside),
+        ignored=tuple(ignored),
     )
 
 
@@ -86,7 +86,7 @@ def find_in(run: Run, wanted: KeptViolation) -> Finding | None:
     name = str(wanted.situation)
     violations = [finding for finding in by_precedence(run.findings) if finding.verdict == wanted.verdict]
     primary = [finding for finding in violations if not finding.is_secondary] or violations
-    other_names = set(wanted.set_aside) - {name}
+    other_names = set(wanted.ignored) - {name}
     alike = (
         found for found in primary if _has_symptom(found, wanted.situation) and _has_cause(found, wanted.situation)
     )
@@ -185,19 +185,19 @@ def why_inconclusive(run: Run, round_name: str, *, needs_precondition: bool = Tr
 
 
 class Recurrence:
-    """The attempts of a case that stores its violation. The findings that are `set_aside` do not change the status.
+    """The attempts of a case that stores its violation. The findings that are `ignored` do not change the status.
 
     It counts as fixed after `needed` attempts that have met the precondition; by default, as many as its rate requires.
     Shrinking can swap one bug for another, so the case as it was found must then pass one such attempt too.
     """
 
-    def __init__(self, case: Case, set_aside: Collection[str] = (), needed: int | None = None) -> None:
+    def __init__(self, case: Case, ignored: Collection[str] = (), needed: int | None = None) -> None:
         assert case.violation is not None
         self._case = case
-        self._violation = replace(case.violation, set_aside=(*case.violation.set_aside, *set_aside))
-        self._set_aside = set_aside
+        self._violation = replace(case.violation, ignored=(*case.violation.ignored, *ignored))
+        self._ignored = ignored
         self._needed = needed or case.violation.attempts_needed
-        self._found = Recurrence(case.as_found, set_aside, needed=1) if case.as_found else None
+        self._found = Recurrence(case.as_found, ignored, needed=1) if case.as_found else None
         self._runs: list[Run] = []
 
     def add(self, run: Run) -> Run:
@@ -237,9 +237,9 @@ class Recurrence:
         names = Counter[str]()
         for run in self.runs:
             if run not in self.failed:
-                violations = [str(situation(finding)) for finding in distinct_violations(run.findings, self._set_aside)]
+                violations = [str(situation(finding)) for finding in distinct_violations(run.findings, self._ignored)]
                 names.update(violations)
-                if set(violations) <= set(self._set_aside):
+                if set(violations) <= set(self._ignored):
                     errors = (finding for finding in run.findings if finding.verdict is Verdict.ERROR)
                     names.update({f"ERROR {finding.check}" for finding in errors})
         return names
@@ -280,7 +280,7 @@ class Recurrence:
         """The violation's status if it has shown, 0 if it is fixed and nothing else failed, and otherwise `SKIP`."""
         if self.failed:
             return Verdict(self._violation.verdict).exit_status
-        is_clean = self.answer is Answer.FIXED and self.others.keys() <= set(self._set_aside)
+        is_clean = self.answer is Answer.FIXED and self.others.keys() <= set(self._ignored)
         return 0 if is_clean else SKIP
 
     def summary(self) -> str:
@@ -308,6 +308,6 @@ class Recurrence:
         elif self.answer is Answer.INCONCLUSIVE:
             lines.append(f"  {NO_RATE}")
         for name, count in self.others.most_common():
-            label = "set aside" if name in self._set_aside else "another finding"
+            label = "ignored" if name in self._ignored else "another finding"
             lines.append(f"{label}, in {count} of {attempts}: {name}")
         return lines

@@ -63,7 +63,7 @@ UNCONFIRMED = Finding(
     "the recovery phase was cut short at a violation that the final checks lack; repeat with --diagnose",
 )
 SKIPPED_RECOVERY = Finding(
-    OUTCOME, Verdict.UNKNOWN, "the search skipped the recovery phase, at a finding that is set aside"
+    OUTCOME, Verdict.UNKNOWN, "the search skipped the recovery phase, at a finding that is ignored"
 )
 
 OnFailure = Callable[[Cluster, Finding], None]
@@ -122,7 +122,7 @@ def run_case(
     if until and spec.recovery is RecoveryMode.QUICK:
         spec = replace(spec, is_wanted=lambda found: until(Run(spec.manifest.name, runs, tuple(found), 0.0, None)))
     if search:
-        spec = replace(spec, announce=partial(_report_to, search, case.seed, announce), set_aside=search.set_aside)
+        spec = replace(spec, announce=partial(_report_to, search, case.seed, announce), ignored=search.ignored)
         spec = replace(spec, on_slow_start=partial(search.report_slow_start, case.seed))
     session = None
     try:
@@ -344,7 +344,7 @@ class Session:
     def _decides(self, found: Finding) -> bool:
         if self._spec.is_wanted:  # That violation may still come.
             return found.verdict is Verdict.INVALID
-        return str(found.situation) not in self._spec.set_aside
+        return str(found.situation) not in self._spec.ignored
 
     # The test
 
@@ -407,7 +407,7 @@ class Session:
         backend = self._backend
         outcome = self._outcomes[-1]
         was_cut_short = backend.violation is not None or outcome.rule in (TIME_LIMIT, NEVER_SERVED, STOPPED)
-        if was_cut_short or _is_set_aside(backend.timeline):
+        if was_cut_short or _is_ignored(backend.timeline):
             return False
         if not outcome.verdict.exit_status:
             return backend.lifecycle.has_been_ready or backend.is_forming  # The recovery phase completes the start.
@@ -492,12 +492,12 @@ class Session:
             return [checking.DID_NOT_END]
         outcome = min(self._outcomes, key=lambda outcome: outcome.verdict.rank)
         if outcome.verdict is Verdict.VALID and self._spec.recovery and not finished_recovery(evidence):
-            return [SKIPPED_RECOVERY if _is_set_aside(evidence.timeline) else UNFINISHED_RECOVERY]
+            return [SKIPPED_RECOVERY if _is_ignored(evidence.timeline) else UNFINISHED_RECOVERY]
         return [outcome]
 
 
-def _is_set_aside(timeline: Iterable[Record]) -> bool:
-    return any(stopped.cause is StopCause.SET_ASIDE for stopped in select(timeline, RoundsStopped))
+def _is_ignored(timeline: Iterable[Record]) -> bool:
+    return any(stopped.cause is StopCause.IGNORED for stopped in select(timeline, RoundsStopped))
 
 
 def _is_disk_full(error: BaseException) -> bool:

@@ -113,7 +113,7 @@ class RunSpec:
     """Gets each violation as soon as it is certain, in any thread, with the run's folder and its evidence so far."""
     is_wanted: Callable[[Sequence[Finding]], object] | None = None
     """Returns whether these certain violations include the one at which the run stops, without a recovery phase."""
-    set_aside: Collection[str] = ()
+    ignored: Collection[str] = ()
     """The names of the violations that do not shorten the recovery phase."""
     observer: "Observer | None" = None
     """The observer of a simulated cluster, such as the fuzzer's invariants."""
@@ -188,7 +188,7 @@ class SearchHooks(Protocol):
     """The interface between a run and its search, which `bench.search.context` implements."""
 
     @property
-    def set_aside(self) -> tuple[str, ...]: ...
+    def ignored(self) -> tuple[str, ...]: ...
     def round_runner(self, cluster: Cluster, workload: Workload, size: LoadSize) -> RoundRunner: ...
     def report_slow_start(self, seed: int, why: str) -> None: ...
     def report_if_new(self, seed: int, found: Finding, evidence: Evidence) -> bool: ...

@@ -27,7 +27,7 @@ class CaseAttempt:
         if self._has_passed:
             return []
         failures = self.result.by_kind() if self.result else []
-        ranks = [failure.finding.verdict.rank for failure in failures if failure.kind not in failure.set_aside]
+        ranks = [failure.finding.verdict.rank for failure in failures if failure.kind not in failure.ignored]
         return [
             event
             for event in self.events

@@ -26,8 +26,8 @@ class CaseResult:
     is_shrunk: bool = False
     run: Run | None = None
     """None for a failure that an earlier command has stored, or whose case did not end."""
-    set_aside: tuple[str, ...] = ()
-    """The names of the violations that its search has set aside."""
+    ignored: tuple[str, ...] = ()
+    """The names of the violations that its search has ignored."""
     files: Mapping[str, bytes] = field(default_factory=dict)
     """The files of `run`, on their way from another machine."""
     attempt: str = ""
@@ -39,17 +39,17 @@ class CaseResult:
         return cls(case, run.decisive, other_violations=tuple(violations[1:]), run=run)
 
     @classmethod
-    def of_event(cls, case: Case, event: CaseEvent, set_aside: tuple[str, ...]) -> CaseResult:
+    def of_event(cls, case: Case, event: CaseEvent, ignored: tuple[str, ...]) -> CaseResult:
         """Return the violation that the running case has reported, with the rounds that it had run by then."""
         assert event.violation is not None
         if event.rounds:
             case = case.with_body(rounds=tuple(ended.round for ended in event.rounds))
         # The final checks often rename an INVALID, so a replay that looked for this name could miss it.
         if event.violation.verdict is not Verdict.INVALID:
-            case = case.kept_for(kept_violation(event.violation, Coverage(rounds=event.rounds), set_aside))
+            case = case.kept_for(kept_violation(event.violation, Coverage(rounds=event.rounds), ignored))
         note = "its run ended without a final verdict on this, so it has no report; a replay writes one"
         finding = replace(event.violation, notes=(*event.violation.notes, note))
-        return cls(case, finding, set_aside=set_aside)
+        return cls(case, finding, ignored=ignored)
 
     @property
     def violation(self) -> Finding | None:
@@ -57,7 +57,7 @@ class CaseResult:
 
     @property
     def error(self) -> Finding | None:
-        """The first ERROR, even beside a violation, which the search may have set aside."""
+        """The first ERROR, even beside a violation, which the search may have ignored."""
         findings = (self.finding, *(self.run.findings if self.run else ()))
         return next((finding for finding in findings if finding.verdict is Verdict.ERROR), None)
 
@@ -70,12 +70,12 @@ class CaseResult:
         """The name under which a search files the violation: its situation."""
         return str(situation(self.finding))
 
-    def beside(self, set_aside: Collection[str]) -> CaseResult:
-        """Return the result with a violation for each situation. One that is set aside then hides no other."""
+    def beside(self, ignored: Collection[str]) -> CaseResult:
+        """Return the result with a violation for each situation. One that is ignored then hides no other."""
         if not (self.run and self.violation):
             return self
-        first, *others = distinct_violations(self.run.findings, set_aside)
-        return replace(self, finding=first, other_violations=tuple(others), set_aside=tuple(set_aside))
+        first, *others = distinct_violations(self.run.findings, ignored)
+        return replace(self, finding=first, other_violations=tuple(others), ignored=tuple(ignored))
 
     def by_kind(self) -> list[CaseResult]:
         """Return this result once for each kind of violation in it, so that a frequent crash hides no other."""
@@ -85,7 +85,7 @@ class CaseResult:
         """Return the result with this violation alone. Its case is then kept for that."""
         case = self.case
         if self.run:
-            case = case.kept_for(kept_violation(violation, self.run.coverage, self.set_aside))
+            case = case.kept_for(kept_violation(violation, self.run.coverage, self.ignored))
         return replace(self, case=case, finding=violation, other_violations=())
 
     def find_repeat_of(self, wanted: KeptViolation | None) -> CaseResult | None:
@@ -98,13 +98,13 @@ class CaseResult:
         finding = find_in(self.run, wanted) if self.run else None
         if finding is None:
             return None
-        (repeat,) = replace(self, finding=finding, other_violations=(), set_aside=wanted.set_aside).by_kind()
+        (repeat,) = replace(self, finding=finding, other_violations=(), ignored=wanted.ignored).by_kind()
         return repeat
 
     @property
     def wanted(self) -> KeptViolation:
         """The violation of this failure, as further runs look for it."""
-        return kept_violation(self.finding, self.run.coverage if self.run else Coverage(), self.set_aside)
+        return kept_violation(self.finding, self.run.coverage if self.run else Coverage(), self.ignored)
 
 
 RunCase = Callable[[Case], CaseResult]

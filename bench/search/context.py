@@ -38,7 +38,7 @@ class CaseEvent(NamedTuple):
     activity: str
     """The name of a round, `CHECKS`, `RECOVERY`, or the reason for a slow start."""
     verdict: str = ""
-    """The verdict of the case's violation so far, if it has one that is not set aside."""
+    """The verdict of the case's violation so far, if it has one that is not ignored."""
     seconds: float | None = None
     """The length of a round that has ended. With None, the activity begins."""
     pair: str = ""
@@ -103,7 +103,7 @@ class SearchContext:
     """The runs before `position` in the queue, and those before --resume."""
     found: frozenset[str] = frozenset()
     """The names of the violations before `position`."""
-    set_aside: tuple[str, ...] = ()
+    ignored: tuple[str, ...] = ()
 
     def round_runner(self, cluster: Cluster, workload: Workload, size: LoadSize) -> RoundRunner:
         return SearchRoundRunner(cluster, workload, size, self)
@@ -115,11 +115,11 @@ class SearchContext:
         self.events.append(event)
 
     def report_if_new(self, seed: int, found: Finding, evidence: Evidence) -> bool:
-        """Report a certain violation, unless it is known or may be set aside. Return whether it was reported."""
+        """Report a certain violation, unless it is known or may be ignored. Return whether it was reported."""
         name = str(found.situation)
         # The recovery phase may rename an anomaly.
-        may_be_set_aside = found.anomaly and any(other.startswith(tuple(Anomaly)) for other in self.set_aside)
-        if name in self.set_aside or may_be_set_aside or self.has_found(name):
+        may_be_ignored = found.anomaly and any(other.startswith(tuple(Anomaly)) for other in self.ignored)
+        if name in self.ignored or may_be_ignored or self.has_found(name):
             return False
         rounds = tuple(evidence.records(RoundEnded))
         self.report(CaseEvent(seed, CHECKS, found.verdict, 0.0, violation=found, rounds=rounds))
@@ -194,39 +194,39 @@ class SearchRoundRunner(RoundRunner):
     def _is_decided(self, missed: str, /) -> bool:
         # An outage that made this round time out would do the same to the next ones.
         is_blocked = bool(missed) and self._verdict is Verdict.OUTAGE
-        return super()._is_decided(missed) or is_blocked or self._is_set_aside
+        return super()._is_decided(missed) or is_blocked or self._is_ignored
 
     def _settles_briefly(self, missed: str) -> bool:
         # If the round has already waited in vain without any fault, the recovery phase proves that outage sooner.
         is_stuck = bool(missed) and not self._cluster.injector.active()
-        return super()._settles_briefly(missed) or is_stuck or self._is_set_aside
+        return super()._settles_briefly(missed) or is_stuck or self._is_ignored
 
     def _end_case(self, why_skipped: str) -> None:
         self._report(RECOVERY)
-        if self._verdict is Verdict.INVALID or not self._is_set_aside:
+        if self._verdict is Verdict.INVALID or not self._is_ignored:
             super()._end_case(why_skipped)
             return
         why = f"the run was already {self._verdict}"
-        self._backend.timeline.record(RoundsStopped(self._cluster.now_s, why, StopCause.SET_ASIDE))
+        self._backend.timeline.record(RoundsStopped(self._cluster.now_s, why, StopCause.IGNORED))
         if not self.why_not_serving:
             RecoveryPhase(self._backend, self._cluster.injector, self._workload).run()
 
     @property
-    def _is_set_aside(self) -> bool:
-        """Whether there are violations, and the search has set all of them aside."""
+    def _is_ignored(self) -> bool:
+        """Whether there are violations, and the search has ignored all of them."""
         names = {str(found.situation) for found in self._lookout.violations}
-        return bool(names and names.issubset(self._search.set_aside))
+        return bool(names and names.issubset(self._search.ignored))
 
     def _on_long_wait(self) -> None:
         self._lookout.look_if_due()
         may_have_failed = self._verdict or not self._cluster.injector.active()
-        if may_have_failed and not self._is_set_aside and time.time() >= self._search.ends_at:
+        if may_have_failed and not self._is_ignored and time.time() >= self._search.ends_at:
             self._report(
                 RECOVERY
             )  # No round follows. A search that is overdue interrupts a round, but no recovery phase.
         # After an outage, the cluster must get its time to return, or nothing would be read back.
         is_final = self._lookout.certain == self._lookout.violations and self._verdict is not Verdict.OUTAGE
-        if is_final and self._is_set_aside:
+        if is_final and self._is_ignored:
             self._cluster.on_long_wait = None
             raise WaitTimeoutError(f"gave up a wait, because the run was already {self._verdict}")
 
@@ -234,7 +234,7 @@ class SearchRoundRunner(RoundRunner):
         """Report to the search that an activity begins, or has taken `seconds`."""
         search = self._search
         event = CaseEvent(self._backend.plan.seed, activity, seconds=seconds, pair=pair)
-        counting = (found for found in self._lookout.violations if str(found.situation) not in search.set_aside)
+        counting = (found for found in self._lookout.violations if str(found.situation) not in search.ignored)
         if worst := next(counting, None):
             event = event._replace(verdict=worst.verdict, is_known=search.has_found(str(worst.situation)))
         search.report(event)

@@ -49,7 +49,7 @@ class Search:
     """One command's search of `seeds`. Raises UserError and OSError.
 
     It records each kind of crash and outage, and ends at the first INVALID unless `keep_going`. The kinds that are
-    `set_aside` are only counted. It replaces the stored result of the same search, or with `resume` adds to it.
+    `ignored` are only counted. It replaces the stored result of the same search, or with `resume` adds to it.
     `result` is about the whole search, and all other attributes are only about this command.
     """
 
@@ -61,7 +61,7 @@ class Search:
         *,
         keep_going: bool = False,
         resume: bool = False,
-        set_aside: tuple[str, ...] = (),
+        ignored: tuple[str, ...] = (),
     ) -> None:
         self.runner = runner
         self.keep_going = keep_going
@@ -72,7 +72,7 @@ class Search:
             own_rounds=digest_of(with_mentioned(runner.round_file)) if runner.round_file else "",
             space=space,
             seeds=seeds,
-            set_aside=set_aside,
+            ignored=ignored,
         )
         file = self.result.file(runner.runs)
         if resume and file.exists():
@@ -222,7 +222,7 @@ class Search:
                 if future.cancelled():
                     waiting = union(waiting, ranges_of([seed]))
                 else:
-                    results.append(receive(future.result()).beside(self.result.set_aside))
+                    results.append(receive(future.result()).beside(self.result.ignored))
                     self._add_result(results[-1], workers)
             self._read_events(workers, running.values())
             yield results
@@ -250,7 +250,7 @@ class Search:
             points,
             earlier=self.activities.executions,
             found=frozenset((*self.result.failures, *self.proven)),
-            set_aside=self.result.set_aside,
+            ignored=self.result.ignored,
         )
         if workers.dask_topic is None:
             context = replace(context, events=workers.events, position=self.activities.position)

@@ -66,7 +66,7 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     """The smallest case of each kind of violation."""
     failing_seeds: dict[str, Ranges] = {}
     """The seeds with each kind of violation."""
-    set_aside: tuple[str, ...] = ()
+    ignored: tuple[str, ...] = ()
     """The kinds that the user knows. They are in `failures` too, but count for no verdict."""
     faults_hit: frozenset[str] = frozenset()
     """The kinds of faults that have hit in the cases that are done."""
@@ -162,14 +162,14 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
 
     @property
     def kinds(self) -> list[str]:
-        """The kinds of violations that are not set aside, the worst first."""
-        kinds = self.failures.keys() - self.set_aside
+        """The kinds of violations that are not ignored, the worst first."""
+        kinds = self.failures.keys() - self.ignored
         return sorted(kinds, key=lambda kind: (self.failures[kind].finding.verdict.rank, kind))
 
-    def describe_set_aside(self) -> list[str]:
-        """Return a line with the count of each kind that is set aside, even if it has not shown."""
-        counts = {kind: count(self.failing_seeds.get(kind, ())) for kind in self.set_aside}
-        return [f"set aside, in {counted(cases, 'case')}: {kind}" for kind, cases in counts.items()]
+    def describe_ignored(self) -> list[str]:
+        """Return a line with the count of each kind that is ignored, even if it has not shown."""
+        counts = {kind: count(self.failing_seeds.get(kind, ())) for kind in self.ignored}
+        return [f"ignored, in {counted(cases, 'case')}: {kind}" for kind, cases in counts.items()]
 
     # Adding to it
 
@@ -202,7 +202,7 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
             if attempt.is_inconclusive:
                 total.violated = union(total.violated, ranges_of([attempt.events[0].seed]))
             for event in attempt.outstanding:
-                failure = CaseResult.of_event(self.space.case_of(event.seed), event, self.set_aside)
+                failure = CaseResult.of_event(self.space.case_of(event.seed), event, self.ignored)
                 kind = failure.kind
                 total.failing_seeds[kind] = union(total.failing_seeds.get(kind, ()), ranges_of([event.seed]))
                 total.failures.setdefault(kind, failure)  # A finished case has more evidence.
@@ -212,7 +212,7 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         """Return the result of an earlier command with the same `id`, for this command's system and options."""
         system = str(self.space.system)  # The earlier command may have had the description elsewhere.
         failures = {kind: replace(failure, case=failure.case.on(system)) for kind, failure in earlier.failures.items()}
-        return msgspec.structs.replace(earlier, space=self.space, failures=failures, set_aside=self.set_aside)
+        return msgspec.structs.replace(earlier, space=self.space, failures=failures, ignored=self.ignored)
 
     def _add_seeds(self, done: Ranges, unknown: Ranges) -> None:
         self.done = union(self.done, done)

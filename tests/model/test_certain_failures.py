@@ -138,8 +138,8 @@ def test_an_outage_that_may_be_expected_gets_the_whole_recovery(limit: str, tmp_
     assert recovery_of(run).outcome is StallOutcome.SERVED_AFTER_RESTART
 
 
-@pytest.mark.parametrize("fields", [{"set_aside": ["no writes"]}, {"is_wanted": lambda _: False}])
-def test_an_outage_that_is_set_aside_or_not_wanted_shortens_no_recovery(fields: dict[str, Any], tmp_path: Path) -> None:
+@pytest.mark.parametrize("fields", [{"ignored": ["no writes"]}, {"is_wanted": lambda _: False}])
+def test_an_outage_that_is_ignored_or_not_wanted_shortens_no_recovery(fields: dict[str, Any], tmp_path: Path) -> None:
     run = run_with(wedge, tmp_path, **fields)
     assert recovery_of(run).outcome is StallOutcome.GAVE_UP_WITHOUT_RESTART
 

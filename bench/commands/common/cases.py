@@ -32,8 +32,12 @@ FINDING_FIELDS = ("check", "verdict", "reason", "details", "notes", "waived", "d
 round_file_option = click.option(
     "--rounds", "round_file", metavar="FILE.py", help="Your own rounds, if the case has any."
 )
-set_aside_option = click.option(
-    "--set-aside", multiple=True, metavar="FINDING", help="Only count this known finding. A search prints its name."
+ignore_option = click.option(
+    "--ignore",
+    "ignored",
+    multiple=True,
+    metavar="FINDING",
+    help="Only count this known finding. A search prints its name.",
 )
 
 json_option = click.option("--json", "wants_json", is_flag=True, help="Print the result as JSON.")

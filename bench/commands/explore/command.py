@@ -17,9 +17,9 @@ from bench.commands.common.cases import (
     CaseOptions,
     as_json,
     case_options,
+    ignore_option,
     json_option,
     prepare_runner,
-    set_aside_option,
 )
 from bench.commands.common.errors import print_error
 from bench.commands.common.options import GoDuration, flaw_option, refuse
@@ -71,7 +71,7 @@ from faults.phrases import counted
 )
 @click.option("--for", "limit_ms", type=GoDuration(), help="The time for searching and shrinking, such as 10m.")
 @click.option("--keep-going", is_flag=True, help="Continue past INVALID. --dask implies this.")
-@set_aside_option
+@ignore_option
 @click.option("--resume", is_flag=True, help="Continue where the same command stopped, instead of starting anew.")
 @click.option("--dask", metavar="local|ADDRESS", help="Run the seeds on a Dask cluster.")
 @click.option("--no-shrink", is_flag=True, help="Report a failing case as it was found.")
@@ -88,7 +88,7 @@ def explore_command(
     rounds: str,
     limit_ms: int | None,
     keep_going: bool,
-    set_aside: tuple[str, ...],
+    ignored: tuple[str, ...],
     resume: bool,
     dask: str | None,
     no_shrink: bool,
@@ -115,7 +115,7 @@ def explore_command(
         selected,
         keep_going=keep_going or dask is not None,
         resume=resume,
-        set_aside=set_aside,
+        ignored=ignored,
     )
     if resume:
         _print_progress(_describe_resumption(search))
@@ -267,7 +267,7 @@ def _print_result(out: Console, search: Search, seconds: float, *, verbose: bool
 
 
 def _as_json(search: Search) -> dict[str, object]:
-    counting = (failure for failure in search.totals.failed if failure.kind not in search.result.set_aside)
+    counting = (failure for failure in search.totals.failed if failure.kind not in search.result.ignored)
     failed = sorted(counting, key=lambda failure: failure.finding.verdict.rank)
     runs = list({failure.run.folder: failure.run for failure in failed if failure.run}.values())
     document: dict[str, object] = {

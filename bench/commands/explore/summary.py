@@ -175,7 +175,7 @@ def _describe_violation(search: Search, kind: str, rows: float) -> list[str]:
     run = search.result.failures[kind].run
     replay = _replay_command(search, kind)
     commands = [offer_test(search.result.failures[kind])] if run else []
-    commands.append(f"set aside: --set-aside {shlex.quote(kind)}")
+    commands.append(f"ignored: --ignore {shlex.quote(kind)}")
     has_report = run is not None and run.stored.report.exists()  # A run without one cannot be explained either.
     if run and has_report and rows:
         finding = _with_occurrences(search, kind, names_round=False)
@@ -229,11 +229,11 @@ def _totals(search: Search, seconds: float, *, is_whole: bool) -> Iterator[str]:
         yield search.result.reason
     if search.has_only_earlier_cases:
         yield _describe_earlier_result(search)
-        yield from search.result.describe_set_aside()
+        yield from search.result.describe_ignored()
         yield _covered(search)
         return
     yield _cases_and_rounds(search, seconds)
-    yield from search.result.describe_set_aside()
+    yield from search.result.describe_ignored()
     if search.done_earlier:
         yield f"not counted here: {counted(count(search.done_earlier), 'case')} from before --resume"
     if search.lost_attempts:
@@ -275,11 +275,11 @@ def _covered(search: Search) -> str:
 def _cases_and_rounds(search: Search, seconds: float) -> str:
     """Count the cases without the words for verdicts, since the search's own verdict may precede this line."""
     failed = [executed for executed in search.totals.executed if executed.violation]
-    set_aside = sum(all(found.kind in search.result.set_aside for found in executed.by_kind()) for executed in failed)
+    ignored = sum(all(found.kind in search.result.ignored for found in executed.by_kind()) for executed in failed)
     by_result = {
         "passed": _cases_by_verdict(search)[Verdict.VALID],
-        "failed": len(failed) - set_aside,
-        "set aside": set_aside,
+        "failed": len(failed) - ignored,
+        "ignored": ignored,
         "without a verdict": count(search.unknown),
         "interrupted": count(search.totals.interrupted),
     }
@@ -332,7 +332,7 @@ def print_overview(out: Console, result: SearchResult, round_file: Path | None =
         seeds = counted(count(result.failing_seeds[kind]), "seed")
         lines.append(f"  {failure.finding.verdict} {kind}: {seeds}; the smallest case has {failure.case.body.size}")
         lines.append(f"    {replay_command(result, kind, round_file)}")
-    lines += [f"  {line}" for line in result.describe_set_aside()]
+    lines += [f"  {line}" for line in result.describe_ignored()]
     print_lines(out, "\n".join(lines))
 
 
@@ -353,7 +353,7 @@ def overview_as_json(result: SearchResult) -> dict[str, object]:
         "not_run": result.not_run,
         "unknown": result.unknown,
         "violations": violations,
-        "set_aside": {kind: count(result.failing_seeds.get(kind, ())) for kind in result.set_aside},
+        "ignored": {kind: count(result.failing_seeds.get(kind, ())) for kind in result.ignored},
     }
 
 

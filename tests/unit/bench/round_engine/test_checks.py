@@ -66,10 +66,10 @@ def test_a_known_outage_is_not_reported(run_stuck: Callable[..., tuple[Run, Sear
     assert not any(event.finding for event in search.events)
 
 
-def test_an_outage_that_is_set_aside_ends_its_case_at_once(
+def test_an_outage_that_is_ignored_ends_its_case_at_once(
     run_stuck: Callable[..., tuple[Run, SearchContext]],
 ) -> None:
-    run, _ = run_stuck(set_aside=(NAME,))
+    run, _ = run_stuck(ignored=(NAME,))
     assert str(run.decisive.situation) == NAME
     assert len(run.coverage.rounds) == 1
     assert not list(run.stored.evidence().records(RecoveryBegan))
@@ -93,15 +93,15 @@ def test_a_search_that_is_overdue_awaits_a_round_with_an_uncertain_violation(tmp
     assert activities.await_verdict()
 
 
-def test_a_crash_that_is_set_aside_ends_the_wait_of_its_round(tmp_path: Path) -> None:
-    run = run_once(SearchContext(as_listed, set_aside=(CRASH,)), tmp_path, "panic[ends]", "harmless")
+def test_a_crash_that_is_ignored_ends_the_wait_of_its_round(tmp_path: Path) -> None:
+    run = run_once(SearchContext(as_listed, ignored=(CRASH,)), tmp_path, "panic[ends]", "harmless")
     (ended,) = run.coverage.rounds
     assert run.verdict == Verdict.CRASH
     assert ended.missed == "gave up a wait, because the run was already CRASH"
 
 
 def test_a_wait_goes_on_while_another_violation_is_undecided(tmp_path: Path) -> None:
-    run = run_once(SearchContext(as_listed, set_aside=(CRASH,)), tmp_path, "two_panics")
+    run = run_once(SearchContext(as_listed, ignored=(CRASH,)), tmp_path, "two_panics")
     assert [ended.missed for ended in run.coverage.rounds] == [""]
 
 
@@ -116,11 +116,11 @@ def test_an_invalid_is_reported_before_the_recovery_of_its_case(tmp_path: Path) 
     assert proof.finding
 
 
-@pytest.mark.parametrize(("set_aside", "is_known"), [((), True), (("lost write after cut",), False)])
+@pytest.mark.parametrize(("ignored", "is_known"), [((), True), (("lost write after cut",), False)])
 def test_a_second_case_says_whether_the_search_has_its_violation(
-    set_aside: tuple[str, ...], is_known: bool, tmp_path: Path
+    ignored: tuple[str, ...], is_known: bool, tmp_path: Path
 ) -> None:
-    search = SearchContext(as_listed, set_aside=set_aside)
+    search = SearchContext(as_listed, ignored=ignored)
     case = case_of(FAILING, flaw="ack_on_append")
     for _ in range(2):
         run_case(case, runs=tmp_path, world="simulated", visibility=Visibility.BLACK_BOX, search=search)
@@ -153,8 +153,8 @@ def test_a_follower_may_refuse_an_operators_request_for_ever(tmp_path: Path) -> 
     assert "the requests to leave went only to followers, which may refuse them" in skipped
 
 
-def test_an_invalid_that_may_turn_out_to_be_set_aside_is_not_reported_early(tmp_path: Path) -> None:
-    search = SearchContext(as_listed, set_aside=("lost write after cut",))
+def test_an_invalid_that_may_turn_out_to_be_ignored_is_not_reported_early(tmp_path: Path) -> None:
+    search = SearchContext(as_listed, ignored=("lost write after cut",))
     case = case_of(FAILING, flaw="ack_on_append")
     run = run_case(case, runs=tmp_path, world="simulated", visibility=Visibility.BLACK_BOX, search=search)
     assert run.verdict is Verdict.INVALID

@@ -144,17 +144,17 @@ def test_a_case_that_passes_is_not_shrunk(tmp_path: Path, monkeypatch: pytest.Mo
     assert "nothing to shrink: the case is VALID" in result.output
 
 
-def test_a_finding_that_is_set_aside_is_counted_and_the_search_goes_on(tmp_path: Path) -> None:
+def test_a_finding_that_is_ignored_is_counted_and_the_search_goes_on(tmp_path: Path) -> None:
     command = f"{FAILING_SEARCH} --seeds 0-1 --no-shrink --json"
     first = json.loads(bench(tmp_path, command).stdout)["search"]
     name = first["violations"][0]["name"]
-    result = bench(tmp_path, f"{command} --set-aside {shlex.quote(name)}")
+    result = bench(tmp_path, f"{command} --ignore {shlex.quote(name)}")
     search = json.loads(result.stdout)["search"]
     assert name not in [violation["name"] for violation in search["violations"]]
     assert first["done"] == [[0, 0]]
     assert search["done"] == [[0, 1]]
-    assert search["set_aside"][name] > 0
-    assert re.search(rf"set aside, in \d cases?: {re.escape(name)}", result.stderr)
+    assert search["ignored"][name] > 0
+    assert re.search(rf"ignored, in \d cases?: {re.escape(name)}", result.stderr)
 
 
 def test_jobs_with_separate_seeds_and_a_time_limit_share_a_runs_folder(tmp_path: Path) -> None:

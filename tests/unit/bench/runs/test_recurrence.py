@@ -39,8 +39,8 @@ def run(*findings: Finding, missed: str = "", is_seen: bool = True, passes: int 
     return Run("attempt", Path(), (Finding("outcome", Verdict.VALID, ""), *findings), 0, None, coverage)
 
 
-def replayed(runs: Iterable[Run], kept: KeptViolation = KEPT, *set_aside: str) -> Recurrence:
-    recurrence = Recurrence(CASE.kept_for(kept), set_aside)
+def replayed(runs: Iterable[Run], kept: KeptViolation = KEPT, *ignored: str) -> Recurrence:
+    recurrence = Recurrence(CASE.kept_for(kept), ignored)
     remaining = iter(runs)
     list(recurrence.settle(lambda _: next(remaining)))
     return recurrence
@@ -118,13 +118,13 @@ def test_the_next_bug_is_reported_apart() -> None:
     ]
 
 
-def test_a_violation_that_is_set_aside_is_counted_but_does_not_change_the_status() -> None:
+def test_a_violation_that_is_ignored_is_counted_but_does_not_change_the_status() -> None:
     recurrence = replayed([run(STUCK_EARLIER)] * 9, KEPT_LOSS, "no writes after cut")
     assert recurrence.exit_status == 0
-    assert recurrence.lines()[-1] == "set aside, in 2 of 2 attempts: no writes after cut"
+    assert recurrence.lines()[-1] == "ignored, in 2 of 2 attempts: no writes after cut"
 
 
-def test_a_similar_violation_that_is_set_aside_is_another_one() -> None:
+def test_a_similar_violation_that_is_ignored_is_another_one() -> None:
     assert replayed([run(LOST)] * 9, KEPT_LOSS).answer is Answer.REPRODUCED
     assert replayed([run(LOST)] * 9, KEPT_LOSS, "lost write").answer is Answer.INCONCLUSIVE
 
@@ -144,7 +144,7 @@ def test_without_a_rate_nothing_is_called_fixed() -> None:
     assert replayed([run()] * 9, never_recurred).exit_status == SKIP
 
 
-def test_a_proof_that_is_set_aside_hides_no_other() -> None:
+def test_a_proof_that_is_ignored_hides_no_other() -> None:
     stale = Finding("check", Verdict.INVALID, "", 0.1, situation=Situation("stale read", "on a connected node"))
     findings = [stale, LOST, STUCK, STUCK_EARLIER]
     assert distinct_violations(findings) == [stale, STUCK, STUCK_EARLIER]

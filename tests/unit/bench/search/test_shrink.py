@@ -169,7 +169,7 @@ def test_shrinking_keeps_to_its_finding(found: Finding, shrunk: Finding, repeats
     assert bool(result.find_repeat_of(CaseResult(CASE, found).wanted)) == repeats
 
 
-def test_shrinking_prefers_the_name_of_its_finding_and_never_turns_to_one_that_is_set_aside() -> None:
+def test_shrinking_prefers_the_name_of_its_finding_and_never_turns_to_one_that_is_ignored() -> None:
     known = finding(Verdict.INVALID, Anomaly.LOST_WRITE, "", "crash")
     both = CaseResult.of(CASE, Run("attempt", Path(), (known, LOST), 0, None))
     repeat = both.find_repeat_of(CaseResult(CASE, LOST).wanted)
