@@ -8,7 +8,7 @@ and checks the evidence. `bench.core.verdict.Verdict` lists the results.
 * `cluster`: the interface of tests. `recovery`: heals and reads back after every run. `workloads`: what clients send.
 * `backend`: the protocol that both kinds of clusters implement, and the injection of faults.
 * `live`, `simulated`: clusters of real processes, and clusters in virtual time.
-* `systems`: adapters for the systems under test, and the shipped descriptions.
+* `systems`: adapters for the systems under test, and the shipped system configs.
 * `scenarios`, `rounds`: the built-in tests. `round_engine`: runs rounds under load.
 * `by_hand`: a test from the commands on a running cluster.
 * `checkers`: pure functions from evidence to findings. `analysis`: the facts that they derive from evidence.

@@ -191,9 +191,9 @@ class Backend(abc.ABC):
     """The role of each node, if nodes differ."""
     max_value_bytes: int | None = None
     forgets_after_s: float | None = None
-    """The time after which a node has given up a silent peer, if the description states it."""
+    """The time after which a node has given up a silent peer, if the system config states it."""
     kept_entries = 0
-    """The log entries that a node keeps behind its snapshot, if the description states them."""
+    """The log entries that a node keeps behind its snapshot, if the system config states them."""
     diagnoses = False
     """Whether a recovery phase that stalls waits longer and restarts all nodes, to find out what ends the outage."""
     stacks = Stacks()

@@ -1,4 +1,4 @@
-"""The shards of a system. A description reports only the leader of a key, so the bench finds them by sampling."""
+"""The shards of a system. A system config reports only the leader of a key, so the bench finds them by sampling."""
 
 import contextlib
 from collections.abc import Iterable

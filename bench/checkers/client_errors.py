@@ -1,4 +1,4 @@
-"""The errors of a client file or a description, as opposed to a node's refusals.
+"""The errors of a client file or a system config, as opposed to a node's refusals.
 
 A KeyError in `get` may be a bug in that function, or its way of failing on a node's error message. The bench cannot
 tell which, so the run goes on. But an outage or a failed test that such an error may explain is an ERROR.
@@ -14,7 +14,9 @@ from bench.core.timeline import StatusUnreadable
 from bench.core.verdict import Finding, Verdict
 from faults.phrases import counted
 
-ADVICE = "handle that response in the client file or the description, and raise an exception of your own for a refusal"
+ADVICE = (
+    "handle that response in the client file or the system config, and raise an exception of your own for a refusal"
+)
 
 
 def client_errors(evidence: Evidence) -> list[Finding]:

@@ -245,7 +245,7 @@ def service_recovers(evidence: Evidence) -> Finding:
     if unproven:
         stall = unproven[0]
         reason = f"{stall.reason}, but the recovery phase sent no request meanwhile, so that shows no outage"
-        advice = "if the description has no workload, add one; otherwise, please report this bug"
+        advice = "if the system config has no workload, add one; otherwise, please report this bug"
         otherwise = Finding(RECOVERY, Verdict.ERROR, f"{reason}; {advice}", at_s=stall.at_s, details=stall.details)
     return first_unwaived(outages, evidence, otherwise)
 

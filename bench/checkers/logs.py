@@ -78,7 +78,7 @@ NUMBER_OR_ID = re.compile(r"\b(?:0x)?[\da-f]{8,}\b|\d+(?:[-:.,/T]\d+)*")
 MAX_SHOWN_CHARS = 300
 """The length to which findings cut a log line."""
 MAX_PATTERN_CHARS = 80
-"""The length of the part of a message from which its pattern is made. Users copy the pattern into a description."""
+"""The length of the part of a message from which its pattern is made. Users copy the pattern into a system config."""
 
 
 class LogMatch(NamedTuple):
@@ -86,7 +86,7 @@ class LogMatch(NamedTuple):
 
     is_panic: bool
     expected: tuple[str, ...]
-    """The patterns of the description's `expected` that the line matches."""
+    """The patterns of the system config's `expected` that the line matches."""
     match: re.Match[str]
 
     @property

@@ -223,7 +223,7 @@ class _ClusterState:
         self._is_sharded = any(status.key for status in evidence.records(Status))
         self.names = Nodes(roles)
         self._roles = {Nodes(node for node in roles if roles[node] == role) for role in roles.values() if role}
-        """The nodes of each role, if the description has roles."""
+        """The nodes of each role, if the system config has roles."""
         self._faults = Counter[Target]()
         """The number of active faults by node or link."""
         self._delay_s: dict[Target, float] = {}

@@ -121,10 +121,10 @@ def is_announced(entry: Expected, evidence: Evidence, nodes: Collection[str], si
 
 
 def with_suggestion(finding: Finding, evidence: Evidence, *entries: Expected) -> Finding:
-    """Add the line of a description that would declare a crash or an outage expected."""
+    """Add the line of a system config that would declare a crash or an outage expected."""
     if evidence.guarantees.get("by_design") == "nothing-else":
         return finding
-    line = f"if this is by design, add to the description: expected = [{', '.join(map(str, entries))}]"
+    line = f"if this is by design, add to the system config: expected = [{', '.join(map(str, entries))}]"
     return replace(finding, advice=(*finding.advice, line))
 
 

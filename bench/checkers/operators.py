@@ -69,7 +69,7 @@ def _outage(attempts: Sequence[Operation], lasted_s: float) -> Outage:
         since_s=since_s,
         operations=cite([attempts[0], last]),
         situation=Situation(f"no {function}", "in an idle cluster"),
-        advice=(f'if the system or its description cannot do that, add unsupported = ["{function}"]',),
+        advice=(f'if the system or its system config cannot do that, add unsupported = ["{function}"]',),
     )
     return Outage(finding, math.inf)
 

@@ -20,7 +20,7 @@ DECLARE = "list the keys that your own clients write in cluster.share_keys(...),
 RECORD = "put its writes inside `cluster.record`, and connect to client_address(node, recorded=True)"
 DECLARE_REQUEST = (
     "if a request of yours stopped or removed the node, use cluster.shut_down or cluster.remove_member, "
-    "or declare that request as `stop` or `leave` in the description"
+    "or declare that request as `stop` or `leave` in the system config"
 )
 
 

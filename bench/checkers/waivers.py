@@ -172,7 +172,7 @@ def _can_cause(request: UnrecordedRequest, state: KeyState, evidence: Evidence) 
     digest = value_digest(state.value.encode(errors="replace"))
     if request.digests and (state.is_recorded_value or digest in unrecorded_writes(evidence).digests):
         return digest in request.digests
-    if not state.is_recorded_value:  # The description's client may decode values, so digests cannot be compared.
+    if not state.is_recorded_value:  # The system config's client may decode values, so digests cannot be compared.
         return request.effect is not RequestEffect.DELETE
     return request.effect in (RequestEffect.SET, RequestEffect.SET_OR_DELETE)
 
@@ -303,4 +303,4 @@ WAIVERS = (
     Waiver("declared outage", "an outage", "An entry of `expected` matches it.", Outage, _declared_outage),
     Waiver("shared key", "any state of a key", "The test has passed the key to `share_keys`.", KeyState, _shared_key),
 )
-"""Declarations come last, so that their counts show whether a description still needs them."""
+"""Declarations come last, so that their counts show whether a system config still needs them."""

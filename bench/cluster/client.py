@@ -68,7 +68,7 @@ class Client(KeyValueClient):
         return self.call(TakeSnapshot())
 
     def perform(self, name: str) -> Operation:
-        """Make the client's node perform one of the `operations` of its description."""
+        """Make the client's node perform one of the `operations` of its system config."""
         return self.call(Perform(name))
 
 

@@ -111,7 +111,7 @@ class Cluster:
         network: The faults of links, such as ``network.isolated(node)``.
         history: Each `Operation` so far. It is recorded before its request is sent.
         plan: The size, settings and seed of this run.
-        operations: The names that `Perform` accepts, from the system's description.
+        operations: The names that `Perform` accepts, from the system's config.
     """
 
     def __init__(
@@ -196,7 +196,7 @@ class Cluster:
             status = self.status(self.wait_for_leader(key=key), key)
             return sorted({status.name, *status.replicas}) if status and status.replicas else ()
 
-        return self.wait_until(reported, f"the description's `leader` returns the replicas of {key} after its leader")
+        return self.wait_until(reported, f"the system config's `leader` returns the replicas of {key} after its leader")
 
     def status(self, node: str, key: str = "") -> NodeStatus | None:
         """Return the status of `node`, or None if it does not respond. The request bypasses the faults of links.
@@ -644,7 +644,7 @@ class Cluster:
     def client_address(self, node: str, port: str = "", *, recorded: bool = False) -> Address:
         """Return the host and port at which your own client reaches `node`, over its client link.
 
-        `port` names another of the description's ports, as in ``cluster.client_address("n1", "sentinel")``. A port that
+        `port` names another of the system config's ports, as in ``cluster.client_address("n1", "sentinel")``. A port that
         is not for clients has no client link, so its own address is returned. Raises UserError for an unknown one.
 
         The keys that your client writes outside `record` are skipped; see `share_keys`. With `recorded`, you vouch

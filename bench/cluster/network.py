@@ -19,7 +19,7 @@ class Network:
     Each method is short for `Cluster.inject` or `Cluster.begin` with a link fault.
 
     `links` are directed; `cuts` builds common sets of them. `mode` says what a cut does to the traffic.
-    With `port`, a cut affects only the connections to that port of the description.
+    With `port`, a cut affects only the connections to that port of the system config.
 
         with cluster.network.partitioned(["n1"], ["n2", "n3"]):
             cluster.put("price", "12", among=["n2", "n3"])

@@ -1,4 +1,4 @@
-"""The output of `doctor --system` for a description: each step as it ends, and then what to do next."""
+"""The output of `doctor --system` for a system config: each step as it ends, and then what to do next."""
 
 import os
 import shlex
@@ -17,7 +17,7 @@ from bench.runs.checkup.results import StepResult
 from bench.runs.checkup.steps import REPLAY_ATTEMPTS, Replay, check_up
 from bench.runs.folders import runs_folder
 from bench.runs.runner import Run
-from bench.search.changes import description_changes, measured_failovers_s, settings_changes, snapshots_seen
+from bench.search.changes import config_changes, measured_failovers_s, settings_changes, snapshots_seen
 from bench.search.settings_probe import probe_settings
 from bench.systems.spec import SystemSpec
 from faults.errors import printable
@@ -33,7 +33,7 @@ skipped: partitions, so a node that never rejoins can pass these steps; and data
 
 
 def print_checkup(system: SystemSpec, patience: float | None) -> bool:
-    """Try the description of `system`, print the steps, and return whether none has failed. Raises UserError."""
+    """Try the system config of `system`, print the steps, and return whether none has failed. Raises UserError."""
     fetch_programs(system)
     out = console()
     with out.status("starts") as spinner:
@@ -62,9 +62,9 @@ def print_checkup(system: SystemSpec, patience: float | None) -> bool:
     else:
         print_lines(out, "not measured: failovers and snapshots, which need a leader, partitions and writes")
         print_lines(out, SKIPPED_WITHOUT_DATA if system.definition.why_unsupported("workload") else SKIPPED)
-    print_lines(out, "the description works; search for bugs with")
+    print_lines(out, "the system config works; search for bugs with")
     print_lines(out, f"  {PROGRAM} explore --system {shlex.quote(_relative(str(system)))} --for 2m")
-    if changes := description_changes(system):
+    if changes := config_changes(system):
         print_lines(out, f"next, if your system has this feature, {changes[0]}")
     return True
 

@@ -1,4 +1,4 @@
-"""The `doctor` command: checks the prerequisites, and tries a description."""
+"""The `doctor` command: checks the prerequisites, and tries a system config."""
 
 import platform
 import sys
@@ -26,7 +26,7 @@ from faults.network.borrowed import why_no_packet_drops
 from faults.processes import syscall_probe, wall_clock
 
 PROMETHEUS = "Prometheus"
-"""The only item whose absence does not affect the tests of a description."""
+"""The only item whose absence does not affect the tests of a system config."""
 
 
 class Prerequisite(NamedTuple):
@@ -44,13 +44,13 @@ class Prerequisite(NamedTuple):
 def doctor_command(system: SystemSpec | None, no_start: bool, patience: float | None) -> None:
     """Check the prerequisites and show how to get missing ones.
 
-    With --system, also try its description on a cluster, step by step, and name the addition that would test most.
+    With --system, also try its system config on a cluster, step by step, and name the addition that would test most.
     Only missing prerequisites are then listed.
     The exit status is 2 if a prerequisite is missing, and 1 if a step fails.
     """
     starts_cluster = system is not None and system.is_third_party and not no_start
     if not starts_cluster:
-        refuse("has no effect, because no description is tried", "--patience")
+        refuse("has no effect, because no system config is tried", "--patience")
     required, optional = _rows(system)
     if starts_cluster:
         required = [row for row in required if not row.ok]

@@ -60,7 +60,7 @@ port_option = click.option(
     metavar="NAME",
     multiple=True,
     callback=_one_port,
-    help="Cut only the connections to this port of the description.",
+    help="Cut only the connections to this port of the system config.",
 )
 
 
@@ -132,7 +132,7 @@ def kill_command(nodes: tuple[str, ...], during_fsync: bool, name: str) -> None:
 def stop_command(nodes: tuple[str, ...], name: str) -> None:
     """Shut NODES down gracefully, all at the same time.
 
-    Each gets SIGTERM or its description's `stop`, and is killed if it has not exited after 20 s, times --patience.
+    Each gets SIGTERM or its system config's `stop`, and is killed if it has not exited after 20 s, times --patience.
     """
     _inject(name, Shutdown(_victims(name, nodes)))
 
@@ -376,7 +376,7 @@ def limit_command(sides: tuple[str, ...], rate: int, name: str) -> None:
 def drop_command(sides: tuple[str, ...], percent: int, name: str) -> None:
     """Drop PERCENT of the datagrams between A and B, or between A and all other nodes.
 
-    The description must mark a port as "peers over udp". This replaces an earlier loss on those links.
+    The system config must mark a port as "peers over udp". This replaces an earlier loss on those links.
     """
     _inject(name, PacketLoss(**_sides(name, sides), loss=percent / 100))
 

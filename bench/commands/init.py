@@ -1,4 +1,4 @@
-"""The `init` command: writes a description to fill in, and a first test."""
+"""The `init` command: writes a system config to fill in, and a first test."""
 
 import json
 import re
@@ -9,13 +9,13 @@ import click
 import jinja2
 
 from bench import PROGRAM
-from bench.systems.described.json_schema import json_schema
+from bench.systems.config.json_schema import json_schema
 from faults.errors import UserError
 from faults.host import host
 from faults.phrases import listed
 
-SCHEMA_FILE = "description.schema.json"
-"""All descriptions in a folder share it."""
+SCHEMA_FILE = "system-config.schema.json"
+"""All system configs in a folder share it."""
 NAME = re.compile(r"[A-Za-z][A-Za-z0-9_-]*")
 """A name that is valid in the names of Python files, and needs no quotes in a template."""
 
@@ -25,7 +25,7 @@ NAME = re.compile(r"[A-Za-z][A-Za-z0-9_-]*")
 @click.option("--client", "has_client", is_flag=True, help="Talk to the system through Python functions, not HTTP.")
 @click.option("--no-data", is_flag=True, help="The cluster stores nothing, and only reports its members or its leader.")
 def init_command(name: str, has_client: bool, no_data: bool) -> None:
-    """Write a commented description of your system, and a first test.
+    """Write a commented config of your system, and a first test.
 
     NAME is the name of the system, and may begin with a folder. It is mydb by default. No file is overwritten.
     """
@@ -33,10 +33,10 @@ def init_command(name: str, has_client: bool, no_data: bool) -> None:
     if not NAME.fullmatch(path.name):
         raise UserError(f"invalid name {name!r}: it becomes the name of files; use letters, digits, - and _")
     module = path.name.replace("-", "_")
-    description = path.with_suffix(".toml")
+    config = path.with_suffix(".toml")
     client = path.with_name(f"{module}_client.py")
     test = path.with_name(f"test_{module}.py")
-    to_edit = {description: "description.toml.jinja"}
+    to_edit = {config: "system.toml.jinja"}
     if has_client:
         to_edit[client] = "client.py.jinja"
     templates = to_edit | {test: "test_views.py.jinja" if no_data else "test.py.jinja"}
@@ -55,7 +55,7 @@ def init_command(name: str, has_client: bool, no_data: bool) -> None:
     if reason := host.LACKS.get("interceptor"):
         click.echo(f"bench: warning: this machine cannot run your system: {reason}", err=True)
     click.echo(f"next: replace each TODO in {listed([str(file) for file in to_edit])}, and then run")
-    click.echo(f"  {PROGRAM} doctor --system {shlex.quote(str(description))}")
+    click.echo(f"  {PROGRAM} doctor --system {shlex.quote(str(config))}")
 
 
 def _render(template: str, fields: dict[str, object]) -> str:

@@ -24,8 +24,8 @@ GROUPS = {
         "logs": ("logs", "Print the nodes' logs."),
         "stacks": ("stacks", "Show where the nodes are stuck."),
         "down": ("down", "Stop a cluster."),
-        "init": ("init", "Write a description of your system, and a first test."),
-        "doctor": ("doctor", "Check what this machine can run, or try a description."),
+        "init": ("init", "Write a config of your system, and a first test."),
+        "doctor": ("doctor", "Check what this machine can run, or try a system config."),
     },
     "Faults": {
         "kill": ("faults", "Kill nodes."),

@@ -12,7 +12,7 @@ OPERATOR_ACTIONS = {
     "leave": "a node leaves",
     "transfer": "the leader transfers leadership",
     "snapshot": "a node takes a snapshot on request",
-    "perform": "a node performs an operator's action that its description names",
+    "perform": "a node performs an operator's action that its system config names",
 }
 """The capabilities that a search counts among its faults, although no `Fault` is behind them."""
 

@@ -80,7 +80,7 @@ PROFILES = {
 class NodeSettings(msgspec.Struct, omit_defaults=True, frozen=True, kw_only=True, forbid_unknown_fields=True):
     """The tuning of the nodes, for `Settings.node`. Immutable; all arguments are keywords.
 
-    The bundled node follows all fields. Any other system follows those that its description uses, as in
+    The bundled node follows all fields. Any other system follows those that its system config uses, as in
     ``{settings.snapshot_threshold}``, and its runs store no others. A name that ends in ``_s`` is in seconds.
 
     Raises UserError for a value of the wrong type or range, and for timeouts that rule out a stable leader. They must

@@ -1,4 +1,4 @@
-"""The entries of a description's `expected`: exits, log lines and outages that are by design.
+"""The entries of a system config's `expected`: exits, log lines and outages that are by design.
 
 docs/reference/results.md has examples.
 """

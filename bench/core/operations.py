@@ -215,7 +215,7 @@ class TakeSnapshot(_Admin, frozen=True, gc=False):
 
 
 class Perform(_Admin, frozen=True, gc=False):
-    """A request for the receiving node to perform one of the `operations` of its description, such as a compaction."""
+    """A request for the receiving node to perform one of the `operations` of its system config, such as a compaction."""
 
     name: str
 
@@ -240,7 +240,7 @@ class Response(NamedTuple):
     redirect_to: str = ""
     """The node that the client was redirected to."""
     is_client_error: bool = False
-    """Whether the client file or the description has failed, as with a KeyError, so that the node may have served."""
+    """Whether the client file or the system config has failed, as with a KeyError, so that the node may have served."""
 
 
 NO_RESPONSE = Response(Outcome.UNKNOWN, "no response yet")

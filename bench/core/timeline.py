@@ -227,7 +227,7 @@ class Started(NodeRecord, frozen=True):
     """The start of a node's process, which may take seconds to respond."""
 
     role: str = ""
-    """The node's role in its description, if nodes differ."""
+    """The node's role in its system config, if nodes differ."""
     has_clients: bool = True
 
     phrase = "started"
@@ -330,7 +330,7 @@ class Ready(Record, frozen=True):
 
     startup_s: float
     has_workload: bool = True
-    """False if the description has no requests for clients."""
+    """False if the system config has no requests for clients."""
     may_encode_values: bool = False
     """Whether a client file of the user's may send other bytes than the values in the history."""
     is_forming: bool = False
@@ -466,7 +466,7 @@ class Converged(Record, frozen=True):
 
 
 class Logged(NodeRecord, frozen=True):
-    """A line that reports a panic, corruption or an I/O error, or that the description's `expected` names."""
+    """A line that reports a panic, corruption or an I/O error, or that the system config's `expected` names."""
 
     line: str
     panic: str = ""

@@ -60,7 +60,7 @@ class LiveApplication(LiveProgram):
         self._lines: list[str] = []
         self._exit_code: int | None = None
         self._failure = ""
-        """The description of an exit by itself with an error, until the test has seen it."""
+        """The system config of an exit by itself with an error, until the test has seen it."""
         self.is_finished = False
         """Whether it must not start again, because its test is over."""
         self._has_stopped_at_exec = False

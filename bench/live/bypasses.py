@@ -116,7 +116,7 @@ def _drain(destinations: Mapping[str, set[Endpoint]]) -> set[tuple[str, Endpoint
 
 
 def _advice(destination: Endpoint, name: str | None, *, is_declared: bool) -> str:
-    """Say what to write in the description. `name` is the name of the destination's port, if it has one."""
+    """Say what to write in the system config. `name` is the name of the destination's port, if it has one."""
     if destination.protocol != "UDP":
         advice = 'add NAME = "peers" to [ports], and use TCP at {NAME} in place of that address'
         return advice + FIXED_PORT if destination.protocol == "TCP" else advice

@@ -37,7 +37,7 @@ from faults.syscalls.interceptor import DatagramFilters, SyscallInterceptor
 
 STAY_BEHIND = (
     "start it with cluster.spawn, give its library cluster.network.address_map(), "
-    "or make each node advertise its proxy, whose address is {public} in the system's description"
+    "or make each node advertise its proxy, whose address is {public} in the system's config"
 )
 AS_A_ROLE = "no link leads to an application's own ports, so describe a program that accepts connections as a role"
 UNSEEN_REFUSALS = "only Linux counts refused connections; cut while a connection is open, or choose another mode"

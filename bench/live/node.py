@@ -145,12 +145,12 @@ class LiveNode(LiveProgram):
             return f"{self.state}, no response"
         why = self._system.why_not_ready(self.plan)
         printed = incarnation.printed()
-        description = "running, no response"
+        config = "running, no response"
         if why:
-            description += f": {why}"
+            config += f": {why}"
         if printed:
-            description += f"; last output: {last_lines(printed)}"
-        return description
+            config += f"; last output: {last_lines(printed)}"
+        return config
 
     # Starting and stopping
 

@@ -48,7 +48,7 @@ class NodeOutput:
         return f"{self._node.state}; last output: {lines[-1] if lines else 'nothing'}"
 
     def accept_exit(self) -> None:
-        """Do nothing: only the description's `expected` makes a node's exit no crash."""
+        """Do nothing: only the system config's `expected` makes a node's exit no crash."""
 
     def check(self) -> None:
         """Do nothing: the checks report a node's exit."""

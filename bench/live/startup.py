@@ -76,7 +76,7 @@ class LiveDeferredStart(DeferredStart):
         self._on_formed = on_formed
         self._why_not_set_up = "a node does not respond, or an action has not returned"
         self._has_responded = False
-        """Whether some node has responded, so that the description can start one."""
+        """Whether some node has responded, so that the system config can start one."""
 
     def begin(self) -> None:
         super().begin()
@@ -105,7 +105,7 @@ class LiveDeferredStart(DeferredStart):
         if backend.is_forming and backend.lifecycle.is_open and self._has_responded:
             backend.state.lifecycle = (
                 Lifecycle.READY
-            )  # From now on, an exit is a crash and no mistake in the description.
+            )  # From now on, an exit is a crash and no mistake in the system config.
             if self._has_formed():
                 self._on_formed()
 

@@ -84,7 +84,7 @@ class StatusLog:
         # A query could hide a client that bypasses a faulty link: `bench.systems.direct_traffic`.
         states = backend.links.faults.states
         nodes = [node for node in backend.nodes if states[Link(CLIENT, node)] == states[Link(node, CLIENT)] == UP]
-        with contextlib.suppress(UserError):  # The recovery phase's own poll reports a bug in the description.
+        with contextlib.suppress(UserError):  # The recovery phase's own poll reports a bug in the system config.
             self.poll(backend, nodes)
         self._polled_s = backend.now_s
         self._took_s = self._polled_s - began_s

@@ -1,6 +1,6 @@
 """The versions that nodes run, and the evidence that an upgrade changed anything.
 
-The description alone cannot show that: a wrapper script may find the new program on PATH, or start the old one. So the
+The system config alone cannot show that: a wrapper script may find the new program on PATH, or start the old one. So the
 files that the node's processes use are compared too, by content, because a copy or a link is no new version.
 """
 

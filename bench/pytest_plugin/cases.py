@@ -19,7 +19,7 @@ from bench.runs import case_file
 from bench.runs.recurrence import REPRODUCTION_ATTEMPTS, Answer, Recurrence, find_in, retry, why_inconclusive
 from bench.runs.runner import Run, run_case, worst_run
 from bench.runs.specs import LEFT_OUT
-from bench.systems.described.threads import mute_drivers
+from bench.systems.config.threads import mute_drivers
 from bench.systems.spec import DEFAULT_SYSTEM, NAMES, SystemSpec
 from faults.arguments import convert, converts_arguments
 from faults.errors import UserError, require_known

@@ -117,7 +117,7 @@ def _raft_bench(pytestconfig: pytest.Config) -> Options:
 
 @pytest.fixture(scope="session")
 def cluster_system(_raft_bench: Options) -> str | Path:
-    """The system under test, from --cluster-system. Override it to return a name or the path of a description."""
+    """The system under test, from --cluster-system. Override it to return a name or the path of a system config."""
     return str(_raft_bench.system)
 
 

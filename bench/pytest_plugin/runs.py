@@ -31,7 +31,7 @@ from bench.runs.runner import Run, open_run
 from bench.runs.specs import Announce, Requirements, RunSpec, spec_of
 from bench.scenarios.known_bugs import BUGS
 from bench.systems import forkserver
-from bench.systems.described.threads import mute_drivers
+from bench.systems.config.threads import mute_drivers
 from bench.systems.spec import SystemSpec
 from faults.arguments import convert
 from faults.errors import UserError, printable, require_known

@@ -199,7 +199,7 @@ class RecoveryChecklist:
         """Return whether the members' views have agreed for long enough. `part` is a capability, and their field."""
         evidence = self._evidence
         if part in self._began.lacks:
-            return CheckState.SKIPPED, f"the description has no `{part}`"
+            return CheckState.SKIPPED, f"the system config has no `{part}`"
         members = [node for node in self.roster.with_clients if node not in self._down]
         needed_s = agreement_s(evidence, self._began)
         result = CheckState.INCONCLUSIVE, f"did not report its {part} on every member"
@@ -227,12 +227,12 @@ class RecoveryChecklist:
 
     def _why_no_write(self) -> str:
         if "workload" in self._began.lacks:
-            return "the description has no workload"
+            return "the system config has no workload"
         return "" if self._workload.write else f"the workload {self._workload.name} has no single write"
 
     def _why_no_read(self) -> str:
         if "workload" in self._began.lacks:
-            return "the description has no workload"
+            return "the system config has no workload"
         if self._workload.reads_consume and self._began.precedes_restart:
             return "the reads would consume what the restart of all nodes is to test"
         if not self._workload.write and not self._reads and not self.unread(*self.servers):
@@ -296,7 +296,7 @@ class RecoveryChecklist:
         if "pause" in self._began.lacks:
             return (
                 CheckState.SKIPPED,
-                "only a pause of other nodes shows it; the description or --faults leaves that out",
+                "only a pause of other nodes shows it; the system config or --faults leaves that out",
             )
         majorities = [record for record in self._evidence.records(timeline.BareMajority) if node in record.nodes]
         tried = [op for op in self._writes for bare in majorities if bare.since_s <= op.invoked_s <= bare.at_s]
@@ -336,7 +336,7 @@ class RecoveryChecklist:
         if not any(self._evidence.records(timeline.RoundsPlanned)):
             return CheckState.SKIPPED, "only a run of rounds ends with that restart"
         if set(RESTART_OF_ALL).intersection(self._began.lacks):
-            return CheckState.SKIPPED, "the description or --faults leaves that restart out"
+            return CheckState.SKIPPED, "the system config or --faults leaves that restart out"
         if cause := _cause_of_early_end(self._evidence):
             return CheckState.SKIPPED, f"{cause} has ended the run before that restart"
         if self._began.precedes_restart:

@@ -45,7 +45,7 @@ class RecoveryMode(Enum):
     FULL = auto()
     """It waits longer and then restarts all nodes, to find out what ends the outage."""
     QUICK = auto()
-    """It gives up, unless the description may expect this outage."""
+    """It gives up, unless the system config may expect this outage."""
 
 
 class RecoveryPhase:

@@ -21,14 +21,14 @@ from bench.runs import case_file, store
 from bench.runs.manifest import RunKind
 from bench.runs.store import StoredRun
 from bench.systems.bundle import Bundle, contents_of
-from bench.systems.described import schema
-from bench.systems.described.templates import fields_in, settings_fields
+from bench.systems.config import schema
+from bench.systems.config.templates import fields_in, settings_fields
 from bench.systems.spec import SystemSpec
 from bench.text.events import of_operators, of_timeline
 from faults.errors import UserError
 
 SYSTEM = Path("system")
-"""The export's folder for the system's description and client."""
+"""The export's folder for the system's config and client."""
 OWN = Path("own")
 """The export's folder for the user's own rounds."""
 SCRIPT = "replay.sh"
@@ -38,7 +38,7 @@ WITH_COMMAND = re.compile('"event":"ApplicationStarted"|"step":"Spawn"')
 """The records of the timeline that have an application's command."""
 USE_CLONE = '[ -d raft_bench ] && export PATH="$PWD/.venv/bin:$PATH" PYTHONPATH="$PWD"  # Run from a clone.'
 PRIVATE_KEY = re.compile(rb"-----BEGIN [A-Z ]*PRIVATE KEY-----")
-"""A description names such a file for HTTPS."""
+"""A system config names such a file for HTTPS."""
 
 
 def export(run: StoredRun, folder: Path) -> list[str]:
@@ -53,8 +53,8 @@ def export(run: StoredRun, folder: Path) -> list[str]:
         return _export_evidence(view, folder)
     if reason := _why_no_replay(run, case):
         return [*_export_evidence(view, folder), f"no {SCRIPT}, because {reason}"]
-    source = manifest.system.absolute().description_file
-    description = schema.read(source) if source else None
+    source = manifest.system.absolute().config_file
+    config = schema.read(source) if source else None
     own = Path(manifest.file) if manifest.file else None
 
     system, builds = _portable_name(manifest.system.absolute())
@@ -68,7 +68,7 @@ def export(run: StoredRun, folder: Path) -> list[str]:
     if source:
         names[source.parent] = str(SYSTEM)
     view = _with_redacted_log(view, names)
-    texts = _texts(view, _issue(view, finding, description, own, command=command, builds=builds), command)
+    texts = _texts(view, _issue(view, finding, config, own, command=command, builds=builds), command)
     store.unpack(folder, {file: redact(text, names).encode() for file, text in texts.items()})
     return [*texts, *copies]
 
@@ -193,7 +193,9 @@ def _summaries(own: Path | None) -> dict[str, str]:
     return summaries
 
 
-def _issue(view: RunView, finding: Finding, system: schema.Description | None, own: Path | None, **more: object) -> str:
+def _issue(
+    view: RunView, finding: Finding, system: schema.SystemConfig | None, own: Path | None, **more: object
+) -> str:
     manifest = view.run.manifest
     used = fields_in(to_builtins(system))
     events = [*of_timeline(view.evidence.timeline), *of_operators(view.evidence.history)]
@@ -206,7 +208,7 @@ def _issue(view: RunView, finding: Finding, system: schema.Description | None, o
         steps=terminal.faults(view.case).splitlines()[1:] if view.case and view.has_steps else [],
         finding=finding,
         check=page.describe_check(finding.check),
-        description=system,
+        config=system,
         options=manifest.system.options.items(),
         settings={name: value for name, value in settings_fields(manifest.plan.settings).items() if name in used},
         summaries=_summaries(own),

@@ -264,13 +264,13 @@ class RoundContext:
     def wait_until_given_up(self, away: Collection[str], longer_s: float = 0) -> None:
         """Wait until `away` and the other nodes have dropped each other from their lists, and `longer_s` more.
 
-        If the description has `forgets_after`, wait that long instead. This observes the state. It waits at most 75 s
+        If the system config has `forgets_after`, wait that long instead. This observes the state. It waits at most 75 s
         for the lists, because some systems never drop a peer.
         """
         cluster = self._cluster
         if forgets_after_s := cluster.backend.forgets_after_s:
             cluster.wait(forgets_after_s)
-            self.observe("the fault lasts as long as the description's `forgets_after`")
+            self.observe("the fault lasts as long as the system config's `forgets_after`")
             return
         side = set(map(cluster.resolve, away))
 

@@ -45,7 +45,7 @@ RECENT_READS = 16
 OLDER_READS = 4
 """The keys of this round, and of earlier ones, that `review` samples. The recovery phase reads all."""
 GUESSED_INTERVAL = 200
-"""The writes between two compactions, if the description does not state them. Too few make a round miss."""
+"""The writes between two compactions, if the system config does not state them. Too few make a round miss."""
 LONG_INTERVAL = 1000
 """Beyond this many writes, a compaction takes too long unless the system can batch those of many clients."""
 MAX_COMPACTION_S = 30.0

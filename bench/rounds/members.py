@@ -182,7 +182,7 @@ def rolling_upgrade(cluster: Cluster, context: RoundContext) -> None:
 
 @fault_round(needs=["perform", "cut"], weight=3)
 def interrupted_operation(cluster: Cluster, context: RoundContext) -> None:
-    """Begin one of the description's `operations` on a node, often crash the node meanwhile, and let it lead.
+    """Begin one of the system config's `operations` on a node, often crash the node meanwhile, and let it lead.
 
     This finds an operator's action, such as a compaction, that damages the data if it is interrupted.
     """

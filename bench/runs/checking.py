@@ -49,7 +49,7 @@ NO_RECOVERY = Finding(
     "the bench did not heal the faults and read everything back, so it can miss a lost write or a node that does not "
     "recover; `replay` and the test from `show --as-test` do both",
 )
-NO_DATA = Finding("the checks of data", Verdict.SKIPPED, "the description has no writes and reads")
+NO_DATA = Finding("the checks of data", Verdict.SKIPPED, "the system config has no writes and reads")
 CHECKS_OF_DATA = (healthy_majority_is_available, *OF_WORKLOADS)
 NEED_RECOVERY = (*WORKLOADS["eventual"].final_checks, no_message_is_lost)
 """The checks whose violation a later read can refute, because the data may only be late."""
@@ -309,7 +309,7 @@ def _stored_check(name: str, own: Iterable[Check]) -> AnyCheck:
     if check := find(name, own):
         return check
     if name.startswith(USER_PREFIX):
-        hint = "pass its description with --system, or run its test again"
+        hint = "pass its system config with --system, or run its test again"
     else:
         hint = "this version of the bench lacks it"
     return lambda _: Finding(name.removeprefix(USER_PREFIX), Verdict.UNKNOWN, f"there is no such check; {hint}")

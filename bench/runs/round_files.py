@@ -30,6 +30,6 @@ def known_rounds(file: Path | None) -> dict[str, Round]:
 
 
 def check_unsupported(system: SystemDefinition) -> None:
-    """Raise UserError if the description's `unsupported` has a name that is no capability, round or circumstance."""
+    """Raise UserError if the system config's `unsupported` has a name that is no capability, round or circumstance."""
     families = (round_.family for round_ in ROUNDS.values())
     system.check_unsupported(dict.fromkeys((*CAPABILITIES, *FUNCTIONS, *families, *ROUNDS, *CIRCUMSTANCES)))

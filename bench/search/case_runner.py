@@ -23,7 +23,7 @@ from bench.search.context import CHECKS, CaseEvent, SearchContext
 from bench.search.load import ClusterCount, most_clusters
 from bench.search.pool import WorkerPool, processes, shared_events
 from bench.search.shrink import ROUNDS_PER_ATTEMPT, ShrinkProgress, shrink_case
-from bench.systems.described.threads import discard_library_logs
+from bench.systems.config.threads import discard_library_logs
 from bench.systems.forkserver import preload
 from faults.processes.lifeline import die_with_parent
 from faults.processes.managed import launch

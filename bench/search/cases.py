@@ -66,7 +66,7 @@ class SearchSpace(NamedTuple):
         """Return the cases with the rounds and circumstances that the system supports here. Raises UserError.
 
         The circumstances that are `excluded` are left out too. A round or a family that the user has `named` runs
-        even if the description lists it as unsupported.
+        even if the system config lists it as unsupported.
         """
         system = self.system.definition
         without = unsupported_here(self.system)

@@ -45,8 +45,8 @@ class Skipped(NamedTuple):
     kind: str = ""
     """The word for counting such gaps: "round", "fault", or "" for those that are always named."""
     weight: int = 1
-    is_in_description: bool = False
-    """Whether the description alone is the cause."""
+    is_in_config: bool = False
+    """Whether the system config alone is the cause."""
 
 
 class Change(NamedTuple):
@@ -116,15 +116,15 @@ def settings_changes(rounds: Sequence[RoundEnded], min_lags: int = 2) -> Iterato
         yield Change(f"{reason}; {advice}", (Skipped("more elections in the same time", reason),))
 
 
-def description_changes(system: SystemSpec) -> list[Change]:
-    """Return the additions to the system's description that would let a search test more, the best first.
+def config_changes(system: SystemSpec) -> list[Change]:
+    """Return the additions to the system's config that would let a search test more, the best first.
 
-    It starts no cluster. Raises UserError if the description is invalid.
+    It starts no cluster. Raises UserError if the system config is invalid.
     """
     skips = [impossible_round(system, round_) for round_ in ROUNDS.values() if round_.weight]
     skips += [impossible_fault(system, fault) for fault in faults_of(ROUNDS.values())]
     skips += impossible_features(system)
-    return rank(skip for skip in skips if skip and skip.is_in_description)
+    return rank(skip for skip in skips if skip and skip.is_in_config)
 
 
 def impossible_round(system: SystemSpec, round_: Round, left_out: Collection[str] = ()) -> Skipped | None:
@@ -155,24 +155,24 @@ def impossible(system: SystemSpec, name: str, needs: Collection[str], left_out: 
     """Return the gap `name` with its first obstacle, or None if all `needs` are met."""
     definition = system.definition
     obstacles = []
-    is_in_description = True
+    is_in_config = True
     for need in needs:
         if reason := why_unsupported_here(need, system):
-            obstacles.append(Obstacle(reason, _change_outside_description(need)))
-            is_in_description = False
+            obstacles.append(Obstacle(reason, _change_outside_config(need)))
+            is_in_config = False
         elif obstacle := definition.obstacle(need):
             obstacles.append(obstacle)
     if any(need in left_out for need in needs):
         obstacles.append(Obstacle("left out by --faults", "search without --faults"))
-        is_in_description = False
+        is_in_config = False
     if not obstacles:
         return None
     reason, change = obstacles[0]
     is_enough = all(obstacle.change == change for obstacle in obstacles)
-    return Skipped(name, reason, change if is_enough else "", is_in_description=is_in_description)
+    return Skipped(name, reason, change if is_enough else "", is_in_config=is_in_config)
 
 
-def _change_outside_description(need: str) -> str:
+def _change_outside_config(need: str) -> str:
     if need in NOT_LIVE:
         return ""
     if need == "upgrades":

@@ -1,4 +1,4 @@
-"""Cases on a Dask worker, which has neither the user's description nor the runs folder. Both travel by content."""
+"""Cases on a Dask worker, which has neither the user's system config nor the runs folder. Both travel by content."""
 
 import multiprocessing
 import pickle

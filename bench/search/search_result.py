@@ -48,7 +48,7 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     code: str
     """The digest of the bench's sources."""
     system: str
-    """The system's `SystemSpec.digest`, which is the same wherever its description is."""
+    """The system's `SystemSpec.digest`, which is the same wherever its system config is."""
     own_rounds: str = ""
     """The digest of the user's file of rounds, and of the files that it mentions."""
     space: SearchSpace
@@ -210,7 +210,7 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
 
     def resumed_from(self, earlier: SearchResult) -> SearchResult:
         """Return the result of an earlier command with the same `id`, for this command's system and options."""
-        system = str(self.space.system)  # The earlier command may have had the description elsewhere.
+        system = str(self.space.system)  # The earlier command may have had the system config elsewhere.
         failures = {kind: replace(failure, case=failure.case.on(system)) for kind, failure in earlier.failures.items()}
         return msgspec.structs.replace(earlier, space=self.space, failures=failures, ignored=self.ignored)
 

@@ -27,14 +27,14 @@ from bench.search.changes import (
 from bench.search.explore import Search
 from bench.search.seeds import count
 from bench.search.selection import CHECKSUM_ROUNDS, faults_of
-from bench.systems.described.capabilities import COMPACTIONS
+from bench.systems.config.capabilities import COMPACTIONS
 from bench.workloads import supported_workloads
 from faults.phrases import counted
 
 NOT_CHOSEN = "not chosen; see --rounds and --nodes"
 CHOOSE_ALL = "search without --rounds and --nodes"
 STAND_IN = "a random node stood in for the leader"
-CHECKSUMS = 'if the system detects damaged files, add checksummed_files = "*" to the description'
+CHECKSUMS = 'if the system detects damaged files, add checksummed_files = "*" to the system config'
 
 
 class RoundRow(NamedTuple):
@@ -148,7 +148,7 @@ def count_skips(search: Search) -> int:
 
 
 def best_changes(search: Search) -> list[Change]:
-    """Return the changes of settings, options, description or machine that would test more, the best first.
+    """Return the changes of settings, options, system config or machine that would test more, the best first.
 
     Many cases without a verdict, and then the system's settings, come first: they would limit a longer search too.
     """
@@ -229,7 +229,7 @@ def _skipped_rounds(search: Search) -> Iterator[Skipped]:
 
 
 def _skipped_setups(search: Search) -> Iterator[Skipped]:
-    """Yield what another workload, description or disk model would test."""
+    """Yield what another workload, system config or disk model would test."""
     space = search.space
     system = space.system.definition
     if system.why_unsupported("workload"):

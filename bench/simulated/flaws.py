@@ -1,4 +1,4 @@
-"""Descriptions of the flaws that seed bugs in the bundled node."""
+"""System configs of the flaws that seed bugs in the bundled node."""
 
 from node.flaws import about
 

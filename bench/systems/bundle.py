@@ -1,4 +1,4 @@
-"""A system's description by content, so that it means the same on every machine."""
+"""A system's config by content, so that it means the same on every machine."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def contents_of(first: Path) -> Contents:
 
 @dataclass(frozen=True)
 class Bundle:
-    """A system and, for a user's description, its file and the files in its folder that it mentions."""
+    """A system and, for a user's system config, its file and the files in its folder that it mentions."""
 
     system: SystemSpec
     files: Contents
@@ -29,7 +29,7 @@ class Bundle:
     @classmethod
     def of(cls, system: SystemSpec) -> Bundle:
         """Read the files of a system with absolute paths. Raises OSError."""
-        file = system.description_file
+        file = system.config_file
         return cls(system, contents_of(file) if file and system.is_path else {})
 
     def unpack(self, folder: Path) -> SystemSpec:

@@ -1,4 +1,4 @@
-"""The files that a description, a script or a file of rounds consists of."""
+"""The files that a system config, a script or a file of rounds consists of."""
 
 import hashlib
 import os

@@ -99,7 +99,7 @@ class ProgramProcess:
         for line in filter(None, self._partial_lines.values()):
             self._forward_line(line)
         for pattern in self._log_files.unmatched:
-            self._log(f"wrote no log file {pattern}; check log.files in the description", logging.WARNING)
+            self._log(f"wrote no log file {pattern}; check log.files in the system config", logging.WARNING)
 
     def _forward_available(self) -> int:
         """Copy what the pipe has to the node's file and the cluster log, and return the number of bytes."""

@@ -1,7 +1,7 @@
 """The interfaces between the bench and a system under test.
 
 A `SystemDefinition` has what is known without a cluster. `bench.live` starts and queries nodes only through a `System`.
-Each has two implementations: one for the bundled node, and one for descriptions (docs/guides/your-database.md).
+Each has two implementations: one for the bundled node, and one for system configs (docs/guides/your-database.md).
 """
 
 from __future__ import annotations
@@ -154,7 +154,7 @@ class SystemDefinition(abc.ABC):
     """The exits, log lines and outages that are by design."""
     max_value_bytes: int | None = None
     forgets_after_s: float | None = None
-    """The time after which a node has given up a silent peer, if the description states it."""
+    """The time after which a node has given up a silent peer, if the system config states it."""
     http_scheme = ""
     """The scheme of the URL that is shown for a node, or "" unless clients use HTTP."""
     http_api = HttpApi()
@@ -206,7 +206,7 @@ class SystemDefinition(abc.ABC):
         return settings.with_patience(patience).with_disk(disk)
 
     def check_unsupported(self, known: Collection[str]) -> None:  # noqa: B027
-        """Raise UserError if the description lists a name as unsupported that is not `known`."""
+        """Raise UserError if the system config lists a name as unsupported that is not `known`."""
 
     @abc.abstractmethod
     def obstacle(self, need: str) -> Obstacle | None:

@@ -2,7 +2,7 @@
 
 Users type it, and cases and runs store it, as text: ``etcd`` (on PATH), ``etcd@3.5.2`` (a release),
 ``etcd@/path/to/etcd`` (a binary), ``nats@2.15.3@sync=always`` (with an option), ``etcd@3.5.17,etcd@3.6.14`` (two
-versions), the path of a description, or the encoded `--command` options.
+versions), the path of a system config, or the encoded `--command` options.
 
 Parsing runs no code. A definition may run any, so a name from a data file must be `is_shipped` before that is used.
 """
@@ -28,7 +28,7 @@ BUNDLED = "konsul"
 COMMAND = "command"
 """The source of a system that was described on the command line."""
 SHIPPED = {file.parent.name: file.parent for file in sorted(Path(__file__).parent.glob("shipped/*/system.toml"))}
-"""The folders of the descriptions that come with the bench."""
+"""The folders of the system configs that come with the bench."""
 NAMES = (BUNDLED, *SHIPPED)
 PICKS_WORKLOAD = "workload="
 NODE_ARGUMENTS = "node-arguments="
@@ -49,7 +49,7 @@ class SystemSpec:
     """A system under test, with its versions and options. `str` returns the text that `parse` accepts."""
 
     source: str = BUNDLED
-    """One of `NAMES`, `COMMAND`, or the path of a description or of its folder."""
+    """One of `NAMES`, `COMMAND`, or the path of a system config or of its folder."""
     variants: tuple[tuple[str, ...], ...] = ((),)
     """For each version, the words after "@": a release, a program or its folder, and options."""
 
@@ -64,7 +64,7 @@ class SystemSpec:
 
     @classmethod
     def of_command(cls, command: str, ready: str = "") -> SystemSpec:
-        """Return the system whose nodes run `command` in the current folder. `ready` is as in a description."""
+        """Return the system whose nodes run `command` in the current folder. `ready` is as in a system config."""
         options = {"command": command, "ready": ready, "folder": str(Path.cwd())}
         return cls(COMMAND, ((json.dumps(options),),))
 
@@ -94,12 +94,12 @@ class SystemSpec:
 
     @property
     def is_path(self) -> bool:
-        """Whether the source is the path of a user's description, which need not exist."""
+        """Whether the source is the path of a user's system config, which need not exist."""
         return _is_path(self.source)
 
     @property
     def is_third_party(self) -> bool:
-        """Whether a description or a command defines the system. Only then can it have versions and workloads."""
+        """Whether a system config or a command defines the system. Only then can it have versions and workloads."""
         return self.source != BUNDLED
 
     @property
@@ -113,7 +113,7 @@ class SystemSpec:
         return f"cannot simulate {self}: only the bundled node can be simulated" if self.is_third_party else None
 
     @property
-    def description_file(self) -> Path | None:
+    def config_file(self) -> Path | None:
         """The TOML file that describes the system, if it has one."""
         path = Path(self.source) if self.is_path else SHIPPED.get(self.source)
         return path if path is None or path.suffix == ".toml" else path / "system.toml"
@@ -141,11 +141,11 @@ class SystemSpec:
         return SystemSpec(source, tuple(map(_with_absolute_program, self.variants)))
 
     def with_workload(self, workload: str | None) -> SystemSpec:
-        """Return the system with this workload picked, if any. Raises UserError unless it has a description."""
+        """Return the system with this workload picked, if any. Raises UserError unless it has a system config."""
         if workload is None:
             return self
         if self.source in (BUNDLED, COMMAND):
-            raise UserError("cannot pick a workload: only a description can have several; name one with --system")
+            raise UserError("cannot pick a workload: only a system config can have several; name one with --system")
         return replace(self, variants=tuple((*words, PICKS_WORKLOAD + workload) for words in self.variants))
 
     def with_additions(self, arguments: Sequence[str], lines: Sequence[str]) -> SystemSpec:
@@ -153,7 +153,9 @@ class SystemSpec:
         added = [NODE_ARGUMENTS + text.translate(ESCAPES) for text in arguments]
         added += [NODE_CONFIG + line.translate(ESCAPES) for line in lines]
         if added and self.source in (BUNDLED, COMMAND):
-            raise UserError("cannot add to the nodes' settings: only a description takes more; name one with --system")
+            raise UserError(
+                "cannot add to the nodes' settings: only a system config takes more; name one with --system"
+            )
         return replace(self, variants=tuple((*words, *added) for words in self.variants))
 
     @property
@@ -166,12 +168,12 @@ class SystemSpec:
 
     def create_adapter(self) -> System:
         """Return a new adapter, for the nodes of one cluster. Raises UserError."""
-        factory = "described.system:DescribedSystem" if self.is_third_party else "konsul:KonsulSystem"
+        factory = "config.system:ConfiguredSystem" if self.is_third_party else "konsul:KonsulSystem"
         adapter: System = _create(factory, self.definition)
         return adapter
 
     def digest(self) -> str:
-        """Return a digest of the options, description, client and programs, wherever the description's folder is.
+        """Return a digest of the options, system config, client and programs, wherever the system config's folder is.
 
         Fetch the programs first. Raises UserError and OSError.
         """
@@ -218,9 +220,9 @@ def _load(version: SystemSpec) -> SystemDefinition:
     if version == DEFAULT_SYSTEM:
         definition = _create("konsul:KonsulDefinition", str(version))
     elif version.source == COMMAND:
-        definition = _create("described.definition:from_command", str(version), *words)
-    elif file := version.description_file:
-        definition = _create("described.definition:from_file", str(version), file, words)
+        definition = _create("config.definition:from_command", str(version), *words)
+    elif file := version.config_file:
+        definition = _create("config.definition:from_file", str(version), file, words)
     else:
         raise UserError(f"there is no system {str(version)!r}; use {', '.join(NAMES)}, a *.toml file, or a folder")
     return definition

@@ -23,7 +23,7 @@ Adding a fault
    A fault that does more than change the state overrides `inject`, as `DamagedFile` does, or `begin`, as `Reset` does.
    A fault that freezes or stops a node extends `Pause` or `Stop`, so that reports treat it as one.
 2. In this file, add a row for its `kind` to `KINDS`, and the class to `AnyFault` and `__all__`. `Cluster.inject`,
-   cases, ``--faults``, descriptions, the control API, reports and shrinking then accept it.
+   cases, ``--faults``, system configs, the control API, reports and shrinking then accept it.
 3. Export the class from `bench.api`.
 4. Inject it in a round in `bench.rounds`, whose `needs` name the kind. A search then runs it, and reports
    if it never hits. For the node's fuzzer, add a pattern to `tools.fuzz_node.schedules` instead, which

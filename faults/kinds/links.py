@@ -120,7 +120,7 @@ class Cut(OnLinks, frozen=True, kw_only=True):
 
     mode: Mode = Mode.BLACKHOLE
     port: str = ""
-    """The name of the only port to cut, as in the description's [ports]. By default, all are cut."""
+    """The name of the only port to cut, as in the system config's [ports]. By default, all are cut."""
 
     BEGAN: ClassVar[str] = "lost the links"
 
@@ -341,7 +341,7 @@ class Toxic(OnLinks, frozen=True, kw_only=True):
 
 
 class PacketLoss(OnLinks, frozen=True, kw_only=True):
-    """Random loss of datagrams to the UDP ports that the description declares, until the fault ends.
+    """Random loss of datagrams to the UDP ports that the system config declares, until the fault ends.
 
     `loss` is the probability for each datagram, above 0 and at most 1. TCP is unaffected. Choose the links as for
     `Cut`. Needs ``packet_loss``; in the simulator, use `MessageFaults`. Raises UserError for a client link.

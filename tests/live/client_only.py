@@ -2,10 +2,10 @@
 
 from pathlib import Path
 
-DESCRIPTION = 'command = "{python} -S -m http.server --bind 127.0.0.1 {client.port}"\nclient = "client.py"'
+CONFIG = 'command = "{python} -S -m http.server --bind 127.0.0.1 {client.port}"\nclient = "client.py"'
 
 
 def describe(folder: Path, client: str, keys: str = "") -> str:
-    (folder / "system.toml").write_text(f"{DESCRIPTION}\n{keys}")
+    (folder / "system.toml").write_text(f"{CONFIG}\n{keys}")
     (folder / "client.py").write_text(client)
     return str(folder)

@@ -199,7 +199,7 @@ def test_uncounted_refusals_are_not_reported_as_silence(python: Python) -> None:
     assert "only Linux counts refused connections" in done.stdout
 
 
-def test_init_warns_before_the_description_is_filled_in(python: Python) -> None:
+def test_init_warns_before_the_config_is_filled_in(python: Python) -> None:
     assert ADVICE in bench(python, "init described/mydb").stderr
 
 

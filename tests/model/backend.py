@@ -180,7 +180,7 @@ class ModelBackend(Backend):
         return status
 
     def read_status(self, node: str, key: str = "") -> NodeStatus | None:
-        """Return the parts of the node's state that the description has a query for."""
+        """Return the parts of the node's state that the system config has a query for."""
         if not self.processes.is_running(node):
             return None
         key = key or DEFAULT_KEY

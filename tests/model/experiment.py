@@ -43,7 +43,7 @@ OTHER_FIELDS = {
     "snapshot": 'snapshot = { path = "/snapshot", method = "POST" }',
     "leave": 'leave = { path = "/leave", method = "POST" }',
 }
-"""The optional lines of a description that are the same for all shapes. No entry of `expected` applies to the model."""
+"""The optional lines of a system config that are the same for all shapes. No entry of `expected` applies to the model."""
 FIELDS = ("leader", "term", "served_by", *OTHER_FIELDS)
 
 
@@ -135,7 +135,7 @@ def run_experiment(experiment: Experiment, item: pytest.Item, folder: Path) -> R
     owner = item.getparent(pytest.Module) if noise.is_shared else item
     assert owner is not None
     settings = Settings(client_timeout_s=noise.client_timeout_s, patience=noise.patience)
-    system = write_description(design, folder)
+    system = write_config(design, folder)
     is_green = False
     with _model_in_plugin(experiment, item.config, folder) as finished, contextlib.suppress(pytest.fail.Exception):
         run = runs.ClusterRun(owner, system=system, seed=0, nodes=design.nodes, settings=settings)
@@ -175,7 +175,7 @@ def _model_in_plugin(experiment: Experiment, config: pytest.Config, folder: Path
             yield finished
 
 
-def write_description(design: Design, folder: Path) -> Path:
+def write_config(design: Design, folder: Path) -> Path:
     lines = ['command = "model {client} {peer}"']
     if design.shape is not Shape.NO_DATA:
         lines += ['put = { path = "/kv/{key}", body = "{value}" }', 'get = { path = "/kv/{key}" }']

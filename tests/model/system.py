@@ -51,7 +51,7 @@ class Bug(StrEnum):
 
 
 class Design(NamedTuple):
-    """A system, and the optional fields of its description."""
+    """A system, and the optional fields of its system config."""
 
     shape: Shape
     nodes: int = 3
@@ -299,7 +299,7 @@ class System:
         if slow and (not has_one_known_leader or self._shards[0].leader in slow):
             return False
         healthy = {name for name, node in self.nodes.items() if not node.fsync_fails} - slow
-        # A description does not say which nodes hold a shard, so any two may be its only replicas.
+        # A system config does not say which nodes hold a shard, so any two may be its only replicas.
         needed = len(self.nodes) - 1 if len(self._shards) > 1 else len(self.nodes) // 2 + 1
         return any(len(self.nodes[name].peers & healthy) >= needed for name in healthy)
 

@@ -18,7 +18,7 @@ from bench.runs.runner import Run, run_case
 from bench.systems.stacks.hook_files import SWITCH
 from faults.kinds import Crash, Cut, FailedFsync
 from tests.model.backend import LATENCY_S, ModelBackend, in_place_of_processes
-from tests.model.experiment import write_description
+from tests.model.experiment import write_config
 from tests.model.strategies import LONG, sample
 from tests.model.system import Bug, Design, Shape
 from tests.unit.bench.searches import bench
@@ -61,7 +61,7 @@ def run_once(case: Case, bug: Bug | None, timing: Timing) -> Run:
 
 def kept(bug: Bug, steps: tuple[Step, ...], folder: Path) -> Case:
     """Return the case of a failure that has recurred so often that one attempt can show its fix."""
-    case = Case(system=str(write_description(DESIGN, folder)), workload="keys", body=Steps(steps=steps))
+    case = Case(system=str(write_config(DESIGN, folder)), workload="keys", body=Steps(steps=steps))
     run = run_once(case, bug, AS_FOUND)
     assert run.verdict.is_violation
     return with_rate(case.kept_for(kept_violation(run.decisive, run.coverage)), [run] * 20)
@@ -114,7 +114,7 @@ def test_a_failed_run_that_passes_its_replay_is_inconclusive(
     file: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("bench.commands.common.cases.fetch_programs", lambda _: None)
-    system = write_description(DESIGN, tmp_path)
+    system = write_config(DESIGN, tmp_path)
     case = Case(system=str(system), workload="keys", body=Steps(steps=STEPS[Bug.LOSES_WRITES]))
     failed = run_once(case, Bug.LOSES_WRITES, AS_FOUND)
     with in_place_of_processes(partial(ModelBackend, DESIGN)):

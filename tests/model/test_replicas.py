@@ -18,7 +18,7 @@ from tests.model.toy import ToyBackend
 
 SKIPS_EVERY = 10
 KEEPS_WRITES = 400
-DESCRIPTION = """
+CONFIG = """
 command = "true {client.port}"
 client = "client.py"
 monotonic_reads = "stale"
@@ -76,7 +76,7 @@ def run_once(bug: str, folder: Path) -> Run:
     file.write_text(ROUND)
     (folder / "client.py").write_text(CLIENT)
     system = folder / "copies.toml"
-    system.write_text(DESCRIPTION)
+    system.write_text(CONFIG)
     rounds = tuple(PlannedRound("restart_and_write", seed) for seed in range(3))
     case = Case(system=str(system), workload="keys", body=Rounds(nodes=3, rounds=rounds))
     with in_place_of_processes(partial(Copies, bug)):

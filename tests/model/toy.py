@@ -1,4 +1,4 @@
-"""The model as a stand-in for a toy's processes. It reads the toy's description, and a test breaks single nodes.
+"""The model as a stand-in for a toy's processes. It reads the toy's system config, and a test breaks single nodes.
 
     with modelled():
         run = run_register(tmp_path, lambda cluster: turn_on(cluster, "n3", "refuses"))
@@ -16,7 +16,7 @@ from bench.backend.protocol import Recorder
 from bench.core.case import Plan
 from bench.core.operations import Outcome, Request, Response
 from bench.core.status import NodeStatus
-from bench.systems.described.definition import Definition
+from bench.systems.config.definition import Definition
 from bench.systems.spec import SystemSpec
 from tests.model import lists
 from tests.model.backend import ModelBackend, in_place_of_processes
@@ -42,7 +42,7 @@ MODES = {
     "empty": "returns no elements",
     "patchy": "refuses to read the keys k1 to k8, and has lost k9",
 }
-"""The ways in which a node can be broken. The description's variable MODE turns one on for all nodes."""
+"""The ways in which a node can be broken. The system config's variable MODE turns one on for all nodes."""
 ENDED_BY_A_START = {"segfaults", "wedged", "deaf"}
 REFUSED = Response(Outcome.FAILED, "refused")
 
@@ -74,7 +74,7 @@ class ToyBackend(ModelBackend):
         self.store = lists.Store()
         self._hidden = lists.Store()
         self._hidden_until_s = 0.0
-        self.modes = {node: {definition.description.env.get("MODE", "")} for node in plan.nodes}
+        self.modes = {node: {definition.config.env.get("MODE", "")} for node in plan.nodes}
 
     @property
     def now_s(self) -> float:

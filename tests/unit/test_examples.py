@@ -1,4 +1,4 @@
-"""The descriptions in examples/ load, and their versions are locked. .ci/examples builds the servers."""
+"""The system configs in examples/ load, and their versions are locked. .ci/examples builds the servers."""
 
 from xml.etree import ElementTree
 

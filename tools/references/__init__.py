@@ -5,13 +5,13 @@ Each module builds one page. To add a page, write a function that returns its Ma
 
 from pathlib import Path
 
-from tools.references import api, commands, description, rounds
+from tools.references import api, commands, rounds, system_config
 
 FOLDER = Path(__file__).parents[2] / "docs/reference"
 PAGES = {
     "api.md": api.page,
     "commands.md": commands.page,
-    "description.md": description.page,
+    "system-config.md": system_config.page,
     "rounds.md": rounds.page,
 }
 """For each file in `FOLDER`, the function that returns its text."""

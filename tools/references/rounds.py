@@ -47,7 +47,9 @@ def page() -> str:
     all_declared: list[Round | Circumstance] = [*ROUNDS.values(), *CIRCUMSTANCES.values()]
     needs = sorted({need for declared in all_declared for need in declared.needs} - {NEEDED_BY_ALL})
     blocks.append("## Capabilities")
-    blocks.append("Some capabilities come from the machine, and others from keys of [the description](description.md).")
+    blocks.append(
+        "Some capabilities come from the machine, and others from keys of [the system config](system-config.md)."
+    )
     blocks.append(markdown.table(("capability", "meaning"), [(f"`{need}`", CAPABILITIES[need]) for need in needs]))
     return markdown.join(blocks)
 

@@ -68,7 +68,7 @@ def system_option(command: F) -> F:
         system = system.with_additions(context.meta.get("node_arguments", ()), context.meta.get("node_config", ()))
         if not name:
             return None
-        _ = system.definition  # Report a mistake in the name or the description before anything starts.
+        _ = system.definition  # Report a mistake in the name or the system config before anything starts.
         return system.absolute()
 
     def keep(context: click.Context, option: click.Parameter, value: object) -> None:

@@ -5,7 +5,7 @@ from pathlib import Path
 from rich.markup import escape
 
 from bench.report.console import console, print_lines
-from bench.systems.described.threads import discard_library_logs
+from bench.systems.config.threads import discard_library_logs
 from bench.systems.spec import SystemSpec
 from faults.install.download import find_server
 from faults.install.go_build import InstallStep

@@ -1,6 +1,6 @@
-"""The checkup of a description, for `doctor --system`: one cluster, on which each part is tried in turn.
+"""The checkup of a system config, for `doctor --system`: one cluster, on which each part is tried in turn.
 
-A mistake in a description would otherwise show much later, as an outage or as lost data. A failed step gives advice
+A mistake in a system config would otherwise show much later, as an outage or as lost data. A failed step gives advice
 only if its evidence points to a cause.
 
 * `steps`: the steps, and the run around them.

@@ -19,9 +19,9 @@ from bench.core.steps import Send, Step
 from bench.core.verdict import Anomaly, Finding, Verdict
 from bench.live.backend import LiveCluster
 from bench.runs.checkup.results import StepError
-from bench.systems.described.http import DescribedConnection, templates_of
-from bench.systems.described.schema import MIN_VALUE_BYTES
-from bench.systems.described.system import DescribedSystem
+from bench.systems.config.http import ConfiguredConnection, templates_of
+from bench.systems.config.schema import MIN_VALUE_BYTES
+from bench.systems.config.system import ConfiguredSystem
 from bench.text.phrases import short
 from bench.workloads.key_value.requests import Cas, Freshness, Get, Put
 from faults.phrases import listed
@@ -33,7 +33,7 @@ SERVING_TIMEOUT_S = 5.0
 """The wait for a request to a cluster that has just served another one. It covers an election."""
 LOOK_AGAIN_S = 2.0
 LATE_VALUE = (
-    "the description addresses the right key, and the read was stale. If the store promises linearizable reads, "
+    "the system config addresses the right key, and the read was stale. If the store promises linearizable reads, "
     "that is its bug: it acknowledges a write before applying it, or reads an old copy. Otherwise make `get` ask "
     'for a fresh read, or set consistency = "linearizable-writes" or "eventual"'
 )
@@ -80,7 +80,7 @@ class KeyProbe:
     """
 
     def __init__(
-        self, cluster: LiveCluster, system: DescribedSystem, on_wait: Callable[[str], None], executed: list[Step]
+        self, cluster: LiveCluster, system: ConfiguredSystem, on_wait: Callable[[str], None], executed: list[Step]
     ) -> None:
         self._cluster = cluster
         self._system = system
@@ -299,7 +299,7 @@ class KeyProbe:
         plans = self._cluster.backend.processes.plans
         timeout_s = self._cluster.plan.settings.client_timeout_s
         with closing(self._system.connect(plans[node], plans, timeout_s)) as connection:
-            assert isinstance(connection, DescribedConnection)
+            assert isinstance(connection, ConfiguredConnection)
             response = connection.call(request)
             sent, received = connection.describe_last(request, response)
         if response.outcome is Outcome.OK:
@@ -310,13 +310,13 @@ class KeyProbe:
     # Advice
 
     def _is_http(self, function: str) -> bool:
-        return function in templates_of(self._definition.description)
+        return function in templates_of(self._definition.config)
 
     def _at(self, function: str, advice: str) -> str:
         return self._definition.at_action(function, advice)
 
     def _why_not_served(self, function: str, exchanges: Sequence[Exchange]) -> str:
-        """Return the mistake in the description that these failures show, or ""."""
+        """Return the mistake in the system config that these failures show, or ""."""
         if function in self._served_functions:
             return ""
         for exchange in exchanges:
@@ -380,7 +380,7 @@ class KeyProbe:
 def _limit_advice(limit: int) -> str:
     if limit < MIN_VALUE_BYTES:
         return f"raise the store's limit, because the bench needs values of {MIN_VALUE_BYTES} bytes"
-    return f"if that limit is by design, set max_value_bytes = {limit} in the description"
+    return f"if that limit is by design, set max_value_bytes = {limit} in the system config"
 
 
 def _has_success(exchanges: Sequence[Exchange]) -> bool:

@@ -25,7 +25,7 @@ from bench.runs.manifest import RunKind
 from bench.runs.recurrence import find_in, kept_violation, retry, with_rate
 from bench.runs.runner import Run, open_run, run_case
 from bench.runs.specs import Requirements, spec_of
-from bench.systems.described.system import DescribedSystem, Stage
+from bench.systems.config.system import ConfiguredSystem, Stage
 from bench.systems.spec import SystemSpec
 from bench.text.phrases import without_middle
 from bench.workloads import default_workload, supported_workloads
@@ -71,7 +71,7 @@ def check_up(
     on_progress: Callable[[str], None],
     on_result: Callable[[StepResult], None],
 ) -> Checkup:
-    """Try a described system step by step on a new cluster, until a step fails. No process is left running.
+    """Try a configured system step by step on a new cluster, until a step fails. No process is left running.
 
     `on_progress` gets a phrase for the step that is under way, and `on_result` the result of each step. The run is
     stored under `runs`. Raises UserError if the cluster cannot even be laid out.
@@ -128,7 +128,7 @@ class _Steps:
 
     def __init__(self, cluster: LiveCluster, checks: Sequence[AnyCheck], on_progress: Callable[[str], None]) -> None:
         system = cluster.backend.system
-        assert isinstance(system, DescribedSystem)
+        assert isinstance(system, ConfiguredSystem)
         self._cluster = cluster
         self._backend = cluster.backend
         self._system = system
@@ -247,7 +247,7 @@ class _Steps:
     def _await_service(self) -> str:
         """Wait for the probe that every run sends to a new cluster."""
         if reason := self._system.definition.why_nothing_to_check():
-            raise StepError("the description has no writes and reads, so nothing can be checked", reason)
+            raise StepError("the system config has no writes and reads, so nothing can be checked", reason)
         self._await_stage("service")
         return "a node serves the client"
 
@@ -365,7 +365,9 @@ class _Steps:
             evidence = [*finding.notes, *finding.advice, *self._failed_requests()]
             if finding.verdict is not Verdict.INVALID:
                 raise StepError(problem, evidence=evidence)
-            advice = "compare the description with docs/reference/contract.md; if it is right, this is the system's bug"
+            advice = (
+                "compare the system config with docs/reference/contract.md; if it is right, this is the system's bug"
+            )
             raise StepError(problem, advice, evidence, violation=finding)
         return "every acknowledged write was read back, and all checks pass"
 

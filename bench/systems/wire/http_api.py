@@ -1,4 +1,4 @@
-"""The HTTP requests of one system that the bench can decode, as the templates of its description."""
+"""The HTTP requests of one system that the bench can decode, as the templates of its system config."""
 
 import json
 import re

@@ -101,7 +101,7 @@ def reads_never_go_back(evidence: Evidence) -> Finding:
     check = "reads_never_go_back"
     claim = evidence.guarantees.get("monotonic_reads", "none")
     if claim == "none":
-        return Finding(check, Verdict.SKIPPED, "the description does not claim monotonic_reads")
+        return Finding(check, Verdict.SKIPPED, "the system config does not claim monotonic_reads")
     reads = list(_bounded_reads(evidence, Get, GetAll))
     if claim == "stale":  # A node may forward a fresh read, whose result then says nothing about its own state.
         reads = [read for read in reads if read.operation.request.access is Access.STALE_READ]

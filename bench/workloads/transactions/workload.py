@@ -39,7 +39,7 @@ skew, which random steps show only after hundreds of transactions."""
 KEYS_PER_READ = 20
 """The most lists that one final read requests."""
 RUN_LEVELS = tuple(name for name, (_, ordering) in LEVELS.items() if ordering != "process")
-"""The levels that a description may declare. A run's clients reconnect and change nodes, so they have no sessions."""
+"""The levels that a system config may declare. A run's clients reconnect and change nodes, so they have no sessions."""
 
 
 class Transact(Request, frozen=True, gc=False):
@@ -173,7 +173,7 @@ def transactions_are_isolated(evidence: Evidence) -> Finding:
     check = "transactions_are_isolated"
     isolation = evidence.guarantees.get("isolation")
     if isolation is None:
-        advice = f'add isolation = "LEVEL" to the description, with one of {", ".join(RUN_LEVELS)}'
+        advice = f'add isolation = "LEVEL" to the system config, with one of {", ".join(RUN_LEVELS)}'
         return Finding(check, Verdict.UNKNOWN, f"the system declares no isolation level; {advice}")
     transactions = transactions_in(evidence.history)
     result = check_transactions(transactions, isolation)

@@ -52,10 +52,10 @@ while connection.recv(100):
 """
 
 
-def run_once(body: Callable[..., None], folder: Path, *, description: str) -> Run:
-    """Run `body` on one node, which is the bundled one if the description is empty."""
-    (folder / "system.toml").write_text(description)
-    return run_test(body, folder, system=str(folder) if description else "konsul", nodes=1)
+def run_once(body: Callable[..., None], folder: Path, *, config: str) -> Run:
+    """Run `body` on one node, which is the bundled one if the system config is empty."""
+    (folder / "system.toml").write_text(config)
+    return run_test(body, folder, system=str(folder) if config else "konsul", nodes=1)
 
 
 def responds(address: Address) -> bool:
@@ -110,14 +110,14 @@ def test_its_links_cover_every_port_for_clients(tmp_path: Path) -> None:
         with pytest.raises(UserError, match="did you mean admin"):
             cluster.client_address("n1", "amdin")
 
-    run = run_once(body, tmp_path, description=TWO_PORTS)
+    run = run_once(body, tmp_path, config=TWO_PORTS)
     verdicts = {finding.check: finding.verdict for finding in run.findings}
     assert verdicts["outcome"] == Verdict.VALID, explain(run.stored)
     assert verdicts["faults_hit"] == Verdict.VALID
 
 
-@pytest.mark.parametrize(("port", "description"), [("client", ""), ("admin", TWO_PORTS)], ids=["bundled", "described"])
-def test_another_process_that_avoids_a_faulty_link_is_named(port: str, description: str, tmp_path: Path) -> None:
+@pytest.mark.parametrize(("port", "config"), [("client", ""), ("admin", TWO_PORTS)], ids=["bundled", "described"])
+def test_another_process_that_avoids_a_faulty_link_is_named(port: str, config: str, tmp_path: Path) -> None:
     def body(cluster: LiveCluster) -> None:
         own = cluster.backend.processes["n1"].plan.ports[port]
         cluster.wait_until(lambda: responds(own), "the port responds")
@@ -130,7 +130,7 @@ def test_another_process_that_avoids_a_faulty_link_is_named(port: str, descripti
             assert talker.stdout
             talker.stdout.readline()
 
-    run = run_once(body, tmp_path, description=description)
+    run = run_once(body, tmp_path, config=config)
     (finding,) = (finding for finding in run.findings if finding.check == "faults_hit")
     assert finding.verdict is Verdict.ERROR, explain(run.stored)
     assert "client->n1 was bypassed" in finding.reason
@@ -142,7 +142,7 @@ def test_one_short_request_of_the_test_past_its_link_is_an_error(tmp_path: Path)
         with cluster.network.cutting(cuts.between(CLIENT, "n1")):
             socket.create_connection(cluster.backend.processes["n1"].plan.listen).close()
 
-    run = run_once(body, tmp_path, description=TWO_PORTS)
+    run = run_once(body, tmp_path, config=TWO_PORTS)
     assert run.decisive.verdict is Verdict.ERROR
     assert "by the test's own process" in run.decisive.reason
 
@@ -152,7 +152,7 @@ def test_a_refusal_that_the_bench_cannot_count_is_unknown_with_advice(tmp_path: 
         with cluster.network.cutting(cuts.between(CLIENT, "n1"), Mode.REFUSE):
             assert not responds(cluster.client_address("n1"))
 
-    run = run_once(body, tmp_path, description=TWO_PORTS)
+    run = run_once(body, tmp_path, config=TWO_PORTS)
     (finding,) = (finding for finding in run.findings if finding.check == "faults_hit")
     assert finding.verdict is Verdict.UNKNOWN
     assert "connect before the cut" in finding.reason
@@ -169,6 +169,6 @@ def test_a_subscriber_that_only_receives_past_its_link_is_named(tmp_path: Path) 
                 cluster.wait(0.3)
             subscriber.kill()
 
-    run = run_once(body, tmp_path, description=PUBLISHER)
+    run = run_once(body, tmp_path, config=PUBLISHER)
     (finding,) = (finding for finding in run.findings if finding.check == "faults_hit")
     assert "client->n1 was bypassed" in finding.reason

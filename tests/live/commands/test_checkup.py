@@ -1,4 +1,4 @@
-"""From `init` to a description that works: `doctor --system` passes a right one, and explains a wrong one."""
+"""From `init` to a system config that works: `doctor --system` passes a right one, and explains a wrong one."""
 
 from __future__ import annotations
 
@@ -194,7 +194,7 @@ def mistake(name: str, old: str, new: str, step: str, *shown: str, is_long: bool
         ),
     ],
 )
-def test_a_wrong_description_fails_at_its_step(
+def test_a_wrong_config_fails_at_its_step(
     project: Project, old: str, new: str, step: str, shown: tuple[str, ...]
 ) -> None:
     project.run("bench init")
@@ -208,7 +208,7 @@ def test_a_wrong_description_fails_at_its_step(
 
 
 @pytest.mark.long
-def test_a_store_that_acknowledges_early_is_not_taken_for_a_wrong_description(project: Project) -> None:
+def test_a_store_that_acknowledges_early_is_not_taken_for_a_wrong_config(project: Project) -> None:
     project.run("bench init")
     project.edit("mydb.toml", QUORUMDB)
     write = "merge_on_majority(self.path, [newest[0] + 1, uuid.uuid4().hex, value])"
@@ -341,7 +341,7 @@ def test_errors_after_the_restart_are_not_blamed_on_persistence(project: Project
 
 
 @pytest.mark.long
-def test_a_description_without_requests_does_not_pass(project: Project) -> None:
+def test_a_config_without_requests_does_not_pass(project: Project) -> None:
     (project.folder / "mydb.toml").write_text('command = "{python} quorumdb.py {client.port} {data}"')
     assert "add [put]" in project.run("bench doctor --system mydb.toml", status=1)
 

@@ -52,11 +52,11 @@ def test_paths_and_tokens_are_removed(run: Run, tmp_path: Path) -> None:
     assert "`reads` is `serializable`" in text
 
 
-def test_a_descriptions_private_key_is_left_out_and_its_password_reported(run: Run, tmp_path: Path) -> None:
+def test_a_configs_private_key_is_left_out_and_its_password_reported(run: Run, tmp_path: Path) -> None:
     (tmp_path / "client.key").write_text("-----BEGIN EC PRIVATE KEY-----\nhunter2")
-    description = tmp_path / "mydb.toml"
-    description.write_text('command = "mydb redis://app:pw@db"\ntls = { cert = "client.key" }')
-    store.pack(run.folder, str(description), None)
+    config = tmp_path / "mydb.toml"
+    config.write_text('command = "mydb redis://app:pw@db"\ntls = { cert = "client.key" }')
+    store.pack(run.folder, str(config), None)
     manifest = run.folder / store.MANIFEST
     manifest.write_text(manifest.read_text().replace('"simulated"', '"live"'))
     listing = export(run, tmp_path / "sent").output

@@ -85,11 +85,11 @@ def test_a_case_is_kept_while_its_nodes_are_stuck(command: tuple[str, ...], term
     assert replay.wait() in (1, 3), final_output(replay)
 
 
-def test_a_description_can_name_its_own_way_to_get_stacks(terminal: Terminal) -> None:
+def test_a_config_can_name_its_own_way_to_get_stacks(terminal: Terminal) -> None:
     (terminal.folder / "dump.txt").write_text("thread 1\n  wait_for_peer (peer.c:7)\n")
-    description = terminal.folder / "quorumdb.toml"
-    description.write_text(f'stacks = {{ command = "cat {terminal.folder}/dump.txt" }}\n{description.read_text()}')
-    terminal.up(f"2 --system {description}")
+    config = terminal.folder / "quorumdb.toml"
+    config.write_text(f'stacks = {{ command = "cat {terminal.folder}/dump.txt" }}\n{config.read_text()}')
+    terminal.up(f"2 --system {config}")
     (file,) = re.findall("all threads: (.*)", terminal.run("stacks", "n1").stdout)
     assert "wait_for_peer (peer.c:7)" in Path(file).read_text()
 

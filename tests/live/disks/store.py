@@ -11,7 +11,7 @@ from tests.runs import run_test
 
 
 def describe_store(folder: Path, arguments: str = "{data}", keys: str = "") -> str:
-    """Write the store's description with these further `keys`, and return its path."""
+    """Write the store's system config with these further `keys`, and return its path."""
     system = folder / "store.toml"
     system.write_text(f"""
         command = "{{python}} -S '{TOYS / "store.py"}' {{client.port}} {arguments} --peers {{peers...}}"

@@ -118,7 +118,7 @@ def upgrade(cluster: Cluster) -> None:
 
 
 class Control(NamedTuple):
-    """A scenario, and a bug of the store for which it must report `symptom`. `keys` extends the description."""
+    """A scenario, and a bug of the store for which it must report `symptom`. `keys` extends the system config."""
 
     run: Callable[[Cluster], None]
     bug: str

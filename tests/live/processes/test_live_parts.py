@@ -34,7 +34,7 @@ from faults.links import UP, Link, LinkState, Mode
 from faults.nodes import HEALTHY, Damage
 from tests.plans import plan
 
-DESCRIPTION = """
+CONFIG = """
 command = "sh -c 'test -e {folder}/fail && exit 7; exec sleep 600'"
 ports = { client = "clients", peer = "peers", gossip = "peers over udp" }
 """
@@ -44,7 +44,7 @@ class OneNode:
     """The node n1 and the values that it needs. Its program exits with 7 once `fail` exists."""
 
     def __init__(self, folder: Path, ports: Ports) -> None:
-        (folder / "system.toml").write_text(DESCRIPTION)
+        (folder / "system.toml").write_text(CONFIG)
         (own := folder / "nodes" / "n1").mkdir(parents=True)
         self.system, self.timeline, self.fail = (
             SystemSpec.parse(str(folder)).create_adapter(),

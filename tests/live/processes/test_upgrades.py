@@ -24,7 +24,7 @@ RUN_OLD, RUN_BESIDE = f'{PYTHON} old/server.py "$@"', f'{PYTHON} "$(dirname "$0"
 SAME = "the same program, environment and files as before"
 
 
-def upgrade(folder: Path, description: str, versions: tuple[str, str], *, restarts: bool = True) -> Finding:
+def upgrade(folder: Path, config: str, versions: tuple[str, str], *, restarts: bool = True) -> Finding:
     """Upgrade a node, and return the finding on whether the faults hit."""
 
     def scenario(cluster: Cluster) -> None:
@@ -32,7 +32,7 @@ def upgrade(folder: Path, description: str, versions: tuple[str, str], *, restar
         if restarts:
             cluster.restart("n1")
 
-    (system := folder / "db.toml").write_text(description)
+    (system := folder / "db.toml").write_text(config)
     names = ",".join(f"{system}@{version}" for version in versions)
     run = run_test(scenario, folder / "runs", system=names, nodes=1)
     return next(finding for finding in run.findings if finding.check == "faults_hit")

@@ -155,16 +155,16 @@ def test_search_survives_a_lost_worker_and_skips_one_with_other_sources(
 
 
 @pytest.mark.long
-def test_description_reaches_a_worker_by_content_and_the_failing_run_comes_back(
+def test_config_reaches_a_worker_by_content_and_the_failing_run_comes_back(
     toxiproxy: Path, tmp_path: Path, interceptor: None, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("TOXIPROXY_SERVER", str(toxiproxy))
     toys = shutil.copytree(TOYS, tmp_path / "toys")
-    description = toys / "panics.toml"
-    description.write_text((toys / "register.toml").read_text().replace("{python}", "sh panic.sh {python}"))
+    config = toys / "panics.toml"
+    config.write_text((toys / "register.toml").read_text().replace("{python}", "sh panic.sh {python}"))
     (toys / "panic.sh").write_text('echo "panic: at every start"; exec "$@"')
     own = write_rounds(tmp_path)
-    space = SearchSpace(system=SystemSpec.parse(str(description))).with_rounds([known_rounds(own)["once"]], 3)
+    space = SearchSpace(system=SystemSpec.parse(str(config))).with_rounds([known_rounds(own)["once"]], 3)
     search = Search(space, CaseRunner(tmp_path / "runs", jobs=1, round_file=own), ((1, 1),), keep_going=True)
     shutil.rmtree(toys)
     with dask_workers("local", search.runner.jobs, lambda _: None) as workers:
@@ -173,7 +173,7 @@ def test_description_reaches_a_worker_by_content_and_the_failing_run_comes_back(
     worst = search.result.failures[search.result.kinds[0]]
     assert "panic: at every start" in worst.finding.reason
     assert run.manifest.verdict == "CRASH"
-    assert run.manifest.plan.system == str(description)
+    assert run.manifest.plan.system == str(config)
     assert bool(run.evidence().timeline)
     assert {row.round for row in round_rows(search)} == {"once"}
     assert search.activities.count_begun(["once"]), "the case's events have reached the search"

@@ -119,9 +119,9 @@ def test_live_search_stops_only_at_invalid_unless_it_keeps_going(
 
 @pytest.mark.long
 def test_live_search_gives_up_if_no_cluster_starts(bench: Start, tmp_path: Path, interceptor: None) -> None:
-    description = tmp_path / "exits.toml"
-    description.write_text(FORGETFUL.read_text().replace("{python}", "false"))
-    explore = bench("explore", "--nodes", "2", "--system", description)
+    config = tmp_path / "exits.toml"
+    config.write_text(FORGETFUL.read_text().replace("{python}", "false"))
+    explore = bench("explore", "--nodes", "2", "--system", config)
     output = final_output(explore)
     assert explore.returncode == 2, output
     assert "did not start" in output

@@ -1,4 +1,4 @@
-"""The shipped descriptions and the third-party bugs. A test is skipped if its database is not installed."""
+"""The shipped system configs and the third-party bugs. A test is skipped if its database is not installed."""
 
 from __future__ import annotations
 

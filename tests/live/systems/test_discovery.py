@@ -121,7 +121,7 @@ def succeeds(request: Callable[[], object]) -> bool:
 @pytest.mark.timeout(900)  # A release may have to be built.
 def test_a_cut_of_the_client_links_stops_a_driver_that_has_discovered_the_nodes(system: str, tmp_path: Path) -> None:
     require(system)
-    if system == "valkey_cluster":  # Its description uses another driver.
+    if system == "valkey_cluster":  # Its system config uses another driver.
         pytest.importorskip("valkey", reason="No module named valkey; run: pip install valkey")
 
     def body(cluster: Cluster) -> None:

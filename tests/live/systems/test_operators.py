@@ -1,4 +1,4 @@
-"""A description's action after each start, its helper programs, and its own operations."""
+"""A system config's action after each start, its helper programs, and its own operations."""
 
 from __future__ import annotations
 

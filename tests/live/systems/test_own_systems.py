@@ -84,8 +84,8 @@ def test_a_case_reads_back_acknowledged_writes(tmp_path: Path, toxiproxy: Path) 
 def test_a_power_loss_discards_unsynced_writes_since_the_cluster_was_ready(tmp_path: Path, toxiproxy: Path) -> None:
     shutil.copy(TOYS / "register.py", tmp_path)
     (tmp_path / "log.sh").write_text('echo started >> "$1/log"; shift; exec "$@"')
-    description = (TOYS / "register.toml").read_text()
-    (tmp_path / "system.toml").write_text(description.replace('command = "', 'command = "sh log.sh {data} '))
+    config = (TOYS / "register.toml").read_text()
+    (tmp_path / "system.toml").write_text(config.replace('command = "', 'command = "sh log.sh {data} '))
 
     def scenario(cluster: Cluster) -> None:
         cluster.restart("n1")
@@ -99,13 +99,13 @@ def test_a_power_loss_discards_unsynced_writes_since_the_cluster_was_ready(tmp_p
 @pytest.mark.parametrize(
     ("scenario", "toy", "reason"),
     [
-        (test_basics.test_kill_leader, "register.toml", "leader: the description does not cover finding the leader"),
+        (test_basics.test_kill_leader, "register.toml", "leader: the system config does not cover finding the leader"),
         (test_extended.test_older_disk, "register.toml", "leader: "),
         (test_extended.test_lost_log, "etcd.toml", "lost_files: "),
-        (test_basics.test_three_nodes, None, "workload: the description does not cover put"),
+        (test_basics.test_three_nodes, None, "workload: the system config does not cover put"),
     ],
 )
-def test_a_scenario_that_the_description_rules_out_is_skipped_before_any_node_starts(
+def test_a_scenario_that_the_config_rules_out_is_skipped_before_any_node_starts(
     tmp_path: Path, toxiproxy: Path, scenario: Callable[[Cluster], None], toy: str | None, reason: str
 ) -> None:
     system = str(TOYS / toy) if toy else str(SystemSpec.of_command("sleep 60"))
@@ -160,7 +160,7 @@ def web_servers(folder: Path, line_7: str = "") -> str:
     return str(folder)
 
 
-def test_files_and_actions_of_a_description(tmp_path: Path, toxiproxy: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_files_and_actions_of_a_config(tmp_path: Path, toxiproxy: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("bench.live.node.STOP_DEADLINE_S", 2)  # The action `stop` does not end the node.
     planned = plan(2, system=web_servers(tmp_path))
     with unopened(planned, tmp_path / "runs", toxiproxy) as found, found:
@@ -291,7 +291,7 @@ def test_a_failed_start_gives_the_reason_and_leaves_no_process(
 def test_nothing_starts_without_the_syscall_interceptor(
     here: Path, toxiproxy: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("bench.systems.described.definition.why_unavailable", lambda: "a container forbids it")
+    monkeypatch.setattr("bench.systems.config.definition.why_unavailable", lambda: "a container forbids it")
     planned = plan(2, system=str(SystemSpec.of_command("sh silent.sh")))
     with (
         unopened(planned, here, toxiproxy) as found,
@@ -337,9 +337,9 @@ def test_a_node_may_exit_after_asking_for_an_operator(
     shutil.copy(TOYS / "register.py", tmp_path)
     give_up = "echo call an operator; exit 3"
     (tmp_path / "once.sh").write_text(f'mkdir "$1/started" || {{ rmdir "$1/started"; {give_up}; }}; shift; exec "$@"')
-    description = (TOYS / "register.toml").read_text().replace('command = "', 'command = "sh once.sh {data} ')
+    config = (TOYS / "register.toml").read_text().replace('command = "', 'command = "sh once.sh {data} ')
     patterns = f'expected = [{{ exit = 3, log = "{pattern}" }}]'
-    (tmp_path / "system.toml").write_text(f"{patterns}\n{description}")
+    (tmp_path / "system.toml").write_text(f"{patterns}\n{config}")
     faults = (Crash(at_s=0, for_s=0.1, node="n1"),)
     schedule = Schedule(nodes=("n1", "n2", "n3"), members=("n1", "n2", "n3"), length_s=1, faults=faults)
     case = Case(workload="keys", system=str(tmp_path), body=schedule).with_body(retries=False)

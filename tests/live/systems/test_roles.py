@@ -1,4 +1,4 @@
-"""Descriptions whose nodes have roles."""
+"""System configs whose nodes have roles."""
 
 from __future__ import annotations
 
@@ -145,7 +145,7 @@ def test_a_power_loss_needs_data_in_one_role(data: str, verdict: Verdict, tmp_pa
         cluster.wait_until(lambda: cluster.client("n1").put("x", "kept").ok, "a write")
         cluster.injector.begin(PowerLoss(("n1", "n3")))
 
-    description = f"""
+    config = f"""
         put = {{ path = "/{{key}}", body = "{{value}}" }}
         get = {{ path = "/{{key}}" }}
         [roles.store]
@@ -156,6 +156,6 @@ def test_a_power_loss_needs_data_in_one_role(data: str, verdict: Verdict, tmp_pa
         clients = false
         command = "{{python}} -S -m http.server -b 127.0.0.1 {{client.port}}"
     """
-    run = run_test(scenario, tmp_path / "runs", system=describe(tmp_path, description), nodes=1)
+    run = run_test(scenario, tmp_path / "runs", system=describe(tmp_path, config), nodes=1)
     assert run.verdict is verdict, explain(run.stored)
     assert ("n3 had no file" if verdict is Verdict.VALID else "found no file") in str(run.stored.findings())

@@ -1,4 +1,4 @@
-"""Descriptions with HTTPS, `prepare` and `after`, and the messages for setups that cannot start."""
+"""System configs with HTTPS, `prepare` and `after`, and the messages for setups that cannot start."""
 
 from __future__ import annotations
 
@@ -33,14 +33,14 @@ CLIENT = 'cert = "client.pem"'
 
 
 @contextmanager
-def started(folder: Path, description: str, nodes: int = 1) -> Iterator[LiveCluster]:
-    (folder / "system.toml").write_text(description)
+def started(folder: Path, config: str, nodes: int = 1) -> Iterator[LiveCluster]:
+    (folder / "system.toml").write_text(config)
     with unopened(plan(nodes, system=str(folder)), folder / "runs", find_server(print)) as cluster, cluster:
         yield cluster
 
 
-def why_no_start(folder: Path, description: str, error: type[UserError] = DidNotStartError) -> str:
-    with pytest.raises(error) as raised, started(folder, description):
+def why_no_start(folder: Path, config: str, error: type[UserError] = DidNotStartError) -> str:
+    with pytest.raises(error) as raised, started(folder, config):
         pass
     assert "patience" not in str(raised.value)
     return str(raised.value)
@@ -49,7 +49,7 @@ def why_no_start(folder: Path, description: str, error: type[UserError] = DidNot
 @pytest.fixture
 def quick_diagnosis(monkeypatch: pytest.MonkeyPatch) -> None:
     for name in ("INTERVAL_S", "PROOF_S", "SUSPICION_S"):
-        monkeypatch.setattr(f"bench.systems.described.diagnosis.{name}", 0.3)
+        monkeypatch.setattr(f"bench.systems.config.diagnosis.{name}", 0.3)
 
 
 @pytest.fixture
@@ -76,8 +76,8 @@ def certificates(tmp_path: Path) -> None:
     ],
 )
 def test_requests_actions_and_examples_use_https(tmp_path: Path, files: str, tls: str, curl_option: str) -> None:
-    description = f'command = "{STORE} {{client}} {files}"\nready = "https://{{client}}/health"\ntls = {{ {tls} }}'
-    with started(tmp_path, description + TABLES) as cluster:
+    config = f'command = "{STORE} {{client}} {files}"\nready = "https://{{client}}/health"\ntls = {{ {tls} }}'
+    with started(tmp_path, config + TABLES) as cluster:
         assert cluster.wait_for_leader() == "n1"
         assert cluster.client("n1").put("greeting", "hi").ok
         _, read = cluster.backend.system.examples(cluster.backend.processes.plans["n1"])
@@ -112,14 +112,14 @@ def test_a_failed_handshake_ends_the_start(tmp_path: Path, files: str, tls: str,
     ],
 )
 def test_peers_that_reject_each_other_end_the_start(tmp_path: Path, line: str, message: str) -> None:
-    description = f'''command = "sh -c 'while sleep 0.1; do echo {line}; echo tls: bad certificate: {line}; done'"'''
-    assert message in why_no_start(tmp_path, description + TABLES)
+    config = f'''command = "sh -c 'while sleep 0.1; do echo {line}; echo tls: bad certificate: {line}; done'"'''
+    assert message in why_no_start(tmp_path, config + TABLES)
 
 
 def test_a_timeout_names_a_single_failed_handshake(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     time_out_when(lambda: any("log: tls:" in log.read_text() for log in tmp_path.rglob("cluster.log")), monkeypatch)
-    description = '''command = "sh -c 'echo tls: bad certificate; exec sleep 60'"'''
-    assert "the TLS handshakes of n1 fail" in why_no_start(tmp_path, description + TABLES, WaitTimeoutError)
+    config = '''command = "sh -c 'echo tls: bad certificate; exec sleep 60'"'''
+    assert "the TLS handshakes of n1 fail" in why_no_start(tmp_path, config + TABLES, WaitTimeoutError)
 
 
 # Addresses
@@ -144,12 +144,12 @@ def test_a_node_that_listens_elsewhere_ends_the_start(tmp_path: Path, address: s
 
 
 def test_prepare_runs_before_the_first_start_and_after_a_wipe(tmp_path: Path) -> None:
-    description = f"""
+    config = f"""
         files.id = "{{node}}"
         prepare = ["cp {{folder}}/id {{data}}/id", "sh -c 'cat {{data}}/id >> {{shared}}/prepared'"]
         command = "sh -c 'test -s {{data}}/id && exec {STORE} {{client}}'"
     """
-    with started(tmp_path, description, nodes=2) as cluster:
+    with started(tmp_path, config, nodes=2) as cluster:
         prepared = cluster.backend.processes.plans["n1"].shared / "prepared"
         cluster.restart("n1")
         assert prepared.read_text() == "n1n2"
@@ -160,8 +160,8 @@ def test_prepare_runs_before_the_first_start_and_after_a_wipe(tmp_path: Path) ->
 
 
 def test_a_failed_prepare_gives_its_line_and_output(tmp_path: Path) -> None:
-    description = """command = "sleep 60"\nprepare = "sh -c 'echo no licence; exit 3'" """
-    message = why_no_start(tmp_path, description, UserError)
+    config = """command = "sleep 60"\nprepare = "sh -c 'echo no licence; exit 3'" """
+    message = why_no_start(tmp_path, config, UserError)
     assert message.endswith("system.toml:2: `prepare` failed on n1: sh exited with status 3: no licence")
 
 
@@ -187,8 +187,8 @@ def test_a_role_starts_after_another_also_when_all_restart(tmp_path: Path) -> No
 
 
 def test_a_role_that_starts_too_early_is_advised_to_wait(tmp_path: Path) -> None:
-    description = 'roles.store = { count = 1, command = "sleep 60" }\nroles.app = { count = 1, command = "false" }'
-    with pytest.raises(DidNotStartError, match='add after = "store"'), started(tmp_path, description, nodes=2):
+    config = 'roles.store = { count = 1, command = "sleep 60" }\nroles.app = { count = 1, command = "false" }'
+    with pytest.raises(DidNotStartError, match='add after = "store"'), started(tmp_path, config, nodes=2):
         pass
 
 

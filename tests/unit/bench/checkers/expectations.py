@@ -1,4 +1,4 @@
-"""The entries of `expected`, read as a description has them."""
+"""The entries of `expected`, read as a system config has them."""
 
 from __future__ import annotations
 
@@ -10,16 +10,16 @@ from bench.checkers.logs import LogPatterns
 from bench.core.expected import Expected
 from bench.core.timeline import Logged, Record
 from bench.core.verdict import Finding
-from bench.systems.described.schema import Description
+from bench.systems.config.schema import SystemConfig
 
 
 def entries(toml: str) -> tuple[Expected, ...]:
-    return msgspec.toml.decode(f"command = 'mydb'\n{toml}", type=Description).expected
+    return msgspec.toml.decode(f"command = 'mydb'\n{toml}", type=SystemConfig).expected
 
 
 def suggested(finding: Finding) -> tuple[Expected, ...]:
-    """Return the entries of a description into which the finding's suggestion was pasted."""
-    return entries(finding.advice[-1].split("add to the description: ")[1])
+    """Return the entries of a system config into which the finding's suggestion was pasted."""
+    return entries(finding.advice[-1].split("add to the system config: ")[1])
 
 
 def scanned(records: Iterable[Record], expected: tuple[Expected, ...]) -> Iterator[Record]:

@@ -15,7 +15,7 @@ from bench.core.timeline import Exited, Record, Started, Status
 from bench.core.verdict import Verdict, combined
 from bench.runs.check_table import BUILT_IN_CHECKS
 from bench.runs.checking import check_all, needs_traces
-from bench.systems.described.schema import GUARANTEES
+from bench.systems.config.schema import GUARANTEES
 from bench.systems.konsul import KonsulDefinition
 from bench.systems.spec import SystemSpec
 from bench.workloads import WORKLOADS
@@ -166,7 +166,7 @@ def test_a_node_is_held_to_each_claim_only_if_the_system_makes_that_one(
     assert not is_violated(others)
 
 
-def test_a_description_claims_only_what_it_states(tmp_path: Path) -> None:
+def test_a_config_claims_only_what_it_states(tmp_path: Path) -> None:
     def claims_of(name: str, keys: str) -> object:
         file = tmp_path / f"{name}.toml"
         file.write_text(f'command = "mydb {{client}} {{peer}} {{peers}}"\n{keys}')

@@ -49,7 +49,7 @@ def test_a_disagreement_says_who_differs(polled: ViewsPolled, sentence: str) -> 
 
 
 @pytest.mark.parametrize(("role", "members"), [("Leader", ("n1",)), ("Follower", None)])
-def test_a_description_can_let_only_the_leaders_list_count(role: str, members: tuple[str, ...] | None) -> None:
+def test_a_config_can_let_only_the_leaders_list_count(role: str, members: tuple[str, ...] | None) -> None:
     status = NodeStatus("n1", role, addresses={"n1": ""})
     assert view_of(status, has_leader=True, member_lists="leader").members == members
 

@@ -45,7 +45,7 @@ OK = Response(Outcome.OK)
 
 
 def run(*events: Record | Operation, entry: str = "") -> Evidence:
-    """Return the evidence of three nodes, whose description has this entry of `expected`."""
+    """Return the evidence of three nodes, whose system config has this entry of `expected`."""
     expected = entries(f"expected = [{{ {entry} }}]") if entry else ()
     records = scanned((event for event in events if isinstance(event, Record)), expected)
     history = tuple(event for event in events if isinstance(event, Operation))

@@ -9,14 +9,14 @@ import pytest
 from click.testing import CliRunner
 
 from bench.commands.main import cli
-from bench.systems.described.definition import LAUNCHER
-from bench.systems.described.schema import read
+from bench.systems.config.definition import LAUNCHER
+from bench.systems.config.schema import read
 from bench.systems.spec import SHIPPED
 from faults.processes.syscall_probe import why_unavailable
 
 
 @pytest.mark.parametrize(
-    ("description", "status", "row"),
+    ("config", "status", "row"),
     [
         ('command = "sleep 9"', 0, "ok /"),
         ('command = "no-such-db"', 2, "there is no program no-such-db on PATH"),
@@ -27,10 +27,10 @@ from faults.processes.syscall_probe import why_unavailable
         ('command = "sh x"\nenv = {A = "{release}", B = "{data}"}\nprobe = "printenv A"', 0, "ok found"),
     ],
 )
-def test_doctor_checks_the_named_system(tmp_path: Path, description: str, status: int, row: str) -> None:
+def test_doctor_checks_the_named_system(tmp_path: Path, config: str, status: int, row: str) -> None:
     if reason := why_unavailable():
         pytest.skip(reason)
-    (tmp_path / "mydb.toml").write_text(description)
+    (tmp_path / "mydb.toml").write_text(config)
     command = f"doctor --system {tmp_path}/mydb.toml --no-start"
     result = CliRunner().invoke(cli, command, env={"BENCH_RUNS": str(tmp_path)})
     about_the_system = " ".join(result.output.partition("\nsystem ")[2].partition("\ntoxiproxy")[0].split())
@@ -46,6 +46,6 @@ def test_a_missing_prometheus_is_marked_as_optional(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("name", SHIPPED)
 def test_shipped_system_behind_a_shell_or_interpreter_has_a_probe(name: str) -> None:
-    description = read(SHIPPED[name] / "system.toml")
-    programs = [shlex.split(command)[0].strip("{}") for command in description.commands]
-    assert description.probe or not any(map(LAUNCHER.fullmatch, programs))
+    config = read(SHIPPED[name] / "system.toml")
+    programs = [shlex.split(command)[0].strip("{}") for command in config.commands]
+    assert config.probe or not any(map(LAUNCHER.fullmatch, programs))

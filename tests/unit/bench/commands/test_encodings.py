@@ -11,7 +11,7 @@ from click.testing import CliRunner
 from bench.commands.main import cli
 from bench.core.case import Case, PlannedRound, Rounds
 from bench.runs import case_file
-from bench.systems.described.schema import read
+from bench.systems.config.schema import read
 from faults.errors import UserError
 from tools.fuzz_node.cases import case_of
 
@@ -35,7 +35,7 @@ def test_history_has_the_same_verdict_in_any_encoding(
 
 
 @each_encoding
-def test_description_is_read_and_its_errors_located_in_any_encoding(tmp_path: Path, encoding: str) -> None:
+def test_config_is_read_and_its_errors_located_in_any_encoding(tmp_path: Path, encoding: str) -> None:
     (file := tmp_path / "mydb.toml").write_text("command = 'prüfe'\n", encoding)
     assert read(file).command == "prüfe"
     file.write_text("command = 'prüfe'\nport = 1\n", encoding)

@@ -32,12 +32,12 @@ def test_the_files_name_each_other_and_the_next_command_is_printed() -> None:
     output = bench("init db/my-db --client").output
 
     written = files()
-    assert set(written) == {"db/my-db.toml", "db/my_db_client.py", "db/test_my_db.py", "db/description.schema.json"}
-    assert written["db/my-db.toml"].startswith("#:schema ./description.schema.json\n")
+    assert set(written) == {"db/my-db.toml", "db/my_db_client.py", "db/test_my_db.py", "db/system-config.schema.json"}
+    assert written["db/my-db.toml"].startswith("#:schema ./system-config.schema.json\n")
     assert '\nclient = "my_db_client.py"\n' in written["db/my-db.toml"]
     assert '"my-db.toml"' in written["db/test_my_db.py"]
     assert ast.parse(written["db/my_db_client.py"])
-    assert "command" in json.loads(written["db/description.schema.json"])["properties"]
+    assert "command" in json.loads(written["db/system-config.schema.json"])["properties"]
     assert output.endswith("doctor --system db/my-db.toml\n")
 
 
@@ -50,10 +50,10 @@ def test_nothing_is_written_if_one_file_exists(existing: str) -> None:
     assert existing in result.output
 
 
-def test_a_second_description_keeps_the_schema_of_the_first() -> None:
-    Path("description.schema.json").write_text("mine")
+def test_a_second_config_keeps_the_schema_of_the_first() -> None:
+    Path("system-config.schema.json").write_text("mine")
     assert bench("init second").exit_code == 0
-    assert files()["description.schema.json"] == "mine"
+    assert files()["system-config.schema.json"] == "mine"
 
 
 @pytest.mark.parametrize("name", ["'my db'", "my.db", "db@1", "''", "."])
@@ -64,15 +64,15 @@ def test_a_name_that_would_break_the_files_is_refused(name: str) -> None:
 
 def test_each_todo_is_reported_with_its_line_until_all_are_replaced() -> None:
     bench("init")
-    description = Path("mydb.toml")
-    todos = re.findall(r'= "TODO: (.*)"', description.read_text())
+    config = Path("mydb.toml")
+    todos = re.findall(r'= "TODO: (.*)"', config.read_text())
     assert len(todos) == 3
     for todo in todos:
-        text = description.read_text()
+        text = config.read_text()
         line = text[: text.index(f"TODO: {todo}")].count("\n") + 1
         with pytest.raises(UserError, match=rf"mydb.toml:{line}: .*replace it with {re.escape(todo)}"):
             _ = SystemSpec.parse("mydb.toml").definition
-        description.write_text(text.replace(f"TODO: {todo}", "/{key}" if "path" in todo else "mydb"))
+        config.write_text(text.replace(f"TODO: {todo}", "/{key}" if "path" in todo else "mydb"))
     assert SystemSpec.parse("mydb.toml").definition.why_unsupported("workload") is None
 
 
@@ -86,8 +86,8 @@ def test_the_templates_cover_a_system_without_failover_and_one_that_starts_in_st
 @pytest.mark.parametrize("options", ["", "--client"])
 def test_a_cluster_without_data_needs_only_its_members(options: str) -> None:
     bench(f"init --no-data {options}")
-    description = Path("mydb.toml")
-    description.write_text(re.sub('"TODO: .*"', '"/mine"', description.read_text()))
+    config = Path("mydb.toml")
+    config.write_text(re.sub('"TODO: .*"', '"/mine"', config.read_text()))
 
     definition = SystemSpec.parse("mydb.toml").definition
 

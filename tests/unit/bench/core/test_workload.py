@@ -238,7 +238,7 @@ def test_written_values_are_unique_per_key(name: str) -> None:
     assert max(counted.values()) == 1
 
 
-def test_values_end_at_the_limit_of_the_description(tmp_path: Path) -> None:
+def test_values_end_at_the_limit_of_the_config(tmp_path: Path) -> None:
     (tmp_path / "system.toml").write_text('command = "db"\nmax_value_bytes = 32')
     workload = find_workload("mixed", SystemSpec.parse(str(tmp_path)).definition)
     assert max(len(value) for _, value in written(workload, 1)) == 32

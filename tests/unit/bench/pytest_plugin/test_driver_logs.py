@@ -5,7 +5,7 @@ import threading
 
 import pytest
 
-from bench.systems.described.threads import in_thread, mute_drivers
+from bench.systems.config.threads import in_thread, mute_drivers
 
 
 def test_a_library_is_muted_for_the_bench_but_not_for_the_test(caplog: pytest.LogCaptureFixture) -> None:

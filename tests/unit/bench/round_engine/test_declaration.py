@@ -37,7 +37,7 @@ def declare(**options: Any) -> list[Round]:
     return list(gather(module).values())
 
 
-def test_description_is_the_first_docstring_line() -> None:
+def test_config_is_the_first_docstring_line() -> None:
     (member,) = declare()
     assert member.description == "The property."
 

@@ -40,7 +40,7 @@ def test_the_title_has_the_version_and_options_but_no_path(system: str, version:
         ("", "", ""),
     ],
 )
-def test_the_version_comes_from_the_name_or_description(tmp_path: Path, key: str, variant: str, version: str) -> None:
+def test_the_version_comes_from_the_name_or_config(tmp_path: Path, key: str, variant: str, version: str) -> None:
     for name, printed in (("mydb", "1.2.3"), ("patched", "1.3.0-rc.1")):
         (tmp_path / name).write_text(f"#!/bin/sh\necho 06:24:35.107479 a warning; echo mydb v{printed}, go1.22")
         (tmp_path / name).chmod(0o755)

@@ -25,7 +25,7 @@ from bench.systems.spec import SystemSpec
 from faults.errors import UserError
 from tests.unit.bench.cases import rounds_of
 
-DESCRIPTION = """
+CONFIG = """
 command = "true {client} {peer} {peers} {data}"
 put = { path = "/{key}", body = "{value}" }
 get = { path = "/{key}" }
@@ -40,7 +40,7 @@ def space_of(system: str = "etcd", faults: str = "", nodes: int | None = None) -
 
 
 def described(folder: Path, keys: str) -> SearchSpace:
-    (file := folder / "system.toml").write_text(keys + DESCRIPTION)
+    (file := folder / "system.toml").write_text(keys + CONFIG)
     return space_of(str(file))
 
 
@@ -97,7 +97,7 @@ def test_a_short_search_runs_every_family_that_applies(first_seed: int) -> None:
     space = space_of()
     executed = {ROUNDS[name].family for case in searched(space, first_seed) for name in case}
     applicable = {known.family for known in ROUNDS.values() if known.weight and space.without.isdisjoint(known.needs)}
-    assert executed == applicable - {"forgotten_connections"}  # etcd's description lists it as unsupported.
+    assert executed == applicable - {"forgotten_connections"}  # etcd's system config lists it as unsupported.
 
 
 @pytest.mark.parametrize("first_seed", [0, 100, 1234])
@@ -181,7 +181,7 @@ def test_the_rounds_inject_all_live_faults_but_those_of_scenarios() -> None:
     assert never_run == {"older_disk", "lost_files", "toxic"}
 
 
-def test_a_description_leaves_out_faults_rounds_and_families(tmp_path: Path) -> None:
+def test_a_config_leaves_out_faults_rounds_and_families(tmp_path: Path) -> None:
     names = names_in(described(tmp_path, 'unsupported = ["pause", "lagging_follower", "rolling_restart[crash]"]'))
     assert names >= {"old_leader_reads[cut]", "rolling_restart[shutdown]"}
     assert names.isdisjoint({"old_leader_reads[pause]", "lagging_follower[bandwidth]", "rolling_restart[crash]"})
@@ -296,7 +296,7 @@ def test_files_are_damaged_only_if_the_system_promises_to_notice() -> None:
 
 
 def test_every_round_runs_alone_if_it_is_named(monkeypatch: pytest.MonkeyPatch) -> None:
-    """That includes the rounds of weight 0, and forgotten_connections, which etcd's description leaves out."""
+    """That includes the rounds of weight 0, and forgotten_connections, which etcd's system config leaves out."""
     monkeypatch.setattr("bench.search.cases.unsupported_here", lambda _: frozenset())
     etcd = SearchSpace(system=SystemSpec.parse("etcd"))
     for name in ROUNDS:

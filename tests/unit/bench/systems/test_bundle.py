@@ -1,4 +1,4 @@
-"""A description by content."""
+"""A system config by content."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def folder(tmp_path: Path) -> Path:
 
 
 @pytest.mark.parametrize("file", ["", "/system.toml"])
-def test_the_description_and_the_files_that_it_mentions_travel(folder: Path, tmp_path: Path, file: str) -> None:
+def test_the_config_and_the_files_that_it_mentions_travel(folder: Path, tmp_path: Path, file: str) -> None:
     bundle, there = Bundle.of(SystemSpec.parse(f"{folder}{file}@1.0,{folder}{file}@2.0@sync=no")), tmp_path / "there"
     shutil.rmtree(folder)
     assert str(bundle.unpack(there)) == f"{there}/system.toml@1.0,{there}/system.toml@2.0@sync=no"

@@ -10,7 +10,7 @@ from http.server import BaseHTTPRequestHandler, HTTPServer
 import pytest
 
 from bench.core.operations import Outcome, Request, Response
-from bench.systems.described.functions import ClientFile, FunctionConnection
+from bench.systems.config.functions import ClientFile, FunctionConnection
 from bench.systems.spec import SHIPPED
 from bench.workloads.key_value.requests import Cas, Delete, DeleteAll, Get, Item
 from faults.links import Address

@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from bench.search.changes import description_changes
+from bench.search.changes import config_changes
 from bench.systems.spec import SystemSpec
 
-DESCRIPTION = 'command = "{command}"\nclient = "client.py"\noptions = {{ sync = "yes" }}'
+CONFIG = 'command = "{command}"\nclient = "client.py"\noptions = {{ sync = "yes" }}'
 CLIENT = """
 with open(__file__ + ".loads", "a") as loads:
     loads.write("x")
@@ -24,7 +24,7 @@ def get(connection, key): ...
 
 def describe(folder: Path, command: str = "mydb") -> SystemSpec:
     folder.mkdir(exist_ok=True)
-    (folder / "system.toml").write_text(DESCRIPTION.format(command=command))
+    (folder / "system.toml").write_text(CONFIG.format(command=command))
     (folder / "client.py").write_text(CLIENT)
     return SystemSpec.parse(str(folder))
 
@@ -52,7 +52,7 @@ def test_the_client_file_runs_once_and_only_for_its_functions(tmp_path: Path) ->
     system = describe(tmp_path)
     system.digest()
     assert not (tmp_path / "client.py.loads").exists()
-    description_changes(system)
+    config_changes(system)
     copy = pickle.loads(pickle.dumps(system))
     assert copy.create_adapter().definition.why_unsupported("put") is None
     assert (tmp_path / "client.py.loads").read_text() == "x"

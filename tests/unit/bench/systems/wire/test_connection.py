@@ -22,13 +22,13 @@ from bench.systems.wire.http_api import HttpApi, HttpTemplate
 from bench.workloads.key_value import requests as kv
 
 RETURN = hashlib.sha1(b"return").hexdigest()
-DESCRIBED_API = HttpApi(HTTP_API.put, leave=HttpTemplate("DELETE", "/cluster/leave/{node:target}"))
+CONFIGURED_API = HttpApi(HTTP_API.put, leave=HttpTemplate("DELETE", "/cluster/leave/{node:target}"))
 
 
 class Tap:
     """A connection whose requests arrive in pieces, with its writes and their outcomes."""
 
-    def __init__(self, *requests: bytes, api: HttpApi = DESCRIBED_API) -> None:
+    def __init__(self, *requests: bytes, api: HttpApi = CONFIGURED_API) -> None:
         self.writes: list[Write] = []
         self.outcomes: dict[int, Outcome] = {}
         self.connection = DecodedConnection(self._report, api)

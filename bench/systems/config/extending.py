@@ -1,4 +1,4 @@
-"""A description that extends a shipped one, as keys that are not checked yet."""
+"""A system config that extends a shipped one, as keys that are not checked yet."""
 
 import re
 import shlex
@@ -17,12 +17,12 @@ MAPPINGS = ("ports", "fixed_ports", "options", "env", "files", "data_files", "ro
 
 
 def with_base(keys: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the keys of a description together with those of the one that it `extends`. Raises UserError."""
+    """Return the keys of a system config together with those of the one that it `extends`. Raises UserError."""
     name = keys.get("extends")
     if not name or not isinstance(name, str):
         return dict(keys)
     if name not in SHIPPED:
-        raise UserError(f"at extends: there is no shipped description `{name}`; there are {', '.join(SHIPPED)}")
+        raise UserError(f"at extends: there is no shipped system config `{name}`; there are {', '.join(SHIPPED)}")
     folder = SHIPPED[name]
     base = with_base(tomllib.loads((folder / "system.toml").read_text()))
     if "client" in base:
@@ -55,7 +55,7 @@ def _names_in(keys: Mapping[str, Any], table: str) -> set[str]:
 
 
 def _with_absolute_scripts(command: str, folder: Path) -> str:
-    """Let the command find its scripts, although it now runs in the folder of another description."""
+    """Let the command find its scripts, although it now runs in the folder of another system config."""
     for script in folder.glob("*.py"):
         command = re.sub(rf"(?<!\S){re.escape(script.name)}(?!\S)", shlex.quote(str(script)), command)
     return command

@@ -1,12 +1,12 @@
-"""The helper programs of a described system: they run once per cluster, and no fault hits them."""
+"""The helper programs of a configured system: they run once per cluster, and no fault hits them."""
 
 import contextlib
 import os
 from collections.abc import Callable, Iterator
 from pathlib import Path
 
-from bench.systems.described.node import Fields, find_program, search_path
-from bench.systems.described.templates import fill_command
+from bench.systems.config.node import Fields, find_program, search_path
+from bench.systems.config.templates import fill_command
 from bench.systems.protocol import NodePlan
 from faults import stalls
 from faults.errors import UserError

@@ -13,10 +13,10 @@ from typing import NamedTuple
 
 import psutil
 
-from bench.systems.described.definition import Definition
-from bench.systems.described.http import templates_of
-from bench.systems.described.node import DescribedNode
-from bench.systems.described.tls import HANDSHAKE_ERROR, Tls, TlsFileError, lacks_source_address
+from bench.systems.config.definition import Definition
+from bench.systems.config.http import templates_of
+from bench.systems.config.node import ConfiguredNode
+from bench.systems.config.tls import HANDSHAKE_ERROR, Tls, TlsFileError, lacks_source_address
 from faults import stalls
 from faults.host import host
 from faults.links import LOCALHOST, Address
@@ -46,7 +46,7 @@ class Symptom(NamedTuple):
 class Diagnosis:
     """The examiner of a cluster during its first start. `nodes` has the latest incarnations."""
 
-    def __init__(self, definition: Definition, nodes: Mapping[str, DescribedNode], wait_factor: float) -> None:
+    def __init__(self, definition: Definition, nodes: Mapping[str, ConfiguredNode], wait_factor: float) -> None:
         self._definition = definition
         self._nodes = nodes
         self._suspicion_s = SUSPICION_S * wait_factor
@@ -80,7 +80,7 @@ class Diagnosis:
         messages += [_failed_handshakes(node) for node in self._running() if node.handshake_errors.last_line]
         return messages[0] if messages else ""
 
-    def _running(self) -> list[DescribedNode]:
+    def _running(self) -> list[ConfiguredNode]:
         return [node for node in list(self._nodes.values()) if node.process.alive]
 
     def _symptoms(self, *, is_busy: bool) -> Iterator[Symptom]:
@@ -98,7 +98,7 @@ class Diagnosis:
 
     # Addresses
 
-    def _wrong_addresses(self, node: DescribedNode, *, is_busy: bool) -> Iterator[Symptom]:
+    def _wrong_addresses(self, node: ConfiguredNode, *, is_busy: bool) -> Iterator[Symptom]:
         listeners = node.listeners()
         ports = node.plan.ports
         silent = {name: address for name, address in ports.items() if not host.is_listening(address)}
@@ -114,27 +114,27 @@ class Diagnosis:
                 message = self._listens_elsewhere(node, name, elsewhere)
                 yield Symptom((node.name, f"{name} elsewhere"), message, self._suspicion_s)
 
-    def _missing_ports(self, node: DescribedNode, silent: Mapping[str, Address]) -> Iterator[str]:
+    def _missing_ports(self, node: ConfiguredNode, silent: Mapping[str, Address]) -> Iterator[str]:
         """Yield the `silent` ports without which the node is of no use. Some systems open others only on a leader."""
-        description = node.description
-        client_port = description.first_port_for("clients")
-        has_clients = node.name not in description.without_clients
-        if client_port in silent and has_clients and (description.client or templates_of(description)):
+        config = node.config
+        client_port = config.first_port_for("clients")
+        has_clients = node.name not in config.without_clients
+        if client_port in silent and has_clients and (config.client or templates_of(config)):
             yield client_port
         if not node.has_started():
             yield from (name for name, address in silent.items() if str(address) in node.started_sign)
-        peer_ports = [name for name in node.plan.ports if description.ports[name] == "peers" and node.is_given(name)]
+        peer_ports = [name for name in node.plan.ports if config.ports[name] == "peers" and node.is_given(name)]
         if set(peer_ports) <= set(silent):
             yield from peer_ports[:1]
 
-    def _listens_elsewhere(self, node: DescribedNode, port: str, listeners: list[Address]) -> str:
+    def _listens_elsewhere(self, node: ConfiguredNode, port: str, listeners: list[Address]) -> str:
         actual = ", ".join(map(str, listeners))
         problem = f"{node.name} listens at {actual}, and not at {{{port}}}, which is {node.plan.ports[port]}"
         return self._definition.at("command", f"{problem}; give the program that host and port")
 
     # Handshakes
 
-    def _failed_probe(self, node: DescribedNode, address: Address, tls: Tls | None) -> Iterator[Symptom]:
+    def _failed_probe(self, node: ConfiguredNode, address: Address, tls: Tls | None) -> Iterator[Symptom]:
         if (address, tls) in self._working or not host.is_listening(address):
             return
         where = f"{node.name} at {address}"
@@ -155,7 +155,7 @@ class Diagnosis:
         if problem:
             yield Symptom(subject, self._definition.at("tls", f"{where} {problem}"), PROOF_S)
 
-    def _unexpected_tls(self, node: DescribedNode) -> str:
+    def _unexpected_tls(self, node: ConfiguredNode) -> str:
         """Describe a client port with TLS if the client file seems to lack it. The probe can upset other protocols."""
         client = self._definition.client
         if client is None or CLIENT_USES_TLS.search(client.file.read_bytes()) or not _speaks_tls(node.plan.listen):
@@ -204,7 +204,7 @@ def _why_https_fails(address: Address, tls: Tls, error: OSError) -> str:
     return ""
 
 
-def _failed_handshakes(node: DescribedNode) -> str:
+def _failed_handshakes(node: ConfiguredNode) -> str:
     line = node.handshake_errors.last_line
     quoted = repr(line[:MAX_QUOTED_CHARS])
     if lacks_source_address(line):
@@ -213,7 +213,7 @@ def _failed_handshakes(node: DescribedNode) -> str:
     return f"the TLS handshakes of {node.name} fail: {quoted}; {AGREE}"
 
 
-def _cpu_s(node: DescribedNode) -> float:
+def _cpu_s(node: ConfiguredNode) -> float:
     total_s = 0.0
     for pid in node.process.pids():
         with contextlib.suppress(psutil.Error):

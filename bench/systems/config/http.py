@@ -18,9 +18,9 @@ from jmespath.parser import ParsedResult
 
 from bench.core.errors import UnsupportedError
 from bench.core.operations import AdminRequest, Outcome, Request, Response
-from bench.systems.described.schema import CasRequest, Description, GetRequest, RequestSpec, to_jmespath
-from bench.systems.described.templates import fill, fill_table
-from bench.systems.described.tls import Tls
+from bench.systems.config.schema import CasRequest, GetRequest, RequestSpec, SystemConfig, to_jmespath
+from bench.systems.config.templates import fill, fill_table
+from bench.systems.config.tls import Tls
 from bench.systems.http_request import HttpRequest
 from bench.systems.protocol import Connection
 from bench.systems.sessions import HttpConnection
@@ -37,23 +37,23 @@ FIELD_OF_ITEM = re.compile(r'(?P<item>.*\[\d+\])\."?\w+"?')
 """A path such as ``kvs[0].value``. If the item exists, so does the key: many servers omit an empty value."""
 
 
-def templates_of(description: Description) -> dict[str, RequestSpec]:
+def templates_of(config: SystemConfig) -> dict[str, RequestSpec]:
     """Return the templates by the name of the client function that each replaces."""
-    templates = {"get": description.get, "put": description.put, "cas": description.cas}
+    templates = {"get": config.get, "put": config.put, "cas": config.cas}
     return {function: template for function, template in templates.items() if template}
 
 
-def find_template(description: Description, request: Request) -> RequestSpec:
+def find_template(config: SystemConfig, request: Request) -> RequestSpec:
     """Return the request's template. Raises UnsupportedError if there is none."""
-    template = templates_of(description).get(request.function)
+    template = templates_of(config).get(request.function)
     if template is None:
-        raise UnsupportedError(f"the description has no template for {request}")
+        raise UnsupportedError(f"the system config has no template for {request}")
     return template
 
 
-def build_request(description: Description, request: Request) -> HttpRequest:
+def build_request(config: SystemConfig, request: Request) -> HttpRequest:
     """Build the HTTP request from its template. Raises UnsupportedError."""
-    template = find_template(description, request)
+    template = find_template(config, request)
     texts: dict[str, object] = {"key": getattr(request, "key", ""), "value": getattr(request, "value", "")}
     fields = texts | {f"{name}:base64": b64encode(str(text).encode()).decode() for name, text in texts.items()}
     fields["expected"] = getattr(request, "expected_index", 0)
@@ -63,8 +63,8 @@ def build_request(description: Description, request: Request) -> HttpRequest:
     return HttpRequest(template.method, path, body, headers)
 
 
-def curl_command(description: Description, address: Address, request: Request, tls_options: Sequence[str]) -> str:
-    http = build_request(description, request)
+def curl_command(config: SystemConfig, address: Address, request: Request, tls_options: Sequence[str]) -> str:
+    http = build_request(config, request)
     header_values, content = http.encode()
     argv = ["curl", *tls_options]
     if http.method != "GET":
@@ -73,12 +73,12 @@ def curl_command(description: Description, address: Address, request: Request, t
         argv += ["-H", f"{name}: {value}"]
     if content:
         argv += ["-d", content.decode()]
-    argv.append(f"{description.scheme}://{address}{http.path}")
+    argv.append(f"{config.scheme}://{address}{http.path}")
     return shlex.join(argv)
 
 
-def parse_response(description: Description, request: Request, status: int, content: bytes) -> Response:
-    template = find_template(description, request)
+def parse_response(config: SystemConfig, request: Request, status: int, content: bytes) -> Response:
+    template = find_template(config, request)
     if isinstance(template, GetRequest) and status in template.absent:
         return Response(Outcome.OK)
     if isinstance(template, CasRequest) and status in template.mismatch:
@@ -139,12 +139,12 @@ def _compiled(json_path: str) -> ParsedResult:
     return jmespath.compile(to_jmespath(json_path))
 
 
-class DescribedConnection(HttpConnection):
+class ConfiguredConnection(HttpConnection):
     """A connection that passes each request to its action, or else to its HTTP template, or else to its function."""
 
     def __init__(
         self,
-        description: Description,
+        config: SystemConfig,
         client: Address,
         timeout_s: float,
         functions: Connection | None,
@@ -157,10 +157,10 @@ class DescribedConnection(HttpConnection):
             self._last_response = response
             has_length_header = not response.headers.keys().isdisjoint(LENGTH_HEADERS)
             self._has_length = has_length_header or response.status_code == HTTPStatus.NO_CONTENT
-            return parse_response(description, request, response.status_code, response.content)
+            return parse_response(config, request, response.status_code, response.content)
 
-        super().__init__(client, timeout_s, partial(build_request, description), parse, tls.context if tls else None)
-        self._description = description
+        super().__init__(client, timeout_s, partial(build_request, config), parse, tls.context if tls else None)
+        self._config = config
         self._functions = functions
         self._act = act
         self._has_length = True
@@ -179,11 +179,11 @@ class DescribedConnection(HttpConnection):
 
     def describe_last(self, request: Request, response: Response) -> tuple[str, str]:
         """Return one line each for the last request and its `response`: the HTTP messages, or the function's call."""
-        if request.function not in templates_of(self._description):
+        if request.function not in templates_of(self._config):
             arguments = ", ".join(f"{argument!r:.{QUOTED_BODY_BYTES}}" for argument in request.client_arguments())
             result = response.reason or f"{response.result!r:.{QUOTED_BODY_BYTES}}"
             return f"{request.function}(db, {arguments})", result
-        http = build_request(self._description, request)
+        http = build_request(self._config, request)
         _, body = http.encode()
         sent = f"{http.method} {http.path[:QUOTED_BODY_BYTES]} {_quoted(body)}".rstrip()
         if self._last_response is None:
@@ -194,7 +194,7 @@ class DescribedConnection(HttpConnection):
         self._last_response = None
         if isinstance(request, AdminRequest):
             return self._act(request)
-        if self._functions is not None and request.function not in templates_of(self._description):
+        if self._functions is not None and request.function not in templates_of(self._config):
             return self._functions.call(request)
         response = super().call(request)
         if response.result == "" and not self.last_body and not self._has_length:

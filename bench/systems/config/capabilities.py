@@ -1,12 +1,12 @@
-"""The table from what a description has to what that enables. docs/reference/description.md has a generated copy."""
+"""The table from what a system config has to what that enables. docs/reference/system-config.md has a generated copy."""
 
 import itertools
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
 from typing import NamedTuple, Protocol
 
 from bench.core.capabilities import NEEDS_INTERCEPTOR, STOPS
-from bench.systems.described.http import templates_of
-from bench.systems.described.schema import Description
+from bench.systems.config.http import templates_of
+from bench.systems.config.schema import SystemConfig
 from bench.systems.protocol import Obstacle
 from bench.workloads import FUNCTIONS
 from faults.phrases import listed
@@ -15,7 +15,7 @@ from faults.phrases import listed
 class Defined(Protocol):
     """The parts of a `Definition` that decide its capabilities."""
 
-    description: Description
+    config: SystemConfig
     guarantees: Mapping[str, str]
 
     @property
@@ -40,7 +40,7 @@ class Requirement(NamedTuple):
 def _keys(names: str, capability: str, subject: str, change: str = "") -> Requirement:
     """Require all of these keys, functions or status fields."""
     keys = names.split()
-    advice = f"the description does not cover {subject}"
+    advice = f"the system config does not cover {subject}"
     return Requirement(
         ", ".join(f"`{key}`" for key in keys),
         (capability,),
@@ -67,24 +67,24 @@ def _actions(names: str, capability: str, subject: str) -> Iterator[Requirement]
 
 def _request(name: str) -> Requirement:
     """Require the HTTP template or the client function of a request."""
-    table = f"[{name}] for HTTP, or " if hasattr(Description, name) else ""
+    table = f"[{name}] for HTTP, or " if hasattr(SystemConfig, name) else ""
     change = f"add {table}a function {name} in a client file"
 
     def is_met(definition: Defined) -> bool:
-        return name in templates_of(definition.description) or name in definition.functions
+        return name in templates_of(definition.config) or name in definition.functions
 
-    return Requirement(f"`{name}`", (name,), f"the description does not cover {name}; {change}", is_met, change)
+    return Requirement(f"`{name}`", (name,), f"the system config does not cover {name}; {change}", is_met, change)
 
 
 def _has_only_commands(definition: Defined) -> bool:
-    """Return whether the description has nothing for which the bench must wait when it starts a cluster."""
-    description = definition.description
-    return not (description.client or description.put or description.actions or description.ready)
+    """Return whether the system config has nothing for which the bench must wait when it starts a cluster."""
+    config = definition.config
+    return not (config.client or config.put or config.actions or config.ready)
 
 
 def _may_drop_peers(definition: Defined) -> bool:
     """Return whether it is worth a wait. The members of a store with a leader are usually a fixed configuration."""
-    if definition.description.forgets_after:
+    if definition.config.forgets_after:
         return bool(definition.covered & {"members", "leader"})
     has_workload = bool(definition.covered.intersection((*FUNCTIONS, "generator")))
     return "members" in definition.covered and not (has_workload and "leader" in definition.covered)
@@ -94,7 +94,7 @@ _LEADER = _keys("leader", "leader", "finding the leader", "add [leader] or a fun
 
 # This widens a search, but no scenario needs it.
 COMPACTIONS = Requirement(
-    "`compacts_after`", (), "make the system compact early, and add compacts_after = 100 to the description"
+    "`compacts_after`", (), "make the system compact early, and add compacts_after = 100 to the system config"
 )
 
 REQUIREMENTS = (
@@ -107,38 +107,38 @@ REQUIREMENTS = (
     Requirement(
         "no `init` or `roles`",
         ("self_bootstrap",),
-        "the description has `init` or roles, whose setup may need a healthy network",
+        "the system config has `init` or roles, whose setup may need a healthy network",
         lambda definition: definition.covered.isdisjoint(("init", "roles")),
     ),
     Requirement(
         'no `consistency = "eventual"`',
         ("linearizable_writes", "strong_consistency"),
-        'the description has consistency = "eventual"',
+        'the system config has consistency = "eventual"',
         lambda definition: definition.guarantees.get("consistency") != "eventual",
     ),
     Requirement(
         'no `consistency = "linearizable-writes"`',
         ("strong_consistency",),
-        'the description has consistency = "linearizable-writes"',
+        'the system config has consistency = "linearizable-writes"',
         lambda definition: definition.guarantees.get("consistency") != "linearizable-writes",
     ),
     Requirement(
         '`consistency = "eventual"` or `"linearizable-writes"`',
         ("eventual_consistency",),
-        'the description lacks consistency = "eventual"',
+        'the system config lacks consistency = "eventual"',
         lambda definition: definition.guarantees.get("consistency") in ("eventual", "linearizable-writes"),
     ),
     Requirement(
         '`leaders = "one-at-a-time"`',
         ("lease",),
-        'the description lacks leaders = "one-at-a-time"',
+        'the system config lacks leaders = "one-at-a-time"',
         lambda definition: definition.guarantees.get("leaders") == "one-at-a-time",
     ),
     Requirement(
         'a port for `"peers over udp"`',
         ("packet_loss",),
         'no port is for datagrams; if nodes send any, mark it "peers over udp" in [ports]',
-        lambda definition: definition.description.udp_ports,
+        lambda definition: definition.config.udp_ports,
     ),
     Requirement(
         "no `leader` that takes a key",
@@ -149,32 +149,32 @@ REQUIREMENTS = (
     Requirement(
         "no `roles`",
         ("identical_nodes", "join", "leave"),
-        "the description has roles",
-        lambda definition: not definition.description.roles,
+        "the system config has roles",
+        lambda definition: not definition.config.roles,
     ),
     Requirement(
         "no role with fewer than three nodes",
         ("damaged_files",),
         "one node is no minority of a role with fewer than three",
-        lambda definition: all(role.count >= 3 for role in definition.description.roles.values()),
+        lambda definition: all(role.count >= 3 for role in definition.config.roles.values()),
     ),
     Requirement(
         "no `join_arguments`",
         ("running_spares",),
         "a node cannot run before it is a member",
-        lambda definition: definition.description.join_arguments is None,
+        lambda definition: definition.config.join_arguments is None,
     ),
     Requirement(
         'no `unsupported = ["restart"]`',
         tuple(sorted({*NEEDS_INTERCEPTOR, *STOPS, "upgrades"} - {"crash"})),  # A killed node can stay down.
-        "the description lists restart as unsupported",
-        lambda definition: "restart" not in definition.description.unsupported,
+        "the system config lists restart as unsupported",
+        lambda definition: "restart" not in definition.config.unsupported,
     ),
     Requirement(
         'no `unsupported = ["leader"]`',
         ("terms", "join", "leave", "transfer"),
-        "the description lists leader as unsupported",
-        lambda definition: "leader" not in definition.description.unsupported,
+        "the system config lists leader as unsupported",
+        lambda definition: "leader" not in definition.config.unsupported,
     ),
     *map(_request, FUNCTIONS),
     _LEADER._replace(advice=f'{_LEADER.advice}, or unsupported = ["leader"] if there is none'),
@@ -203,16 +203,16 @@ REQUIREMENTS = (
     COMPACTIONS,
     Requirement("", ("traces",), "it writes no trace, so only black-box checks apply"),
     Requirement("", ("flaws",), "it has no seeded bugs"),
-    Requirement("", ("deduplication",), "the description does not cover idempotent retries"),
+    Requirement("", ("deduplication",), "the system config does not cover idempotent retries"),
 )
 """A capability needs every row that names it. The first unmet row gives the advice."""
 
 
 def find_obstacle(definition: Defined, *needs: str) -> Obstacle | None:
-    """Return the obstacle to the first of these capabilities that the description lacks, or None if it has all."""
+    """Return the obstacle to the first of these capabilities that the system config lacks, or None if it has all."""
     for need in needs:
-        if need in definition.description.unsupported:
-            return Obstacle(f"the description lists {need} as unsupported")
+        if need in definition.config.unsupported:
+            return Obstacle(f"the system config lists {need} as unsupported")
         for row in REQUIREMENTS:
             if need in row.enables and not row.is_met(definition):
                 return Obstacle(row.advice, row.change)

@@ -10,7 +10,7 @@ import pytest
 
 from bench.core.operations import Invoke, Outcome, Request, Response
 from bench.live.waiting import wait_until
-from bench.systems.described.functions import ClientFile, FunctionConnection
+from bench.systems.config.functions import ClientFile, FunctionConnection
 from bench.workloads.key_value.requests import Cas, Delete, Get, GetAll, Put
 from faults.errors import UserError
 from faults.links import Address

@@ -1,4 +1,4 @@
-"""One running node of a described system: its files, programs and actions."""
+"""One running node of a configured system: its files, programs and actions."""
 
 import contextlib
 import glob
@@ -15,12 +15,12 @@ from pathlib import Path
 from typing import Any
 
 from bench.core.operations import Outcome
-from bench.systems.described.functions import CallError, ClientFile, FunctionConnection
-from bench.systems.described.http import REDIRECTIONS, SUCCESSFUL, templates_of
-from bench.systems.described.queries import Queries
-from bench.systems.described.schema import Description, LeaderAction, NodeAction, as_list
-from bench.systems.described.templates import fields_in, fill, fill_command, fill_table
-from bench.systems.described.tls import HandshakeErrors, Tls, address_of, request_url
+from bench.systems.config.functions import CallError, ClientFile, FunctionConnection
+from bench.systems.config.http import REDIRECTIONS, SUCCESSFUL, templates_of
+from bench.systems.config.queries import Queries
+from bench.systems.config.schema import LeaderAction, NodeAction, SystemConfig, as_list
+from bench.systems.config.templates import fields_in, fill, fill_command, fill_table
+from bench.systems.config.tls import HandshakeErrors, Tls, address_of, request_url
 from bench.systems.direct_traffic import DirectTraffic
 from bench.systems.program import MAX_LINE_CHARS, ProgramProcess
 from bench.systems.protocol import NodePlan
@@ -59,19 +59,19 @@ def node_fields(node: NodePlan, peers: Mapping[str, NodePlan]) -> dict[str, str]
 
 
 def template_fields(
-    node: NodePlan, peers: Mapping[str, NodePlan], members: Sequence[str], description: Description, common: Fields
+    node: NodePlan, peers: Mapping[str, NodePlan], members: Sequence[str], config: SystemConfig, common: Fields
 ) -> dict[str, str]:
     """Return all template fields of a node, including the `common` ones."""
-    roles = description.node_roles
+    roles = config.node_roles
     fields = {**common, **node_fields(node, peers)}
     for name, peer in peers.items():
         fields |= {f"{field}:{name}": value for field, value in node_fields(peer, peers).items()}
     groups = {"": members}
-    for role in description.roles:
+    for role in config.roles:
         groups[f":{role}"] = [member for member in members if roles.get(member) == role]
 
     def list_item(name: str) -> str:
-        template = description.for_node(name).each or str(peers[name].peer)
+        template = config.for_node(name).each or str(peers[name].peer)
         return fill(template, fields | node_fields(peers[name], peers))
 
     for suffix, group in groups.items():
@@ -80,7 +80,7 @@ def template_fields(
         others = [name for name in group if name != node.name]
         for field, names in (("members", group), ("peers", others)):
             items = [list_item(name) for name in names]
-            fields[f"{field}{suffix}"] = description.separator.join(items)
+            fields[f"{field}{suffix}"] = config.separator.join(items)
             fields[f"{field}...{suffix}"] = " ".join(items)
     return fields
 
@@ -127,18 +127,18 @@ def _write_missing_files(files: Mapping[Path, str]) -> None:
 
 
 class PrepareError(UserError):
-    """A command of a description's `prepare` failed or timed out."""
+    """A command of a system config's `prepare` failed or timed out."""
 
 
-class DescribedNode(ProgramProcess):
-    """One incarnation of a node, whose description is in `folder`. Raises UserError.
+class ConfiguredNode(ProgramProcess):
+    """One incarnation of a node, whose system config is in `folder`. Raises UserError.
 
-    Each command of the description's `prepare` may take `prepare_timeout_s`.
+    Each command of the system config's `prepare` may take `prepare_timeout_s`.
     """
 
     def __init__(
         self,
-        description: Description,
+        config: SystemConfig,
         folder: Path,
         client: ClientFile | None,
         plan: NodePlan,
@@ -147,8 +147,8 @@ class DescribedNode(ProgramProcess):
         traffic: DirectTraffic,
         prepare_timeout_s: float,
     ) -> None:
-        self.description = description
-        self.tls = None if description.tls is None else Tls.of(description.tls, folder, fields)
+        self.config = config
+        self.tls = None if config.tls is None else Tls.of(config.tls, folder, fields)
         self.handshake_errors = HandshakeErrors()
         self._traffic = traffic
         self._folder = folder
@@ -158,7 +158,7 @@ class DescribedNode(ProgramProcess):
         self._session = ThreadLocalSession()
         self._queries = Queries(QUERY_TIMEOUT_S)
         self._idle: queue.SimpleQueue[FunctionConnection] = queue.SimpleQueue()
-        self.started_sign = fill(_started_sign(description), fields)
+        self.started_sign = fill(_started_sign(config), fields)
         self._has_started = False
         self.is_forming = True
         """Whether the cluster's first start is still under way. Afterwards, the log is not searched for its causes."""
@@ -170,18 +170,18 @@ class DescribedNode(ProgramProcess):
         """The same for the members."""
         self.status_error = ""
         """The error of the last status query, if it is one of the client."""
-        env = {name: fill(value, fields) for name, value in description.env.items()}
+        env = {name: fill(value, fields) for name, value in config.env.items()}
         self._env = {**os.environ, "PATH": search_path(fields), **env}
-        commands = [self._argv(command, fields) for command in description.commands]
+        commands = [self._argv(command, fields) for command in config.commands]
         argv = commands[0] if len(commands) == 1 else launcher.command_for(commands)
         is_new = not plan.data.exists()
         for needed in plan.data, plan.shared:
             needed.mkdir(parents=True, exist_ok=True)
-        _write_missing_files({plan.folder / name: fill(text, fields) for name, text in description.files.items()})
+        _write_missing_files({plan.folder / name: fill(text, fields) for name, text in config.files.items()})
         if is_new:
             self._prepare(prepare_timeout_s)
         literal = {name: glob.escape(value) for name, value in fields.items()}
-        logs = [fill(pattern, literal) for pattern in description.log.files]
+        logs = [fill(pattern, literal) for pattern in config.log.files]
         super().__init__(
             argv,
             name=plan.name,
@@ -189,7 +189,7 @@ class DescribedNode(ProgramProcess):
             interceptor=plan.interceptor(plan.dial, logs),
             stream=stream,
             env=with_hooks(self._env, plan.folder / "hooks") if hooks_requested() else self._env,
-            folder=folder / fill(description.working_folder, fields),
+            folder=folder / fill(config.working_folder, fields),
             on_line=self._scan_line,
             log_files=logs,
         )
@@ -199,7 +199,7 @@ class DescribedNode(ProgramProcess):
         return [find_program(program, self._folder, fields), *arguments]
 
     def _prepare(self, timeout_s: float) -> None:
-        for command in as_list(self.description.prepare):
+        for command in as_list(self.config.prepare):
             try:
                 self._run(NodeAction(command=command), self._fields, timeout_s)
             except (CallError, UserError) as error:
@@ -281,7 +281,7 @@ class DescribedNode(ProgramProcess):
         return response.content
 
     def _url(self, path: str) -> str:
-        return path if "://" in path else f"{self.description.scheme}://{self.plan.listen}{path}"
+        return path if "://" in path else f"{self.config.scheme}://{self.plan.listen}{path}"
 
     def _send(self, method: str, url: str, body: object, timeout_s: float) -> HttpResponse:
         if url.startswith("https://"):
@@ -296,11 +296,11 @@ class DescribedNode(ProgramProcess):
 
     def http_endpoints(self) -> Iterator[tuple[Address, Tls | None]]:
         """Yield the node's own addresses to which the bench sends HTTP, each with its files if that is HTTPS."""
-        description = self.description
+        config = self.config
         paths = []
-        if self.name not in description.without_clients:
-            paths += [action.path for action in description.actions.values() if action.path]
-            paths += ["/" for _ in templates_of(description)]
+        if self.name not in config.without_clients:
+            paths += [action.path for action in config.actions.values() if action.path]
+            paths += ["/" for _ in templates_of(config)]
         urls = [*map(self._url, paths), self.started_sign]
         for origin in dict.fromkeys(match[0] for match in map(URL.match, urls) if match):
             with contextlib.suppress(UserError, OSError):  # The URL may be that of an action's target.
@@ -361,11 +361,11 @@ class DescribedNode(ProgramProcess):
         return sorted(Address(local.host or "0.0.0.0", local.port) for _, local, remote in sockets if remote is None)
 
     def is_given(self, port: str) -> bool:
-        """Return whether the description passes this port to the node."""
-        description = self.description
-        templates = (description.command, description.prepare, description.env, description.files, description.each)
+        """Return whether the system config passes this port to the node."""
+        config = self.config
+        templates = (config.command, config.prepare, config.env, config.files, config.each)
         names = [port]
-        if "client" not in description.ports and port == description.first_port_for("clients"):
+        if "client" not in config.ports and port == config.first_port_for("clients"):
             names.append("client")
         return any(field.removesuffix(".port") in names for field in fields_in(templates))
 
@@ -379,12 +379,12 @@ class DescribedNode(ProgramProcess):
         super().drain_log()
 
 
-def _started_sign(description: Description) -> str:
+def _started_sign(config: SystemConfig) -> str:
     """Return the address, URL or log text that shows that a node has started: by default, a port that it uses."""
-    if description.ready and isinstance(description.ready, str):
-        return description.ready
-    client_port = description.first_port_for("clients")
-    peer_port = description.first_port_for("peers")
-    templates = f"{description.command}{description.prepare}{description.env}{description.files}"
-    is_given = "{" + client_port in templates or ("client" not in description.ports and "{client" in templates)
+    if config.ready and isinstance(config.ready, str):
+        return config.ready
+    client_port = config.first_port_for("clients")
+    peer_port = config.first_port_for("peers")
+    templates = f"{config.command}{config.prepare}{config.env}{config.files}"
+    is_given = "{" + client_port in templates or ("client" not in config.ports and "{client" in templates)
     return "{" + (client_port if is_given else peer_port) + "}"

@@ -17,11 +17,11 @@ from bench.core.operations import Outcome, Request, Response
 from bench.runs.case_file import load
 from bench.runs.manifest import RunKind
 from bench.runs.specs import Requirements, spec_of
-from bench.systems.described.http import DescribedConnection, build_request, parse_response
-from bench.systems.described.node import follow_version
-from bench.systems.described.releases import Release
-from bench.systems.described.schema import ACTIONS, Description, read
-from bench.systems.described.templates import fill, fill_command, fill_table
+from bench.systems.config.http import ConfiguredConnection, build_request, parse_response
+from bench.systems.config.node import follow_version
+from bench.systems.config.releases import Release
+from bench.systems.config.schema import ACTIONS, SystemConfig, read
+from bench.systems.config.templates import fill, fill_command, fill_table
 from bench.systems.spec import SHIPPED, SystemSpec
 from bench.workloads.key_value.requests import Cas, Delete, Get, Put
 from faults.errors import UserError
@@ -50,7 +50,7 @@ succeeded = "done"
 """
 
 
-def load_description(tmp_path: Path, text: str = CONSUL_LIKE) -> Description:
+def load_config(tmp_path: Path, text: str = CONSUL_LIKE) -> SystemConfig:
     file = tmp_path / "mydb.toml"
     file.write_text(text)
     return read(file)
@@ -97,9 +97,9 @@ def load_description(tmp_path: Path, text: str = CONSUL_LIKE) -> Description:
         ("command = 'mydb'\n[leader]\npath = '/'\ncommand = 'x'", "at leader: set one of path, command"),
     ],
 )
-def test_invalid_description_reports_location(tmp_path: Path, text: str, reason: str) -> None:
+def test_invalid_config_reports_location(tmp_path: Path, text: str, reason: str) -> None:
     with pytest.raises(UserError, match=rf"mydb\.toml(:\d+)?: .*{reason}"):
-        load_description(tmp_path, text)
+        load_config(tmp_path, text)
 
 
 @pytest.mark.parametrize(
@@ -117,7 +117,7 @@ def test_invalid_description_reports_location(tmp_path: Path, text: str, reason:
 )
 def test_an_error_names_its_line(tmp_path: Path, lines: str, error: str) -> None:
     with pytest.raises(UserError, match=re.escape(f"mydb.toml{error}")):
-        load_description(tmp_path, f"command = 'mydb'\n{lines}")
+        load_config(tmp_path, f"command = 'mydb'\n{lines}")
 
 
 def test_lists_become_several_arguments_or_lines() -> None:
@@ -136,7 +136,7 @@ def test_lists_become_several_arguments_or_lines() -> None:
 
 
 @pytest.mark.parametrize("name", SHIPPED)
-def test_a_shipped_description_loads_by_its_name(name: str) -> None:
+def test_a_shipped_config_loads_by_its_name(name: str) -> None:
     assert SystemSpec.parse(name).definition.name == name
 
 
@@ -152,14 +152,14 @@ def test_a_name_keeps_its_options_and_makes_paths_absolute(tmp_path: Path, monke
 
 
 def install(command: str, version: str) -> Path:
-    release = Release(Description(command="db", install=command), Path(), [version])
+    release = Release(SystemConfig(command="db", install=command), Path(), [version])
     release.install(print)
     return Path(release.fields["release"])
 
 
 def test_a_path_after_the_name_replaces_the_program(tmp_path: Path) -> None:
     (program := tmp_path / "my db-2").touch(mode=0o700)
-    release = Release(Description(command="db --data {data}"), Path(), [str(program)])
+    release = Release(SystemConfig(command="db --data {data}"), Path(), [str(program)])
     assert release.programs() == [str(program)]
     assert fill_command(release.commands[0], {"data": "d"}) == [str(program), "--data", "d"]
 
@@ -194,8 +194,8 @@ def test_unfinished_or_deleted_version_is_installed_afresh(tmp_path: Path, monke
 
 
 @pytest.mark.parametrize(("described", "option", "size"), [(6, None, 6), (2, None, 3), (6, 4, 4)])
-def test_description_sets_the_smallest_cluster(tmp_path: Path, described: int, option: int | None, size: int) -> None:
-    load_description(tmp_path, f"command = 'mydb'\nnodes = {described}")
+def test_config_sets_the_smallest_cluster(tmp_path: Path, described: int, option: int | None, size: int) -> None:
+    load_config(tmp_path, f"command = 'mydb'\nnodes = {described}")
     manifest = spec_of(
         Requirements(name="test", nodes=3),
         RunKind.TEST,
@@ -224,13 +224,13 @@ def test_template_fills_fields_and_keeps_other_braces() -> None:
 
 
 def test_request_follows_template(tmp_path: Path) -> None:
-    put = build_request(load_description(tmp_path), Put("a/b", 'say "hi"'))
+    put = build_request(load_config(tmp_path), Put("a/b", 'say "hi"'))
     assert put[:2] == ("PUT", "/kv/a%2Fb")
     assert put.encode()[1] == b'{"value":"say \\"hi\\"","note":["for a/b"]}'
-    assert build_request(load_description(tmp_path), Cas("k", "v", 7)).encode()[1] == b'{"value":"v","cas":7}'
-    assert build_request(load_description(tmp_path), Get("k"))[:2] == ("GET", "/kv/k?fresh")
+    assert build_request(load_config(tmp_path), Cas("k", "v", 7)).encode()[1] == b'{"value":"v","cas":7}'
+    assert build_request(load_config(tmp_path), Get("k"))[:2] == ("GET", "/kv/k?fresh")
     with pytest.raises(UnsupportedError, match="has no template"):
-        build_request(load_description(tmp_path), Delete("k"))
+        build_request(load_config(tmp_path), Delete("k"))
 
 
 @pytest.mark.parametrize(
@@ -252,11 +252,11 @@ def test_request_follows_template(tmp_path: Path) -> None:
 def test_response_is_parsed_as_described(
     tmp_path: Path, request_: Request, status: int, body: bytes, expected: Response
 ) -> None:
-    assert parse_response(load_description(tmp_path), request_, status, body) == expected
+    assert parse_response(load_config(tmp_path), request_, status, body) == expected
 
 
 def test_unparsable_response_is_unknown(tmp_path: Path) -> None:
-    response = parse_response(load_description(tmp_path), Put("k", "v"), 200, b"<html>")
+    response = parse_response(load_config(tmp_path), Put("k", "v"), 200, b"<html>")
     assert response.outcome == Outcome.UNKNOWN
     assert response.is_client_error
 
@@ -275,7 +275,7 @@ def test_unparsable_response_is_unknown(tmp_path: Path) -> None:
 )
 def test_a_value_may_be_empty_or_not_text(tmp_path: Path, options: str, body: bytes, value: str | None) -> None:
     tables = f"command = 'mydb'\nput = {{ path = '/' }}\nget = {{ path = '/', {options} }}"
-    assert parse_response(load_description(tmp_path, tables), Get("k"), 200, body) == Response(Outcome.OK, result=value)
+    assert parse_response(load_config(tmp_path, tables), Get("k"), 200, body) == Response(Outcome.OK, result=value)
 
 
 # Lookup
@@ -331,7 +331,7 @@ def exchange(tmp_path: Path, request: Request, sent: bytes) -> tuple[bytes, Resp
         thread = threading.Thread(target=serve, args=(listener,), daemon=True)
         thread.start()
         with closing(
-            DescribedConnection(load_description(tmp_path, text), Address(*listener.getsockname()), 10, None, Mock())
+            ConfiguredConnection(load_config(tmp_path, text), Address(*listener.getsockname()), 10, None, Mock())
         ) as connection:
             response = connection.call(request)
         thread.join()
@@ -364,7 +364,7 @@ def test_a_file_follows_the_version_and_keeps_edits_if_it_can(edited: str, expec
 
 def test_expected_inside_a_table_is_sent_to_the_top(tmp_path: Path) -> None:
     with pytest.raises(UserError, match=r"`expected`; .* above the first \[table\]"):
-        load_description(tmp_path, "command = 'mydb'\nlog.expected = []")
+        load_config(tmp_path, "command = 'mydb'\nlog.expected = []")
 
 
 @pytest.mark.parametrize(
@@ -380,8 +380,8 @@ def test_expected_inside_a_table_is_sent_to_the_top(tmp_path: Path) -> None:
 )
 def test_entries_of_expected_are_validated(tmp_path: Path, wrong: str, reason: str, right: str) -> None:
     with pytest.raises(UserError, match=rf"mydb\.toml.*{reason}"):
-        load_description(tmp_path, f"command = 'mydb'\nexpected = [{{ {wrong} }}]")
-    (entry,) = load_description(tmp_path, f"command = 'mydb'\nexpected = [{{ {right} }}]").expected
+        load_config(tmp_path, f"command = 'mydb'\nexpected = [{{ {wrong} }}]")
+    (entry,) = load_config(tmp_path, f"command = 'mydb'\nexpected = [{{ {right} }}]").expected
     assert str(entry) == f"{{ {right} }}"
 
 
@@ -396,5 +396,5 @@ def test_an_empty_value_counts_if_it_was_not_cut_off(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, responses: list[object], outcome: Outcome
 ) -> None:
     monkeypatch.setattr(HttpClient, "request", Mock(side_effect=responses))
-    description = load_description(tmp_path, "command = 'x'\n[put]\npath = '/{key}/{value}'\n[get]\npath = '/{key}'")
-    assert DescribedConnection(description, Address("127.0.0.1", 1), 1, None, Mock()).call(Get("k")).outcome is outcome
+    config = load_config(tmp_path, "command = 'x'\n[put]\npath = '/{key}/{value}'\n[get]\npath = '/{key}'")
+    assert ConfiguredConnection(config, Address("127.0.0.1", 1), 1, None, Mock()).call(Get("k")).outcome is outcome

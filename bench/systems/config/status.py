@@ -1,4 +1,4 @@
-"""The status of a described node, from the results of its actions `leader`, `members` and `status`."""
+"""The status of a configured node, from the results of its actions `leader`, `members` and `status`."""
 
 import re
 from collections import defaultdict
@@ -8,10 +8,10 @@ from typing import Any
 import msgspec
 
 from bench.core.status import UNKNOWN_ROLE, NodeStatus
-from bench.systems.described.functions import CallError
-from bench.systems.described.http import extract, wrong_path
-from bench.systems.described.node import DescribedNode
-from bench.systems.described.schema import NodeAction, to_jmespath
+from bench.systems.config.functions import CallError
+from bench.systems.config.http import extract, wrong_path
+from bench.systems.config.node import ConfiguredNode
+from bench.systems.config.schema import NodeAction, to_jmespath
 from bench.systems.protocol import NodePlan
 from faults.errors import UserError
 from faults.links import LOCALHOST
@@ -34,7 +34,7 @@ class StatusReader:
         self,
         actions: Mapping[str, NodeAction],
         peers: Mapping[str, NodePlan],
-        running: Mapping[str, DescribedNode],
+        running: Mapping[str, ConfiguredNode],
         unqueried: Mapping[str, str],
     ) -> None:
         """`unqueried` has the roles of the nodes that no client connects to. They count as following the leader."""
@@ -44,7 +44,7 @@ class StatusReader:
         self._running = running
         self._names_by_id: dict[str, str] = {}
         """Node names by the ID that each node reports for itself."""
-        self._claimants: set[DescribedNode] = set()
+        self._claimants: set[ConfiguredNode] = set()
         """The nodes that have reported themselves leader at their last query."""
         self._leader_since_s: dict[str, float] = {}
         """When each node began to report that. A restart or a pause must not make an old primary the newest leader."""
@@ -52,7 +52,7 @@ class StatusReader:
         """The action and the problem, for each node whose last response lacked the key of a plain JSON path."""
 
     def read(self, node: str, default_members: tuple[str, ...], key: str | None = None) -> NodeStatus | None:
-        """Return the node's status, or None if a query fails. Raises UserError for a bug in the description.
+        """Return the node's status, or None if a query fails. Raises UserError for a bug in the system config.
 
         In a sharded system, the leader is that of `key`.
         """
@@ -89,7 +89,7 @@ class StatusReader:
             **numbers,
         )
 
-    def _advertised_leader(self, running: DescribedNode) -> str | None:
+    def _advertised_leader(self, running: ConfiguredNode) -> str | None:
         action = self._actions.get("advertised_leader")
         if action is None:
             return None
@@ -110,7 +110,7 @@ class StatusReader:
         }
         return tuple(field for field in is_inferred if is_inferred[field])
 
-    def _query(self, running: DescribedNode, key: str | None) -> dict[str, Any]:
+    def _query(self, running: ConfiguredNode, key: str | None) -> dict[str, Any]:
         """Return the reported values by field. An action without JSON paths gives the field of its own name."""
         reported = {}
         self.wrong_paths.pop(running.name, None)

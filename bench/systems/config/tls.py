@@ -1,4 +1,4 @@
-"""The bench's side of HTTPS to a described node, and the signs of failed handshakes in a log."""
+"""The bench's side of HTTPS to a configured node, and the signs of failed handshakes in a log."""
 
 import contextlib
 import re
@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import NamedTuple, Self
 from urllib.parse import unquote, urljoin, urlsplit
 
-from bench.systems.described.schema import TlsTable
-from bench.systems.described.templates import fill
+from bench.systems.config.schema import TlsTable
+from bench.systems.config.templates import fill
 from bench.systems.http_request import HttpRequest
 from faults import stalls
 from faults.links import Address

@@ -1,7 +1,7 @@
-"""The table of what a description enables."""
+"""The table of what a system config enables."""
 
 from bench.core.capabilities import CAPABILITIES
-from bench.systems.described.capabilities import REQUIREMENTS
+from bench.systems.config.capabilities import REQUIREMENTS
 from bench.workloads import FUNCTIONS
 
 

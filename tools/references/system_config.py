@@ -1,18 +1,18 @@
-"""The page of a description's keys, from the JSON Schema that editors use too."""
+"""The page of a system config's keys, from the JSON Schema that editors use too."""
 
 import json
 from collections.abc import Iterator, Mapping
 
 from bench.core.capabilities import CAPABILITIES
-from bench.systems.described.capabilities import COMPACTIONS, REQUIREMENTS
-from bench.systems.described.json_schema import WITH_FIELD, Schema, json_schema
-from bench.systems.described.schema import Description
+from bench.systems.config.capabilities import COMPACTIONS, REQUIREMENTS
+from bench.systems.config.json_schema import WITH_FIELD, Schema, json_schema
+from bench.systems.config.schema import SystemConfig
 from bench.workloads import FUNCTIONS
 from tools.references import markdown
 
-INTRODUCTION = """# The keys of a description
+INTRODUCTION = """# The keys of a system config
 
-A *description* is a TOML file that tells the bench how to run a system. [The guide](../guides/your-database.md) shows
+A *system config* is a TOML file that tells the bench how to run a system. [The guide](../guides/your-database.md) shows
 how to write one. This one is complete:
 
 ```toml
@@ -26,7 +26,7 @@ body = "{value}"
 path = "/kv/{key}"
 ```
 
-Only `command` is required, unless the description `extends` another.
+Only `command` is required, unless the system config `extends` another.
 Top-level keys must come before the first `[table]`, as TOML demands. Three terms recur:
 
 - A *field* is a name in braces, such as `{data}`, which the bench replaces. [Fields](#fields) lists them all.
@@ -35,10 +35,10 @@ Top-level keys must come before the first `[table]`, as TOML demands. Three term
 - An *action* is something that the bench does to one node as its operator, such as asking for the leader.
 
 An editor with TOML support can complete these keys and show their text. `init` sets that up. For an existing
-description, copy the `description.schema.json` that `init` writes into its folder, and make this its first line:
+system config, copy the `system-config.schema.json` that `init` writes into its folder, and make this its first line:
 
 ```toml
-#:schema ./description.schema.json
+#:schema ./system-config.schema.json
 ```"""
 SECTIONS = {
     "extends": ("Starting a node", ""),
@@ -92,7 +92,7 @@ These fields are available in commands, `files`, `env` and actions:
 | `{bootstrap}` | `true` on the first member unless its data was wiped, and `false` otherwise. |
 | `{settings.heartbeat_timeout_ms}`, `{settings.snapshot_threshold}` | Any field of the run's [settings](api.md#settings) or [node settings](api.md#nodesettings), for a program that should follow `--profile` and the search. |
 | `{python}` | The Python interpreter that runs the bench. |
-| `{release}` | The folder of the [version](../guides/your-database.md#versions-and-options) under test. By default, it is the description's folder. |
+| `{release}` | The folder of the [version](../guides/your-database.md#versions-and-options) under test. By default, it is the system config's folder. |
 
 Requests have only these fields:
 
@@ -116,7 +116,7 @@ SEARCHES = {COMPACTIONS: "a search that reaches compactions"}
 
 def page() -> str:
     schema = json_schema()
-    schema["properties"]["ports"]["default"] = Description(command="mydb").ports  # The schema omits a factory's value.
+    schema["properties"]["ports"]["default"] = SystemConfig(command="mydb").ports  # The schema omits a factory's value.
     blocks = [INTRODUCTION, *_top_level(schema["properties"]), "## Tables"]
     for name in sorted(schema["definitions"], key=list(TABLES).index):
         table = schema["definitions"][name]
@@ -193,4 +193,4 @@ def _table_of_capabilities() -> str:
         if len(row.enables) == 1:
             enables += f": {CAPABILITIES[row.enables[0]]}"
         rows.append((row.has, enables))
-    return markdown.table(("the description has", "which enables"), rows)
+    return markdown.table(("the system config has", "which enables"), rows)

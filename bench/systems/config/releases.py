@@ -1,4 +1,4 @@
-"""One version of a described system: its options and programs, and their installation into the bench's cache."""
+"""One version of a configured system: its options and programs, and their installation into the bench's cache."""
 
 import hashlib
 import os
@@ -10,9 +10,9 @@ from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 
-from bench.systems.described.node import Fields, find_program, search_path
-from bench.systems.described.schema import Description
-from bench.systems.described.templates import fields_in, fill, fill_command
+from bench.systems.config.node import Fields, find_program, search_path
+from bench.systems.config.schema import SystemConfig
+from bench.systems.config.templates import fields_in, fill, fill_command
 from bench.systems.spec import RELEASE
 from faults.errors import UserError, require_known
 from faults.install import go_build
@@ -27,25 +27,25 @@ TIME_OF_DAY = re.compile(r"\d\d:\d\d:\d\d\.\d+")
 
 
 class Release:
-    """The programs of the description in `folder`.
+    """The programs of the system config in `folder`.
 
     Each of `variants` is a version, the program, a folder with the programs, or ``option=value``. Raises UserError.
     """
 
-    def __init__(self, description: Description, folder: Path, variants: Sequence[str]) -> None:
-        self._description = description
+    def __init__(self, config: SystemConfig, folder: Path, variants: Sequence[str]) -> None:
+        self._config = config
         self._folder = folder
-        self.commands = description.commands
-        self.fields = {**description.options, "release": str(folder), "python": sys.executable}
+        self.commands = config.commands
+        self.fields = {**config.options, "release": str(folder), "python": sys.executable}
         """The template fields that are the same for all nodes of this version."""
         self._is_probed = False
         for variant in variants:
             if option := re.fullmatch(r"(\w+)=(.*)", variant):
                 name, value = option.groups()
-                require_known("option", name, description.options)
+                require_known("option", name, config.options)
                 self.fields[name] = value
             elif "/" in variant and Path(variant).is_file():
-                arguments = self.commands[0].lstrip().removeprefix(description.program)
+                arguments = self.commands[0].lstrip().removeprefix(config.program)
                 self.commands = [shlex.quote(variant) + arguments, *self.commands[1:]]
                 self.fields["release"] = str(Path(variant).parent)
             else:
@@ -55,7 +55,7 @@ class Release:
     def install(self, progress: ReportStep) -> None:
         """Install the version, if one is named and not cached. Raises UserError."""
         if self._named_version:
-            self.fields["release"] = str(_install(self._description, self._named_version, progress))
+            self.fields["release"] = str(_install(self._config, self._named_version, progress))
         if not Path(self.fields["release"]).is_dir():
             raise UserError(f"{self.fields['release']} is not there; after @, name the program or its folder")
 
@@ -65,20 +65,20 @@ class Release:
         return [find_program(program, self._folder, self.fields) for program in programs.values()]
 
     def probe(self) -> None:
-        """Run the description's probe, once. Raises UnavailableError."""
-        if self._description.probe and not self._is_probed:
-            self._run(fill_command(self._description.probe, self.fields))
+        """Run the system config's probe, once. Raises UnavailableError."""
+        if self._config.probe and not self._is_probed:
+            self._run(fill_command(self._config.probe, self.fields))
             self._is_probed = True
 
     def find_version(self) -> str:
-        """Return the version in the system's name, or else the first that the description's `version` gives, or ""."""
+        """Return the version in the system's name, or else the first that the system config's `version` gives, or ""."""
         if self._named_version:
             return self._named_version
-        source = self._description.version.strip()
+        source = self._config.version.strip()
         if not source or source[0].isdigit():  # It is not a command.
             return source
         program, *arguments = fill_command(source, self.fields)
-        if program == self._description.program:  # The system's name may replace it with another binary.
+        if program == self._config.program:  # The system's name may replace it with another binary.
             program = shlex.split(self.commands[0])[0]
         try:
             output = self._run([program, *arguments], timeout_s=VERSION_TIMEOUT_S)
@@ -88,7 +88,7 @@ class Release:
         return found[0] if found else ""
 
     def _run(self, argv: list[str], timeout_s: float | None = None) -> str:
-        env = {**os.environ, "PATH": search_path(self.fields), **self._fill_common(self._description.env)}
+        env = {**os.environ, "PATH": search_path(self.fields), **self._fill_common(self._config.env)}
         return go_build.run(argv, env, self._folder, timeout_s=timeout_s)
 
     def _fill_common(self, templates: Fields) -> Fields:
@@ -97,11 +97,11 @@ class Release:
         return {name: fill(text, self.fields) for name, text in templates.items() if fields_in(text) <= common}
 
 
-def _install(description: Description, version: str, progress: ReportStep) -> Path:
+def _install(config: SystemConfig, version: str, progress: ReportStep) -> Path:
     """Return the version's folder in the cache, and install it first if necessary. Raises UserError."""
-    source = description.install or description.go_package
+    source = config.install or config.go_package
     if not source:
-        raise UserError(f"cannot install version {version}: the description has no `install`; name a path after @")
+        raise UserError(f"cannot install version {version}: the system config has no `install`; name a path after @")
     source_digest = hashlib.sha256(source.encode()).hexdigest()[:8]
     release = go_build.default_cache() / "releases" / f"{version}-{source_digest}"
     # Installers write the folder's path into scripts, so a marker shows completion instead of a rename.
@@ -116,7 +116,7 @@ def _install(description: Description, version: str, progress: ReportStep) -> Pa
             shutil.rmtree(release)
         release.mkdir()
         if method in GO_TOOLCHAINS:
-            name = Path(description.program).name
+            name = Path(config.program).name
             build = ["build", "-v", "-o", f"../bin/{name}", source]
             steps = [["mod", "init", "built"], ["get", f"{source}@v{version}"], build]
             go_build.build_with_go(Recipe(steps, binary=name), release / name, report, GO_TOOLCHAINS[method])
@@ -125,7 +125,7 @@ def _install(description: Description, version: str, progress: ReportStep) -> Pa
             go_build.run(argv, os.environ, release, report)
         marker.touch()
 
-    methods = ["install"] if description.install else GO_TOOLCHAINS
+    methods = ["install"] if config.install else GO_TOOLCHAINS
     installers = {method: partial(installer, method) for method in methods}
     errors = [str(error) for _, error in go_build.try_installers(f"version {version}", marker, installers, progress)]
     if not marker.exists():

@@ -12,13 +12,13 @@ import pytest
 from click.testing import CliRunner
 
 from bench.commands.main import cli
-from bench.systems.described.json_schema import json_schema
-from bench.systems.described.schema import FIELDS, LISTS
+from bench.systems.config.json_schema import json_schema
+from bench.systems.config.schema import FIELDS, LISTS
 from tests.docs import PAGES, ROOT
 from tests.marks import require_tool
 
 PATTERNS = ("bench/systems/shipped/*/system.toml", "examples/*/system.toml", "docs/**/*.toml", "tests/**/toys/*.toml")
-DESCRIPTIONS = [str(file.relative_to(ROOT)) for pattern in PATTERNS for file in sorted(ROOT.glob(pattern))]
+CONFIGS = [str(file.relative_to(ROOT)) for pattern in PATTERNS for file in sorted(ROOT.glob(pattern))]
 
 
 @pytest.fixture(scope="module")
@@ -31,8 +31,8 @@ def validator() -> Any:
     return kind(schema)
 
 
-@pytest.mark.parametrize("file", DESCRIPTIONS)
-def test_a_description_in_the_repository_is_valid(validator: Any, file: str) -> None:
+@pytest.mark.parametrize("file", CONFIGS)
+def test_a_config_in_the_repository_is_valid(validator: Any, file: str) -> None:
     validator.validate(tomllib.loads((ROOT / file).read_text()))
 
 
@@ -70,7 +70,7 @@ def test_every_key_is_documented() -> None:
 
 
 def test_the_reference_has_every_field() -> None:
-    assert [name for name in (*FIELDS, *LISTS) if f"`{{{name}}}`" not in PAGES["docs/reference/description.md"]] == []
+    assert [name for name in (*FIELDS, *LISTS) if f"`{{{name}}}`" not in PAGES["docs/reference/system-config.md"]] == []
 
 
 def test_the_schema_refers_to_no_other_file() -> None:

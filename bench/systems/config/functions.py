@@ -18,7 +18,7 @@ from typing import Any
 
 from bench.core.errors import UnsupportedError
 from bench.core.operations import Outcome, Request, Response
-from bench.systems.described.threads import in_thread
+from bench.systems.config.threads import in_thread
 from bench.text.phrases import without_middle
 from bench.workloads.own import own_workload
 from faults import stalls
@@ -37,7 +37,7 @@ RUN = "run: "
 
 
 class CallError(Exception):
-    """A function, command or HTTP request of a description failed or timed out."""
+    """A function, command or HTTP request of a system config failed or timed out."""
 
     def __init__(self, reason: str, outcome: Outcome = Outcome.UNKNOWN, *, is_client_error: bool = False) -> None:
         super().__init__(reason)

@@ -1,7 +1,7 @@
 """The schema of a system's TOML file.
 
 Only `command` is required, at the top or in each role. The docstring of each key is written for users, in Markdown:
-editors show it (`json_schema`), and docs/reference/description.md is generated from it.
+editors show it (`json_schema`), and docs/reference/system-config.md is generated from it.
 """
 
 from __future__ import annotations
@@ -25,22 +25,22 @@ from bench.core import encodings
 from bench.core.body import MAX_NODES
 from bench.core.case import Count, Patience, PositiveSeconds, Settings
 from bench.core.expected import Expected
-from bench.systems.described.extending import with_base
-from bench.systems.described.templates import fields_in, settings_fields
+from bench.systems.config.extending import with_base
+from bench.systems.config.templates import fields_in, settings_fields
 from bench.workloads import FUNCTIONS
 from bench.workloads.transactions.workload import RUN_LEVELS
 from faults.errors import UserError
 from faults.kinds.base import ANY, ROLES
 
-D = TypeVar("D", bound="Description")
-T = TypeVar("T", bound="Description | Role")
+D = TypeVar("D", bound="SystemConfig")
+T = TypeVar("T", bound="SystemConfig | Role")
 
 MAX_FILE_BYTES = 1024 * 1024
-"""Far more than any description has. A larger file was named by mistake, and is not read to its end."""
+"""Far more than any system config has. A larger file was named by mistake, and is not read to its end."""
 MIN_VALUE_BYTES = 32
 """The smallest limit on values. It leaves room for the numbers that make each value unique."""
 FIELDS = ("node", "n", "ordinal", "role", "size", "data", "folder", "shared", "release", "python", "bootstrap")
-"""A node's template fields, besides its addresses and the options. docs/reference/description.md has them."""
+"""A node's template fields, besides its addresses and the options. docs/reference/system-config.md has them."""
 LISTS = ("nodes", "peers", "members", "peers...", "members...")
 """The template fields that list several nodes."""
 ARGUMENTS = "{arguments...}"
@@ -60,7 +60,7 @@ GUARANTEES = {
     "removed_nodes": ("may-exit", "keep-running"),
     "by_design": ("undecided", "nothing-else"),
 }
-"""The keys by which a description states its claims, with their values. A key may also name an option: "{level}"."""
+"""The keys by which a system config states its claims, with their values. A key may also name an option: "{level}"."""
 PLACEHOLDER = "TODO: "
 """The beginning of a value that `init` leaves to the user. The rest says what to write."""
 ACTIONS = (
@@ -193,7 +193,7 @@ class StatusAction(LeaderAction, frozen=True, kw_only=True):
 
 
 class TlsTable(_Table, frozen=True, kw_only=True):
-    """The PEM files for HTTPS to a node. Relative paths begin at the description's folder."""
+    """The PEM files for HTTPS to a node. Relative paths begin at the system config's folder."""
 
     ca: str = ""
     """The authority that signed the node's certificate. Without this key, the bench accepts any certificate."""
@@ -236,20 +236,20 @@ class Role(_Table, frozen=True, kw_only=True):
         return as_list(self.after)
 
 
-class Description(_Table, frozen=True, kw_only=True):
+class SystemConfig(_Table, frozen=True, kw_only=True):
     """How to start the nodes of a system, and how to talk to them."""
 
     # Starting a node
 
     extends: str = ""
-    """A shipped description, as in `"redis"`, whose keys this one takes over. Tables are merged key by key, and any
+    """A shipped system config, as in `"redis"`, whose keys this one takes over. Tables are merged key by key, and any
     other value here replaces the shipped one."""
     command: CommandLine = ""
     """The command that runs one node in the foreground. It is split into arguments as a shell would, but no shell runs
     it. A list starts several programs, which form one node."""
     working_folder: Literal["", "{data}", "{folder}"] = ""
-    """The folder in which `command` runs. Without this key, it is the description's folder. A program such as `./mydb`
-    is always found from the description's folder."""
+    """The folder in which `command` runs. Without this key, it is the system config's folder. A program such as `./mydb`
+    is always found from the system config's folder."""
     arguments: str = ""
     """Further arguments for the first `command` of each node that has clients. They go to its end, or replace the field
     `{arguments...}`. `--node-arguments` adds more."""
@@ -418,7 +418,7 @@ class Description(_Table, frozen=True, kw_only=True):
     version: str = ""
     """The version for reports: a command that prints it, as in `"mydb --version"`, or the number itself."""
     oldest_version: Annotated[str, msgspec.Meta(pattern=r"^([0-9]+(\.[0-9]+)*)?$")] = ""
-    """The oldest version that this description can start, as in `"3.4"`. `doctor` compares it with `version`."""
+    """The oldest version that this system config can start, as in `"3.4"`. `doctor` compares it with `version`."""
     refuses_root: bool = False
     """Whether the system does not work as root. `doctor` checks that too."""
     install: str = ""
@@ -456,8 +456,8 @@ class Description(_Table, frozen=True, kw_only=True):
     def without_clients(self) -> list[str]:
         return [node for node, role in self.node_roles.items() if not self.roles[role].clients]
 
-    def for_node(self, node: str) -> Description:
-        """Return the description with the keys of the node's role."""
+    def for_node(self, node: str) -> SystemConfig:
+        """Return the system config with the keys of the node's role."""
         role = self.roles.get(self.node_roles.get(node, ""))
         if role is None:
             return self
@@ -468,7 +468,7 @@ class Description(_Table, frozen=True, kw_only=True):
         )
 
     def with_additions(self, arguments: Iterable[str], lines: Iterable[str]) -> Self:
-        """Return the description with `arguments` and `config`, and then these, in place. Raises UserError."""
+        """Return the system config with `arguments` and `config`, and then these, in place. Raises UserError."""
         words = " ".join(filter(None, (self.arguments, *arguments)))
         text = "\n".join(filter(None, (self.config, *lines)))
         roles = {
@@ -476,7 +476,7 @@ class Description(_Table, frozen=True, kw_only=True):
         }
         need_top_file = not self.roles or any(role.clients and not role.files for role in self.roles.values())
         if text and need_top_file and not self.files:
-            raise UserError("at config: the description has no [files] to add lines to; add arguments instead")
+            raise UserError("at config: the system config has no [files] to add lines to; add arguments instead")
         top = _with_additions(self, words, text if need_top_file else "")
         return msgspec.structs.replace(top, roles=roles, arguments="", config="")
 
@@ -665,8 +665,8 @@ class Description(_Table, frozen=True, kw_only=True):
             yield "removed_nodes", "a node with join_arguments cannot run while it is no member; remove one of the keys"
 
 
-class InlineDescription(Description, frozen=True, kw_only=True):
-    """A description given on the command line."""
+class InlineSystemConfig(SystemConfig, frozen=True, kw_only=True):
+    """A system config given on the command line."""
 
     folder: str
     """The command's working directory."""
@@ -695,8 +695,8 @@ def as_list(value: str | Iterable[str]) -> list[str]:
     return list(value)
 
 
-def read(file: Path) -> Description:
-    """Load a TOML description. Raises UserError."""
+def read(file: Path) -> SystemConfig:
+    """Load a TOML system config. Raises UserError."""
     if not file.is_file():
         problem = "not a file" if file.exists() else "not there"
         raise UserError(f"{file} is {problem}; use --system to select another file")
@@ -704,7 +704,7 @@ def read(file: Path) -> Description:
         with file.open("rb") as stream:
             content = stream.read(MAX_FILE_BYTES + 1)
         if len(content) > MAX_FILE_BYTES:
-            raise UserError(f"more than {MAX_FILE_BYTES} bytes, too many for a description")
+            raise UserError(f"more than {MAX_FILE_BYTES} bytes, too many for a system config")
         return _decode(lambda: _from_toml(content), "TOML")
     except OSError as error:
         raise UserError(f"{file} cannot be read: {error.strerror}") from error
@@ -714,9 +714,9 @@ def read(file: Path) -> Description:
         raise UserError(f"{position}: {error}") from error
 
 
-def _from_toml(content: bytes) -> Description:
+def _from_toml(content: bytes) -> SystemConfig:
     keys = msgspec.toml.decode(encodings.decode(content))
-    return msgspec.convert(with_base(keys), Description)
+    return msgspec.convert(with_base(keys), SystemConfig)
 
 
 def locate(file: Path, problem: str) -> str:
@@ -752,9 +752,9 @@ def _patterns_of(problem: str) -> list[str]:
     return patterns
 
 
-def decode_inline(text: str) -> InlineDescription:
-    """Decode a command-line description from JSON. Raises UserError."""
-    return _decode(lambda: msgspec.json.decode(text, type=InlineDescription), "JSON")
+def decode_inline(text: str) -> InlineSystemConfig:
+    """Decode a command-line system config from JSON. Raises UserError."""
+    return _decode(lambda: msgspec.json.decode(text, type=InlineSystemConfig), "JSON")
 
 
 def _decode(decode: Callable[[], D], form: str) -> D:
@@ -785,7 +785,7 @@ def _choices(location: str, problem: str) -> str:
 
 def _type_at(location: str) -> inspect.Type:
     """Return the type that the schema has at a location. Of a union, return the table if it has one."""
-    kind = inspect.type_info(Description)
+    kind = inspect.type_info(SystemConfig)
     for key in re.findall(r"\[\d*|\w+", location):
         if isinstance(kind, inspect.StructType):
             kind = next((field.type for field in kind.fields if field.encode_name == key), inspect.AnyType())

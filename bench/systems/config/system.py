@@ -1,7 +1,7 @@
 """The adapter for any program that a TOML file or `--command` describes.
 
-The syscall interceptor routes connections between nodes, on any port of the description, through the links. Clients
-connect through the client link at {public}. Scenarios that need something the description omits are SKIPPED.
+The syscall interceptor routes connections between nodes, on any port of the system config, through the links. Clients
+connect through the client link at {public}. Scenarios that need something the system config omits are SKIPPED.
 """
 
 from __future__ import annotations
@@ -22,13 +22,13 @@ from bench.core.errors import DidNotStartError, NoDigestError, UnsupportedError
 from bench.core.operations import AdminRequest, Outcome, Perform, Response, TakeSnapshot, Transfer
 from bench.core.status import DEFAULT_KEY, NodeStatus, members_of
 from bench.core.workload import Workload
-from bench.systems.described import helpers, probes
-from bench.systems.described.definition import Definition
-from bench.systems.described.diagnosis import Diagnosis
-from bench.systems.described.functions import CallError, FunctionConnection
-from bench.systems.described.http import DescribedConnection, curl_command, templates_of
-from bench.systems.described.node import (
-    DescribedNode,
+from bench.systems.config import helpers, probes
+from bench.systems.config.definition import Definition
+from bench.systems.config.diagnosis import Diagnosis
+from bench.systems.config.functions import CallError, FunctionConnection
+from bench.systems.config.http import ConfiguredConnection, curl_command, templates_of
+from bench.systems.config.node import (
+    ConfiguredNode,
     Fields,
     PrepareError,
     find_program,
@@ -36,10 +36,10 @@ from bench.systems.described.node import (
     node_fields,
     template_fields,
 )
-from bench.systems.described.releases import Release
-from bench.systems.described.status import StatusReader
-from bench.systems.described.templates import fill, fill_command, settings_fields
-from bench.systems.described.tls import Tls
+from bench.systems.config.releases import Release
+from bench.systems.config.status import StatusReader
+from bench.systems.config.templates import fill, fill_command, settings_fields
+from bench.systems.config.tls import Tls
 from bench.systems.protocol import Connection, NodeLaunch, NodePlan, System
 from bench.systems.stacks.threads import TIMEOUT_S as STACKS_TIMEOUT_S
 from bench.systems.stacks.threads import NoStacksError
@@ -60,16 +60,16 @@ Stage = Literal["actions", "service", "leader", "members"]
 """A part of a cluster's first start: its actions succeed; a node serves; one leads; the nodes list each other."""
 
 
-class DescribedSystem(System):
-    """The adapter for the nodes of a description."""
+class ConfiguredSystem(System):
+    """The adapter for the nodes of a system config."""
 
     definition: Definition
 
     def __init__(self, definition: Definition) -> None:
         super().__init__(definition, marks_actions=True)
-        self._description = definition.description
+        self._config = definition.config
         self._is_initialised = False
-        self._nodes: dict[str, DescribedNode] = {}
+        self._nodes: dict[str, ConfiguredNode] = {}
         self._peers: dict[str, NodePlan] = {}
         self._releases: dict[str, Release] = {}
         """The version of each node's latest start."""
@@ -92,11 +92,11 @@ class DescribedSystem(System):
         is_first = bootstrap and node.name == self._plan.members[0]
         common = {**self._version_of(node).release.fields, **settings_fields(self._plan.settings)}
         common["bootstrap"] = str(is_first).lower()
-        return template_fields(node, self._peers, members or self._plan.members, self._description, common)
+        return template_fields(node, self._peers, members or self._plan.members, self._config, common)
 
     def start(
         self, node: NodePlan, cluster: Plan, *, peers: Mapping[str, NodePlan], bootstrap: bool, stream: logging.Handler
-    ) -> DescribedNode:
+    ) -> ConfiguredNode:
         version = self._version_of(node)
         version.fetch(lambda _: None)
         self._plan = cluster
@@ -106,18 +106,18 @@ class DescribedSystem(System):
         first, *others = version.commands_of(node.name)
         members = cluster.members
         if self.definition.joins_before_start and not bootstrap:
-            first = f"{first} {self._description.join_arguments}"
+            first = f"{first} {self._config.join_arguments}"
             members = self._members_with(node)
-        description = replace(self._description.for_node(node.name), command=[first, *others])
+        config = replace(self._config.for_node(node.name), command=[first, *others])
         fields = self._fields(node, members, bootstrap=bootstrap)
         previous_release = self._releases.get(node.name, version.release)
         self._releases[node.name] = version.release
         previous_fields = {**fields, **previous_release.fields}
         try:
-            for name, text in description.files.items():
+            for name, text in config.files.items():
                 follow_version(node.folder / name, old=fill(text, previous_fields), new=fill(text, fields))
-            self._nodes[node.name] = DescribedNode(
-                description,
+            self._nodes[node.name] = ConfiguredNode(
+                config,
                 self.definition.folder,
                 self.definition.client,
                 node,
@@ -140,7 +140,7 @@ class DescribedSystem(System):
 
         Later, one node of each role is enough, because a fault may keep the others from starting.
         """
-        role = self._description.roles.get(node.role)
+        role = self._config.roles.get(node.role)
         if role is None:
             return
         is_first_start = node.name not in self._nodes
@@ -172,15 +172,15 @@ class DescribedSystem(System):
     def running_helpers(self, node: NodePlan) -> AbstractContextManager[Callable[[], Iterable[str]]]:
         fields = {**self.definition.release.fields, **node_fields(node, {node.name: node})}
         where = self.definition.at("helpers", "a helper")
-        return helpers.running(self._description.helpers, self.definition.folder, node, fields, where)
+        return helpers.running(self._config.helpers, self.definition.folder, node, fields, where)
 
     def launch(self, node: NodePlan) -> NodeLaunch:
         version = self._version_of(node)
         fields = self._fields(node)
-        description = self._description.for_node(node.name)
+        config = self._config.for_node(node.name)
         commands = [fill_command(command, fields) for command in version.commands_of(node.name)]
-        variables = {f"${name}": text for name, text in description.env.items() if name != "PATH"}
-        texts = {name: fill(text, fields) for name, text in (variables | description.files).items()}
+        variables = {f"${name}": text for name, text in config.env.items() if name != "PATH"}
+        texts = {name: fill(text, fields) for name, text in (variables | config.files).items()}
         texts["arguments"] = " ".join(word for _, *arguments in commands for word in arguments)
         programs = [Path(find_program(command[0], self.definition.folder, fields)) for command in commands]
         return NodeLaunch(version.name, self.definition.folder / fields["release"], programs, texts)
@@ -225,7 +225,7 @@ class DescribedSystem(System):
         return running.why_not_ready()
 
     def why_exited_early(self, node: NodePlan) -> str:
-        earlier_roles = itertools.takewhile(lambda role: role != node.role, self._description.roles)
+        earlier_roles = itertools.takewhile(lambda role: role != node.role, self._config.roles)
         for role in earlier_roles:
             if self._starting_nodes(role, needs_all=True):
                 return f'it exited before the role {role} had started; if it needs that role, add after = "{role}"'
@@ -326,14 +326,14 @@ class DescribedSystem(System):
         client = self.definition.client
         functions = FunctionConnection(client, node.proxy, self._fields(node), timeout_s) if client else None
         act = partial(self._administer, node.name, timeout_s)
-        return DescribedConnection(self._description, node.proxy, timeout_s, functions, act, self._tls(node))
+        return ConfiguredConnection(self._config, node.proxy, timeout_s, functions, act, self._tls(node))
 
     def _tls(self, node: NodePlan) -> Tls | None:
-        table = self._description.tls
+        table = self._config.tls
         return None if table is None else Tls.of(table, self.definition.folder, self._fields(node))
 
     def _administer(self, node: str, timeout_s: float, request: AdminRequest) -> Response:
-        """Perform an operator's request with the description's action for it."""
+        """Perform an operator's request with the system config's action for it."""
         reason = self.definition.why_unsupported(request.function)
         if reason is not None:
             raise UnsupportedError(reason)
@@ -365,11 +365,11 @@ class DescribedSystem(System):
             running.close_idle_connections()
 
     def examples(self, node: NodePlan) -> Sequence[str]:
-        templates = templates_of(self._description)
+        templates = templates_of(self._config)
         tls = self._tls(node)
         tls_options = tls.curl_options(node.listen, node.external.host) if tls and templates else []
         commands = [
-            curl_command(self._description, node.external, request, tls_options)
+            curl_command(self._config, node.external, request, tls_options)
             for request in (Put("greeting", "hello"), Get("greeting"))
             if request.function in templates
         ]
@@ -400,5 +400,5 @@ class DescribedSystem(System):
     # Data files
 
     def data_files(self, node: NodePlan) -> Mapping[str, list[Path]]:
-        patterns = self._description.data_files.items()
+        patterns = self._config.data_files.items()
         return {kind: [path for path in node.data.glob(pattern) if path.is_file()] for kind, pattern in patterns}

@@ -1,4 +1,4 @@
-"""The JSON Schema of a description, with which editors complete, explain and check its keys.
+"""The JSON Schema of a system config, with which editors complete, explain and check its keys.
 
 msgspec derives the schema from the types in `schema`. It cannot see the docstrings of their attributes, so this module
 reads those from the source.
@@ -14,7 +14,7 @@ from typing import Any
 import msgspec
 import msgspec.inspect
 
-from bench.systems.described.schema import GUARANTEES, Description
+from bench.systems.config.schema import GUARANTEES, SystemConfig
 
 DIALECT = "http://json-schema.org/draft-07/schema#"
 """The newest dialect that all common TOML editors support. It is a name, which they do not fetch."""
@@ -25,18 +25,18 @@ Schema = dict[str, Any]
 
 
 def json_schema() -> Schema:
-    """Return the schema of a description. Each table is in "definitions", and each key has a "description".
+    """Return the schema of a system config. Each table is in "definitions", and each key has a "description".
 
-    It checks the names and types of keys. Only loading a description checks its fields and its consistency.
+    It checks the names and types of keys. Only loading a system config checks its fields and its consistency.
     """
-    _, tables = msgspec.json.schema_components([Description], ref_template="#/definitions/{name}")
-    for kind in set(_table_types(msgspec.inspect.type_info(Description))):
+    _, tables = msgspec.json.schema_components([SystemConfig], ref_template="#/definitions/{name}")
+    for kind in set(_table_types(msgspec.inspect.type_info(SystemConfig))):
         table = tables[kind.__name__]
         table["description"] = _unwrapped(table["description"])
         for field in msgspec.structs.fields(kind):
             key = _for_toml(table["properties"][field.encode_name])
             table["properties"][field.encode_name] = key | {"description": _docstring_of(kind, field.name)}
-    top = tables.pop(Description.__name__)
+    top = tables.pop(SystemConfig.__name__)
     for name, values in GUARANTEES.items():
         key = top["properties"][name]
         del key["type"]
@@ -72,7 +72,7 @@ def _for_toml(key: Schema) -> Schema:
         key["anyOf"] = choices
     elif choices:  # Within "anyOf", an editor would mark a whole table for one wrong key.
         key |= choices[0]
-    if "$ref" in key:  # In this dialect, a reference hides the description beside it.
+    if "$ref" in key:  # In this dialect, a reference hides the system config beside it.
         return {"allOf": [{"$ref": key["$ref"]}]}
     if "propertyNames" in key:  # JavaScript's expressions lack Python's \Z.
         key["propertyNames"] = {"pattern": key["propertyNames"]["pattern"].replace(r"\Z", "$")}

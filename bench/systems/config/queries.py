@@ -7,8 +7,8 @@ from collections.abc import Callable, Hashable
 from concurrent.futures import Future, wait
 from typing import Any
 
-from bench.systems.described.functions import CallError
-from bench.systems.described.threads import in_thread
+from bench.systems.config.functions import CallError
+from bench.systems.config.threads import in_thread
 from faults.unpatched import time
 
 SHORT_WAIT_S = 0.05

@@ -8,8 +8,8 @@ import threading
 import pytest
 
 from bench.live.waiting import wait_until
-from bench.systems.described.functions import CallError
-from bench.systems.described.queries import Queries
+from bench.systems.config.functions import CallError
+from bench.systems.config.queries import Queries
 
 
 def time_out() -> None:

@@ -1,11 +1,11 @@
-"""One more setting needs no copy of a description, and `doctor` knows what a description requires."""
+"""One more setting needs no copy of a system config, and `doctor` knows what a system config requires."""
 
 import shlex
 from pathlib import Path
 
 import pytest
 
-from bench.systems.described.definition import Definition
+from bench.systems.config.definition import Definition
 from bench.systems.spec import SHIPPED, SystemSpec
 from faults.errors import UserError
 
@@ -30,10 +30,10 @@ def test_every_shipped_system_takes_further_arguments(name: str) -> None:
 
 
 def test_a_line_goes_into_the_configuration_of_the_nodes_with_clients() -> None:
-    description = load(SystemSpec("valkey_sentinel").with_additions([], ["maxmemory 64mb"])).description
+    config = load(SystemSpec("valkey_sentinel").with_additions([], ["maxmemory 64mb"])).config
 
-    assert description.for_node("n1").files["valkey.conf"].endswith("\nmaxmemory 64mb\n")
-    assert "maxmemory" not in str(description.for_node("n3").files)
+    assert config.for_node("n1").files["valkey.conf"].endswith("\nmaxmemory 64mb\n")
+    assert "maxmemory" not in str(config.for_node("n3").files)
 
 
 def test_a_line_without_a_file_is_refused() -> None:
@@ -41,22 +41,22 @@ def test_a_line_without_a_file_is_refused() -> None:
         load(SystemSpec("etcd").with_additions([], ["x = 1"]))
 
 
-def test_a_description_extends_a_shipped_one(tmp_path: Path) -> None:
+def test_a_config_extends_a_shipped_one(tmp_path: Path) -> None:
     text = 'extends = "pysyncobj"\narguments = "more={mine}"\noptions.mine = "1"\nleader.command = "echo n1"'
-    description = described(tmp_path, text).description
+    config = described(tmp_path, text).config
 
-    _, script, *_, last = shlex.split(description.commands[0])
+    _, script, *_, last = shlex.split(config.commands[0])
     assert Path(script).is_absolute()
     assert last == "more={mine}"
-    assert description.options.keys() == {"compact", "mine"}
-    assert description.leader is not None
-    assert not description.leader.path
+    assert config.options.keys() == {"compact", "mine"}
+    assert config.leader is not None
+    assert not config.leader.path
 
 
 @pytest.mark.parametrize(
     ("text", "problem"),
     [
-        ('extends = "redsi"', "toml:1: at extends: there is no shipped description `redsi`"),
+        ('extends = "redsi"', "toml:1: at extends: there is no shipped system config `redsi`"),
         ('extends = "redis"\noptions.timer = "short"', "toml:2: at options: nothing uses the option `timer`"),
         ('extends = "etcd"\nleader.path = "/"', "change that table instead"),
         ('extends = "patroni_etcd"\ncommand = "mine"', "set roles.postgres.command instead"),

@@ -1,6 +1,6 @@
 """The probes of a new cluster. Each makes one attempt, and returns the problem or "".
 
-Without them, a mistake in the description would look like an outage or a loss of data.
+Without them, a mistake in the system config would look like an outage or a loss of data.
 """
 
 import contextlib
@@ -14,11 +14,11 @@ from bench.core.operations import Outcome, Response
 from bench.core.status import NodeStatus, leader_among, view_of
 from bench.core.timeline import ViewsPolled
 from bench.core.workload import Workload
-from bench.systems.described.definition import Definition
-from bench.systems.described.functions import CallError, ClientFile, FunctionConnection
-from bench.systems.described.http import DescribedConnection, templates_of, wrong_path
-from bench.systems.described.node import DescribedNode, Fields
-from bench.systems.described.schema import GetRequest
+from bench.systems.config.definition import Definition
+from bench.systems.config.functions import CallError, ClientFile, FunctionConnection
+from bench.systems.config.http import ConfiguredConnection, templates_of, wrong_path
+from bench.systems.config.node import ConfiguredNode, Fields
+from bench.systems.config.schema import GetRequest
 from bench.systems.protocol import Connection, NodePlan
 from faults.errors import UserError
 
@@ -28,7 +28,7 @@ PROBE_TEXT = "yes"
 """The value of that write."""
 
 
-def why_action_fails(definition: Definition, name: str, node: DescribedNode, timeout_s: float) -> str:
+def why_action_fails(definition: Definition, name: str, node: ConfiguredNode, timeout_s: float) -> str:
     action = definition.actions[name]
     client = definition.client
     try:
@@ -69,7 +69,7 @@ def _why_not_served(definition: Definition, client: Connection, workload: Worklo
     read = workload.read(PROBE_NAME)
     for request in (write, read):
         response = client.call(request)
-        if isinstance(client, DescribedConnection):
+        if isinstance(client, ConfiguredConnection):
             _check_paths(definition, request.function, response, client.last_body)
         if response.outcome is not Outcome.OK:
             return definition.at_action(request.function, response.reason or response.outcome)
@@ -90,7 +90,7 @@ def _why_reads_fail(definition: Definition, client: Connection, workload: Worklo
 
 def _check_paths(definition: Definition, function: str, response: Response, body: bytes) -> None:
     """Raise UserError if the response shows that a JSON path is wrong. A value that is missing may only be late."""
-    template = templates_of(definition.description).get(function)
+    template = templates_of(definition.config).get(function)
     if isinstance(template, GetRequest) and response.result != PROBE_TEXT:
         written = PROBE_TEXT.encode()
         if re.search(rb"\b(%s|%s)\b" % (written, b64encode(written)), body):
@@ -100,10 +100,10 @@ def _check_paths(definition: Definition, function: str, response: Response, body
 
 
 def why_no_leader(
-    definition: Definition, statuses: Mapping[str, NodeStatus | None], nodes: Mapping[str, DescribedNode]
+    definition: Definition, statuses: Mapping[str, NodeStatus | None], nodes: Mapping[str, ConfiguredNode]
 ) -> str:
     action = "status" if "status" in definition.actions else "leader"
-    without_clients = definition.description.without_clients
+    without_clients = definition.config.without_clients
     leaders = [node for node, status in statuses.items() if status and status.role == "Leader"]
     if len(leaders) > 1 and definition.why_unsupported("terms"):
         problem = f"{', '.join(leaders)} all lead before any fault; if the system is sharded, let `leader` take a key"
@@ -120,7 +120,7 @@ def why_no_leader(
 
 
 def why_not_listed(
-    definition: Definition, statuses: Mapping[str, NodeStatus | None], nodes: Mapping[str, DescribedNode]
+    definition: Definition, statuses: Mapping[str, NodeStatus | None], nodes: Mapping[str, ConfiguredNode]
 ) -> str:
     action = "members" if "members" in definition.actions else "status"
     member_lists = definition.guarantees.get("member_lists", "all")

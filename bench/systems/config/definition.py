@@ -1,4 +1,4 @@
-"""A description together with its client file and release."""
+"""A system config together with its client file and release."""
 
 import os
 import re
@@ -13,14 +13,14 @@ from msgspec.structs import asdict, replace
 
 from bench.core.case import Plan, Timings
 from bench.core.workload import Workload
-from bench.systems.described.capabilities import find_obstacle
-from bench.systems.described.functions import ClientFile
-from bench.systems.described.http import templates_of
-from bench.systems.described.node import search_path
-from bench.systems.described.releases import Release
-from bench.systems.described.schema import ACTIONS, GUARANTEES, Description, NodeAction, decode_inline, locate, read
-from bench.systems.described.status import NUMBERS, QUERIES
-from bench.systems.described.templates import fields_in, fill, settings_fields
+from bench.systems.config.capabilities import find_obstacle
+from bench.systems.config.functions import ClientFile
+from bench.systems.config.http import templates_of
+from bench.systems.config.node import search_path
+from bench.systems.config.releases import Release
+from bench.systems.config.schema import ACTIONS, GUARANTEES, NodeAction, SystemConfig, decode_inline, locate, read
+from bench.systems.config.status import NUMBERS, QUERIES
+from bench.systems.config.templates import fields_in, fill, settings_fields
 from bench.systems.files import with_mentioned
 from bench.systems.protocol import Obstacle, SystemDefinition
 from bench.systems.spec import NODE_ARGUMENTS, NODE_CONFIG, PICKS_WORKLOAD, SHIPPED
@@ -43,35 +43,35 @@ class Definition(SystemDefinition):
     Raises UserError.
     """
 
-    def __init__(self, name: str, description: Description, source: Path, variants: Sequence[str] = ()) -> None:
+    def __init__(self, name: str, config: SystemConfig, source: Path, variants: Sequence[str] = ()) -> None:
         super().__init__(name)
-        description = description.with_additions(_values(variants, NODE_ARGUMENTS), _values(variants, NODE_CONFIG))
-        self.roles = description.node_roles
-        self.without_clients = description.without_clients
-        self.helper_ports = description.helper_ports
-        self.operations = list(description.operations)
-        self.udp_ports = description.udp_ports
-        self.fixed_ports = description.fixed_ports
-        self.patience = description.patience
-        self.log_patterns = description.log
-        self.expected = description.expected
-        self.forgets_after_s = description.forgets_after
-        self.max_value_bytes = description.max_value_bytes
-        self.nodes = len(self.roles) or description.nodes
-        self.http_scheme = "" if description.put is None else description.scheme
-        self.http_api = HttpApi(_put_template(description), _template(description.leave), _template(description.stop))
-        self.checksummed_files = description.checksummed_files
-        self.joins_before_start = description.join_arguments is not None
-        self.description = description
+        config = config.with_additions(_values(variants, NODE_ARGUMENTS), _values(variants, NODE_CONFIG))
+        self.roles = config.node_roles
+        self.without_clients = config.without_clients
+        self.helper_ports = config.helper_ports
+        self.operations = list(config.operations)
+        self.udp_ports = config.udp_ports
+        self.fixed_ports = config.fixed_ports
+        self.patience = config.patience
+        self.log_patterns = config.log
+        self.expected = config.expected
+        self.forgets_after_s = config.forgets_after
+        self.max_value_bytes = config.max_value_bytes
+        self.nodes = len(self.roles) or config.nodes
+        self.http_scheme = "" if config.put is None else config.scheme
+        self.http_api = HttpApi(_put_template(config), _template(config.leave), _template(config.stop))
+        self.checksummed_files = config.checksummed_files
+        self.joins_before_start = config.join_arguments is not None
+        self.config = config
         self._source = source
         self.folder = source.parent if source.is_file() else source
-        self.may_encode_values = bool(description.client) and self.folder not in SHIPPED.values()
+        self.may_encode_values = bool(config.client) and self.folder not in SHIPPED.values()
         self._loaded = {source: _content(source)}
-        """The content that the description and the client file had when they were loaded."""
+        """The content that the system config and the client file had when they were loaded."""
         picked = _values(variants, PICKS_WORKLOAD)
         self._picked = picked[-1] if picked else None
         of_release = [word for word in variants if not word.startswith((PICKS_WORKLOAD, NODE_ARGUMENTS, NODE_CONFIG))]
-        self.release = Release(description, self.folder, of_release)
+        self.release = Release(config, self.folder, of_release)
         self.guarantees = dict(self._read_guarantees())
 
     def has_changed(self) -> bool:
@@ -79,7 +79,7 @@ class Definition(SystemDefinition):
 
     def _read_guarantees(self) -> Iterator[tuple[str, str]]:
         for key, values in GUARANTEES.items():
-            template = getattr(self.description, key)
+            template = getattr(self.config, key)
             value = fill(template, self.release.fields).replace(" ", "-")
             if not value:
                 continue
@@ -90,37 +90,37 @@ class Definition(SystemDefinition):
     @cached_property
     def client(self) -> ClientFile | None:
         """The client file. It is loaded on demand, so that reading a stored run executes no code."""
-        description = self.description
-        if not description.client:
+        config = self.config
+        if not config.client:
             return None
-        file = self.folder / description.client
+        file = self.folder / config.client
         if not file.is_file():
             raise self.error_at("client", f"there is no file {file}")
         self._loaded[file] = _content(file)
-        client = ClientFile(file, description.requires)
+        client = ClientFile(file, config.requires)
         for name in self._required_functions(client):
             if name not in client.functions:
-                raise self.error_at("client", f"{description.client} has no function {name}; define it in that file")
+                raise self.error_at("client", f"{config.client} has no function {name}; define it in that file")
         return client
 
     def _required_functions(self, client: ClientFile) -> list[str]:
         """Return `connect`, the functions that the closest workload lacks, and those that actions refer to."""
         required = ["connect"]
-        served = {*client.functions, *templates_of(self.description)}
-        has_views = not {*client.functions, *self.description.actions}.isdisjoint(QUERIES)
+        served = {*client.functions, *templates_of(self.config)}
+        has_views = not {*client.functions, *self.config.actions}.isdisjoint(QUERIES)
         is_without_data = has_views and served.isdisjoint(FUNCTIONS)
         if not client.workload and not is_without_data:
             required += [name for name in _functions_of_closest_workload(served) if name not in served]
-        for name, action in self.description.actions.items():
+        for name, action in self.config.actions.items():
             if not action.path and not action.command:
                 required.append(action.client or name)
         return required
 
     @cached_property
     def actions(self) -> Mapping[str, NodeAction]:
-        """The actions that the client file or the description defines. A table overrides a function of its name."""
+        """The actions that the client file or the system config defines. A table overrides a function of its name."""
         actions = {name: NodeAction(client=name) for name in ACTIONS if name in self.functions and name != "status"}
-        for name, table in self.description.actions.items():
+        for name, table in self.config.actions.items():
             actions[name] = table if table.sources else replace(table, client=name)
         return actions
 
@@ -131,7 +131,7 @@ class Definition(SystemDefinition):
     @cached_property
     def covered(self) -> set[str]:
         """The names of all keys that are set, functions and status fields."""
-        keys = {key for key, value in asdict(self.description).items() if value}
+        keys = {key for key, value in asdict(self.config).items() if value}
         functions = set(self.functions) - {*NUMBERS, "role"}
         return keys.union(functions, *(action.paths for action in self.actions.values()))
 
@@ -179,10 +179,10 @@ class Definition(SystemDefinition):
         if setting in Timings._fields:
             names = (*Timings._fields, "heartbeat")  # The heartbeat has fields in milliseconds too.
         client_source = self.client.file.read_text(errors="replace") if self.client else ""
-        return any(f"settings.{name}" in f"{self.description}{client_source}" for name in names)
+        return any(f"settings.{name}" in f"{self.config}{client_source}" for name in names)
 
     def check_unsupported(self, known: Collection[str]) -> None:
-        if unknown := set(self.description.unsupported) - set(known):
+        if unknown := set(self.config.unsupported) - set(known):
             problem = f"there is no capability or round {min(unknown)!r}; there are {', '.join(known)}"
             raise self.error_at("unsupported", problem)
 
@@ -195,22 +195,22 @@ class Definition(SystemDefinition):
             raise self.error_at("nodes", problem)
 
     def ports_of(self, node: str) -> tuple[str, Sequence[str]]:
-        description = self.description.for_node(node)
-        ports = dict.fromkeys((description.first_port_for("peers"), *description.ports))
-        return description.first_port_for("clients"), [name for name in ports if name not in self.helper_ports]
+        config = self.config.for_node(node)
+        ports = dict.fromkeys((config.first_port_for("peers"), *config.ports))
+        return config.first_port_for("clients"), [name for name in ports if name not in self.helper_ports]
 
     def client_ports(self, node: str) -> Sequence[str]:
-        return [name for name, use in self.description.for_node(node).ports.items() if "clients" in use]
+        return [name for name, use in self.config.for_node(node).ports.items() if "clients" in use]
 
     def kept_entries(self) -> int:
-        kept = self.description.keeps_entries
+        kept = self.config.keeps_entries
         if isinstance(kept, int):
             return kept
         version = f"{self.find_version()}."
         return next((count for series, count in kept.items() if version.startswith(f"{series}.")), 0)
 
     def compacts_after(self, cluster: Plan) -> int | None:
-        writes = fill(str(self.description.compacts_after), self.release.fields | settings_fields(cluster.settings))
+        writes = fill(str(self.config.compacts_after), self.release.fields | settings_fields(cluster.settings))
         if writes and not writes.isdecimal():
             raise self.error_at("compacts_after", f"{writes!r} is not a number of writes")
         return int(writes) if writes else None
@@ -218,7 +218,7 @@ class Definition(SystemDefinition):
     # Programs
 
     def commands_of(self, node: str) -> list[str]:
-        return self.description.for_node(node).commands if self.roles else self.release.commands
+        return self.config.for_node(node).commands if self.roles else self.release.commands
 
     def fetch(self, progress: ReportStep) -> None:
         """Install the version, if one is named, and check that programs and libraries exist. Raises UserError."""
@@ -233,44 +233,44 @@ class Definition(SystemDefinition):
             try:
                 find()
             except (UserError, UnavailableError) as error:
-                raise self.error_at(key, f"{error}; {self.description.requires}".rstrip("; ")) from None
+                raise self.error_at(key, f"{error}; {self.config.requires}".rstrip("; ")) from None
 
     def installation(self, progress: ReportStep) -> str:
         self.fetch(progress)
-        if self.description.refuses_root and os.geteuid() == 0:
+        if self.config.refuses_root and os.geteuid() == 0:
             raise self.error_at("refuses_root", "this system does not work as root; run the bench as another user")
         found = self._found_programs()
-        oldest = self.description.oldest_version
+        oldest = self.config.oldest_version
         if not oldest:
             return found
         version = self.find_version()
         if not _numbers(version):
             return f"not checked: its version is unknown, and must be {oldest} or newer; {found}"
         if (*_numbers(version), 0, 0) < _numbers(oldest):
-            problem = f"version {version} is too old for this description; install {oldest} or newer"
+            problem = f"version {version} is too old for this system config; install {oldest} or newer"
             raise self.error_at("oldest_version", problem)
         return f"{found}, version {version}"
 
     def _found_programs(self) -> str:
-        if self.description.probe:
-            return "found by the description's probe"
+        if self.config.probe:
+            return "found by the system config's probe"
         programs = dict.fromkeys(self.release.programs())
         if programs and not any(LAUNCHER.fullmatch(Path(program).name) for program in programs):
             return ", ".join(programs)
-        return "not checked: the command does not name the system's own program; add `probe` to the description"
+        return "not checked: the command does not name the system's own program; add `probe` to the system config"
 
     def find_version(self) -> str:
         return self.release.find_version()
 
     def files(self) -> Iterator[Path]:
         commands = [command for node in self.roles for command in self.commands_of(node)] or self.release.commands
-        words = [word for command in (*commands, *self.description.helpers) for word in shlex.split(command)]
+        words = [word for command in (*commands, *self.config.helpers) for word in shlex.split(command)]
         programs = self._files_among(words)
         for script in [program for program in programs if program.suffix == ".sh"]:
             programs += self._files_among([script.read_text(errors="replace")])
-        if base := self.description.extends:
+        if base := self.config.extends:
             programs.append(SHIPPED[base] / "system.toml")
-        for file in filter(Path.is_file, (self._source, self.folder / self.description.client, *programs)):
+        for file in filter(Path.is_file, (self._source, self.folder / self.config.client, *programs)):
             yield from with_mentioned(file)
 
     def _files_among(self, texts: Iterable[str]) -> list[Path]:
@@ -287,7 +287,7 @@ class Definition(SystemDefinition):
     # Positions for error messages
 
     def at(self, key: str, problem: str) -> str:
-        """Prefix a problem with the position of the key in the description."""
+        """Prefix a problem with the position of the key in the system config."""
         if not self._source.is_file():
             return problem
         position = locate(self._source, f"at {key}: {problem}")
@@ -300,7 +300,7 @@ class Definition(SystemDefinition):
         """Prefix a problem with the position of the table or function, unless it has one."""
         if self.client and problem.startswith(self.client.file.name):
             return problem
-        is_function = not getattr(self.description, name, None)
+        is_function = not getattr(self.config, name, None)
         if self.client and is_function:
             return f"{self.client.locate(name)}: {problem}"
         return self.at(name, problem)
@@ -313,8 +313,8 @@ def from_file(name: str, file: Path, variants: Sequence[str]) -> Definition:
 
 def from_command(name: str, options: str) -> Definition:
     """Return the system that the encoded `--command` options describe. Raises UserError."""
-    description = decode_inline(options)
-    return Definition(name, description, Path(description.folder))
+    config = decode_inline(options)
+    return Definition(name, config, Path(config.folder))
 
 
 def _values(variants: Sequence[str], prefix: str) -> list[str]:
@@ -338,10 +338,10 @@ def _functions_of_closest_workload(served: set[str]) -> list[str]:
     return max(candidates, key=lambda functions: len(served.intersection(functions)) / len(functions))
 
 
-def _put_template(description: Description) -> HttpTemplate | None:
+def _put_template(config: SystemConfig) -> HttpTemplate | None:
     """Return the template of `put`, unless such a request may also be a read."""
-    put = description.put
-    get = description.get
+    put = config.put
+    get = config.get
     if put is None or put.method.upper() == "GET":
         return None
     is_shared = get is not None and get.path == put.path and get.method.upper() != "GET"
