@@ -18,8 +18,8 @@ CONTROLS = {
 """The flaw of the toy that each round finds."""
 
 
-def run_members(folder: Path, scenario: Callable[[Cluster], None], flaw: str = "none", patience: float = 1) -> Run:
-    settings = Settings(patience=patience)
+def run_members(folder: Path, scenario: Callable[[Cluster], None], flaw: str = "none", timeout_scale: float = 1) -> Run:
+    settings = Settings(timeout_scale=timeout_scale)
     return run_test(scenario, folder, system=f"{SYSTEM}@flaw={flaw}", settings=settings)
 
 

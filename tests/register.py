@@ -19,7 +19,7 @@ import json, urllib.request
 def connect(host, port, timeout_s): return f"http://{host}:{port}/status"
 def digest(db, index): return json.load(urllib.request.urlopen(db, timeout=5))["digest"]
 """
-IMPATIENT = "patience = 0.15\n"
+SHORT_TIMEOUTS = "timeout_scale = 0.15\n"
 """With the profile `tight`, an outage takes 0.75 s, and a recovery phase stalls after 1.5 s."""
 
 Scenario = Callable[[Cluster], object]

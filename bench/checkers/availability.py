@@ -45,7 +45,7 @@ def enough_operations_succeed(evidence: Evidence) -> list[Finding]:
             error, _ = errors.most_common(1)[0]
             reason = (
                 f"only {served} of {counted(len(operations), noun)} succeeded, so little was checked "
-                f"(most common error: {error}); check the client, or slow the schedule with --patience"
+                f"(most common error: {error}); check the client, or slow the schedule with --timeout-scale"
             )
             return [Finding(enough_operations_succeed.__name__, Verdict.UNKNOWN, reason)]
     return []

@@ -58,7 +58,7 @@ NEVER_ENDED = "it had not ended when the run did"
 SETTLING_S = 10.0
 """Twice the time for which a busy machine or a real disk can stall."""
 MIN_SILENCE_S = 4.0
-"""A recovery phase polls statuses between its requests. On a busy machine, that can outlast a deadline at a low patience."""
+"""A recovery phase polls statuses between its requests. On a busy machine, that can outlast a deadline at a low timeout scale."""
 IDLE_SHARE = 0.35
 """The share of the deadline without any request after which the cluster counts as idle. Probes come more often."""
 WAIT_SHARE = 0.05
@@ -344,12 +344,12 @@ def _explained(outage: Outage, evidence: Evidence) -> Finding:
     if math.isinf(ended_s) or _needed_restart(since_s, ended_s, evidence):
         return finding  # An entry for an outage without an end would hide real bugs.
     if healed := [cause for cause in causes if due_s <= cause.period.until_s <= ended_s]:
-        causes = healed  # More patience would only wait for the heal.
+        causes = healed  # A larger timeout scale would only wait for the heal.
         finding = replace(finding, notes=("it ended only after a fault was healed",))
         if not isinstance(healed[0].fault, SlowDisk):  # Many systems wait for a disk by design.
             return finding  # The cluster may never have recovered, and a limit would only be the length of that fault.
     else:
-        finding = replace(finding, advice=("it ended by itself; if the system is only slow, raise --patience",))
+        finding = replace(finding, advice=("it ended by itself; if the system is only slow, raise --timeout-scale",))
     limit_s = LIMIT_STEP_S * math.ceil(LIMIT_MARGIN * outage.lasted_s / LIMIT_STEP_S)
     return with_suggestion(finding, evidence, Expected(outage=limit_s, fault=causes[0].fault.kind if causes else ""))
 
@@ -404,7 +404,7 @@ def is_without_data(evidence: Evidence) -> bool:
 
 def settling_s(settings: Settings) -> float:
     """Return the time for which data must stay missing in a healed cluster to count as lost rather than late."""
-    return SETTLING_S * settings.patience
+    return SETTLING_S * settings.timeout_scale
 
 
 def healed_s(evidence: Evidence) -> float:

@@ -25,7 +25,7 @@ from faults.links import Link
 
 Nodes = frozenset[str]
 DYING_S = 5.0
-"""The time, times the patience, for which a node without signs of life counts as down before it exits."""
+"""The time, times the timeout scale, for which a node without signs of life counts as down before it exits."""
 ROUND_TRIPS = 20
 """A generous number of round trips for an election, or for a request and those that are queued before it."""
 HEARTBEAT_TIMEOUT_DIVISOR = 10

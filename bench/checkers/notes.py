@@ -43,7 +43,7 @@ from faults.links import Link, Mode
 from faults.phrases import describe_links, listed
 
 AFTERMATH_S = 5.0
-"""The time, times the patience, for which a fault or a log line counts as recent."""
+"""The time, times the timeout scale, for which a fault or a log line counts as recent."""
 HUNG_MARGIN_S = 2.0
 """A client is hung if it waits this much longer than its timeout."""
 MAX_NOTES_OF_A_KIND = 3

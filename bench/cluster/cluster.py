@@ -93,7 +93,7 @@ class Cluster:
     * In a sharded system, each key has its own leader. ``"leader"`` is that of the key ``x``, and
       ``wait_for_leader(key=...)`` returns that of another.
     * An argument is converted to its type, such as ``"hold"`` to `Mode.HOLD`, or refused with a UserError.
-    * A method that waits raises `WaitTimeoutError` after `timeout_s` seconds, which ``--patience`` multiplies. The
+    * A method that waits raises `WaitTimeoutError` after `timeout_s` seconds, which ``--timeout-scale`` multiplies. The
       default is 20 s or ten election timeouts, whichever is longer, and in a round long enough to prove an outage.
       No wait counts a stall of the machine.
     * Faults can overlap, and end independently. The end of the test or round heals all that are left.
@@ -754,7 +754,7 @@ class Cluster:
     def wait(self, seconds: float, until: Callable[[], T | None] | None = None) -> T | None:
         """Let the cluster run for `seconds`, or `until` a condition is truthy, and return its value or None.
 
-        Nothing fails if the condition never holds, and ``--patience`` does not apply. For a state that must come, use
+        Nothing fails if the condition never holds, and ``--timeout-scale`` does not apply. For a state that must come, use
         `wait_until`. The last poll is at the deadline, so a time that is not positive polls once.
         """
         self.injector.keep_on_failure.run_deferred()
@@ -780,7 +780,7 @@ class Cluster:
             cluster.wait_until(lambda: cluster.caught_up("n3"), "n3 has caught up")
 
         After `timeout_s`, raise a `WaitTimeoutError` with `what` and the nodes' statuses. The time counts from when
-        restarted nodes should be up, and the patience of the system and of the run multiplies it. For an exact limit,
+        restarted nodes should be up, and the timeout scale of the system and of the run multiplies it. For an exact limit,
         assert the result of `wait`. A node's crash ends the wait with NodeCrashedError, except in a round, which
         restarts the node.
         """
@@ -951,7 +951,7 @@ class Cluster:
                 return
 
     def wait_past_deadline(self) -> None:
-        """Wait until a majority has been healthy for so long that a stall from now on is an outage, at any patience.
+        """Wait until a majority has been healthy for so long that a stall from now on is an outage, at any timeout scale.
 
         Clients must be running to show that outage. Nothing fails if no majority becomes healthy.
         """

@@ -32,7 +32,7 @@ SKIPPED_WITHOUT_DATA = """
 skipped: partitions, so a node that never rejoins can pass these steps; and data, because there are no writes"""
 
 
-def print_checkup(system: SystemSpec, patience: float | None) -> bool:
+def print_checkup(system: SystemSpec, timeout_scale: float | None) -> bool:
     """Try the system config of `system`, print the steps, and return whether none has failed. Raises UserError."""
     fetch_programs(system)
     out = console()
@@ -40,7 +40,7 @@ def print_checkup(system: SystemSpec, patience: float | None) -> bool:
         checkup = check_up(
             system,
             runs=runs_folder(),
-            patience=patience,
+            timeout_scale=timeout_scale,
             on_progress=lambda phrase: spinner.update(Text(printable(phrase), no_wrap=True, overflow="ellipsis")),
             on_result=lambda result: _print_step(out, result),
         )
@@ -56,7 +56,7 @@ def print_checkup(system: SystemSpec, patience: float | None) -> bool:
             _print_replay(out, checkup.replay)
         return False
     with out.status("measuring failovers and snapshots"):
-        probe = probe_settings(system, runs_folder(), patience)
+        probe = probe_settings(system, runs_folder(), timeout_scale)
     if probe:
         _print_probe(out, probe)
     else:

@@ -10,7 +10,7 @@ from rich.markup import escape
 from rich.table import Table
 
 from bench import PROGRAM
-from bench.commands.common.options import patience_option, refuse, system_option
+from bench.commands.common.options import refuse, system_option, timeout_scale_option
 from bench.control import registry
 from bench.core.timeline import NoPacketDrops
 from bench.live.monitoring.prometheus import find_prometheus
@@ -40,8 +40,8 @@ class Prerequisite(NamedTuple):
 @click.command("doctor", epilog=f"Example: {PROGRAM} doctor --system mydb.toml")
 @system_option
 @click.option("--no-start", is_flag=True, help="Only check that the system is installed, and start no cluster.")
-@patience_option
-def doctor_command(system: SystemSpec | None, no_start: bool, patience: float | None) -> None:
+@timeout_scale_option
+def doctor_command(system: SystemSpec | None, no_start: bool, timeout_scale: float | None) -> None:
     """Check the prerequisites and show how to get missing ones.
 
     With --system, also try its system config on a cluster, step by step, and name the addition that would test most.
@@ -50,7 +50,7 @@ def doctor_command(system: SystemSpec | None, no_start: bool, patience: float | 
     """
     starts_cluster = system is not None and system.is_third_party and not no_start
     if not starts_cluster:
-        refuse("has no effect, because no system config is tried", "--patience")
+        refuse("has no effect, because no system config is tried", "--timeout-scale")
     required, optional = _rows(system)
     if starts_cluster:
         required = [row for row in required if not row.ok]
@@ -71,7 +71,7 @@ def doctor_command(system: SystemSpec | None, no_start: bool, patience: float | 
     if system and starts_cluster:
         from bench.commands.checkup import print_checkup  # Slow to import.
 
-        passed = print_checkup(system, patience)
+        passed = print_checkup(system, timeout_scale)
         sys.exit(0 if passed else 1)
 
 

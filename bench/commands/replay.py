@@ -210,7 +210,9 @@ def _try_scenario(file: Path, options: CaseOptions, attempts: int, *, keep: bool
     refuse("is not for a scenario; leave it out", *unused)
     assert options.system is not None
     print_lines(console(stderr=True), f"running on {options.system}")
-    return replay_scenario(file, options.system, runs_folder(), attempts, patience=options.patience, keep=keep)
+    return replay_scenario(
+        file, options.system, runs_folder(), attempts, timeout_scale=options.timeout_scale, keep=keep
+    )
 
 
 def _print_counts(out: Console, done: dict[SystemSpec | None, list[Run]], *, names_versions: bool) -> None:

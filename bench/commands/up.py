@@ -24,9 +24,9 @@ from bench.commands.common.options import (
     cluster_command,
     disk_option,
     flaw_option,
-    patience_option,
     profile_option,
     system_option,
+    timeout_scale_option,
 )
 from bench.commands.common.prerequisites import fetch_programs
 from bench.control import registry
@@ -114,14 +114,14 @@ def _listen_address(text: str) -> Address:
 )
 @system_option
 @flaw_option
-@patience_option
+@timeout_scale_option
 @disk_option
 @click.option("--command", help="Instead of --system: the command of one node, such as './mydb {node} {peer} {peers}'.")
 def up_command(
     nodes: int,
     system: SystemSpec | None,
     flaw: str | None,
-    patience: float | None,
+    timeout_scale: float | None,
     disk: DiskModel | None,
     command: str | None,
     profile: str,
@@ -166,7 +166,14 @@ def up_command(
     with registry.reserved(name), _listen(listen) if listen else contextlib.nullcontext() as listener:
         timeouts = None if settings else profile
         spec = spec_of(
-            required, RunKind.UP, system=system, nodes=nodes, profile=timeouts, flaw=flaw, patience=patience, disk=disk
+            required,
+            RunKind.UP,
+            system=system,
+            nodes=nodes,
+            profile=timeouts,
+            flaw=flaw,
+            timeout_scale=timeout_scale,
+            disk=disk,
         )
         _run(spec, runs, UpOptions(name, detached, alerts_faster if prometheus else None, listener), fetch_s)
 

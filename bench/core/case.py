@@ -39,7 +39,7 @@ VALID_VALUES = {
 """The values that an error message lists, by the name of the field."""
 
 PositiveSeconds = Annotated[float, msgspec.Meta(gt=0, le=86_400)]
-Patience = Annotated[float, msgspec.Meta(ge=0.01, le=100)]
+TimeoutScale = Annotated[float, msgspec.Meta(ge=0.01, le=100)]
 Count = Annotated[int, msgspec.Meta(ge=1, le=2**31)]
 
 UP_DEADLINE_S = 60.0
@@ -152,10 +152,10 @@ class Settings(msgspec.Struct, omit_defaults=True, frozen=True, kw_only=True, fo
     """
 
     client_timeout_s: PositiveSeconds = 8.0
-    """A request without a response ends as UNKNOWN after this time. `patience` does not extend it."""
+    """A request without a response ends as UNKNOWN after this time. `timeout_scale` does not extend it."""
     outage_after_s: PositiveSeconds = OUTAGE_AFTER_S
-    """A healthy majority must elect a leader and serve a client within this time, times the `patience`."""
-    patience: Patience = 1.0
+    """A healthy majority must elect a leader and serve a client within this time, times the `timeout_scale`."""
+    timeout_scale: TimeoutScale = 1.0
     """The factor on every deadline for the cluster: to start, elect a leader, converge and serve again. A factor below
     1 shortens only the time after which a stall counts as an outage or a loss."""
     disk: DiskModel | None = None
@@ -170,17 +170,17 @@ class Settings(msgspec.Struct, omit_defaults=True, frozen=True, kw_only=True, fo
 
     @property
     def deadline_s(self) -> float:
-        """The seconds after which a stall is an outage: `outage_after_s` times the `patience`."""
-        return self.outage_after_s * self.patience
+        """The seconds after which a stall is an outage: `outage_after_s` times the `timeout_scale`."""
+        return self.outage_after_s * self.timeout_scale
 
     @property
     def wait_factor(self) -> float:
-        """The factor on every wait and time limit: the patience, but at least 1."""
-        return max(1, self.patience)
+        """The factor on every wait and time limit: the timeout scale, but at least 1."""
+        return max(1, self.timeout_scale)
 
-    def with_patience(self, patience: float | None) -> Settings:
-        """Return a copy with this `patience`. None keeps the current one."""
-        return msgspec.structs.replace(self, patience=patience or self.patience)
+    def with_timeout_scale(self, timeout_scale: float | None) -> Settings:
+        """Return a copy with this `timeout_scale`. None keeps the current one."""
+        return msgspec.structs.replace(self, timeout_scale=timeout_scale or self.timeout_scale)
 
     def with_disk(self, disk: DiskModel | None) -> Settings:
         """Return a copy with this `disk` model. None keeps the current one."""
@@ -299,11 +299,11 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, tag_field="version", tag=V
 
     @property
     def as_found(self) -> Case | None:
-        """The case before shrinking, if any, with this one's system, patience and disk model."""
+        """The case before shrinking, if any, with this one's system, timeout scale and disk model."""
         if self.found is None or self.found.violation is None:
             return None
         found = msgspec.structs.replace(self.found, system=self.system, flaw=self.flaw, found=None)
-        return found.with_patience(self.settings.patience).with_disk(self.settings.disk)
+        return found.with_timeout_scale(self.settings.timeout_scale).with_disk(self.settings.disk)
 
     def shrunk_from(self, larger: Case) -> Case:
         """Return a copy that includes the case as it was first found, unless it runs the same."""
@@ -348,8 +348,8 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, tag_field="version", tag=V
     def kept_for(self, violation: KeptViolation | None) -> Case:
         return msgspec.structs.replace(self, violation=violation)
 
-    def with_patience(self, patience: float | None) -> Case:
-        return msgspec.structs.replace(self, settings=self.settings.with_patience(patience))
+    def with_timeout_scale(self, timeout_scale: float | None) -> Case:
+        return msgspec.structs.replace(self, settings=self.settings.with_timeout_scale(timeout_scale))
 
     def with_disk(self, disk: DiskModel | None) -> Case:
         return msgspec.structs.replace(self, settings=self.settings.with_disk(disk))

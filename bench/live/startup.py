@@ -61,7 +61,7 @@ def form_cluster(
             raise WaitTimeoutError(f"{problem}; {mistake}") from None
         if hint := backend.links.startup_hint():
             problem += f"; {hint}"
-        raise WaitTimeoutError(f"{problem}; see {log}, or raise --patience") from None
+        raise WaitTimeoutError(f"{problem}; see {log}, or raise --timeout-scale") from None
 
 
 class LiveDeferredStart(DeferredStart):

@@ -26,7 +26,7 @@ class Options(NamedTuple):
     profile: str | None
     world: str | None
     seeds: Sequence[int]
-    patience: float | None
+    timeout_scale: float | None
     runs: Path
     stores_valid_runs: bool
     keep: bool
@@ -50,7 +50,7 @@ def read(config: pytest.Config) -> Options:
     profile = value_of("profile")
     world = value_of("world")
     seeds = value_of("seeds")
-    patience = value_of("patience")
+    timeout_scale = value_of("timeout_scale")
     runs = value_of("runs")
     keep = value_of("keep")
     try:
@@ -65,7 +65,7 @@ def read(config: pytest.Config) -> Options:
             profile=require_known("profile", profile, PROFILES) if profile else None,
             world=require_known("world", world, ("live", "simulated")) if world else None,
             seeds=select_seeds(seeds) if seeds else (),
-            patience=_parse_patience(patience) if patience else None,
+            timeout_scale=_parse_timeout_scale(timeout_scale) if timeout_scale else None,
             runs=folder_of("runs") / runs if runs else config.invocation_params.dir / runs_path(),
             stores_valid_runs=bool(runs),
             keep=keep,
@@ -75,8 +75,8 @@ def read(config: pytest.Config) -> Options:
         raise pytest.UsageError(f"raft-bench: {error}") from None
 
 
-def _parse_patience(text: str) -> float:
+def _parse_timeout_scale(text: str) -> float:
     with suppress(ValueError):
         if 0.01 <= float(text) <= 100:
             return float(text)
-    raise UserError(f"--cluster-patience {text} is invalid; use a number from 0.01 to 100")
+    raise UserError(f"--cluster-timeout-scale {text} is invalid; use a number from 0.01 to 100")

@@ -29,7 +29,7 @@ END_SHARED = pytest.StashKey[Callable[[], None]]()
 IS_RUNNING = pytest.StashKey[bool]()
 """Present in a test's stash while its body runs."""
 MARKER = (
-    "cluster(nodes=3, system=, workload=, checks=, needs=, spare=, settings=, profile=, patience=, flaw=, "
+    "cluster(nodes=3, system=, workload=, checks=, needs=, spare=, settings=, profile=, timeout_scale=, flaw=, "
     "seed=, start=, precondition=, skip_inconclusive=): the test's cluster"
 )
 HELP = {
@@ -40,7 +40,7 @@ HELP = {
     "profile": "the nodes' timeouts, such as high-latency; replaces the marker's",
     "world": "live (the default), or simulated for the bundled node in virtual time",
     "seeds": "run each test once per seed: how many (100), or which (0-99 or 0,5,7-9)",
-    "patience": "multiply every deadline for the cluster by this",
+    "timeout_scale": "multiply every deadline for the cluster by this",
     "runs": "store all runs in this folder (default: ./runs, and only those that are not VALID)",
 }
 FLAGS = {
@@ -58,10 +58,10 @@ CASE_KEYS = (
 def pytest_addoption(parser: pytest.Parser) -> None:
     group = parser.getgroup("raft-bench", "clusters with faults")
     for name, text in HELP.items():
-        group.addoption(f"--cluster-{name}", metavar=name.upper(), help=text)
+        group.addoption(f"--cluster-{name.replace('_', '-')}", metavar=name.upper(), help=text)
         parser.addini(f"cluster_{name}", text)
     for name, text in FLAGS.items():
-        group.addoption(f"--cluster-{name}", action="store_true", help=text)
+        group.addoption(f"--cluster-{name.replace('_', '-')}", action="store_true", help=text)
         parser.addini(f"cluster_{name}", text, type="bool", default=False)
 
 

@@ -25,10 +25,10 @@ MAX_ROWS = 200
 def replay_command(owner: pytest.Item | pytest.Module, seed: int) -> str:
     """Return the pytest command that repeats the test with this seed."""
     _, separator, name = owner.nodeid.partition("::")
-    options = ("system", "workload", "flaw", "profile", "world", "patience")
+    options = ("system", "workload", "flaw", "profile", "world", "timeout_scale")
     values = {option: owner.config.getoption(f"cluster_{option}") for option in options}
     values["seeds"] = f"{seed}-{seed}" if owner.config.stash[OPTIONS].seeds else None
-    arguments = (f"--cluster-{option}={value}" for option, value in values.items() if value)
+    arguments = (f"--cluster-{option.replace('_', '-')}={value}" for option, value in values.items() if value)
     file = os.path.relpath(owner.path, owner.config.invocation_params.dir)
     return shlex.join(["pytest", f"{file}{separator}{name}", *arguments])
 

@@ -15,7 +15,7 @@ import pytest
 from bench.checkers.fault_coverage import REAL_PARTITIONS
 from bench.core.body import ClusterSize
 from bench.core.capabilities import CAPABILITIES
-from bench.core.case import PROFILES, Patience, Settings
+from bench.core.case import PROFILES, Settings, TimeoutScale
 from bench.core.errors import UnsupportedError
 from bench.core.evidence import Evidence
 from bench.core.verdict import Check, Finding, Verdict, by_precedence, combined, count_waivers, first_violation
@@ -85,7 +85,7 @@ def spec_of_marker(
     needs: Sequence[str] = (),
     settings: Settings | None = None,
     profile: str = "low-latency",
-    patience: float | None = None,
+    timeout_scale: float | None = None,
     flaw: str | None = None,
     precondition: Precondition | None = None,
     **unknown: object,
@@ -115,7 +115,7 @@ def spec_of_marker(
         seed=convert(seed, int, "seed", MARKER),
         profile=require_known("profile", options.profile or profile, PROFILES),
         flaw=require_known("flaw", flaw, BUGS) if flaw else flaw,
-        patience=options.patience or convert(patience, Patience | None, "patience", MARKER),
+        timeout_scale=options.timeout_scale or convert(timeout_scale, TimeoutScale | None, "timeout_scale", MARKER),
         command=reporting.replay_command(owner, seed),
     )
     return replace(spec, precondition=convert(precondition, Precondition | None, "precondition", MARKER))

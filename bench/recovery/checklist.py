@@ -41,7 +41,7 @@ OWN_ERRORS_OF_A_BROKEN_FUNCTION = 3
 FAILURES_OF_A_BROKEN_FUNCTION = 20
 """A state machine often has a reason to refuse, as in a race of compare-and-sets."""
 AGREEMENT_S = 3.0
-"""Several periods of a typical failure detector. A low patience does not shorten it, or it could hide a flap."""
+"""Several periods of a typical failure detector. A low timeout scale does not shorten it, or it could hide a flap."""
 NEARBY_S = 1.0
 """A node that serves another request this close to a failure was in service."""
 
@@ -82,7 +82,7 @@ Result = tuple[CheckState, str]
 VIEW_CHECKS = (RecoveryCheck.MEMBERS, RecoveryCheck.LEADER)
 ADVICE = {
     RecoveryCheck.FUNCTION: "nothing that depends on it was checked, so correct the client",
-    RecoveryCheck.ROUNDS: "if the system is only slow, raise --patience",
+    RecoveryCheck.ROUNDS: "if the system is only slow, raise --timeout-scale",
 }
 BY_DESIGN = 'if it never serves, list it in `learners` of [status], or add served_by = "leader"'
 LIST_LIVE_MEMBERS = "let `members` return only the nodes that count as alive, or wait with `wait_until_dropped`"

@@ -20,7 +20,7 @@ from bench.core.workload import OpGenerator, Rate, Workload
 PROBES_PER_DEADLINE = 5
 """The probes within the deadline of an outage. Most states come before the first one, so most waits write nothing."""
 MIN_INTERVAL_S = 0.5
-"""At a low patience, more probes would slow down the nodes that start, and leave many keys to read."""
+"""At a low timeout scale, more probes would slow down the nodes that start, and leave many keys to read."""
 MAX_REQUESTS = 20
 """The limit for one probe of a user's workload, whose generator may yield other requests before a write."""
 POLL_S = 0.01

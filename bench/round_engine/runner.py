@@ -99,7 +99,7 @@ class RoundRunner:
             self._cluster.wait_for_writes(WARM_UP_WRITES * len(clients.nodes))
             clients.follow_latency()
         except WaitTimeoutError as error:
-            advice = "check the client and the nodes' logs, or raise --patience"
+            advice = "check the client and the nodes' logs, or raise --timeout-scale"
             problem = f"{error.problem} ({self._describe_start()}); {advice}"
             if writes:
                 raise UserError(problem) from None

@@ -104,7 +104,7 @@ def as_test(run: StoredRun, file: Path | None = None) -> KeptTest:
         about.append(WITH_APPLICATIONS)
     elif _lacks_requests(run.evidence()):
         warnings.append(INCOMPLETE)
-    settings = Settings().with_patience(manifest.patience).with_disk(case.settings.disk)
+    settings = Settings().with_timeout_scale(manifest.timeout_scale).with_disk(case.settings.disk)
     source = write_test(
         _statements(case.body, manifest),
         name=_test_name(violation),
@@ -203,7 +203,9 @@ def _marker(case: Case, manifest: Manifest, settings: Settings) -> dict[str, obj
         "flaw": case.flaw,
         "seed": case.seed or None,  # It decides, for example, whether a power loss tears a write.
         "profile": next((name for name, timings in PROFILES.items() if timings == case.settings.node.timings), None),
-        "patience": 1 if manifest.patience == 1 else None,  # In `settings`, 1 stands for the system's own patience.
+        "timeout_scale": 1
+        if manifest.timeout_scale == 1
+        else None,  # In `settings`, 1 stands for the system's own timeout scale.
         "needs": ["full_disk"] if "full_disk" in case.body.needs else None,
         "settings": None if settings == Settings() else settings,
         "precondition": case.violation and case.violation.precondition,

@@ -74,8 +74,8 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     version: str = ""
     """The version of the system with which the nodes start, if known."""
     profile: str | None = None
-    patience: float | None = None
-    """The patience, if overridden."""
+    timeout_scale: float | None = None
+    """The timeout scale, if overridden."""
     workload: str = "keys"
     checks: tuple[str, ...] = ()
     """The names of the offline checks (`bench.runs.checking`)."""

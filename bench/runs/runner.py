@@ -55,7 +55,7 @@ if TYPE_CHECKING:
     from bench.simulated.backend import SimulatedCluster
 
 LIMITS_S = {Phase.START: 120.0, Phase.RECOVERY: LIMIT_S, Phase.STOP: 120.0}
-"""The time limit of each phase around the test, at a patience of 1."""
+"""The time limit of each phase around the test, at a timeout scale of 1."""
 UNFINISHED_RECOVERY = Finding(OUTCOME, Verdict.ERROR, "the recovery phase did not finish; please report this bug")
 UNCONFIRMED = Finding(
     OUTCOME,

@@ -22,19 +22,19 @@ QUIET = ("-qq", "--no-summary", "--capture=no")
 
 
 def replay_scenario(
-    file: Path, system: SystemSpec, runs: Path, attempts: int, *, patience: float | None, keep: bool
+    file: Path, system: SystemSpec, runs: Path, attempts: int, *, timeout_scale: float | None, keep: bool
 ) -> Iterator[Run]:
     """Yield the run of each attempt. With `keep`, the first one that fails is the last."""
-    run_once = partial(_run_test, file, system, runs.absolute(), patience=patience, keep=keep)
+    run_once = partial(_run_test, file, system, runs.absolute(), timeout_scale=timeout_scale, keep=keep)
     return retry(run_once, attempts, until=lambda run: keep and run.verdict.exit_status)
 
 
-def _run_test(file: Path, system: SystemSpec, runs: Path, *, patience: float | None, keep: bool) -> Run:
+def _run_test(file: Path, system: SystemSpec, runs: Path, *, timeout_scale: float | None, keep: bool) -> Run:
     """Run the file's test on real processes, and return its run. Raises UserError if it is skipped or cannot start."""
     root = file.parents[1]  # All findings have one file name, so the module's name must include the folder.
     options = [f"--rootdir={root}", f"--confcutdir={root}", f"--cluster-system={system}", f"--cluster-runs={runs}"]
-    if patience:
-        options.append(f"--cluster-patience={patience}")
+    if timeout_scale:
+        options.append(f"--cluster-timeout-scale={timeout_scale}")
     if keep:
         options.append("--cluster-keep")
     result = _TestResult()

@@ -44,7 +44,7 @@ if TYPE_CHECKING:
     from bench.simulated.observer import Observer
 
 LIMIT_S = 300.0
-"""The time limit of a test at a patience of 1, many times the duration of the longest built-in scenario."""
+"""The time limit of a test at a timeout scale of 1, many times the duration of the longest built-in scenario."""
 SCHEDULE_SLACK = 3
 """A case may take this many times the length of its schedule, because real processes can fall behind."""
 ROUNDS_PER_LIMIT = 10
@@ -129,16 +129,16 @@ def spec_of(
     profile: str | None = "low-latency",
     seed: int = 0,
     flaw: str | None = None,
-    patience: float | None = None,
+    timeout_scale: float | None = None,
     disk: DiskModel | None = None,
     command: str | None = None,
 ) -> RunSpec:
     """Return the specification of a run on `system`. Raises UserError.
 
-    `nodes`, `patience` and `disk` override what is `required`. The pytest `command` repeats the run.
+    `nodes`, `timeout_scale` and `disk` override what is `required`. The pytest `command` repeats the run.
     """
     definition = system.definition
-    settings = definition.effective_settings(required.settings, profile=profile, patience=patience, disk=disk)
+    settings = definition.effective_settings(required.settings, profile=profile, timeout_scale=timeout_scale, disk=disk)
     names = NodeNames.numbered(nodes or len(definition.roles) or max(required.nodes, definition.nodes), required.spare)
     plan = Plan(nodes=names.nodes, members=names.members, settings=settings, seed=seed, system=str(system), flaw=flaw)
     manifest = Manifest(
@@ -148,7 +148,7 @@ def spec_of(
         world=world,
         plan=plan,
         profile=profile,
-        patience=patience,
+        timeout_scale=timeout_scale,
     )
     workload = checking.workload_of(required.checks, definition)
     spec = _new_spec(manifest, definition, required.checks, workload)
@@ -215,8 +215,12 @@ def prepare_case(
     known = known_rounds(round_file)
     system = SystemSpec.parse(case.system)
     definition = system.definition
-    patience = case.settings.patience  # A case keeps the patience with which it was found, even if that is 1.
-    case = msgspec.structs.replace(case, settings=definition.effective_settings(case.settings, patience=patience))
+    timeout_scale = (
+        case.settings.timeout_scale
+    )  # A case keeps the timeout scale with which it was found, even if that is 1.
+    case = msgspec.structs.replace(
+        case, settings=definition.effective_settings(case.settings, timeout_scale=timeout_scale)
+    )
     skipped: list[Finding] = []
     if isinstance(case.body, Schedule):
         case, skipped = _without_unmet_needs(case, system, world)
@@ -229,7 +233,7 @@ def prepare_case(
         world=world,
         plan=case.plan,
         visibility=visibility,
-        patience=None if patience == (definition.patience or 1) else patience,
+        timeout_scale=None if timeout_scale == (definition.timeout_scale or 1) else timeout_scale,
     )
     spec = _new_spec(manifest, definition, [some_fault_hit], workload)
     limit_s = LIMIT_S * case.settings.wait_factor

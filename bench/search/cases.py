@@ -43,7 +43,7 @@ class SearchSpace(NamedTuple):
     without: frozenset[str] = frozenset()
     """Capabilities that cases must not require (`bench.core.capabilities`)."""
     system: SystemSpec = DEFAULT_SYSTEM
-    patience: float = 1.0
+    timeout_scale: float = 1.0
     """The factor for deadlines."""
     disk: DiskModel | None = None
     left_out: frozenset[str] = frozenset()
@@ -135,7 +135,7 @@ class SearchSpace(NamedTuple):
             system=str(self.system),
             flaw=self.flaw,
             seed=seed,
-            settings=self._settings(rng).with_patience(self.patience).with_disk(self.disk),
+            settings=self._settings(rng).with_timeout_scale(self.timeout_scale).with_disk(self.disk),
             workload=rng.choice([name for name in self.workloads if name != "keys"] or self.workloads),
             body=Rounds(
                 nodes=size,

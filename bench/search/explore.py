@@ -205,7 +205,7 @@ class Search:
         """Keep the workers busy, and add their results. A seed that the executor cancels is submitted again."""
         deadline_s = time.monotonic() + limit_s
         ends_at = time.time() + limit_s
-        grace_s = recovery_deadline_s(Settings(patience=max(1.0, self.space.patience)))
+        grace_s = recovery_deadline_s(Settings(timeout_scale=max(1.0, self.space.timeout_scale)))
         waiting = self.to_run
         running: dict[Future[CaseResult], int] = {}
         while waiting or running:

@@ -33,14 +33,14 @@ def lagging_node(cluster: Cluster, context: RoundContext) -> None:
     lag.observe_snapshot()
 
 
-def probe_settings(system: SystemSpec, runs: Path, patience: float | None) -> Run | None:
+def probe_settings(system: SystemSpec, runs: Path, timeout_scale: float | None) -> Run | None:
     """Run both rounds with the settings of a search. Return None if the system has no leader, cuts or writes."""
     definition = system.definition
     if impossible(system, "settings", (*NEEDS, "workload")):
         return None
-    patience = definition.effective_settings(Settings(), patience=patience).patience
+    timeout_scale = definition.effective_settings(Settings(), timeout_scale=timeout_scale).timeout_scale
     nodes = len(definition.roles) or max(3, definition.nodes)
-    space = SearchSpace(system=system, patience=patience).with_rounds(ROUNDS.values(), nodes)
+    space = SearchSpace(system=system, timeout_scale=timeout_scale).with_rounds(ROUNDS.values(), nodes)
     failovers = [PlannedRound("failover", seed) for seed in range(MIN_FAILOVERS)]
     case = space.case_of(0).with_body(rounds=(*failovers, PlannedRound("lagging_node")), load=LoadSize())
     return CaseRunner(runs, name="doctor", round_file=Path(__file__)).record(case)

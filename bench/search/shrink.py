@@ -179,7 +179,7 @@ def _candidates(failed: CaseResult) -> Iterator[Case]:
 
 def _usual(settings: Settings) -> Settings:
     """Return the settings without those that a search has drawn, which a test would have to spell out."""
-    return Settings(patience=settings.patience, disk=settings.disk)
+    return Settings(timeout_scale=settings.timeout_scale, disk=settings.disk)
 
 
 def _fewer_rounds(failed: CaseResult, case: Case) -> Iterator[Case]:

@@ -142,8 +142,8 @@ class SystemDefinition(abc.ABC):
     """The names of the ports whose datagrams the link faults can drop."""
     fixed_ports: Mapping[str, int] = {}
     """The ports that have the same number on every node. If there are any, each node has its own loopback address."""
-    patience: float | None = None
-    """The default for --patience."""
+    timeout_scale: float | None = None
+    """The default for --timeout-scale."""
     nodes = 1
     """The size of the smallest cluster."""
     guarantees: Mapping[str, str] = {}
@@ -187,12 +187,12 @@ class SystemDefinition(abc.ABC):
         settings: Settings,
         *,
         profile: str | None = None,
-        patience: float | None = None,
+        timeout_scale: float | None = None,
         disk: DiskModel | None = None,
     ) -> Settings:
         """Return the settings with which this system runs, given those of a test or a case and the user's options.
 
-        `patience` and `disk` override the `settings`. The `profile` and the system's own patience only replace
+        `timeout_scale` and `disk` override the `settings`. The `profile` and the system's own timeout scale only replace
         defaults. Node settings that the system does not follow are dropped.
         """
         followed = {name: value for name, value in changed_fields(settings.node).items() if self.follows(name)}
@@ -201,9 +201,9 @@ class SystemDefinition(abc.ABC):
         # A profile must not change the deadlines of a system that does not follow it.
         if profile and self.follows("heartbeat_timeout_s") and not has_own_timeouts:
             settings = settings.with_profile(profile)
-        if settings.patience == 1:
-            settings = settings.with_patience(self.patience)
-        return settings.with_patience(patience).with_disk(disk)
+        if settings.timeout_scale == 1:
+            settings = settings.with_timeout_scale(self.timeout_scale)
+        return settings.with_timeout_scale(timeout_scale).with_disk(disk)
 
     def check_unsupported(self, known: Collection[str]) -> None:  # noqa: B027
         """Raise UserError if the system config lists a name as unsupported that is not `known`."""

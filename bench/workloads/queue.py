@@ -240,7 +240,7 @@ def no_message_is_lost(evidence: Evidence) -> Finding:
     elif overdue := messages.overdue():
         return _loss(check, messages, overdue[0], empty, summary)
     else:
-        doubt = "each may still await its redelivery; shorten the system's timeout for that, or raise --patience"
+        doubt = "each may still await its redelivery; shorten the system's timeout for that, or raise --timeout-scale"
     return Finding(check, Verdict.UNKNOWN, f"{summary}; {doubt}")
 
 

@@ -89,7 +89,7 @@ class Noise(NamedTuple):
     clients: int = 0
     requests_per_deadline: float = 5.0
     """The rate of each background client."""
-    patience: float = 0.2
+    timeout_scale: float = 0.2
     has_slow_follower: bool = False
     machine_stalls: bool = False
     is_shared: bool = False
@@ -134,7 +134,7 @@ def run_experiment(experiment: Experiment, item: pytest.Item, folder: Path) -> R
     noise = experiment.noise
     owner = item.getparent(pytest.Module) if noise.is_shared else item
     assert owner is not None
-    settings = Settings(client_timeout_s=noise.client_timeout_s, patience=noise.patience)
+    settings = Settings(client_timeout_s=noise.client_timeout_s, timeout_scale=noise.timeout_scale)
     system = write_config(design, folder)
     is_green = False
     with _model_in_plugin(experiment, item.config, folder) as finished, contextlib.suppress(pytest.fail.Exception):

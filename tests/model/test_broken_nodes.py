@@ -51,7 +51,7 @@ def run_once(workload: str, mode: str, folder: Path) -> Run:
         isolation = "serializable"
         status = {{ path = "/", leader = "leader", members = "members" }}
     """)
-    settings = Settings(outage_after_s=5, patience=0.3)
+    settings = Settings(outage_after_s=5, timeout_scale=0.3)
     case = Case(
         system=str(folder), workload=workload, settings=settings, body=Rounds(rounds=(PlannedRound("harmless"),))
     )

@@ -34,7 +34,7 @@ def run_with(scenario: Scenario, folder: Path, keys: str = "", **fields: Any) ->
         scenario(cluster)
         cluster.wait(2 * DEADLINE_S)
 
-    required = Requirements(name="test", nodes=3, settings=Settings(outage_after_s=5, patience=DEADLINE_S / 5))
+    required = Requirements(name="test", nodes=3, settings=Settings(outage_after_s=5, timeout_scale=DEADLINE_S / 5))
     spec = spec_of(required, RunKind.TEST, system=SystemSpec.parse(describe(folder, keys=f"{keys}\n{TERMS}")))
     with open_run(replace(spec, **fields), folder / "runs") as session:
         session.execute(test)

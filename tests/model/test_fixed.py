@@ -37,7 +37,7 @@ STEPS: dict[Bug, tuple[Step, ...]] = {
 
 
 class Timing(NamedTuple):
-    patience: float = 0.2
+    timeout_scale: float = 0.2
     latency_s: float = LATENCY_S
     client_timeout_s: float = 8.0
 
@@ -45,14 +45,14 @@ class Timing(NamedTuple):
 AS_FOUND = Timing()
 timings = st.builds(
     Timing,
-    patience=st.sampled_from([0.4, 0.2, 0.3, 1.0]),
+    timeout_scale=st.sampled_from([0.4, 0.2, 0.3, 1.0]),
     latency_s=st.sampled_from([0.6, LATENCY_S, 0.1, 0.3]),
     client_timeout_s=st.sampled_from([8.0, 1.0, 60.0]),
 )
 
 
 def run_once(case: Case, bug: Bug | None, timing: Timing) -> Run:
-    settings = Settings(patience=timing.patience, client_timeout_s=timing.client_timeout_s)
+    settings = Settings(timeout_scale=timing.timeout_scale, client_timeout_s=timing.client_timeout_s)
     runs = Path(case.system).parent
     with in_place_of_processes(partial(ModelBackend, DESIGN._replace(bug=bug))), pytest.MonkeyPatch.context() as patch:
         patch.setattr("tests.model.backend.LATENCY_S", timing.latency_s)
@@ -84,15 +84,15 @@ def test_only_a_fix_gives_fixed_whatever_the_timing(bug: Bug, scale: int, tmp_pa
         assert answer(case, bug, timing) is not Answer.FIXED
 
     check()
-    assert answer(case, bug, Timing(patience=2 * AS_FOUND.patience)) is not Answer.FIXED
+    assert answer(case, bug, Timing(timeout_scale=2 * AS_FOUND.timeout_scale)) is not Answer.FIXED
     assert answer(case, None) is Answer.FIXED
 
 
 @pytest.mark.parametrize(
     ("bug", "steps", "timing"),
     [
-        (Bug.NEEDS_EVERY_NODE, (LOAD, ISOLATE, AwaitDeadline(), Heal()), Timing(patience=0.4)),
-        (Bug.NEEDS_EVERY_NODE, (LOAD, ISOLATE, Wait(12)), Timing(patience=2)),
+        (Bug.NEEDS_EVERY_NODE, (LOAD, ISOLATE, AwaitDeadline(), Heal()), Timing(timeout_scale=0.4)),
+        (Bug.NEEDS_EVERY_NODE, (LOAD, ISOLATE, Wait(12)), Timing(timeout_scale=2)),
         (Bug.LOSES_WRITES, (LOAD, Wait(0.6, writes=1), Inject(Crash("n3")), Wait(0.5)), Timing(0.4, latency_s=0.9)),
     ],
     ids=["the deadline", "the last faults", "writes"],

@@ -24,7 +24,7 @@ from bench.user_code.timeouts import TimeLimitError
 from bench.workloads import WORKLOADS
 from tests.register import (
     DIGESTS,
-    IMPATIENT,
+    SHORT_TIMEOUTS,
     TERMS,
     Scenario,
     describe,
@@ -82,7 +82,7 @@ def test_refused_reads_do_not_hide_a_lost_write(tmp_path: Path) -> None:
             cluster.put(f"k{number}", "1")
         turn_on(cluster, "n3", "patchy")
 
-    run = run_register(tmp_path, scenario, keys=TERMS + IMPATIENT)
+    run = run_register(tmp_path, scenario, keys=TERMS + SHORT_TIMEOUTS)
     assert run.verdict == Verdict.INVALID, explain(run.stored)
     assert run.decisive.objects == ("k9",)
 
@@ -124,7 +124,7 @@ def assert_outage(run: Run, rule: str, words: str) -> None:
 
 
 def test_a_node_that_serves_only_after_the_longer_wait_is_an_outage(tmp_path: Path) -> None:
-    run = run_register(tmp_path, refuse_until_the_longer_wait, keys=IMPATIENT)
+    run = run_register(tmp_path, refuse_until_the_longer_wait, keys=SHORT_TIMEOUTS)
     assert_outage(run, "late", "served only after")
 
 
@@ -141,7 +141,7 @@ def test_a_node_that_returns_just_after_the_longer_wait_needs_no_restart(
         read = RecoveryAttempt.read_what_is_served
         monkeypatch.setattr(RecoveryAttempt, "read_what_is_served", return_and_read)
 
-    assert_outage(run_register(tmp_path, scenario, keys=IMPATIENT), "late", "served only after")
+    assert_outage(run_register(tmp_path, scenario, keys=SHORT_TIMEOUTS), "late", "served only after")
 
 
 def test_a_stall_is_an_outage_although_the_time_limit_ends_the_longer_wait(
@@ -158,12 +158,12 @@ def test_a_stall_is_an_outage_although_the_time_limit_ends_the_longer_wait(
         pass_time = cluster.backend.pass_time
         monkeypatch.setattr(cluster.backend, "pass_time", pass_time_until_stalled)
 
-    assert_outage(run_register(tmp_path, scenario, keys=IMPATIENT), "late", "cut short")
+    assert_outage(run_register(tmp_path, scenario, keys=SHORT_TIMEOUTS), "late", "cut short")
 
 
 @pytest.mark.parametrize(("mode", "rule"), [("wedged", "only after a restart"), ("refuses", "never")])
 def test_a_node_that_no_wait_brings_back_is_an_outage(mode: str, rule: str, tmp_path: Path) -> None:
-    run = run_register(tmp_path, lambda cluster: turn_on(cluster, "n3", mode), keys=IMPATIENT)
+    run = run_register(tmp_path, lambda cluster: turn_on(cluster, "n3", mode), keys=SHORT_TIMEOUTS)
     assert_outage(run, rule, "n3 ")
 
 
@@ -179,7 +179,7 @@ def test_a_stuck_follower_is_found_although_only_the_leader_serves(is_stuck: boo
         if is_stuck:
             turn_on(cluster, "n3", "deaf")
 
-    run = run_register(tmp_path, scenario, keys=TERMS + IMPATIENT)
+    run = run_register(tmp_path, scenario, keys=TERMS + SHORT_TIMEOUTS)
     if is_stuck:
         assert_outage(run, "only after a restart", STUCK_FOLLOWER)
     else:
@@ -193,7 +193,7 @@ def restart_n3_deaf(cluster: Cluster) -> None:
 
 
 def test_a_restarted_follower_that_serves_but_no_longer_replicates_is_an_outage(tmp_path: Path) -> None:
-    run = run_register(tmp_path, restart_n3_deaf, keys=TERMS + IMPATIENT)
+    run = run_register(tmp_path, restart_n3_deaf, keys=TERMS + SHORT_TIMEOUTS)
     assert_outage(run, "only after a restart", STUCK_FOLLOWER)
 
 
@@ -204,7 +204,7 @@ def test_followers_that_served_must_serve_again_even_after_the_last_recovery(tmp
             turn_on(cluster, follower, "wedged")
         cluster.client("n2").get("x")
 
-    run = run_register(tmp_path, scenario, keys=TERMS + IMPATIENT)
+    run = run_register(tmp_path, scenario, keys=TERMS + SHORT_TIMEOUTS)
     assert run.verdict == Verdict.OUTAGE, explain(run.stored)
     assert run.decisive.nodes == ("n2", "n3")
 
@@ -220,7 +220,7 @@ def test_followers_that_served_must_serve_again_even_after_the_last_recovery(tmp
 def test_the_history_shows_an_outage_while_a_minority_is_down(
     mode: str, keys: str, verdict: str, tmp_path: Path
 ) -> None:
-    run = run_register(tmp_path, write_without_n3, mode, IMPATIENT + keys)
+    run = run_register(tmp_path, write_without_n3, mode, SHORT_TIMEOUTS + keys)
     assert run.verdict == ("OUTAGE" if verdict == "OUTAGE" else "VALID"), explain(run.stored)
     assert finding_of(run, "healthy_majority_is_available").verdict == verdict, explain(run.stored)
     assert finding_of(run, "service_recovers").verdict is Verdict.VALID

@@ -30,7 +30,7 @@ def test_views_that_stay_split_are_an_outage(
     bug: Bug | None, scenario: Callable[[Cluster], None], words: str, tmp_path: Path
 ) -> None:
     with modelled(bug):
-        run = run_members(tmp_path, scenario, patience=0.05)
+        run = run_members(tmp_path, scenario, timeout_scale=0.05)
 
     assert run.verdict is Verdict.OUTAGE, explain(run.stored)
     assert words in run.decisive.reason

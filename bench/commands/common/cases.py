@@ -8,7 +8,7 @@ from typing import Any, NamedTuple
 import click
 from rich.console import Console
 
-from bench.commands.common.options import disk_option, patience_option, system_option
+from bench.commands.common.options import disk_option, system_option, timeout_scale_option
 from bench.commands.common.prerequisites import fetch_programs
 from bench.core.case import Case, Rounds
 from bench.core.verdict import Finding, Visibility, situation
@@ -49,7 +49,7 @@ class CaseOptions(NamedTuple):
     system: SystemSpec | None
     visibility: Visibility | None
     jobs: int | None
-    patience: float | None
+    timeout_scale: float | None
     disk: DiskModel | None
 
 
@@ -66,7 +66,7 @@ def case_options(function: Callable[..., None]) -> Callable[..., None]:
     jobs = "The number of cases at a time. By default, as many as keep the cores busy."
     for option in (
         disk_option,
-        patience_option,
+        timeout_scale_option,
         click.option("--jobs", type=click.IntRange(1, 256), help=jobs),
         click.option("--black-box", "visibility", type=Visibility, flag_value=Visibility.BLACK_BOX, help=black_box),
         system_option,
@@ -88,7 +88,7 @@ def find_case(source: str, options: CaseOptions, round_file: str | None) -> tupl
     if is_other_disk or options.visibility not in (None, visibility):
         case = without_rate(case)
     options = options._replace(system=SystemSpec.parse(case.system), visibility=options.visibility or visibility)
-    return case.with_patience(options.patience).with_disk(options.disk), name, options
+    return case.with_timeout_scale(options.timeout_scale).with_disk(options.disk), name, options
 
 
 def prepare_runner(options: CaseOptions, name: str, round_file: str | None = None) -> CaseRunner:

@@ -100,8 +100,8 @@ disk_option = click.option(
     help="Live only: the rules for what a power loss destroys. The default follows ext4. With posix, it also reorders "
     "unsynced blocks, and undoes each rename, creation and removal in a folder that was not synced.",
 )
-patience_option = click.option(
-    "--patience",
+timeout_scale_option = click.option(
+    "--timeout-scale",
     type=click.FloatRange(0.01, 100),
     metavar="FACTOR",
     help="Multiply every deadline for the cluster by this, for a slow system or machine.",

@@ -138,7 +138,9 @@ def _prepare(
         flaw=flaw,
         visibility=options.visibility or Visibility.TRACES,
         system=system,
-        patience=system.definition.effective_settings(Settings(), patience=options.patience).patience,
+        timeout_scale=system.definition.effective_settings(
+            Settings(), timeout_scale=options.timeout_scale
+        ).timeout_scale,
         disk=options.disk,
         left_out=faults_left_out(faults),
     )

@@ -67,7 +67,7 @@ def check_up(
     system: SystemSpec,
     *,
     runs: Path,
-    patience: float | None,
+    timeout_scale: float | None,
     on_progress: Callable[[str], None],
     on_result: Callable[[StepResult], None],
 ) -> Checkup:
@@ -76,7 +76,7 @@ def check_up(
     `on_progress` gets a phrase for the step that is under way, and `on_result` the result of each step. The run is
     stored under `runs`. Raises UserError if the cluster cannot even be laid out.
     """
-    spec = spec_of(REQUIRED, RunKind.CHECKUP, system=system, patience=patience)
+    spec = spec_of(REQUIRED, RunKind.CHECKUP, system=system, timeout_scale=timeout_scale)
     # The steps start the nodes one stage at a time, and run the recovery phase themselves.
     spec = replace(spec, start="manual", recovery=None)
     failure = None
@@ -349,7 +349,7 @@ class _Steps:
         except WaitTimeoutError:
             problem = f"the nodes did not acknowledge {LOAD_WRITES} writes of the workload {workload.name}"
             is_only_slow = all(op.is_final for op in self._cluster.history)
-            advice = "no request has failed, so raise `patience`" if is_only_slow else ""
+            advice = "no request has failed, so raise `timeout_scale`" if is_only_slow else ""
             raise StepError(problem, advice, self._failed_requests()) from None
         self._has_load_changed_files |= self._files() != files
         return f"the nodes acknowledged {LOAD_WRITES} writes of the workload {workload.name}"

@@ -52,7 +52,7 @@ class Definition(SystemDefinition):
         self.operations = list(config.operations)
         self.udp_ports = config.udp_ports
         self.fixed_ports = config.fixed_ports
-        self.patience = config.patience
+        self.timeout_scale = config.timeout_scale
         self.log_patterns = config.log
         self.expected = config.expected
         self.forgets_after_s = config.forgets_after

@@ -27,7 +27,7 @@ INTERVAL_S = 2.0
 PROOF_S = 1.0
 """The time for which a symptom must last if it proves the mistake."""
 SUSPICION_S = 10.0
-"""The time, times the patience, for which any other symptom must last."""
+"""The time, times the timeout scale, for which any other symptom must last."""
 PROBE_TIMEOUT_S = 0.5
 BUSY_SHARE = 0.2
 """A cluster that uses this share of a core is still starting, and may yet open its ports."""

@@ -23,7 +23,7 @@ from msgspec import inspect
 from bench.checkers.logs import LogPatterns
 from bench.core import encodings
 from bench.core.body import MAX_NODES
-from bench.core.case import Count, Patience, PositiveSeconds, Settings
+from bench.core.case import Count, PositiveSeconds, Settings, TimeoutScale
 from bench.core.expected import Expected
 from bench.systems.config.extending import with_base
 from bench.systems.config.templates import fields_in, settings_fields
@@ -270,9 +270,9 @@ class SystemConfig(_Table, frozen=True, kw_only=True):
     as the address of its first port for peers."""
     separator: str = ","
     """The text between two nodes in `{peers}` and `{members}`."""
-    patience: Patience | None = None
+    timeout_scale: TimeoutScale | None = None
     """The factor on all deadlines and waits, for a slow system. It does not extend the timeout of a request.
-    `--patience` overrides it."""
+    `--timeout-scale` overrides it."""
 
     # The shape of the cluster
 

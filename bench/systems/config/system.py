@@ -51,9 +51,9 @@ from faults.errors import UserError, require_known
 from faults.unpatched import time
 
 ACTION_TIMEOUT_S = 20.0
-"""The timeout of the action `stop`, before it is multiplied by the patience."""
+"""The timeout of the action `stop`, before it is multiplied by the timeout scale."""
 PROBE_TIMEOUT_S = 5.0
-"""The timeout of one attempt of `started`, `ready` or a first request, before it is multiplied by the patience."""
+"""The timeout of one attempt of `started`, `ready` or a first request, before it is multiplied by the timeout scale."""
 POLL_S = 0.02
 
 Stage = Literal["actions", "service", "leader", "members"]

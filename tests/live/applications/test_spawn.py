@@ -22,7 +22,7 @@ from tests.runs import run_test
 
 pytestmark = [
     pytest.mark.usefixtures("toxiproxy", "interceptor"),
-    pytest.mark.cluster(settings=Settings(patience=2, client_timeout_s=2)),
+    pytest.mark.cluster(settings=Settings(timeout_scale=2, client_timeout_s=2)),
 ]
 
 POLLER = """
@@ -234,7 +234,7 @@ def test_a_wait_for_a_line_ends_at_the_exit_and_the_name_is_free_again(cluster: 
 
 
 def test_a_timeout_is_exact_and_uses_up_no_line(cluster: Cluster) -> None:
-    """The cluster's patience does not multiply it."""
+    """The cluster's timeout scale does not multiply it."""
     alice = python(cluster, "import time; print('first'); print('second'); time.sleep(600)")
     alice.wait_for_line("first")
     with pytest.raises(WaitTimeoutError, match=r"timed out after 0\.2 s"):

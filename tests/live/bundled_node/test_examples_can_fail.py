@@ -32,7 +32,7 @@ def test_the_file_fails_for_a_seeded_bug_or_a_wrong_setting(file: Path, tmp_path
     shutil.copy(file, tmp_path)
     (tmp_path / "conftest.py").write_text(SHORTER_WAITS)
 
-    output = run_pytest(tmp_path, "-k", test, "--cluster-patience=0.5", *option.split()).stdout
+    output = run_pytest(tmp_path, "-k", test, "--cluster-timeout-scale=0.5", *option.split()).stdout
 
     assert output.splitlines()[-1].startswith("1 failed"), output
     assert failure in output

@@ -160,7 +160,7 @@ def test_the_client_template_names_its_todo_and_works_once_it_is_filled_in(proje
 
 @pytest.mark.long
 def test_a_lagging_node_of_a_system_with_a_short_log_receives_a_snapshot(tmp_path: Path, toxiproxy: Path) -> None:
-    probe = probe_settings(SystemSpec.parse("konsul"), tmp_path, patience=None)
+    probe = probe_settings(SystemSpec.parse("konsul"), tmp_path, timeout_scale=None)
     assert probe
     assert snapshots_seen(probe.coverage.rounds) == [True]
 
@@ -293,7 +293,7 @@ def test_nodes_that_have_not_joined_are_named(project: Project, monkeypatch: pyt
     time_out_when(lambda: results and results[-1].step == "reads", monkeypatch)
 
     system = SystemSpec.parse(str(project.folder / "mydb.toml"))
-    check_up(system, runs=project.folder / "runs", patience=None, on_progress=print, on_result=results.append)
+    check_up(system, runs=project.folder / "runs", timeout_scale=None, on_progress=print, on_result=results.append)
 
     assert results[-1].summary == "n2 and n3 have not joined"
     assert "add an `init` action" in results[-1].advice

@@ -15,7 +15,7 @@ from tests.live.terminal import Terminal, final_output, terminal_in, wait_for_ou
 pytestmark = pytest.mark.usefixtures("interceptor", "packet_drops")
 
 TUTORIAL = "docs/tutorials/outage.md"
-PYTEST = ("pytest", "-p", "bench.pytest_plugin", "--cluster-patience=0.3")
+PYTEST = ("pytest", "-p", "bench.pytest_plugin", "--cluster-timeout-scale=0.3")
 IS_KEPT = "records nothing from here on"
 CASE = {
     "version": 2,
@@ -74,7 +74,7 @@ def test_the_tutorials_fix_passes_and_keeps_nothing(terminal: Terminal) -> None:
 @pytest.mark.parametrize(
     "command",
     [
-        ("bench", "replay", "stuck.case.json", "--system", "quorumdb.toml", "--patience", "0.3", "--keep"),
+        ("bench", "replay", "stuck.case.json", "--system", "quorumdb.toml", "--timeout-scale", "0.3", "--keep"),
         (*PYTEST, "--cluster-system=quorumdb.toml", "--cluster-keep", "stuck.case.json"),
     ],
 )

@@ -11,7 +11,7 @@ from tests import register
 from tests.members import isolate_n3, run_members
 from tests.model.system import Bug
 from tests.model.toy import modelled
-from tests.register import DIGESTS, IMPATIENT, TERMS, Scenario, run_register
+from tests.register import DIGESTS, SHORT_TIMEOUTS, TERMS, Scenario, run_register
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
 
@@ -30,8 +30,8 @@ def assert_agreement(real: Run, model: Run, verdict: Verdict) -> None:
         pytest.param(register.usurp_for_one_poll, "", TERMS, Verdict.INVALID, id="two leaders"),
         pytest.param(register.restart_all_and_segfault, "forgets", TERMS, Verdict.INVALID, id="lost write"),
         pytest.param(register.kill_n3_for_good, "", TERMS, Verdict.CRASH, id="dead node"),
-        pytest.param(register.write_without_n3, "needs_all", IMPATIENT, Verdict.OUTAGE, id="needs all nodes"),
-        pytest.param(register.refuse_until_the_longer_wait, "", IMPATIENT, Verdict.OUTAGE, id="late node"),
+        pytest.param(register.write_without_n3, "needs_all", SHORT_TIMEOUTS, Verdict.OUTAGE, id="needs all nodes"),
+        pytest.param(register.refuse_until_the_longer_wait, "", SHORT_TIMEOUTS, Verdict.OUTAGE, id="late node"),
     ],
 )
 def test_they_agree_on_the_register(scenario: Scenario, mode: str, keys: str, verdict: Verdict, tmp_path: Path) -> None:
@@ -43,9 +43,9 @@ def test_they_agree_on_the_register(scenario: Scenario, mode: str, keys: str, ve
 
 
 def test_they_agree_on_a_node_that_never_rejoins(tmp_path: Path) -> None:
-    real = run_members(tmp_path, isolate_n3, "no_rejoin", patience=0.05)
+    real = run_members(tmp_path, isolate_n3, "no_rejoin", timeout_scale=0.05)
     with modelled(Bug.NEVER_REJOINS):
-        model = run_members(tmp_path, isolate_n3, patience=0.05)
+        model = run_members(tmp_path, isolate_n3, timeout_scale=0.05)
 
     assert_agreement(real, model, Verdict.OUTAGE)
     assert real.decisive.situation == model.decisive.situation

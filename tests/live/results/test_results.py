@@ -32,7 +32,7 @@ from faults.phrases import times
 from tests import forked
 from tests.register import (
     DIGESTS,
-    IMPATIENT,
+    SHORT_TIMEOUTS,
     TERMS,
     Scenario,
     data_folder,
@@ -149,7 +149,7 @@ def test_an_outage_on_an_overloaded_machine_has_a_note(tmp_path: Path, monkeypat
         cluster.wait_until(lambda: any(select(cluster.timeline, Overloaded)), "the load is recorded", timeout_s=60)
         turn_on(cluster, "n3", "refuses")
 
-    outage = finding_of(run_register(tmp_path, scenario, keys=IMPATIENT), "service_recovers")
+    outage = finding_of(run_register(tmp_path, scenario, keys=SHORT_TIMEOUTS), "service_recovers")
     assert "a load average of 20 per core" in " ".join(outage.notes)
 
 
@@ -169,7 +169,7 @@ def test_only_files_with_checksums_are_damaged(tmp_path: Path) -> None:
 @pytest.mark.long
 def test_a_failed_wait_fails_a_run(tmp_path: Path) -> None:
     """The register elects no other leader, and serves without one."""
-    system = describe(tmp_path, keys=TERMS + IMPATIENT)
+    system = describe(tmp_path, keys=TERMS + SHORT_TIMEOUTS)
     run = run_test(test_basics.test_kill_leader, tmp_path / "runs", system=system)
     assert run.verdict is Verdict.FAILED, explain(run.stored)
 
@@ -229,4 +229,4 @@ def test_a_wrong_json_path_is_reported_with_the_response(right: str, wrong: str,
     reason = run_case(case_of(str(system)), runs=tmp_path, world="live").decisive.reason
     assert "`raft.typo`" in reason, reason
     assert body in reason
-    assert "--patience" not in reason
+    assert "--timeout-scale" not in reason

@@ -33,5 +33,5 @@ def test_stalled(cluster):
 @pytest.mark.long
 def test_a_stall_is_recorded_and_fails_nothing(tmp_path: Path) -> None:
     (tmp_path / "test_stalled.py").write_text(STALLING_TEST)
-    output = run_pytest(tmp_path, "--cluster-patience", "0.5").stdout
+    output = run_pytest(tmp_path, "--cluster-timeout-scale", "0.5").stdout
     assert "1 passed in" in output, output

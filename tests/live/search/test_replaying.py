@@ -167,7 +167,7 @@ def wedge(cluster, context):
 @pytest.mark.usefixtures("interceptor")
 @pytest.mark.timeout(300)
 def test_no_run_of_shrinking_waits_out_an_outage(bench: Start, tmp_path: Path) -> None:
-    settings = Settings(patience=0.15, client_timeout_s=3).with_profile("tight")
+    settings = Settings(timeout_scale=0.15, client_timeout_s=3).with_profile("tight")
     case = Case(
         settings=settings, workload="plain", body=Rounds(nodes=2, load=LoadSize(2, 0), rounds=(PlannedRound("wedge"),))
     )

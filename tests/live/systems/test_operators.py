@@ -154,7 +154,7 @@ def test_a_node_that_the_recovery_leaves_behind_must_not_serve_wrong_data(why: s
             astray.unlink()
 
     members = ["n1", "n3"] if why == "evicted" else ["n1", "n2", "n3"]
-    done = run(tmp_path, scenario, f"patience = 0.15{STATUS}", ASTRAY % members, nodes=3)
+    done = run(tmp_path, scenario, f"timeout_scale = 0.15{STATUS}", ASTRAY % members, nodes=3)
     assert done.verdict is Verdict.INVALID, explain(done.stored)
     assert "garbage" in explain(done.stored)
 

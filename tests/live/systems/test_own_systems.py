@@ -203,9 +203,11 @@ def test_a_system_that_is_never_ready_is_an_error(
 ) -> None:
     time_out_when(lambda: any(tmp_path.glob("*/*/nodes/*/data/tried")), monkeypatch)
     system = web_servers(tmp_path, function)
-    run = run_test(test_basics.test_three_nodes, tmp_path, nodes=2, system=system, patience=0.1)
+    run = run_test(test_basics.test_three_nodes, tmp_path, nodes=2, system=system, timeout_scale=0.1)
     assert run.verdict is Verdict.ERROR
-    assert f"not ready after 60 s: client.py:7: {reason}" in run.decisive.reason, "a patience below 1 has no effect"
+    assert f"not ready after 60 s: client.py:7: {reason}" in run.decisive.reason, (
+        "a timeout scale below 1 has no effect"
+    )
 
 
 # Failed starts

@@ -42,7 +42,7 @@ def started(folder: Path, config: str, nodes: int = 1) -> Iterator[LiveCluster]:
 def why_no_start(folder: Path, config: str, error: type[UserError] = DidNotStartError) -> str:
     with pytest.raises(error) as raised, started(folder, config):
         pass
-    assert "patience" not in str(raised.value)
+    assert "timeout_scale" not in str(raised.value)
     return str(raised.value)
 
 

@@ -58,7 +58,7 @@ def run_once(workload: str, bug: str, folder: Path) -> Run:
         client = "broker.py"
         consistency = "{"eventual" if workload == "eventual" else "linearizable"}"
         delivery = "exactly-once"
-        patience = {1 if bug == "none" or workload == "log" else 0.25}  # A loss shows only after all waits.
+        timeout_scale = {1 if bug == "none" or workload == "log" else 0.25}  # A loss shows only after all waits.
     """)
     return run_test(EXECUTIONS[workload], folder / "runs", system=f"{folder}@workload={workload}", nodes=2)
 

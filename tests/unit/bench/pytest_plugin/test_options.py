@@ -19,7 +19,7 @@ MARKED = """
 import pytest
 from bench.api import Settings
 
-@pytest.mark.cluster(1, flaw="forget_vote", profile="default", patience=3, {})
+@pytest.mark.cluster(1, flaw="forget_vote", profile="default", timeout_scale=3, {})
 def test_it(cluster): pass
 """
 OPTIONS = {
@@ -28,10 +28,10 @@ OPTIONS = {
     "profile": "tight",
     "world": "simulated",
     "seeds": "7-7",
-    "patience": "2",
+    "timeout_scale": "2",
     "runs": "kept",
 }
-ARGUMENTS = [f"--cluster-{name}={value}" for name, value in OPTIONS.items()]
+ARGUMENTS = [f"--cluster-{name.replace('_', '-')}={value}" for name, value in OPTIONS.items()]
 INI = "[pytest]\n" + "".join(f"cluster_{name} = {value}\n" for name, value in OPTIONS.items())
 OTHER_INI = "[pytest]\n" + "".join(f"cluster_{name} = other\n" for name in OPTIONS)
 
@@ -49,7 +49,7 @@ def test_the_marker_configures_the_cluster(pytester: pytest.Pytester) -> None:
     assert manifest.plan.nodes == ("n1", "n2")
     assert manifest.plan.flaw == "forget_vote"
     assert manifest.plan.seed == 5
-    assert manifest.plan.settings == Settings(client_timeout_s=2, patience=3).with_profile("default")
+    assert manifest.plan.settings == Settings(client_timeout_s=2, timeout_scale=3).with_profile("default")
 
 
 @pytest.mark.parametrize(("ini", "arguments"), [(INI, []), (OTHER_INI, ARGUMENTS)], ids=["ini", "command line"])
@@ -61,7 +61,7 @@ def test_the_options_replace_the_marker(pytester: pytest.Pytester, ini: str, arg
     assert manifest.world == "simulated"
     assert manifest.plan.flaw == "forget_term"
     assert manifest.plan.seed == 7
-    assert manifest.plan.settings == Settings(patience=2).with_profile("tight")
+    assert manifest.plan.settings == Settings(timeout_scale=2).with_profile("tight")
 
 
 def test_the_replay_command_repeats_the_options(pytester: pytest.Pytester) -> None:
@@ -127,8 +127,8 @@ def test_a_path_is_relative_to_the_place_that_names_it(
         ("--cluster-flaw=magic", "no flaw 'magic'"),
         ("--cluster-profile=magic", "no profile 'magic'"),
         ("--cluster-seeds=9-1", "9-1"),
-        ("--cluster-patience=0", "--cluster-patience 0 *0.01 to 100"),
-        ("--cluster-patience=long", "--cluster-patience long *0.01 to 100"),
+        ("--cluster-timeout-scale=0", "--cluster-timeout-scale 0 *0.01 to 100"),
+        ("--cluster-timeout-scale=long", "--cluster-timeout-scale long *0.01 to 100"),
         ("--cluster-keep", "needs real processes"),
         ("--override-ini=cluster_keep=true", "needs real processes"),
     ],
@@ -142,6 +142,6 @@ def test_a_bad_option_is_a_usage_error(pytester: pytest.Pytester, option: str, m
 def test_the_guide_lists_every_option_and_every_argument_of_the_marker() -> None:
     rows = set(re.findall(r"^\| `([\w-]+)` \|", PAGES["docs/guides/pytest.md"], re.MULTILINE))
     arguments = {"skip_inconclusive", *inspect.getfullargspec(spec_of_marker).kwonlyargs}
-    assert {f"--cluster-{name}" for name in HELP} <= rows
+    assert {f"--cluster-{name.replace('_', '-')}" for name in HELP} <= rows
     assert arguments <= rows
     assert arguments == set(re.findall(r"(\w+)=", MARKER))

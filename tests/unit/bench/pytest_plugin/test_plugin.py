@@ -373,7 +373,7 @@ def test_a_certain_failure_is_explained_past_the_capture_and_diagnosed_on_reques
         import pytest
         from tests.register import turn_on
 
-        @pytest.mark.cluster(system={describe(pytester.path)!r}, patience=0.1)
+        @pytest.mark.cluster(system={describe(pytester.path)!r}, timeout_scale=0.1)
         def test_wedged(cluster):
             cluster.put("x", "1")
             for node in cluster.nodes:

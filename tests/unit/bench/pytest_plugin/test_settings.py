@@ -21,8 +21,8 @@ def test_rounds(run_rounds):
 
 
 @pytest.fixture(autouse=True)
-def _system_with_a_patience_of_2(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(type(DEFAULT_SYSTEM.definition), "patience", 2)
+def _system_with_a_timeout_scale_of_2(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(type(DEFAULT_SYSTEM.definition), "timeout_scale", 2)
 
 
 def manifests_of(pytester: pytest.Pytester, tests: str, *options: str) -> list[Manifest]:
@@ -35,8 +35,8 @@ def manifests_of(pytester: pytest.Pytester, tests: str, *options: str) -> list[M
 @pytest.mark.parametrize(
     ("options", "expected"),
     [
-        ([], Settings(patience=2).with_profile("low-latency")),
-        (["--cluster-patience=1", "--cluster-profile=tight"], Settings().with_profile("tight")),
+        ([], Settings(timeout_scale=2).with_profile("low-latency")),
+        (["--cluster-timeout-scale=1", "--cluster-profile=tight"], Settings().with_profile("tight")),
     ],
 )
 def test_all_fixtures_have_the_same_settings(pytester: pytest.Pytester, options: list[str], expected: Settings) -> None:
@@ -56,7 +56,7 @@ def test_the_workload_of_the_marker_replaces_that_of_the_command_line(pytester: 
 
 
 @pytest.mark.parametrize(
-    "settings", [Settings(), Settings(patience=3, client_timeout_s=2, node=NodeSettings(heartbeat_timeout_s=0.3))]
+    "settings", [Settings(), Settings(timeout_scale=3, client_timeout_s=2, node=NodeSettings(heartbeat_timeout_s=0.3))]
 )
 def test_a_generated_test_has_the_settings_of_its_case(pytester: pytest.Pytester, settings: Settings) -> None:
     violation = KeptViolation(verdict="CRASH", situation=Situation("crash"), reproduced=6, attempts=6)

@@ -28,11 +28,11 @@ def run(pytester: pytest.Pytester, tests: str, *options: str) -> pytest.RunResul
 
 
 @pytest.mark.parametrize("name", HANGING)
-def test_a_hang_fails_after_the_limit_times_the_patience_and_the_next_test_runs(
+def test_a_hang_fails_after_the_limit_times_the_timeout_scale_and_the_next_test_runs(
     name: str, pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("bench.runs.specs.LIMIT_S", 0.1)
-    result = run(pytester, HANGING[name] + "\ndef test_next(): assert not is_limited()", "--cluster-patience=2")
+    result = run(pytester, HANGING[name] + "\ndef test_next(): assert not is_limited()", "--cluster-timeout-scale=2")
     assert result.ret == pytest.ExitCode.TESTS_FAILED
     assert result.parseoutcomes()["passed"] == 1
     result.stdout.fnmatch_lines(["*the test did not finish within 0.2 s*"])

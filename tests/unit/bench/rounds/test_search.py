@@ -213,9 +213,9 @@ def test_a_known_bug_takes_the_options_of_a_case(tmp_path: Path, monkeypatch: py
 
 def test_shrink_takes_the_options_of_explore(tmp_path: Path) -> None:
     (tmp_path / "found.json").write_bytes(case_of(FAILING, flaw="ack_on_append").to_json())
-    bench(tmp_path, "shrink found.json --for 0s --patience 2 --disk posix")
+    bench(tmp_path, "shrink found.json --for 0s --timeout-scale 2 --disk posix")
     (smallest,) = map(case_file.read, tmp_path.rglob("smallest.json"))
-    assert smallest.settings.patience == 2
+    assert smallest.settings.timeout_scale == 2
     assert smallest.settings.disk == "posix"
 
 

@@ -99,7 +99,7 @@ def test_the_case_as_it_was_found_cannot_choose_the_system() -> None:
 def test_a_case_without_a_precondition_gets_one_with_its_own_deadline(tmp_path: Path) -> None:
     file = tmp_path / "case.json"
     file.write_bytes(Case(body=Steps(steps=(Inject(Pause("n1")),)), violation=KEPT).to_json())
-    violation = case_file.read(file).with_patience(2).violation
+    violation = case_file.read(file).with_timeout_scale(2).violation
     assert violation is not None
     assert violation.precondition == Precondition(
         faults=("pause",), requests="write load", during=("pause",), deadline_s=10
