@@ -38,7 +38,7 @@ Modules
 
 * Startup: `__main__`, `config`, and `standalone` for running without Raft.
 * Pure: `server`, `raft`, `machine`, `client_requests`, `errors`, `pending`, `changes`, `snapshots`, `status`,
-  `rounds`, `peers`, `records`, and `flaws` (seeded bugs).
+  `rounds`, `peers`, `records`, and `seeded_bugs` (seeded bugs).
 * I/O: `driver`, `disk`, `trace`, `web`, `metrics`, `meters`, `wire`, `transport`, `dialling`, `identity`.
 
 This package imports neither `bench` nor `faults`. Live runs start it as a command, like any other system. Only the

@@ -17,7 +17,7 @@ from collections.abc import Callable, Mapping, Sequence
 from functools import partial
 from typing import NoReturn, TypeVar
 
-from node import flaws
+from node import seeded_bugs
 from node.config import Config, ConfigError, RaftConfig, read_config
 from node.disk.storage import Storage, StorageError
 from node.driver import Driver
@@ -120,8 +120,10 @@ def _run_standalone(config: Config, stop_signals: set[signal.Signals]) -> int:
 
 
 def _run_member(config: Config, raft: RaftConfig, stop_signals: set[signal.Signals]) -> int:
-    if raft.flaw is not None:
-        log.critical("KONSUL_RAFT_FLAW=%s: this node breaks a rule of Raft on purpose, and may lose data", raft.flaw)
+    if raft.seeded_bug is not None:
+        log.critical(
+            "KONSUL_RAFT_SEEDED_BUG=%s: this node breaks a rule of Raft on purpose, and may lose data", raft.seeded_bug
+        )
     storage = Storage(raft.data_dir, raft.node_id, retention=raft.snapshots.retention)
     listeners = [
         bind(*raft.bind, "Raft (KONSUL_RAFT_BIND_ADDR)"),
@@ -165,7 +167,7 @@ def _run_member(config: Config, raft: RaftConfig, stop_signals: set[signal.Signa
 
 def _create_driver(raft: RaftConfig, storage: Storage, http_address: str) -> tuple[Driver, KeyValueStore]:
     """Return a driver for the stored state, and the store to which it applies entries."""
-    parts = flaws.load(raft.flaw)
+    parts = seeded_bugs.load(raft.seeded_bug)
     machine = StateMachine(parts.store)
     core = _open_raft(parts.raft, raft, storage, machine)
     driver = Driver(

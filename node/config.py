@@ -17,7 +17,7 @@ from typing import NamedTuple
 
 import durationpy
 
-from node import flaws
+from node import seeded_bugs
 from node.raft import FlowLimits, Timing
 from node.snapshots import SnapshotPolicy
 
@@ -75,8 +75,8 @@ class RaftConfig:
     trace_file: Path | None
     trace_zero_s: float
     """The monotonic clock reading that the trace uses as time zero."""
-    flaw: str | None
-    """The seeded bug to enable (`node.flaws`)."""
+    seeded_bug: str | None
+    """The seeded bug to enable (`node.seeded_bugs`)."""
 
 
 @dataclass(frozen=True)
@@ -149,7 +149,7 @@ def _read_raft(reader: _Reader) -> RaftConfig:
         trace_zero_s=reader.duration_s("KONSUL_RAFT_TRACE_ZERO", "")
         if reader.text("KONSUL_RAFT_TRACE_ZERO", "")
         else 0.0,
-        flaw=reader.one_of("KONSUL_RAFT_FLAW", flaws.names()),
+        seeded_bug=reader.one_of("KONSUL_RAFT_SEEDED_BUG", seeded_bugs.names()),
     )
 
 

@@ -15,12 +15,14 @@ CONTROLS = {
     "restart_in_partition": "no_rejoin",
     "start_in_partition": "joins_once",
 }
-"""The flaw of the toy that each round finds."""
+"""The seeded bug of the toy that each round finds."""
 
 
-def run_members(folder: Path, scenario: Callable[[Cluster], None], flaw: str = "none", timeout_scale: float = 1) -> Run:
+def run_members(
+    folder: Path, scenario: Callable[[Cluster], None], seeded_bug: str = "none", timeout_scale: float = 1
+) -> Run:
     settings = Settings(timeout_scale=timeout_scale)
-    return run_test(scenario, folder, system=f"{SYSTEM}@flaw={flaw}", settings=settings)
+    return run_test(scenario, folder, system=f"{SYSTEM}@seeded_bug={seeded_bug}", settings=settings)
 
 
 def isolate_n3(cluster: Cluster) -> None:

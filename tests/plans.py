@@ -12,7 +12,7 @@ def plan(
     profile: str = "default",
     settings: Settings | None = None,
     system: str = "konsul",
-    flaw: str | None = None,
+    seeded_bug: str | None = None,
 ) -> Plan:
     """Return a plan with `nodes` members and `spare` non-members, named n1, n2 and so on."""
     names = NodeNames.numbered(nodes, spare)
@@ -22,5 +22,5 @@ def plan(
         settings=(settings or Settings()).with_profile(profile),
         seed=seed,
         system=system,
-        flaw=flaw,
+        seeded_bug=seeded_bug,
     )

@@ -86,7 +86,7 @@ def busy(cluster, context):
     cluster.wait_for_writes(200)
 '''
 FAILING = "longer_log"
-"""A round that is INVALID with the flaw `ack_on_append`."""
+"""A round that is INVALID with the seeded bug `ack_on_append`."""
 
 
 def write_rounds(folder: Path) -> Path:
@@ -94,10 +94,13 @@ def write_rounds(folder: Path) -> Path:
     return file
 
 
-def case_of(*names: str, flaw: str | None = None) -> Case:
+def case_of(*names: str, seeded_bug: str | None = None) -> Case:
     rounds = tuple(PlannedRound(name, seed) for seed, name in enumerate(names))
     return Case(
-        flaw=flaw, workload="plain", settings=ROUND_SETTINGS.with_profile("low-latency"), body=Rounds(rounds=rounds)
+        seeded_bug=seeded_bug,
+        workload="plain",
+        settings=ROUND_SETTINGS.with_profile("low-latency"),
+        body=Rounds(rounds=rounds),
     )
 
 

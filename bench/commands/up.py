@@ -23,8 +23,8 @@ from bench import PROGRAM
 from bench.commands.common.options import (
     cluster_command,
     disk_option,
-    flaw_option,
     profile_option,
+    seeded_bug_option,
     system_option,
     timeout_scale_option,
 )
@@ -113,14 +113,14 @@ def _listen_address(text: str) -> Address:
     help="Serve the live page here, such as 0.0.0.0:8400 in a container. By default, a free port of 127.0.0.1.",
 )
 @system_option
-@flaw_option
+@seeded_bug_option
 @timeout_scale_option
 @disk_option
 @click.option("--command", help="Instead of --system: the command of one node, such as './mydb {node} {peer} {peers}'.")
 def up_command(
     nodes: int,
     system: SystemSpec | None,
-    flaw: str | None,
+    seeded_bug: str | None,
     timeout_scale: float | None,
     disk: DiskModel | None,
     command: str | None,
@@ -154,8 +154,8 @@ def up_command(
             print_lines(console(stderr=True), f"bench: running without Prometheus: {missing}")
     if spare:
         _require(system, "join", "--spare is for nodes that may join")
-    if flaw:
-        _require(system, "flaws", "--flaw is for the bundled node")
+    if seeded_bug:
+        _require(system, "seeded_bugs", "--seeded-bug is for the bundled node")
     settings = settings_from_environment(system.definition, profile)
     needs = ("full_disk",) if full_disk else ()
     required = Requirements(name=f"up-{name}", nodes=nodes, spare=spare, needs=needs, settings=settings or Settings())
@@ -171,7 +171,7 @@ def up_command(
             system=system,
             nodes=nodes,
             profile=timeouts,
-            flaw=flaw,
+            seeded_bug=seeded_bug,
             timeout_scale=timeout_scale,
             disk=disk,
         )

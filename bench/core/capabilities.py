@@ -27,7 +27,7 @@ CAPABILITIES = {
     "log_lines": "a fault begins at a line in a node's log",
     "bootstrap_faults": "faults begin while a new cluster is still forming",
     "self_bootstrap": "new nodes form their cluster without an operator",
-    "flaws": "a node has a seeded bug",
+    "seeded_bugs": "a node has a seeded bug",
     "running_spares": "a node runs while it is not a member, so joining takes no restart",
     "linearizable_writes": "writes are linearizable, and only a majority acknowledges them",
     "strong_consistency": "both writes and reads can be linearizable",

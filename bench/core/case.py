@@ -224,7 +224,7 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
     """Seed for all the randomness that the bench controls."""
     system: str = "konsul"
     """The text of a `bench.systems.spec.SystemSpec`."""
-    flaw: str | None = None
+    seeded_bug: str | None = None
     """The name of a bug to seed in the nodes."""
 
     @property
@@ -286,7 +286,7 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, tag_field="version", tag=V
     """All the inputs of a run."""
 
     system: str = "konsul"
-    flaw: str | None = None
+    seeded_bug: str | None = None
     seed: Annotated[int, msgspec.Meta(ge=0, le=2**63 - 1)] = 0
     workload: str = "mixed"
     """A key of `bench.workloads.WORKLOADS`."""
@@ -302,7 +302,7 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, tag_field="version", tag=V
         """The case before shrinking, if any, with this one's system, timeout scale and disk model."""
         if self.found is None or self.found.violation is None:
             return None
-        found = msgspec.structs.replace(self.found, system=self.system, flaw=self.flaw, found=None)
+        found = msgspec.structs.replace(self.found, system=self.system, seeded_bug=self.seeded_bug, found=None)
         return found.with_timeout_scale(self.settings.timeout_scale).with_disk(self.settings.disk)
 
     def shrunk_from(self, larger: Case) -> Case:
@@ -320,7 +320,7 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, tag_field="version", tag=V
             settings=self.settings,
             seed=self.seed,
             system=self.system,
-            flaw=self.flaw,
+            seeded_bug=self.seeded_bug,
         )
 
     @property

@@ -30,7 +30,10 @@ def replay_case(item: pytest.Item, system: str | Path) -> None:
     options = item.config.stash[OPTIONS]
     with runs.as_test_outcome():
         case = _load_case(item.path, runs.parse_system(item.config, system))
-        case = replace(case.with_timeout_scale(options.timeout_scale), flaw=runs.chosen_flaw(item.config, case.flaw))
+        case = replace(
+            case.with_timeout_scale(options.timeout_scale),
+            seeded_bug=runs.chosen_seeded_bug(item.config, case.seeded_bug),
+        )
         spec = SystemSpec.parse(case.system)
         runs.require_chosen_system(item.config, spec)
         own_rounds = item.path.with_name("rounds.py")
@@ -115,7 +118,7 @@ class RoundsFixture:
         plan = manifest.plan
         case = Case(
             system=plan.system,
-            flaw=plan.flaw,
+            seeded_bug=plan.seeded_bug,
             seed=plan.seed,
             settings=plan.settings,
             workload=workload or manifest.workload,

@@ -15,14 +15,14 @@ from bench.search.seeds import select_seeds
 from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
 from faults.errors import UserError, require_known
 
-NO_FLAW = "none"
-"""The value of --cluster-flaw that removes a marker's flaw."""
+NO_SEEDED_BUG = "none"
+"""The value of --cluster-seeded-bug that removes a marker's seeded bug."""
 
 
 class Options(NamedTuple):
     system: SystemSpec
     workload: str | None
-    flaw: str | None
+    seeded_bug: str | None
     profile: str | None
     world: str | None
     seeds: Sequence[int]
@@ -46,7 +46,7 @@ def read(config: pytest.Config) -> Options:
         """Return the folder to which the option's paths are relative."""
         return config.invocation_params.dir if config.getoption(f"cluster_{name}") else config.rootpath
 
-    flaw = value_of("flaw")
+    seeded_bug = value_of("seeded_bug")
     profile = value_of("profile")
     world = value_of("world")
     seeds = value_of("seeds")
@@ -61,7 +61,7 @@ def read(config: pytest.Config) -> Options:
         return Options(
             system=system,
             workload=value_of("workload") or None,
-            flaw=require_known("flaw", flaw, (*BUGS, NO_FLAW)) if flaw else None,
+            seeded_bug=require_known("seeded bug", seeded_bug, (*BUGS, NO_SEEDED_BUG)) if seeded_bug else None,
             profile=require_known("profile", profile, PROFILES) if profile else None,
             world=require_known("world", world, ("live", "simulated")) if world else None,
             seeds=select_seeds(seeds) if seeds else (),

@@ -29,14 +29,14 @@ END_SHARED = pytest.StashKey[Callable[[], None]]()
 IS_RUNNING = pytest.StashKey[bool]()
 """Present in a test's stash while its body runs."""
 MARKER = (
-    "cluster(nodes=3, system=, workload=, checks=, needs=, spare=, settings=, profile=, timeout_scale=, flaw=, "
+    "cluster(nodes=3, system=, workload=, checks=, needs=, spare=, settings=, profile=, timeout_scale=, seeded_bug=, "
     "seed=, start=, precondition=, skip_inconclusive=): the test's cluster"
 )
 HELP = {
     "system": "the system under test, such as etcd or mydb.toml (default: the bundled node); on the command line, it "
     "replaces the version and options of the same system in a marker, and skips the tests that name another system",
     "workload": "one of the system's workloads, such as log",
-    "flaw": "seed this bug into the bundled node, or none; replaces the marker's",
+    "seeded_bug": "seed this bug into the bundled node, or none; replaces the marker's",
     "profile": "the nodes' timeouts, such as high-latency; replaces the marker's",
     "world": "live (the default), or simulated for the bundled node in virtual time",
     "seeds": "run each test once per seed: how many (100), or which (0-99 or 0,5,7-9)",

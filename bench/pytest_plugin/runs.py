@@ -21,7 +21,7 @@ from bench.core.evidence import Evidence
 from bench.core.verdict import Check, Finding, Verdict, by_precedence, combined, count_waivers, first_violation
 from bench.core.violation import Precondition
 from bench.pytest_plugin import reporting
-from bench.pytest_plugin.options import NO_FLAW, OPTIONS
+from bench.pytest_plugin.options import NO_SEEDED_BUG, OPTIONS
 from bench.pytest_plugin.time_limits import TIME_LIMITS
 from bench.report.brief import early_brief
 from bench.runs import store
@@ -86,7 +86,7 @@ def spec_of_marker(
     settings: Settings | None = None,
     profile: str = "low-latency",
     timeout_scale: float | None = None,
-    flaw: str | None = None,
+    seeded_bug: str | None = None,
     precondition: Precondition | None = None,
     **unknown: object,
 ) -> RunSpec:
@@ -94,7 +94,7 @@ def spec_of_marker(
     if unknown:
         raise UserError(f"the cluster marker has no argument {', '.join(unknown)}; see: pytest --markers")
     options = owner.config.stash[OPTIONS]
-    flaw = chosen_flaw(owner.config, flaw)
+    seeded_bug = chosen_seeded_bug(owner.config, seeded_bug)
     chosen = chosen_system(owner.config, system)
     required = Requirements(
         name=owner.name,
@@ -114,7 +114,7 @@ def spec_of_marker(
         system=chosen.with_workload(workload),
         seed=convert(seed, int, "seed", MARKER),
         profile=require_known("profile", options.profile or profile, PROFILES),
-        flaw=require_known("flaw", flaw, BUGS) if flaw else flaw,
+        seeded_bug=require_known("seeded bug", seeded_bug, BUGS) if seeded_bug else seeded_bug,
         timeout_scale=options.timeout_scale or convert(timeout_scale, TimeoutScale | None, "timeout_scale", MARKER),
         command=reporting.replay_command(owner, seed),
     )
@@ -339,9 +339,9 @@ def chosen_system(config: pytest.Config, system: str | Path) -> SystemSpec:
     return config.stash[OPTIONS].system if config.getoption("cluster_system") else spec
 
 
-def chosen_flaw(config: pytest.Config, flaw: str | None) -> str | None:
-    chosen = config.stash[OPTIONS].flaw or flaw
-    return None if chosen == NO_FLAW else chosen
+def chosen_seeded_bug(config: pytest.Config, seeded_bug: str | None) -> str | None:
+    chosen = config.stash[OPTIONS].seeded_bug or seeded_bug
+    return None if chosen == NO_SEEDED_BUG else chosen
 
 
 def require_chosen_system(config: pytest.Config, system: SystemSpec) -> None:

@@ -87,8 +87,10 @@ def page(view: RunView) -> str:
         checks=[check for check in RecoveryCheck if any(row.check is check for row in rows)],
         rounds=list(view.evidence.records(RoundEnded)),
         waivers=terminal.waivers(count_waivers(view.findings)),
-        flaw=_about(manifest.plan.flaw) if manifest.plan.flaw and manifest.plan.flaw in BUGS else "",
-        bug=BUGS.get(manifest.plan.flaw or ""),
+        seeded_bug=_about(manifest.plan.seeded_bug)
+        if manifest.plan.seeded_bug and manifest.plan.seeded_bug in BUGS
+        else "",
+        bug=BUGS.get(manifest.plan.seeded_bug or ""),
         picture=Markup(svg(view.chart)),
         explanation=view.explanation.events if view.explanation is not None else (),
         faults=terminal.faults(view.case).splitlines() if view.case is not None else [],
@@ -151,10 +153,10 @@ def describe_check(check: str) -> str:
     return " ".join(first_paragraph.split())
 
 
-def _about(flaw: str) -> str:
-    from bench.simulated.flaws import about  # Slow to import.
+def _about(seeded_bug: str) -> str:
+    from bench.simulated.seeded_bugs import about  # Slow to import.
 
-    return about(flaw)
+    return about(seeded_bug)
 
 
 @cache

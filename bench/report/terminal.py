@@ -138,7 +138,7 @@ def header(manifest: Manifest) -> list[str]:
         f"seed {plan.seed}" if manifest.world != "live" or plan.seed else "",
         f"profile {manifest.profile}" if manifest.profile else "",
         plan.system,
-        f"flaw {plan.flaw}" if plan.flaw else "",
+        f"seeded bug {plan.seeded_bug}" if plan.seeded_bug else "",
         "with stack hooks" if manifest.has_stack_hooks else "",
         f"digest {manifest.digest}" if manifest.digest else "",
     ]

@@ -45,7 +45,7 @@ def _derive_case(run: StoredRun, findings: store.Findings) -> Case | None:
         return None
     return Case(
         system=plan.system,
-        flaw=plan.flaw,
+        seeded_bug=plan.seeded_bug,
         settings=plan.settings,
         workload=manifest.workload,
         body=Steps(nodes=len(plan.members), spare=len(plan.spares), steps=steps),

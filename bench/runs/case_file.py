@@ -57,8 +57,8 @@ def read(file: Path) -> Case:
     try:
         case = Case.from_json(file.read_bytes())
         require_known("workload", case.workload, [*WORKLOADS, OWN])
-        if case.flaw is not None:
-            require_known("flaw", case.flaw, BUGS)
+        if case.seeded_bug is not None:
+            require_known("seeded bug", case.seeded_bug, BUGS)
     except UserError as error:
         raise UserError(f"{file}: {error}") from error
     violation = case.violation
@@ -83,7 +83,7 @@ def find(source: str, system: SystemSpec | None, runs: Path) -> tuple[Case, str,
     is_in_run = (file.parent / store.HISTORY).exists()
     manifest = store.read(file.parent).manifest if is_in_run else None
     if _needs_invariants(case) or (manifest and manifest.has_invariants):
-        advice = f"in a checkout of the repository, run: {FUZZER} {case.flaw if manifest is None else file}"
+        advice = f"in a checkout of the repository, run: {FUZZER} {case.seeded_bug if manifest is None else file}"
         raise UserError(f"cannot check this case: it needs the fuzzer's invariants; {advice}")
     if manifest is None:
         return case, file.stem, Visibility.TRACES
@@ -105,5 +105,5 @@ def default_world(case: Case, *, keep: bool) -> str:
 
 def _needs_invariants(case: Case) -> bool:
     """Return whether this is the case of a seeded bug, and would pass the bench's own checks."""
-    bug = BUGS.get(case.flaw or "")
+    bug = BUGS.get(case.seeded_bug or "")
     return bug is not None and bug.needs_invariants and case == read(bug.case_file)

@@ -200,7 +200,7 @@ def _marker(case: Case, manifest: Manifest, settings: Settings) -> dict[str, obj
         "nodes": len(case.plan.members),
         "spare": len(case.plan.spares) or None,
         "system": None if manifest.system == DEFAULT_SYSTEM else case.system.replace(f"{Path.cwd()}/", "./"),
-        "flaw": case.flaw,
+        "seeded_bug": case.seeded_bug,
         "seed": case.seed or None,  # It decides, for example, whether a power loss tears a write.
         "profile": next((name for name, timings in PROFILES.items() if timings == case.settings.node.timings), None),
         "timeout_scale": 1

@@ -265,7 +265,7 @@ class Session:
 
     def start(self) -> None:
         """Start the cluster, unless it lacks a capability that the run needs."""
-        needs = (*self._spec.needs, "flaws") if self._cluster.plan.flaw else self._spec.needs
+        needs = (*self._spec.needs, "seeded_bugs") if self._cluster.plan.seeded_bug else self._spec.needs
         if unmet := {need: reason for need in needs if (reason := self._backend.why_unsupported(need))}:
             self._skipped = Findings(online=tuple(Finding(need, Verdict.SKIPPED, why) for need, why in unmet.items()))
             self._start_error = UnsupportedError("; ".join(unmet.values()))

@@ -128,7 +128,7 @@ def spec_of(
     nodes: int | None = None,
     profile: str | None = "low-latency",
     seed: int = 0,
-    flaw: str | None = None,
+    seeded_bug: str | None = None,
     timeout_scale: float | None = None,
     disk: DiskModel | None = None,
     command: str | None = None,
@@ -140,7 +140,14 @@ def spec_of(
     definition = system.definition
     settings = definition.effective_settings(required.settings, profile=profile, timeout_scale=timeout_scale, disk=disk)
     names = NodeNames.numbered(nodes or len(definition.roles) or max(required.nodes, definition.nodes), required.spare)
-    plan = Plan(nodes=names.nodes, members=names.members, settings=settings, seed=seed, system=str(system), flaw=flaw)
+    plan = Plan(
+        nodes=names.nodes,
+        members=names.members,
+        settings=settings,
+        seed=seed,
+        system=str(system),
+        seeded_bug=seeded_bug,
+    )
     manifest = Manifest(
         kind=kind,
         name=required.name,

@@ -38,7 +38,7 @@ VALUE_BYTES = (0, 600, 5000)
 class SearchSpace(NamedTuple):
     """The parameters for generating and checking cases. `with_rounds` completes them."""
 
-    flaw: str | None = None
+    seeded_bug: str | None = None
     visibility: Visibility = Visibility.TRACES
     without: frozenset[str] = frozenset()
     """Capabilities that cases must not require (`bench.core.capabilities`)."""
@@ -70,8 +70,8 @@ class SearchSpace(NamedTuple):
         """
         system = self.system.definition
         without = unsupported_here(self.system)
-        if self.flaw and "flaws" in without:
-            raise UserError(f"cannot seed a bug into {self.system}: --flaw works only with the bundled node")
+        if self.seeded_bug and "seeded_bugs" in without:
+            raise UserError(f"cannot seed a bug into {self.system}: --seeded-bug works only with the bundled node")
         if reason := system.why_nothing_to_check():
             raise UserError(f"there is nothing to check: {reason}")
         check_unsupported(system)
@@ -133,7 +133,7 @@ class SearchSpace(NamedTuple):
             rounds = fitting(rounds, size, ["full_disk"]) or rounds
         return Case(
             system=str(self.system),
-            flaw=self.flaw,
+            seeded_bug=self.seeded_bug,
             seed=seed,
             settings=self._settings(rng).with_timeout_scale(self.timeout_scale).with_disk(self.disk),
             workload=rng.choice([name for name in self.workloads if name != "keys"] or self.workloads),

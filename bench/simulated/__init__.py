@@ -22,5 +22,5 @@ Modules
 * `backend`, `clients`: the `Backend` and the workload clients that scenarios use.
 * `mechanisms`: its processes, disks and links, as faults see them.
 * `observer`: hooks for every event, which the invariants in tools/fuzz_node use.
-* `digest`: the hash of a run. `flaws`: the seeded bugs.
+* `digest`: the hash of a run. `seeded_bugs`: the seeded bugs.
 """

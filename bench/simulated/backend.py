@@ -28,7 +28,7 @@ from bench.systems.konsul_http import why_no_function
 from bench.systems.spec import SystemSpec
 from faults.errors import UserError
 from faults.kinds.mechanisms import Mechanisms
-from node.flaws import Parts, load
+from node.seeded_bugs import Parts, load
 
 T = TypeVar("T")
 
@@ -58,9 +58,9 @@ class SimulatedBackend(Backend):
         observer: Observer | None = None,
         parts: Parts | None = None,
     ) -> None:
-        """Create the cluster. `parts` overrides the node components that the plan's flaw selects.
+        """Create the cluster. `parts` overrides the node components that the plan's seeded bug selects.
 
-        Raises LookupError for an unknown flaw, and UserError for a third-party system.
+        Raises LookupError for an unknown seeded bug, and UserError for a third-party system.
         """
         if reason := SystemSpec.parse(plan.system).why_not_simulated:
             raise UserError(f"{reason}; add --world live")
@@ -69,7 +69,7 @@ class SimulatedBackend(Backend):
             plan.seed,
             plan.nodes,
             settings=plan.settings,
-            parts=parts or load(plan.flaw),
+            parts=parts or load(plan.seeded_bug),
             history=history,
             observer=observer,
         )

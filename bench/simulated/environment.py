@@ -11,7 +11,7 @@ from bench.simulated.network import Bounds, SimulatedNetwork
 from bench.simulated.observer import Observer
 from bench.simulated.requests import ClientCall
 from bench.text.events import Event
-from node.flaws import Parts
+from node.seeded_bugs import Parts
 
 
 class Environment:

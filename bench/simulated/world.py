@@ -15,8 +15,8 @@ from bench.simulated.observer import Observer
 from bench.simulated.requests import ClientCall
 from faults.links import CLIENT
 from node.client_requests import RESPONSE_TIMEOUT_S
-from node.flaws import Parts
 from node.raft import Configuration
+from node.seeded_bugs import Parts
 
 POLL_S = 0.05
 """The interval at which `drain_requests` looks for open requests."""

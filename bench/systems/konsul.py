@@ -166,8 +166,8 @@ def environment(node: NodePlan, cluster: Plan, initial_members: Sequence[NodePla
         "KONSUL_RAFT_SNAPSHOT_THRESHOLD": str(settings.snapshot_threshold),
         "KONSUL_RAFT_TRAILING_LOGS": str(settings.trailing_logs),
     }
-    if cluster.flaw is not None:
-        variables["KONSUL_RAFT_FLAW"] = cluster.flaw
+    if cluster.seeded_bug is not None:
+        variables["KONSUL_RAFT_SEEDED_BUG"] = cluster.seeded_bug
     if initial_members:
         peers = ",".join(f"{member.name}@{member.peer}" for member in initial_members)
         variables |= {"KONSUL_RAFT_BOOTSTRAP": "true", "KONSUL_RAFT_PEERS": peers}

@@ -13,7 +13,7 @@ Rules
    Random numbers come only from the generator passed to the constructor.
 3. *The term is handled before any role logic* (§5.1).
 4. *Only the four `_become_*` methods change the role.*
-5. *Each safety rule is a small method* in `rules`. `node.flaws` overrides them to seed bugs.
+5. *Each safety rule is a small method* in `rules`. `node.seeded_bugs` overrides them to seed bugs.
 6. *Messages are not trusted.* `receive` raises `ProtocolViolationError`, before any state changes, for a message that
    no correct peer could send. Internal errors fail assertions.
 

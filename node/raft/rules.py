@@ -1,6 +1,6 @@
 """Raft's safety rules, each a method without side effects.
 
-For every rule, `node.flaws` has a seeded bug that overrides it.
+For every rule, `node.seeded_bugs` has a seeded bug that overrides it.
 """
 
 from __future__ import annotations

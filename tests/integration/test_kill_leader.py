@@ -1,4 +1,4 @@
-"""The cluster survives kill -9 of its leader. To see a failure, add --cluster-flaw forget_term."""
+"""The cluster survives kill -9 of its leader. To see a failure, add --cluster-seeded-bug forget_term."""
 
 import pytest
 

@@ -1,4 +1,4 @@
-"""A partition never leaves two leaders. To see a failure, add --cluster-flaw ack_on_append."""
+"""A partition never leaves two leaders. To see a failure, add --cluster-seeded-bug ack_on_append."""
 
 import pytest
 

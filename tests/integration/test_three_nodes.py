@@ -1,4 +1,4 @@
-"""Three nodes form a cluster with one leader. To see a failure, add --cluster-flaw count_own_vote_twice."""
+"""Three nodes form a cluster with one leader. To see a failure, add --cluster-seeded-bug count_own_vote_twice."""
 
 import pytest
 

@@ -11,7 +11,7 @@ import pytest
 from bench.api import Cluster, Operation, Outcome, Put, Verdict
 from bench.core.operations import Request, Response
 from bench.simulated.backend import SimulatedBackend, SimulatedCluster
-from node import flaws
+from node import seeded_bugs
 from tests.integration import test_elections, test_membership
 from tests.integration.node_checks import no_disruptive_elections
 from tests.plans import plan
@@ -29,13 +29,13 @@ def test_the_correct_node_passes(test: Callable[[Cluster], None], tmp_path: Path
     assert run.verdict is Verdict.VALID, run.decisive.reason
 
 
-class Unprotected(flaws.load("no_pre_vote").raft, flaws.load("heed_every_candidate").raft):  # type: ignore[misc]
+class Unprotected(seeded_bugs.load("no_pre_vote").raft, seeded_bugs.load("heed_every_candidate").raft):  # type: ignore[misc]
     """Raft without pre-vote or protection against disruptive candidates."""
 
 
 @pytest.mark.parametrize(("test", "nodes"), [(REMOVED_NODE, 4), (MINORITY, 5)])
 def test_a_disruptive_election_is_detected(test: Callable[[Cluster], None], nodes: int) -> None:
-    with SimulatedCluster(plan(nodes, seed=1, profile="default"), parts=flaws.Parts(raft=Unprotected)) as cluster:
+    with SimulatedCluster(plan(nodes, seed=1, profile="default"), parts=seeded_bugs.Parts(raft=Unprotected)) as cluster:
         with contextlib.suppress(AssertionError):  # One of the tests also fails while it runs.
             test(cluster)
         cluster.wait_until_converged()

@@ -39,11 +39,11 @@ MAX_UNKNOWN_SHARE = 0.25
 """A search is UNKNOWN if more of its cases have no verdict, for example because none of their faults has hit."""
 
 
-@click.command(epilog=f"Example: {FUZZER} --nodes 3 --flaw no_prev_check")
+@click.command(epilog=f"Example: {FUZZER} --nodes 3 --seeded-bug no_prev_check")
 @click.argument("source", metavar="[CASE|BUG]", required=False)
 @click.option("--seeds", default="1000", show_default=True, help="How many seeds (1000), or which (0-999 or 0,5,7-9).")
 @click.option("--nodes", type=click.IntRange(2, 9), default=5, show_default=True, help="The cluster size.")
-@click.option("--flaw", type=click.Choice(list(BUGS)), metavar="BUG", help="Switch on this seeded bug.")
+@click.option("--seeded-bug", type=click.Choice(list(BUGS)), metavar="BUG", help="Switch on this seeded bug.")
 @click.option("--for", "limit_ms", type=GoDuration(), help="End the search after this time, such as 10m.")
 @click.option("--jobs", type=click.IntRange(1, 256), help="The number of cases at a time; by default one per core.")
 @click.option("--shrink/--no-shrink", "shrinks", default=None, help="By default a search shrinks, and a replay not.")
@@ -51,7 +51,7 @@ def main(
     source: str | None,
     seeds: str,
     nodes: int,
-    flaw: str | None,
+    seeded_bug: str | None,
     limit_ms: int | None,
     jobs: int | None,
     shrinks: bool | None,
@@ -68,10 +68,10 @@ def main(
     with reporting_errors(), workers(jobs or math.ceil(host.cores())) as simulate_all:
         runs = runs_folder()
         if source is None:
-            cases = (case_of(seed, nodes, flaw) for seed in select_seeds(seeds))
+            cases = (case_of(seed, nodes, seeded_bug) for seed in select_seeds(seeds))
             result = _search(out, simulate_all(cases), math.inf if limit_ms is None else limit_ms / 1000)
         else:
-            refuse("is for a search; leave it out to replay a case", "--seeds", "--nodes", "--flaw", "--for")
+            refuse("is for a search; leave it out to replay a case", "--seeds", "--nodes", "--seeded-bug", "--for")
             result = simulate(_load(source))
         if isinstance(result, Verdict):
             verdict = result

@@ -53,12 +53,12 @@ def settings_of(seed: int) -> Settings:
     return Settings(client_timeout_s=client_timeout_s, node=node).with_profile(profile)
 
 
-def case_of(seed: int, nodes: int, flaw: str | None = None, length_s: float | None = None) -> Case:
+def case_of(seed: int, nodes: int, seeded_bug: str | None = None, length_s: float | None = None) -> Case:
     """Return the seed's case. The length of its schedule is random unless given."""
     rng = random.Random(f"{seed}/workload")
     schedule_rng = random.Random(f"{seed}/schedule")
     default_s = schedule_rng.choice(LENGTHS_S)
     (workload,) = rng.choices([name for name, _ in WORKLOAD_WEIGHTS], [weight for _, weight in WORKLOAD_WEIGHTS])
     schedule = generate(schedule_rng, nodes, length_s=length_s or default_s)
-    case = Case(flaw=flaw, seed=seed, workload=workload, settings=settings_of(seed), body=schedule)
+    case = Case(seeded_bug=seeded_bug, seed=seed, workload=workload, settings=settings_of(seed), body=schedule)
     return case.with_body(rate_per_s=rng.choice(RATES_PER_S), retries=rng.random() < RETRY_PROBABILITY)

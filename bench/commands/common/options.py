@@ -89,9 +89,9 @@ def system_option(command: F) -> F:
     )(command)
 
 
-flaw_option = click.option(
-    "--flaw",
-    callback=lambda _context, _option, name: None if name is None else require_known("flaw", name, BUGS),
+seeded_bug_option = click.option(
+    "--seeded-bug",
+    callback=lambda _context, _option, name: None if name is None else require_known("seeded bug", name, BUGS),
     help="Switch on this known bug in the bundled node; `list --bugs` lists the names.",
 )
 disk_option = click.option(

@@ -22,7 +22,7 @@ from bench.commands.common.cases import (
     prepare_runner,
 )
 from bench.commands.common.errors import print_error
-from bench.commands.common.options import GoDuration, flaw_option, refuse
+from bench.commands.common.options import GoDuration, refuse, seeded_bug_option
 from bench.commands.explore.junit import JunitCase, writing_junit
 from bench.commands.explore.summary import (
     overview_as_json,
@@ -52,11 +52,11 @@ from faults.errors import UserError
 from faults.phrases import counted
 
 
-@click.command("explore", epilog=f"Example: {PROGRAM} explore --flaw ack_on_append")
+@click.command("explore", epilog=f"Example: {PROGRAM} explore --seeded-bug ack_on_append")
 @case_options
 @click.option("--nodes", type=click.IntRange(2, 9), help="The cluster size; by default 3 to 5.")
 @click.option("--seeds", default="1000", show_default=True, help="How many seeds (1000), or which (0-999 or 0,5,7-9).")
-@flaw_option
+@seeded_bug_option
 @click.option(
     "--faults",
     default="",
@@ -83,7 +83,7 @@ def explore_command(
     options: CaseOptions,
     nodes: int | None,
     seeds: str,
-    flaw: str | None,
+    seeded_bug: str | None,
     faults: str,
     rounds: str,
     limit_ms: int | None,
@@ -108,7 +108,7 @@ def explore_command(
     selected = ranges_of(select_seeds(seeds))
     if dask not in (None, "local"):
         refuse("is for this machine; a Dask cluster has its own workers", "--jobs")
-    space, runner = _prepare(options, nodes, flaw, _names(faults), rounds)
+    space, runner = _prepare(options, nodes, seeded_bug, _names(faults), rounds)
     search = Search(
         space,
         replace(runner, keep_all=keep_all),
@@ -130,12 +130,12 @@ def explore_command(
 
 
 def _prepare(
-    options: CaseOptions, nodes: int | None, flaw: str | None, faults: list[str], rounds: str
+    options: CaseOptions, nodes: int | None, seeded_bug: str | None, faults: list[str], rounds: str
 ) -> tuple[SearchSpace, CaseRunner]:
     """Return the cases that the options select, and their runner. Raises UserError."""
     system = options.system or DEFAULT_SYSTEM
     space = SearchSpace(
-        flaw=flaw,
+        seeded_bug=seeded_bug,
         visibility=options.visibility or Visibility.TRACES,
         system=system,
         timeout_scale=system.definition.effective_settings(

@@ -202,7 +202,7 @@ REQUIREMENTS = (
     _keys("data_files", "lost_files", "data files", "add data_files"),
     COMPACTIONS,
     Requirement("", ("traces",), "it writes no trace, so only black-box checks apply"),
-    Requirement("", ("flaws",), "it has no seeded bugs"),
+    Requirement("", ("seeded_bugs",), "it has no seeded bugs"),
     Requirement("", ("deduplication",), "the system config does not cover idempotent retries"),
 )
 """A capability needs every row that names it. The first unmet row gives the advice."""

@@ -60,7 +60,7 @@ def test_a_stale_read_is_checked_stored_exported_replayed_and_kept(terminal: Ter
 
 @pytest.mark.usefixtures("interceptor")
 def test_a_split_brain_of_the_bundled_node_is_seen_and_kept(terminal: Terminal) -> None:
-    terminal.up("3 --flaw endless_lease")
+    terminal.up("3 --seeded-bug endless_lease")
     old = leader_of_majority(terminal)
     bench(terminal, "put price 10")
     bench(terminal, f"isolate {old}")
@@ -70,7 +70,7 @@ def test_a_split_brain_of_the_bundled_node_is_seen_and_kept(terminal: Terminal) 
 
     assert "two leaders at once" in bench(terminal, "down")
     assert "assert '10' == '12'" in run_generated_test(terminal, SIMULATED)
-    assert "1 passed" in run_generated_test(terminal, SIMULATED, "--cluster-flaw=none")
+    assert "1 passed" in run_generated_test(terminal, SIMULATED, "--cluster-seeded-bug=none")
 
 
 @needs_program("etcd")
@@ -125,7 +125,7 @@ def test_a_seeded_bug_shows_on_the_live_page_and_its_clicks_are_kept(
     terminal: Terminal, browser: Chrome, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setenv("BENCH_STATE_DIR", terminal.environment["BENCH_STATE_DIR"])
-    terminal.up("3 --flaw endless_lease")  # Unlike a lost write, two leaders need no lucky request.
+    terminal.up("3 --seeded-bug endless_lease")  # Unlike a lost write, two leaders need no lucky request.
     page = Page(browser, find("default").page())
     old = leader_of_majority(terminal)
     page.find("#request [value=put]").click()
@@ -141,7 +141,7 @@ def test_a_seeded_bug_shows_on_the_live_page_and_its_clicks_are_kept(
     browser.get("about:blank")
     assert "INVALID" in bench(terminal, "down")
     assert "1 failed" in run_generated_test(terminal, SIMULATED)
-    assert "1 passed" in run_generated_test(terminal, SIMULATED, "--cluster-flaw=none")
+    assert "1 passed" in run_generated_test(terminal, SIMULATED, "--cluster-seeded-bug=none")
 
 
 @needs_program("curl")

@@ -97,7 +97,7 @@ def test_a_forged_run_cannot_export_a_private_file(run: Run, tmp_path: Path) -> 
 
 
 def test_the_smallest_case_is_exported_with_its_own_evidence(run: Run, tmp_path: Path) -> None:
-    case = case_of(FAILING, flaw="ack_on_append")
+    case = case_of(FAILING, seeded_bug="ack_on_append")
     smallest = run_case(case, runs=tmp_path / "runs", world="simulated")
     (run.folder / store.SMALLEST).write_bytes(case.repeated(4).to_json())
     export(run, tmp_path / "sent")

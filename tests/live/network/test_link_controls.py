@@ -136,7 +136,7 @@ def test_a_message_fault_finds_its_bug_in_the_simulator(bug: str, fault: Message
     case = case_file.load(known_bugs.BUGS[bug].case_file)
     *others, _ = case.schedule.faults
     without, faulty = (case.with_body(faults=(*others, *it)) for it in ([], [fault]))
-    verdicts = [simulate(it).finding.verdict for it in (faulty, replace(faulty, flaw=None), without)]
+    verdicts = [simulate(it).finding.verdict for it in (faulty, replace(faulty, seeded_bug=None), without)]
     assert verdicts == [Verdict.INVALID, Verdict.VALID, Verdict.VALID]
 
 

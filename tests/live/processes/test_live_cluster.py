@@ -65,12 +65,12 @@ def test_nodes_use_planned_names_and_a_spare_waits_to_join(tmp_path: Path, toxip
 
 
 def test_start_failure_includes_the_node_output(tmp_path: Path, toxiproxy: Path) -> None:
-    planned = plan(1, flaw="no_such_flaw")
+    planned = plan(1, seeded_bug="no_such_seeded_bug")
     with (
         unopened(planned, tmp_path, toxiproxy) as cluster,
         pytest.raises(
             WaitTimeoutError,
-            match=r"n\d did not start; last output: konsul: KONSUL_RAFT_FLAW is 'no_such_flaw'",
+            match=r"n\d did not start; last output: konsul: KONSUL_RAFT_SEEDED_BUG is 'no_such_seeded_bug'",
         ),
     ):
         cluster.__enter__()
@@ -78,7 +78,7 @@ def test_start_failure_includes_the_node_output(tmp_path: Path, toxiproxy: Path)
 
 
 def test_node_logs_its_seeded_bug(tmp_path: Path, toxiproxy: Path) -> None:
-    with unopened(plan(1, flaw="forget_vote"), tmp_path, toxiproxy) as cluster, cluster:
+    with unopened(plan(1, seeded_bug="forget_vote"), tmp_path, toxiproxy) as cluster, cluster:
         cluster.put("k", "kept")
     assert "breaks a rule of Raft on purpose" in cluster.backend.recording.log.read_text()
 
@@ -89,7 +89,7 @@ def test_unsupported_faults_are_rejected_with_a_reason(tmp_path: Path, toxiproxy
             cluster.begin(ClockDrift("n1", 2))
         for need in ("clock_drift", "message_faults", "moves"):
             assert cluster.backend.why_unsupported(need)
-        for need in ("full_disk", "flaws", "join", "set_all"):
+        for need in ("full_disk", "seeded_bugs", "join", "set_all"):
             assert cluster.backend.why_unsupported(need) is None
 
 

@@ -34,9 +34,9 @@ FAULTS = (
 )
 
 
-def case_of(*faults: AnyAction, length_s: float, flaw: str | None = None) -> Case:
+def case_of(*faults: AnyAction, length_s: float, seeded_bug: str | None = None) -> Case:
     schedule = Schedule(nodes=NODES, members=NODES[:3], length_s=length_s, faults=faults)
-    return Case(settings=Settings().with_profile("low-latency"), flaw=flaw, body=schedule)
+    return Case(settings=Settings().with_profile("low-latency"), seeded_bug=seeded_bug, body=schedule)
 
 
 def run_from_file(case: Case, world: str, folder: Path) -> Run:
@@ -66,7 +66,7 @@ def test_faults_start_in_order_and_all_end(world: str, tmp_path: Path) -> None:
 @pytest.mark.parametrize("world", long_except(["simulated"], ["live", "simulated"]))
 def test_seeded_bug_in_case_file_is_detected(world: str, tmp_path: Path) -> None:
     """A node that never adopts a higher term cannot follow any leader."""
-    run = run_from_file(case_of(length_s=0.5, flaw="stuck_terms").with_timeout_scale(0.2), world, tmp_path)
+    run = run_from_file(case_of(length_s=0.5, seeded_bug="stuck_terms").with_timeout_scale(0.2), world, tmp_path)
     violated = {finding.check: finding.rule for finding in run.findings if finding.verdict.is_violation}
     assert run.verdict == Verdict.OUTAGE, explain(run.stored)
     assert violated.get("service_recovers") == "never"
@@ -85,7 +85,7 @@ def test_a_node_that_exits_at_its_restart_ends_the_case_with_its_last_output(tmp
     faults = (Clients(for_s=1, number=1), Crash(at_s=1, for_s=0.1, node="n1"))
     schedule = Schedule(nodes=("n1",), members=("n1",), length_s=1.2, faults=faults)
     # With this timeout scale, a run that waits for its deadline exceeds the test's time limit.
-    case = Case(flaw="forget_term", settings=Settings(timeout_scale=100).with_profile("tight"), body=schedule)
+    case = Case(seeded_bug="forget_term", settings=Settings(timeout_scale=100).with_profile("tight"), body=schedule)
     run = run_case(case, runs=tmp_path, world="live")
     with (out := Console(width=200)).capture() as printed:
         print_run(out, run)

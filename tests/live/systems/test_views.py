@@ -57,9 +57,11 @@ def test_a_round_without_writes_meets_its_precondition(name: str, tmp_path: Path
 @pytest.mark.parametrize("name", CONTROLS)
 @pytest.mark.timeout(300)
 def test_a_fault_that_outlasts_the_lists_finds_a_node_that_never_rejoins(name: str, tmp_path: Path) -> None:
-    flaw = CONTROLS[name]
+    seeded_bug = CONTROLS[name]
     body = Rounds(rounds=(PlannedRound(name),))
-    case = Case(system=f"{SYSTEM}@flaw={flaw}", workload="keys", settings=Settings(timeout_scale=0.2), body=body)
+    case = Case(
+        system=f"{SYSTEM}@seeded_bug={seeded_bug}", workload="keys", settings=Settings(timeout_scale=0.2), body=body
+    )
 
     done = run_case(case, runs=tmp_path, world="live")
 

@@ -1,6 +1,6 @@
 """A cluster without data. A node lists the peers that respond, and the first of its members is the leader.
 
-Usage: members.py FLAW DATA NAME PORT NAME=ADDRESS...
+Usage: members.py SEEDED_BUG DATA NAME PORT NAME=ADDRESS...
 
 * no_rejoin: a node never contacts a peer again once it has dropped it.
 * joins_once: a node gives up a peer that it cannot reach at its first start.
@@ -15,7 +15,7 @@ from http.client import HTTPConnection, HTTPException
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 
-FLAW, DATA, NAME, PORT, *PEERS = sys.argv[1:]
+SEEDED_BUG, DATA, NAME, PORT, *PEERS = sys.argv[1:]
 DROP_AFTER_S = 1.5
 INTERVAL_S = 0.1
 STARTED_S = time.monotonic()
@@ -41,9 +41,14 @@ def watch(peer: str, address: str) -> None:
             members.add(peer)
         if peer in members and failures >= 3 and time.monotonic() > heard_s + DROP_AFTER_S:
             members.discard(peer)
-            if FLAW == "no_rejoin":
+            if SEEDED_BUG == "no_rejoin":
                 return
-        if FLAW == "joins_once" and IS_FIRST_START and not heard_s and time.monotonic() > STARTED_S + 3 * DROP_AFTER_S:
+        if (
+            SEEDED_BUG == "joins_once"
+            and IS_FIRST_START
+            and not heard_s
+            and time.monotonic() > STARTED_S + 3 * DROP_AFTER_S
+        ):
             return
         time.sleep(INTERVAL_S)
 

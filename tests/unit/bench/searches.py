@@ -24,7 +24,7 @@ SHORT_ROUND_FILE = shlex.quote(str(Path(__file__).parents[1] / "testdata" / "sho
 """Outside any package, because a search reads the whole package of its rounds for a digest."""
 SHORT_SEARCH = f"explore --nodes 3 --faults pause --rounds {SHORT_ROUND_FILE}::short"
 """A search whose cases have one round, and pass."""
-FAILING_SEARCH = f"{SHORT_SEARCH} --flaw commit_old_term"
+FAILING_SEARCH = f"{SHORT_SEARCH} --seeded-bug commit_old_term"
 """The same search, in which every case is INVALID."""
 
 

@@ -162,7 +162,7 @@ def test_the_installed_command_imports_nothing_from_the_working_folder() -> None
 
 @pytest.mark.parametrize("system", ["notes.py", "mydb", "/on/another/machine.toml", "a_later_system@1.0"])
 def test_a_run_is_shown_and_checked_from_its_folder_alone(system: str, invalid_run: Path) -> None:
-    run = forge(invalid_run, {"system": system, "flaw": "a_later_flaw"}, file="notes.py", world="live")
+    run = forge(invalid_run, {"system": system, "seeded_bug": "a_later_seeded_bug"}, file="notes.py", world="live")
     for arguments in (["runs"], ["show", run], ["show", run, "--svg", "run.svg"], ["check", run, "--to", "jepsen"]):
         assert bench(*arguments).exit_code == 0, arguments
     assert "same as the stored findings" in bench("check", run).output

@@ -32,7 +32,7 @@ def test_defaults_match_konsul() -> None:
     assert timing.commit_timeout_s == 0.05
     assert config.raft.flow == FlowLimits()
     assert config.raft.transport == TransportLimits()
-    assert config.raft.flaw is None
+    assert config.raft.seeded_bug is None
     assert not config.raft.bootstrap
     assert config.raft.peers == ()
     assert config.raft.trace_file is None
@@ -67,7 +67,7 @@ EVERY_VARIABLE = {
     "KONSUL_RAFT_LOG_LEVEL": "warn",
     "KONSUL_RAFT_TRACE_FILE": "n1.trace",
     "KONSUL_RAFT_TRACE_ZERO": "1h23m45.25s",
-    "KONSUL_RAFT_FLAW": "forget_vote",
+    "KONSUL_RAFT_SEEDED_BUG": "forget_vote",
 }
 """All values differ, so that swapped fields are detected."""
 
@@ -107,7 +107,7 @@ def test_each_variable_sets_its_field() -> None:
             },
             trace_file=Path("n1.trace"),
             trace_zero_s=5025.25,
-            flaw="forget_vote",
+            seeded_bug="forget_vote",
         ),
     )
 
@@ -168,7 +168,7 @@ def test_raft_is_disabled_by_default() -> None:
         ("KONSUL_RAFT_LIMITS", "bytes_in_flight=1,bytes_in_flight=2", "each name once"),
         ("KONSUL_RAFT_LIMITS", "bites_in_flight=1", "are bytes_per_message, .*, unanswered_bytes, waiting_messages"),
         ("KONSUL_RAFT_LIMITS", "entries_per_message=1", "'entries_per_message=1'"),
-        ("KONSUL_RAFT_FLAW", "os", "'os'; there are ack_before_fsync, "),
+        ("KONSUL_RAFT_SEEDED_BUG", "os", "'os'; there are ack_before_fsync, "),
         ("KONSUL_RAFT_LOG_LEVEL", "loud", "debug, info"),
         ("KONSUL_RAFT_BOOTSTRAP", "maybe", "true or false"),
         ("KONSUL_RAFT_PEERS", "n1@h:1,n1@h:2", "each id once"),

@@ -19,7 +19,7 @@ from typing import Any, cast
 
 import pytest
 
-from node import flaws
+from node import seeded_bugs
 from node.__main__ import main
 from node.config import Address, TransportLimits
 from node.disk.storage import Storage
@@ -53,7 +53,7 @@ MEMBER = {
     "KONSUL_RAFT_TRACE_ZERO": "1m30.5s",
 }
 DIAL = {"n2.example:7001": Address("127.0.0.1", 9002)}
-load = flaws.load
+load = seeded_bugs.load
 """The original, before patching."""
 
 
@@ -73,7 +73,7 @@ class Wiring:
         self._environment = {**MEMBER, "KONSUL_RAFT_DATA_DIR": str(folder)}
         for name, stand_in in {
             "Driver": self._new_driver,
-            "flaws.load": self._load,
+            "seeded_bugs.load": self._load,
             "HttpServer": self._new_http,
             "Storage": self._new_storage,
             "Trace": lambda file, zero_s: ("trace", file, zero_s),
@@ -117,8 +117,8 @@ class Wiring:
     def _addresses(self, configuration: Configuration) -> str:
         return ",".join(f"{server.id}@{server.address}" for server in configuration.servers)
 
-    def _load(self, flaw: str | None) -> flaws.Parts:
-        return load(flaw)._replace(server=cast(type[Server], self._new_server))
+    def _load(self, seeded_bug: str | None) -> seeded_bugs.Parts:
+        return load(seeded_bug)._replace(server=cast(type[Server], self._new_server))
 
     def _new_server(self, core: object, machine: object, **options: Any) -> object:
         self.server = {"core": core, "machine": machine, **options}
@@ -198,13 +198,13 @@ def test_environment_configures_driver(wiring: Wiring) -> None:
     assert wiring.driver["http_address"] == "public.example:80"
 
 
-def test_flaw_is_loaded_and_always_logged(wiring: Wiring, caplog: pytest.LogCaptureFixture) -> None:
+def test_seeded_bug_is_loaded_and_always_logged(wiring: Wiring, caplog: pytest.LogCaptureFixture) -> None:
     wiring.run()
     assert type(wiring.server["core"]) is Raft
     assert caplog.text == ""
-    wiring.run(KONSUL_RAFT_FLAW="forget_vote")
-    assert type(wiring.server["core"]) is flaws.load("forget_vote").raft
-    assert "KONSUL_RAFT_FLAW=forget_vote: this node breaks a rule of Raft on purpose" in caplog.text
+    wiring.run(KONSUL_RAFT_SEEDED_BUG="forget_vote")
+    assert type(wiring.server["core"]) is seeded_bugs.load("forget_vote").raft
+    assert "KONSUL_RAFT_SEEDED_BUG=forget_vote: this node breaks a rule of Raft on purpose" in caplog.text
 
 
 def test_election_timeouts_are_unseeded(wiring: Wiring, monkeypatch: pytest.MonkeyPatch) -> None:

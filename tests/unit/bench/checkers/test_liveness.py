@@ -61,8 +61,8 @@ from faults.kinds import (
     Toxic,
 )
 from faults.links import CLIENT, Link, Mode, peer_links
-from node.flaws import Parts, load
 from node.raft import Raft
+from node.seeded_bugs import Parts, load
 from tests.plans import plan
 from tests.unit.bench.cases import run_with_recovery
 from tests.unit.bench.checkers.expectations import entries, suggested
@@ -717,8 +717,8 @@ def test_correct_nodes_pass_under_random_faults(seed: int) -> None:
     assert check_case(seed).verdict in (Verdict.VALID, Verdict.SKIPPED)
 
 
-def check_case(seed: int, flaw: str | None = None) -> Finding:
-    case = case_of(seed, 5, flaw, length_s=30.0)
+def check_case(seed: int, seeded_bug: str | None = None) -> Finding:
+    case = case_of(seed, 5, seeded_bug, length_s=30.0)
     cluster = SimulatedCluster(case.plan, observer=Observer())
     with contextlib.suppress(ViolationError), cluster.backend.opened():
         run_with_recovery(cluster, case)
@@ -728,7 +728,9 @@ def check_case(seed: int, flaw: str | None = None) -> Finding:
 def test_gap_between_leases_of_one_term_is_leaderless() -> None:
     nodes = ("n1", "n2", "n3")
     deaf = Cut(at_s=2, for_s=12, targets=("leader",), both_ways=False)
-    case = Case(seed=1, flaw="deaf_leader", body=Schedule(nodes=nodes, members=nodes, length_s=15, faults=(deaf,)))
+    case = Case(
+        seed=1, seeded_bug="deaf_leader", body=Schedule(nodes=nodes, members=nodes, length_s=15, faults=(deaf,))
+    )
     violation = simulate(case).violation
     assert violation is not None
     assert violation.check == "healthy_majority_is_available"

@@ -26,8 +26,8 @@ from faults.kinds import (
     ClockDrift,
     DiskLoss,
 )
-from node.flaws import Parts
 from node.raft import Raft, Role
+from node.seeded_bugs import Parts
 from tests.unit.bench.cases import run_with_recovery
 from tests.unit.bench.records import active
 from tools.fuzz_node.cases import case_of

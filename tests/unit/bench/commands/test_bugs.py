@@ -9,7 +9,7 @@ from click.testing import CliRunner
 from bench.commands.main import cli
 from bench.runs import case_file
 from bench.scenarios import known_bugs
-from node import flaws
+from node import seeded_bugs
 from tools.fuzz_node.simulation import simulate
 
 
@@ -27,8 +27,12 @@ def test_replay_explains_a_seeded_bug(tmp_path: Path) -> None:
     assert "events before the violation" in result.output
 
 
-def test_every_flaw_is_catalogued_and_listed() -> None:
-    assert set(known_bugs.BUGS) == set(flaws.names()) <= set(CliRunner().invoke(cli, ["list", "--bugs"]).output.split())
+def test_every_seeded_bug_is_catalogued_and_listed() -> None:
+    assert (
+        set(known_bugs.BUGS)
+        == set(seeded_bugs.names())
+        <= set(CliRunner().invoke(cli, ["list", "--bugs"]).output.split())
+    )
 
 
 def test_the_list_leads_from_a_symptom_to_its_bugs() -> None:
@@ -40,5 +44,5 @@ def test_the_list_leads_from_a_symptom_to_its_bugs() -> None:
 def test_correct_node_passes_case_of_each_bug(name: str) -> None:
     """test_regression.py checks that the case reproduces the bug."""
     case = case_file.load(known_bugs.BUGS[name].case_file)
-    assert case.flaw == name
-    assert simulate(msgspec.structs.replace(case, flaw=None)).violation is None
+    assert case.seeded_bug == name
+    assert simulate(msgspec.structs.replace(case, seeded_bug=None)).violation is None

@@ -27,7 +27,7 @@ def test_ctrl_c_ends_shrinking_with_the_smallest_case_so_far(tmp_path: Path, mon
     simulate_clusters(monkeypatch)
     monkeypatch.setattr("bench.search.case_runner.shrink_case", interrupt_once_saved)
     monkeypatch.chdir(tmp_path)
-    Path("large.json").write_bytes(case_of("harmless", "once", flaw="commit_old_term").to_json())
+    Path("large.json").write_bytes(case_of("harmless", "once", seeded_bug="commit_old_term").to_json())
 
     result = bench(tmp_path, f"shrink large.json --rounds {write_rounds(tmp_path).name}")
 
@@ -45,7 +45,7 @@ def test_without_time_to_shrink_the_test_has_the_rounds_as_found(
     simulate_clusters(monkeypatch)
     monkeypatch.setattr("bench.commands.shrink.SHRINK_S", 1e-9)
     monkeypatch.chdir(tmp_path)
-    Path("large.json").write_bytes(case_of("harmless", "once", flaw="commit_old_term").to_json())
+    Path("large.json").write_bytes(case_of("harmless", "once", seeded_bug="commit_old_term").to_json())
 
     assert "in 0 attempts" in bench(tmp_path, f"shrink large.json --rounds {write_rounds(tmp_path).name}").output
 

@@ -19,7 +19,7 @@ NODES = ("n1", "n2", "n3")
 CASE = Case(
     settings=Settings(node=NodeSettings(start_s=0.0)),
     seed=4,
-    flaw="forget_term",
+    seeded_bug="forget_term",
     body=Schedule(
         nodes=NODES,
         members=NODES,
@@ -27,7 +27,7 @@ CASE = Case(
         faults=(Clients(at_s=0.0, for_s=3.0, number=2), Crash(at_s=2.0, for_s=0.5, node="leader")),
     ),
 )
-CORRECT = msgspec.structs.replace(CASE, flaw=None)
+CORRECT = msgspec.structs.replace(CASE, seeded_bug=None)
 
 
 @pytest.fixture(autouse=True)

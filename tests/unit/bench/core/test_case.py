@@ -29,7 +29,7 @@ FAULTS = (
 CASE = Case(
     settings=Settings(node=NodeSettings(trailing_logs=3)).with_profile("tight"),
     seed=7,
-    flaw="forget_vote",
+    seeded_bug="forget_vote",
     body=Schedule(nodes=("n1", "n2", "n3"), members=("n1", "n2"), length_s=5, faults=FAULTS),
 )
 PLANNED = (PlannedRound("two_votes", 3), PlannedRound("crash_while_serving[crash]", 4, "rename *"))
@@ -139,7 +139,7 @@ def test_a_field_of_another_kind_of_case_is_refused(
         pytest.param(b"", id="nothing"),
         pytest.param(b"{", id="truncated"),
         pytest.param(b"\xff", id="invalid UTF-8"),
-        pytest.param(b'{"flaw": "\xff"}', id="invalid UTF-8 in a value"),
+        pytest.param(b'{"seeded_bug": "\xff"}', id="invalid UTF-8 in a value"),
         pytest.param(b'{"\xff": 1}', id="invalid UTF-8 in a name"),
         pytest.param(b"[]", id="a list"),
         pytest.param(b"null", id="null"),

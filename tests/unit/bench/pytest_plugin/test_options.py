@@ -19,12 +19,12 @@ MARKED = """
 import pytest
 from bench.api import Settings
 
-@pytest.mark.cluster(1, flaw="forget_vote", profile="default", timeout_scale=3, {})
+@pytest.mark.cluster(1, seeded_bug="forget_vote", profile="default", timeout_scale=3, {})
 def test_it(cluster): pass
 """
 OPTIONS = {
     "system": "konsul",
-    "flaw": "forget_term",
+    "seeded_bug": "forget_term",
     "profile": "tight",
     "world": "simulated",
     "seeds": "7-7",
@@ -47,7 +47,7 @@ def test_the_marker_configures_the_cluster(pytester: pytest.Pytester) -> None:
     manifest = only_manifest(pytester.path / "kept")
     assert manifest.plan.members == ("n1",)
     assert manifest.plan.nodes == ("n1", "n2")
-    assert manifest.plan.flaw == "forget_vote"
+    assert manifest.plan.seeded_bug == "forget_vote"
     assert manifest.plan.seed == 5
     assert manifest.plan.settings == Settings(client_timeout_s=2, timeout_scale=3).with_profile("default")
 
@@ -59,7 +59,7 @@ def test_the_options_replace_the_marker(pytester: pytest.Pytester, ini: str, arg
     pytester.runpytest(*PLUGIN, *arguments).assert_outcomes(passed=1)
     manifest = only_manifest(pytester.path / "kept")
     assert manifest.world == "simulated"
-    assert manifest.plan.flaw == "forget_term"
+    assert manifest.plan.seeded_bug == "forget_term"
     assert manifest.plan.seed == 7
     assert manifest.plan.settings == Settings(timeout_scale=2).with_profile("tight")
 
@@ -124,7 +124,7 @@ def test_a_path_is_relative_to_the_place_that_names_it(
     ("option", "message"),
     [
         ("--cluster-world=mars", "no world 'mars'"),
-        ("--cluster-flaw=magic", "no flaw 'magic'"),
+        ("--cluster-seeded-bug=magic", "no seeded bug 'magic'"),
         ("--cluster-profile=magic", "no profile 'magic'"),
         ("--cluster-seeds=9-1", "9-1"),
         ("--cluster-timeout-scale=0", "--cluster-timeout-scale 0 *0.01 to 100"),

@@ -85,7 +85,7 @@ def test_a_missing_program_is_an_error(pytester: pytest.Pytester, monkeypatch: p
         ("profile='magic'", "there is no profile 'magic'*"),
         ("timeout_scale=0", "*timeout_scale*"),
         ("timeout_scale='long'", "*timeout_scale*"),
-        ("flaw='magic'", "there is no flaw 'magic'*"),
+        ("seeded_bug='magic'", "there is no seeded bug 'magic'*"),
         ("seed='x'", "*seed*"),
     ],
 )

@@ -100,9 +100,9 @@ def test_same(cluster): pass
 
 def test_the_documented_split_brain_fails_only_with_its_bug(pytester: pytest.Pytester) -> None:
     _, _, section = PAGES["docs/tutorials/by-hand.md"].partition("## Split brain")
-    (flaw,) = re.findall(r"--flaw (\w+) --detach", section)
+    (seeded_bug,) = re.findall(r"--seeded-bug (\w+) --detach", section)
     tests = f"""
-@pytest.mark.cluster(flaw="{flaw}", profile="default")
+@pytest.mark.cluster(seeded_bug="{seeded_bug}", profile="default")
 def test_it(cluster):
     old_leader = cluster.wait_for_leader()
     cluster.wait_until_converged()
@@ -113,7 +113,7 @@ def test_it(cluster):
     with_bug = run(pytester, tests, seeds)
     with_bug.assert_outcomes(failed=5)
     with_bug.stdout.fnmatch_lines(["INVALID one_leader_at_a_time: two leaders at once*"])
-    run(pytester, tests, seeds, "--cluster-flaw=none").assert_outcomes(passed=5)
+    run(pytester, tests, seeds, "--cluster-seeded-bug=none").assert_outcomes(passed=5)
 
 
 def test_a_system_in_the_ini_file_skips_nothing(pytester: pytest.Pytester) -> None:
@@ -226,7 +226,7 @@ def test_it(tidy): pass
 
 def test_a_shared_cluster_refuses_a_marker_that_it_cannot_follow(pytester: pytest.Pytester) -> None:
     tests = """
-@pytest.mark.cluster(5, flaw="ack_on_append")
+@pytest.mark.cluster(5, seeded_bug="ack_on_append")
 def test_differs(shared_cluster): pass
 @pytest.mark.cluster(5)
 def test_asks_late(request): request.getfixturevalue("shared_cluster")
@@ -237,7 +237,7 @@ def test_has_its_own_too(cluster, shared_cluster): pass
 """
     result = run(pytester, tests)
     result.assert_outcomes(errors=1, failed=1, passed=2)
-    result.stdout.fnmatch_lines(["shared_cluster cannot follow nodes, flaw in the test's marker: *"])
+    result.stdout.fnmatch_lines(["shared_cluster cannot follow nodes, seeded_bug in the test's marker: *"])
 
 
 def test_an_interrupted_test_is_an_error_of_its_shared_cluster(pytester: pytest.Pytester) -> None:
@@ -296,7 +296,7 @@ def test_only_the_configuration_names_a_path_or_a_command(pytester: pytest.Pytes
 def test_a_case_of_rounds_is_a_regression_test_with_the_rounds_beside_it(pytester: pytest.Pytester) -> None:
     write_rounds(pytester.path)
     (pytester.path / "own.case.json").write_bytes(case_of("harmless").to_json())
-    (pytester.path / "open.case.json").write_bytes(case_of(FAILING, flaw="ack_on_append").to_json())
+    (pytester.path / "open.case.json").write_bytes(case_of(FAILING, seeded_bug="ack_on_append").to_json())
     result = run(pytester, "")
     result.assert_outcomes(failed=1, passed=1)
     result.stdout.fnmatch_lines(["INVALID *", "FAILED open.case.json*"])
@@ -333,7 +333,7 @@ def test_correct(run_rounds, name):
 
 from bench.api import Precondition
 
-@pytest.mark.cluster(flaw="ack_on_append", precondition=Precondition())
+@pytest.mark.cluster(seeded_bug="ack_on_append", precondition=Precondition())
 def test_bug(run_rounds):
     run_rounds(PlannedRound({FAILING!r}))
 """

@@ -107,7 +107,7 @@ def test_a_wait_goes_on_while_another_violation_is_undecided(tmp_path: Path) -> 
 
 def test_an_invalid_is_reported_before_the_recovery_of_its_case(tmp_path: Path) -> None:
     search = SearchContext(as_listed)
-    case = case_of(FAILING, flaw="ack_on_append")
+    case = case_of(FAILING, seeded_bug="ack_on_append")
     run = run_case(case, runs=tmp_path, world="simulated", visibility=Visibility.BLACK_BOX, search=search)
     proof, recovery = search.events[-2:]
     assert run.verdict == Verdict.INVALID
@@ -121,7 +121,7 @@ def test_a_second_case_says_whether_the_search_has_its_violation(
     ignored: tuple[str, ...], is_known: bool, tmp_path: Path
 ) -> None:
     search = SearchContext(as_listed, ignored=ignored)
-    case = case_of(FAILING, flaw="ack_on_append")
+    case = case_of(FAILING, seeded_bug="ack_on_append")
     for _ in range(2):
         run_case(case, runs=tmp_path, world="simulated", visibility=Visibility.BLACK_BOX, search=search)
     assert search.events[-1].is_known is is_known
@@ -155,7 +155,7 @@ def test_a_follower_may_refuse_an_operators_request_for_ever(tmp_path: Path) -> 
 
 def test_an_invalid_that_may_turn_out_to_be_ignored_is_not_reported_early(tmp_path: Path) -> None:
     search = SearchContext(as_listed, ignored=("lost write after cut",))
-    case = case_of(FAILING, flaw="ack_on_append")
+    case = case_of(FAILING, seeded_bug="ack_on_append")
     run = run_case(case, runs=tmp_path, world="simulated", visibility=Visibility.BLACK_BOX, search=search)
     assert run.verdict is Verdict.INVALID
     assert not any(event.finding for event in search.events)

@@ -69,12 +69,15 @@ def test_needs_a_wall_clock(cluster):
 """
 
 
-def run_once(folder: Path, *names: str, flaw: str | None = None) -> Run:
+def run_once(folder: Path, *names: str, seeded_bug: str | None = None) -> Run:
     file = folder / "test_partition.py"
     file.write_text(TESTS)
     rounds = tuple(PlannedRound(name, seed) for seed, name in enumerate(names))
     case = Case(
-        flaw=flaw, workload="plain", settings=ROUND_SETTINGS.with_profile("low-latency"), body=Rounds(rounds=rounds)
+        seeded_bug=seeded_bug,
+        workload="plain",
+        settings=ROUND_SETTINGS.with_profile("low-latency"),
+        body=Rounds(rounds=rounds),
     )
     return run_case(case, runs=folder / "runs", world="simulated", visibility=Visibility.BLACK_BOX, round_file=file)
 
@@ -86,7 +89,9 @@ def test_a_test_meets_its_precondition_each_time_among_other_rounds(tmp_path: Pa
 
 
 def test_it_finds_a_bug(tmp_path: Path) -> None:
-    assert run_once(tmp_path, "test_a_write_survives_a_partition", flaw="ack_on_append").verdict is Verdict.INVALID
+    assert (
+        run_once(tmp_path, "test_a_write_survives_a_partition", seeded_bug="ack_on_append").verdict is Verdict.INVALID
+    )
 
 
 def test_its_failed_assertion_fails_the_run_and_names_the_round(tmp_path: Path) -> None:

@@ -145,14 +145,14 @@ def test_the_same_case_gives_the_same_run(tmp_path: Path) -> None:
 
 
 def test_the_first_violation_ends_the_repetitions(tmp_path: Path) -> None:
-    run = simulate(case_of("harmless", FAILING, flaw="ack_on_append").repeated(20), tmp_path)
+    run = simulate(case_of("harmless", FAILING, seeded_bug="ack_on_append").repeated(20), tmp_path)
     assert run.verdict == Verdict.INVALID
     assert [it.round.name for it in run.coverage.rounds] == ["harmless", FAILING]
 
 
 @pytest.mark.parametrize("later", [(), ("harmless",)])
 def test_what_is_skipped_after_a_proof_is_skipped(later: tuple[str, ...], tmp_path: Path) -> None:
-    run = simulate(case_of(FAILING, *later, flaw="ack_on_append"), tmp_path)
+    run = simulate(case_of(FAILING, *later, seeded_bug="ack_on_append"), tmp_path)
 
     assert run.verdict is Verdict.INVALID
     assert any("an INVALID has ended the run before that restart" in it.reason for it in run.findings)

@@ -33,7 +33,7 @@ IDLE = Path(__file__).with_name("idle.py")
 
 
 class Control(NamedTuple):
-    flaw: str | None
+    seeded_bug: str | None
     nodes: int = 3
     settings: Settings = SETTINGS
     """The default has no snapshots, which repair a diverged node before a client can notice it."""
@@ -72,9 +72,9 @@ def run_once(name: str, control: Control, seed: int, runs: Path) -> Run:
     planned = planned_round(name, seed)
     case = Case(
         seed=seed,
-        flaw=control.flaw,
+        seeded_bug=control.seeded_bug,
         settings=control.settings,
-        body=Rounds(nodes=control.nodes, left_out=("full_restart",) if control.flaw else (), rounds=(planned,)),
+        body=Rounds(nodes=control.nodes, left_out=("full_restart",) if control.seeded_bug else (), rounds=(planned,)),
     )
     file = None if planned.name in ROUNDS else IDLE
     spec, test = prepare_case(case, world="simulated", visibility=control.visibility, round_file=file)

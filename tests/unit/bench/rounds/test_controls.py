@@ -59,8 +59,8 @@ def test_the_round_finds_a_bug_that_the_load_alone_misses(name: str, tmp_path: P
 
     seed = next(filter(only_the_round_finds_it, SEEDS), None)
     assert seed is not None, "no seed found the bug that the load alone missed"
-    if control.flaw:
-        assert run_once(name, control._replace(flaw=None), seed, tmp_path).verdict is Verdict.VALID
+    if control.seeded_bug:
+        assert run_once(name, control._replace(seeded_bug=None), seed, tmp_path).verdict is Verdict.VALID
 
 
 @pytest.mark.parametrize(("stays_s", "rules"), [(60, ["the leader's disk hung"]), (1.5, [])])

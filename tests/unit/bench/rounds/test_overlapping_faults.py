@@ -18,9 +18,9 @@ from tests.unit.bench.rounds.controls import COMPACTING
 pytestmark = pytest.mark.usefixtures("few_reads")
 
 
-def burst(*left_out: str, nodes: int = 3, flaw: str | None = None, seed: int = 2) -> Case:
+def burst(*left_out: str, nodes: int = 3, seeded_bug: str | None = None, seed: int = 2) -> Case:
     body = Rounds(nodes=nodes, left_out=("full_restart", *left_out), rounds=(PlannedRound("overlapping_faults", seed),))
-    return Case(seed=seed, flaw=flaw, settings=COMPACTING, body=body)
+    return Case(seed=seed, seeded_bug=seeded_bug, settings=COMPACTING, body=body)
 
 
 @pytest.mark.parametrize(
@@ -64,6 +64,6 @@ def test_a_violation_recurs_in_plain_steps(tmp_path: Path) -> None:
         for steps in candidate_steps(run.decisive, run.stored.evidence(), case):
             yield replace(case, body=Steps(nodes=3, steps=steps))
 
-    cases = (case for seed in range(4) for case in as_steps(burst(flaw="ack_on_append", seed=seed)))
+    cases = (case for seed in range(4) for case in as_steps(burst(seeded_bug="ack_on_append", seed=seed)))
     failing = next(case for case in cases if simulate(case, tmp_path).verdict is Verdict.INVALID)
-    assert not simulate(replace(failing, flaw=None), tmp_path).verdict.is_violation
+    assert not simulate(replace(failing, seeded_bug=None), tmp_path).verdict.is_violation

@@ -86,7 +86,7 @@ def test_a_resumed_search_keeps_its_verdict_only_while_its_rounds_are_the_same(t
 
 
 def test_a_round_is_credited_once_it_has_failed_alone(tmp_path: Path) -> None:
-    result = bench(tmp_path, f"{EXPLORE} --seeds 4 --flaw ack_on_append --rounds {FAILING}")
+    result = bench(tmp_path, f"{EXPLORE} --seeds 4 --seeded-bug ack_on_append --rounds {FAILING}")
     output = json.loads(result.stdout)
     assert [row["found"] for row in output["summary"]["rounds"]] == [["INVALID"]]
     assert rounds_of(case_file.read(Path(output["violation"]["file"]))).rounds[-1].name == FAILING
@@ -94,7 +94,7 @@ def test_a_round_is_credited_once_it_has_failed_alone(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("options", ["--no-shrink", "--keep-going --for 1ms"])
 def test_a_search_with_a_finding_explains_it_at_once_and_ends_with_one_screen(options: str, tmp_path: Path) -> None:
-    command = f"explore --black-box --nodes 3 --seeds 4 --flaw ack_on_append --rounds {FAILING} --json"
+    command = f"explore --black-box --nodes 3 --seeds 4 --seeded-bug ack_on_append --rounds {FAILING} --json"
     result = bench(tmp_path, f"{command} {options}")
     document = json.loads(result.stdout)
     worst, *_ = document["summary"]["violations"]
@@ -124,7 +124,7 @@ def test_after_ctrl_c_each_finding_replays_a_case_of_its_own(tmp_path: Path, mon
 def test_a_finding_is_shrunk_to_one_round_that_fails_again(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("bench.search.shrink.LOAD_ALONE", (PlannedRound("harmless"),))  # The real one is slow.
     (tmp_path / "long.json").write_bytes(
-        case_of("harmless", "hopeless", FAILING, "harmless", flaw="ack_on_append").to_json()
+        case_of("harmless", "hopeless", FAILING, "harmless", seeded_bug="ack_on_append").to_json()
     )
     result = bench(tmp_path, "shrink long.json --black-box --rounds rounds.py")
     (smallest,) = map(case_file.read, tmp_path.rglob("smallest.json"))
@@ -177,7 +177,7 @@ def test_a_resumed_search_keeps_what_its_earlier_cases_have_reached(tmp_path: Pa
 
 
 def test_the_summary_of_a_resumed_search_has_its_earlier_violations(tmp_path: Path) -> None:
-    command = f"{EXPLORE} --seeds 4 --flaw ack_on_append --rounds {FAILING}"
+    command = f"{EXPLORE} --seeds 4 --seeded-bug ack_on_append --rounds {FAILING}"
     first, second = (bench(tmp_path, f"{command} --resume") for _ in range(2))
     (found,), (kept,) = (json.loads(result.stdout)["summary"]["violations"] for result in (first, second))
     assert second.exit_code == 1
@@ -212,7 +212,7 @@ def test_a_known_bug_takes_the_options_of_a_case(tmp_path: Path, monkeypatch: py
 
 
 def test_shrink_takes_the_options_of_explore(tmp_path: Path) -> None:
-    (tmp_path / "found.json").write_bytes(case_of(FAILING, flaw="ack_on_append").to_json())
+    (tmp_path / "found.json").write_bytes(case_of(FAILING, seeded_bug="ack_on_append").to_json())
     bench(tmp_path, "shrink found.json --for 0s --timeout-scale 2 --disk posix")
     (smallest,) = map(case_file.read, tmp_path.rglob("smallest.json"))
     assert smallest.settings.timeout_scale == 2

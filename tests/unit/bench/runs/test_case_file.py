@@ -48,7 +48,7 @@ def test_replayed_case_is_stored_unchanged(tmp_path: Path, runs: Path) -> None:
     [
         (b'"konsul"', b'"paxos"', "there is no system 'paxos'; use konsul"),
         (b'"mixed"', b'"mixd"', "there is no workload 'mixd'; did you mean mixed?"),
-        (b'"seed":4', b'"flaw":"vote_twise"', "there is no flaw 'vote_twise'; did you mean vote_twice"),
+        (b'"seed":4', b'"seeded_bug":"vote_twise"', "there is no seeded bug 'vote_twise'; did you mean vote_twice"),
         (b'"node":"n2"', b'"node":"n9"', "fault 1 (Crash) names n9"),
         (b'"fault":"Crash"', b'"fault":"Crush"', "'Crush'; there are Crash, Shutdown, PowerLoss"),
         (b'"at_s":1.0', b'"at_s":-1.0', "at body.faults[1].at_s: "),

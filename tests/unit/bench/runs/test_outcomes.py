@@ -53,11 +53,11 @@ ERRORS: list[tuple[Callable[[], BaseException], Verdict | None]] = [
 """Each kind of error, with the verdict if the test itself raises it."""
 
 
-def run(scenario: Callable[[Cluster], object], runs: Path, flaw: str | None = None) -> Run:
+def run(scenario: Callable[[Cluster], object], runs: Path, seeded_bug: str | None = None) -> Run:
     def test(cluster: Cluster) -> None:
         scenario(cluster)
 
-    return run_test(test, runs, world="simulated", flaw=flaw)
+    return run_test(test, runs, world="simulated", seeded_bug=seeded_bug)
 
 
 def verdict_with(
@@ -142,7 +142,7 @@ def wait_for_a_deaf_leader_to_be_replaced(cluster: Cluster) -> None:
 
 
 def test_a_failed_wait_shows_the_outage_under_its_faults_in_a_users_scenario_too(tmp_path: Path) -> None:
-    assert run(wait_for_a_deaf_leader_to_be_replaced, tmp_path, flaw="deaf_leader").verdict is Verdict.OUTAGE
+    assert run(wait_for_a_deaf_leader_to_be_replaced, tmp_path, seeded_bug="deaf_leader").verdict is Verdict.OUTAGE
 
 
 def test_a_timeout_that_the_test_expects_leaves_no_fault_and_no_write(tmp_path: Path) -> None:

@@ -204,10 +204,10 @@ def test_full_bench_disk_aborts_without_verdict(tmp_path: Path, monkeypatch: pyt
     assert stored.manifest.verdict is None
 
 
-def test_a_flaw_is_never_left_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setitem(NOT_SIMULATED, "flaws", "no flaws here")
-    result = run_case(case(flaw="vote_twice"), runs=tmp_path, world="simulated")
-    assert result.findings == (Finding("flaws", Verdict.SKIPPED, "no flaws here"),)
+def test_a_seeded_bug_is_never_left_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setitem(NOT_SIMULATED, "seeded_bugs", "no seeded bugs here")
+    result = run_case(case(seeded_bug="vote_twice"), runs=tmp_path, world="simulated")
+    assert result.findings == (Finding("seeded_bugs", Verdict.SKIPPED, "no seeded bugs here"),)
 
 
 # Scenario outcomes
@@ -479,9 +479,9 @@ def test_violation_cites_writes_at_its_indexes(tmp_path: Path) -> None:
 
 def test_violation_reports_its_visibility(tmp_path: Path) -> None:
     """It matters because third-party systems have no traces."""
-    by_flaw = {"count_own_vote_twice": Visibility.TRACES, "stuck_terms": Visibility.BLACK_BOX}
-    for flaw, detected_by in by_flaw.items():
-        result = run_case(case_of(0, 5, flaw), runs=tmp_path, world="simulated")
+    by_seeded_bug = {"count_own_vote_twice": Visibility.TRACES, "stuck_terms": Visibility.BLACK_BOX}
+    for seeded_bug, detected_by in by_seeded_bug.items():
+        result = run_case(case_of(0, 5, seeded_bug), runs=tmp_path, world="simulated")
         assert detected_by in {item.detected_by for item in result.findings if item.verdict.is_violation}
         is_shown = f"detected by {detected_by.description}" in explain(result.stored)
         assert is_shown == (result.verdict is Verdict.INVALID)

@@ -156,7 +156,7 @@ def test_the_case_of_a_worker_that_died_replays_its_violation(tmp_path: Path, mo
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(CaseResult, "of", die)
         ended = bench(
-            tmp_path, "explore --nodes 3 --seeds 1 --flaw ack_on_append --rounds longer_log --black-box --json"
+            tmp_path, "explore --nodes 3 --seeds 1 --seeded-bug ack_on_append --rounds longer_log --black-box --json"
         )
     assert "a worker process died" in ended.stderr
     assert ended.exit_code == 1

@@ -76,4 +76,4 @@ def test_a_deaf_leader_is_an_outage_with_any_client_timeout(timeout_s: float, tm
     case = replace(case, settings=replace(case.settings, client_timeout_s=timeout_s))
     assert simulate(case).finding.verdict is Verdict.OUTAGE
     assert run_case(case, runs=tmp_path, world="simulated").verdict is Verdict.OUTAGE
-    assert simulate(replace(case, flaw=None)).finding.verdict is Verdict.VALID
+    assert simulate(replace(case, seeded_bug=None)).finding.verdict is Verdict.VALID

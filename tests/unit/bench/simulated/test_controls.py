@@ -33,8 +33,8 @@ def test_every_fault_of_nodes_has_a_control() -> None:
     assert {fault.__name__ for fault in get_args(AnyFault) if issubclass(fault, NodeFault)} <= used
 
 
-def simulate(folder: Path, scenario: Callable[[Cluster], None], flaw: str | None = None) -> Run:
-    return run_test(scenario, folder, world="simulated", flaw=flaw, seed=1, checks=CLIENTS)
+def simulate(folder: Path, scenario: Callable[[Cluster], None], seeded_bug: str | None = None) -> Run:
+    return run_test(scenario, folder, world="simulated", seeded_bug=seeded_bug, seed=1, checks=CLIENTS)
 
 
 def read_from_frozen_leader(cluster: Cluster) -> None:
@@ -67,14 +67,14 @@ def join_at_wrong_address(cluster: Cluster) -> None:
 
 
 @pytest.mark.parametrize(
-    ("scenario", "flaw", "verdict"),
+    ("scenario", "seeded_bug", "verdict"),
     [(read_from_frozen_leader, "local_read", "INVALID"), (join_at_wrong_address, "join_as_voter", "FAILED")],
 )
 def test_the_fault_finds_its_seeded_bug(
-    scenario: Callable[[Cluster], None], flaw: str, verdict: str, tmp_path: Path
+    scenario: Callable[[Cluster], None], seeded_bug: str, verdict: str, tmp_path: Path
 ) -> None:
-    flawed, correct = simulate(tmp_path, scenario, flaw), simulate(tmp_path, scenario)
-    assert flawed.verdict == verdict, explain(flawed.stored)
+    buggy, correct = simulate(tmp_path, scenario, seeded_bug), simulate(tmp_path, scenario)
+    assert buggy.verdict == verdict, explain(buggy.stored)
     assert correct.verdict is Verdict.VALID, explain(correct.stored)
 
 

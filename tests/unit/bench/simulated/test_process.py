@@ -15,7 +15,6 @@ from bench.simulated.environment import Environment
 from bench.simulated.observer import Observer
 from bench.simulated.process import SimulatedProcess
 from node.client_requests import ClientResponse, MakeSnapshot, Write
-from node.flaws import Parts
 from node.machine.kv import Command, SetKey
 from node.machine.state_machine import StateMachine
 from node.raft import Configuration, FlowLimits, HardState, Log, Raft, RequestVote, Snapshot, Timing, Transition
@@ -23,6 +22,7 @@ from node.raft.messages import AnyMessage
 from node.raft.transitions import Role, RoleChanged
 from node.records import Leased, Stopped
 from node.rounds import Bootstrap, IncomingRequest, Stop
+from node.seeded_bugs import Parts
 from node.server import Server
 from node.snapshots import SnapshotPolicy
 

@@ -139,9 +139,9 @@ def test_case_defaults_match_node_defaults(tmp_path: Path) -> None:
     assert (config.timing, config.flow, config.transport, config.snapshots) == defaults
 
 
-def test_flaw_is_passed_to_node(tmp_path: Path) -> None:
-    assert config_of(plan(1, flaw="forget_vote"), tmp_path).flaw == "forget_vote"
-    assert config_of(plan(1), tmp_path).flaw is None
+def test_seeded_bug_is_passed_to_node(tmp_path: Path) -> None:
+    assert config_of(plan(1, seeded_bug="forget_vote"), tmp_path).seeded_bug == "forget_vote"
+    assert config_of(plan(1), tmp_path).seeded_bug is None
 
 
 def test_addresses_and_paths_follow_plan(tmp_path: Path) -> None:

@@ -49,8 +49,8 @@ def fuzz(arguments: Collection[str]) -> testing.Result:
     return testing.CliRunner().invoke(main, ["--jobs", "1", *arguments])
 
 
-def first_failure(seeds: range, flaw: str | None = None) -> Simulation:
-    results = (simulate(case_of(seed, 5, flaw)) for seed in seeds)
+def first_failure(seeds: range, seeded_bug: str | None = None) -> Simulation:
+    results = (simulate(case_of(seed, 5, seeded_bug)) for seed in seeds)
     return next(result for result in results if result.violation)
 
 
@@ -63,7 +63,7 @@ def test_correct_node_passes_random_schedules(nodes: str) -> None:
 
 
 @pytest.mark.parametrize(
-    ("flaw", "invariant"),
+    ("seeded_bug", "invariant"),
     [
         ("heed_every_candidate", "no_disruptive_candidates"),
         ("forget_vote", "state_is_persisted"),
@@ -72,8 +72,8 @@ def test_correct_node_passes_random_schedules(nodes: str) -> None:
         ("unconfirmed_reads", "service_recovers"),
     ],
 )
-def test_seeded_bug_is_detected_by_expected_check(flaw: str, invariant: str) -> None:
-    violation = first_failure(range(8), flaw)
+def test_seeded_bug_is_detected_by_expected_check(seeded_bug: str, invariant: str) -> None:
+    violation = first_failure(range(8), seeded_bug)
     assert violation.finding.check == invariant
 
 
@@ -178,7 +178,7 @@ def test_same_seed_gives_identical_violation() -> None:
 
 
 def test_parallel_search_reports_the_lowest_failing_seed() -> None:
-    arguments = ["--seeds", "24-99", "--nodes", "3", "--flaw", "no_prev_check", "--no-shrink"]
+    arguments = ["--seeds", "24-99", "--nodes", "3", "--seeded-bug", "no_prev_check", "--no-shrink"]
     serial = fuzz(arguments).stdout.splitlines()[0]
     parallel = run_python("-m", "tools.fuzz_node", *arguments, "--jobs", "2").stdout.splitlines()[0]
     assert serial.startswith("INVALID found by seed")
@@ -186,7 +186,7 @@ def test_parallel_search_reports_the_lowest_failing_seed() -> None:
 
 
 def test_violation_is_printed_with_working_replay_command() -> None:
-    result = fuzz(["--seeds", "8", "--flaw", "commit_old_term"])
+    result = fuzz(["--seeds", "8", "--seeded-bug", "commit_old_term"])
     assert result.exit_code == 1
     (command,) = re.findall(r"replay: python -m tools.fuzz_node (.+)", result.output)
     (digest,) = re.findall(r"digest: (\w+)", result.output)
@@ -196,7 +196,7 @@ def test_violation_is_printed_with_working_replay_command() -> None:
 
 
 def test_violation_is_shrunk_and_fits_on_one_screen() -> None:
-    result = fuzz(["--seeds", "1", "--flaw", "commit_old_term"])
+    result = fuzz(["--seeds", "1", "--seeded-bug", "commit_old_term"])
     assert re.search("shrunk to 0 faults, from [1-9][0-9]* faults", result.output)
     assert "no fault is needed: it fails as soon as the cluster of" in result.output
     (headline,) = re.findall(r"(?m)^INVALID \w+: (n1 .*)", result.output)
@@ -228,7 +228,7 @@ def test_seeds_option_takes_count_or_ranges(
 
 
 def test_cluster_log_is_readable_and_in_time_order(tmp_path: Path) -> None:
-    fuzz(["--flaw", "commit_old_term", "--no-shrink"])
+    fuzz(["--seeded-bug", "commit_old_term", "--no-shrink"])
     (log,) = tmp_path.rglob("cluster.log")
     events = log.read_text().splitlines()
     assert [float(line.split()[0]) for line in events] == sorted(float(line.split()[0]) for line in events)
@@ -236,7 +236,7 @@ def test_cluster_log_is_readable_and_in_time_order(tmp_path: Path) -> None:
 
 
 def test_a_case_is_stored_as_found_and_can_be_shrunk_later(tmp_path: Path) -> None:
-    fuzz(["--flaw", "commit_old_term", "--no-shrink"])
+    fuzz(["--seeded-bug", "commit_old_term", "--no-shrink"])
     (file,) = tmp_path.rglob("case.json")
     assert case_file.load(file) == case_of(0, 5, "commit_old_term")
     assert "shrunk to 0 faults" in fuzz([str(file), "--shrink"]).output
@@ -279,7 +279,7 @@ def test_a_search_ends_at_its_time_limit() -> None:
 
 def test_ctrl_c_while_shrinking_keeps_the_case(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("tools.fuzz_node.__main__.shrink", lambda *_: signal.raise_signal(signal.SIGINT))
-    result = fuzz(["--flaw", "commit_old_term"])
+    result = fuzz(["--seeded-bug", "commit_old_term"])
     assert result.exit_code == 130
     assert "case.json" in result.output
 
@@ -294,8 +294,8 @@ def test_a_crash_or_an_outage_is_shrunk_and_replayed(
     if verdict == "CRASH":
         monkeypatch.setattr(KeyValueStore, "apply", as_node_code(die))
     monkeypatch.setattr("tools.fuzz_node.cases.LENGTHS_S", (1.0,) * 10)
-    flaw = ["--flaw", "unconfirmed_reads"] if verdict == "OUTAGE" else []
-    assert fuzz(["--nodes", "2", "--seeds", "1", *flaw]).exit_code == 3
+    seeded_bug = ["--seeded-bug", "unconfirmed_reads"] if verdict == "OUTAGE" else []
+    assert fuzz(["--nodes", "2", "--seeds", "1", *seeded_bug]).exit_code == 3
     (file,) = tmp_path.rglob("case.json")
     assert case_file.load(file).schedule.faults == ()
     replayed = fuzz([str(file)])
@@ -306,7 +306,7 @@ def test_a_crash_or_an_outage_is_shrunk_and_replayed(
 @pytest.mark.parametrize(
     ("arguments", "message"),
     [
-        (["--flaw", "os"], "'os'"),
+        (["--seeded-bug", "os"], "'os'"),
         (["forget_vote", "--nodes", "3"], "--nodes is for a search"),
         (["gone.json"], "No such file"),
         (["--nodes", "1"], "2<=x<=9"),
@@ -337,8 +337,8 @@ def test_a_case_for_real_processes_is_referred_to_the_bench(case: Case, tmp_path
 # Black-box checks
 
 
-def first_failed_black_box_check(seeds: range, runs: Path, flaw: str | None = None) -> str:
-    cases = (case_of(seed, 5, flaw) for seed in seeds)
+def first_failed_black_box_check(seeds: range, runs: Path, seeded_bug: str | None = None) -> str:
+    cases = (case_of(seed, 5, seeded_bug) for seed in seeds)
     executed = (run_case(case, runs=runs, world="simulated", visibility=Visibility.BLACK_BOX) for case in cases)
     return next(run.decisive.check for run in executed if run.verdict is Verdict.INVALID)
 
@@ -362,7 +362,7 @@ def test_white_box_invariants_detect_stale_reads() -> None:
 
 def test_black_box_checks_do_not_use_invariants(tmp_path: Path) -> None:
     """A candidacy without a pre-vote majority is invisible from outside, but two leaders show in the statuses."""
-    white_box = first_failure(range(2), flaw="count_own_vote_twice")
+    white_box = first_failure(range(2), seeded_bug="count_own_vote_twice")
     assert white_box.finding.check == "pre_vote_precedes_election"
     assert first_failed_black_box_check(range(5, 15), tmp_path, "count_own_vote_twice") == "statuses_are_consistent"
 

@@ -366,7 +366,7 @@ def simulate(case: Case) -> Evidence:
             run_with_recovery(cluster, case)
             assert_recovered(cluster)
     except (ViolationError, AssertionError):
-        assert case.flaw is not None
+        assert case.seeded_bug is not None
     return cluster.backend.evidence()
 
 
@@ -385,7 +385,7 @@ def test_scenarios_follow_raft(scenario: Callable[[Cluster], None]) -> None:
 
 
 @pytest.mark.parametrize(
-    ("flaw", "rule"),
+    ("seeded_bug", "rule"),
     [
         ("forget_vote", "vote_is_persistent"),
         ("forget_term", "term_is_persistent"),
@@ -395,7 +395,7 @@ def test_scenarios_follow_raft(scenario: Callable[[Cluster], None]) -> None:
         ("two_changes_at_once", "one_config_change_at_a_time"),
     ],
 )
-def test_seeded_bug_violates_the_expected_rule(flaw: str, rule: str) -> None:
-    finding = traces_follow_raft(simulate(case_file.load(BUGS[flaw].case_file)))
+def test_seeded_bug_violates_the_expected_rule(seeded_bug: str, rule: str) -> None:
+    finding = traces_follow_raft(simulate(case_file.load(BUGS[seeded_bug].case_file)))
     assert finding.verdict is Verdict.INVALID
     assert f"({rule}: " in finding.reason
