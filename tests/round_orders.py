@@ -13,5 +13,5 @@ def as_listed(body: Rounds, _seed: int, has_time: Callable[[], bool], _execution
 
 def planned_round(pair: str, seed: int = 0) -> PlannedRound:
     """Return the round of a text such as "power_loss" or "power_loss + after_restart"."""
-    name, _, circumstance = pair.partition(" + ")
-    return PlannedRound(name, seed, circumstance=circumstance)
+    name, _, modifier = pair.partition(" + ")
+    return PlannedRound(name, seed, modifier=modifier)

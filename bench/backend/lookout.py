@@ -135,7 +135,7 @@ class Lookout:
 def _repeats(finding: Finding, earlier: Finding) -> bool:
     """Return whether a violation adds nothing to one that was announced."""
     # Later reads may rename a proof, and the violations after it are likely to be its consequences.
-    if earlier.verdict is Verdict.INVALID or str(finding.situation) == str(earlier.situation):
+    if earlier.verdict is Verdict.INVALID or str(finding.signature) == str(earlier.signature):
         return True
     # An outage of reads is renamed once the writes have missed their deadline too.
     are_alike = finding.verdict is Verdict.OUTAGE and finding.check == earlier.check

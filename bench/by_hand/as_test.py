@@ -73,7 +73,7 @@ def write_rounds(body: Rounds, violation: KeptViolation, attempts: int, file: st
 
 
 def _choices(planned: PlannedRound) -> dict[str, object]:
-    return {"seed": planned.seed, "point": planned.point or None, "circumstance": planned.circumstance or None}
+    return {"seed": planned.seed, "point": planned.point or None, "modifier": planned.modifier or None}
 
 
 def write_steps(all_steps: Sequence[Step], nodes: int, *, asserts: bool = False) -> list[str]:

@@ -22,7 +22,7 @@ from bench.core.evidence import Evidence
 from bench.core.operations import Access, AdminRequest, Invoke, Operation
 from bench.core.steps import Command, Step
 from bench.core.timeline import Commanded, FaultArmed, FaultBegan, FaultEnded, RoundEnded, Status, Triggered
-from bench.core.verdict import Anomaly, Finding, Verdict, situation
+from bench.core.verdict import Anomaly, Finding, Verdict, signature
 from bench.workloads.key_value.requests import Freshness, Get, Put
 from faults.kinds import AnyFault, NodeFault, Stop
 from faults.kinds.base import ANY
@@ -76,7 +76,7 @@ def candidate_steps(finding: Finding, evidence: Evidence, case: Case) -> Iterato
         loads[RACE_S] = structs.replace(clients, rate_per_s=max(clients.rate_per_s, RACE_RATE_PER_S))
     for lead_s, start in loads.items():
         load = Commanded(first_s - lead_s, first_s - lead_s, (start,))
-        if situation(finding).symptom in LOADS:
+        if signature(finding).symptom in LOADS:
             stalled_s = finding.since_s or until_s
             yield (*_timed_steps([load, *faults], stalled_s, evidence, case), steps.AwaitDeadline())
         else:

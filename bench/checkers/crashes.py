@@ -153,7 +153,7 @@ def _as_name(pattern: str) -> str:
 
 
 def _describe(exited: Exit) -> tuple[str, str]:
-    """Return the kind of an exit, for its situation, and its phrase."""
+    """Return the kind of an exit, for its failure signature, and its phrase."""
     if isinstance(exited, ShutDown) and exited.forced:
         return "hang at a stop", f"hung at a graceful stop, and was killed after {exited.at_s - exited.since_s:.0f} s"
     code = exited.exit_code

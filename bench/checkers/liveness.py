@@ -47,7 +47,7 @@ from bench.core.timeline import (
     ViewsPolled,
 )
 from bench.core.verdict import Finding, Verdict, cite, passed
-from bench.core.violation import Situation
+from bench.core.violation import FailureSignature
 from faults.kinds import KINDS, Bandwidth, Delay, SlowDisk, Toxic
 from faults.links import CLIENT
 from faults.phrases import counted, in_term, listed
@@ -87,7 +87,7 @@ OUTAGES_OF_STALLS: dict[StallOutcome | None, tuple[str, str]] = {
 }
 """The kind of outage and its phrase, for each outcome of a stall that is an outage."""
 WITHOUT_SOME_NODES = ("never", "{recovered} only without some nodes")
-SPLIT_VIEWS = Situation("split views")
+SPLIT_VIEWS = FailureSignature("split views")
 
 
 class _Attempt(NamedTuple):
@@ -286,9 +286,9 @@ def _outage_of_recovery(ended: RecoveryFinished, stall: Stall, evidence: Evidenc
         phrase = phrase.format(recovered="the views agreed", stuck="the views still differed", seconds=round(lasted_s))
     else:
         phrase = phrase.format(recovered="served", stuck="not back in service", seconds=round(lasted_s))
-    situation = SPLIT_VIEWS if stall.is_about_views else Situation("no recovery")
+    signature = SPLIT_VIEWS if stall.is_about_views else FailureSignature("no recovery")
     finding = Finding(RECOVERY, Verdict.OUTAGE, f"{phrase}: {stall.reason}", stall.at_s, stall.details, rule=kind)
-    finding = replace(finding, nodes=stall.nodes, since_s=ended.since_s, situation=situation)
+    finding = replace(finding, nodes=stall.nodes, since_s=ended.since_s, signature=signature)
     if kind == "late":
         return Outage(finding, lasted_s, outcome=ended.outcome)
     given_up_s = ended.at_s if ended.outcome is StallOutcome.RESTART_DID_NOT_HELP else 0.0
@@ -609,15 +609,15 @@ def _outage(
     active = _active_throughout(since_s, due_s, evidence)
     faults = sorted({period.fault.kind for period in active if period.fault})
     rule = f"{kind} during {listed(faults)}" if faults else kind
-    situation = Situation(kind)
+    signature = FailureSignature(kind)
     for period in active:
         if _is_hung(period, evidence.settings) and period.target == _leader_at(period.since_s, evidence):
             rule = "the leader's disk hung"
-            situation = Situation(kind, f"while {rule}")
+            signature = FailureSignature(kind, f"while {rule}")
             reason += f", while the disk of the leader {period.target} hung"
             break
     notes = () if has_ended else (NEVER_ENDED,)
-    finding = Finding(CHECK, Verdict.OUTAGE, reason, due_s, rule=rule, notes=notes, situation=situation)
+    finding = Finding(CHECK, Verdict.OUTAGE, reason, due_s, rule=rule, notes=notes, signature=signature)
     finding = replace(finding, nodes=nodes, since_s=since_s, operations=cite(failed))
     return Outage(finding, lasted_s if has_ended else math.inf)
 

@@ -17,7 +17,7 @@ from bench.analysis.periods import (
 )
 from bench.checkers.fault_coverage import bypass_reason
 from bench.checkers.preconditions import precondition_of
-from bench.checkers.suspects import LOSSES, serving_node_notes, situation_of, without_bystanders
+from bench.checkers.suspects import LOSSES, serving_node_notes, signature_of, without_bystanders
 from bench.core.evidence import Evidence
 from bench.core.expected import Expected
 from bench.core.timeline import (
@@ -194,7 +194,7 @@ def with_clues(findings: Sequence[Finding]) -> list[Finding]:
 
 
 def with_notes(finding: Finding, evidence: Evidence) -> Finding:
-    """Add to a violation its situation, its precondition, and notes on other events of its nodes and the bench."""
+    """Add to a violation its failure signature, its precondition, and notes on other events of its nodes and the bench."""
     if not finding.verdict.is_violation:
         return finding
     since_s = causes_since_s(finding, evidence)
@@ -209,8 +209,8 @@ def with_notes(finding: Finding, evidence: Evidence) -> Finding:
         *_bench_notes(finding, evidence, at_s),
         *finding.notes,
     )
-    situation = situation_of(finding, evidence, since_s, at_s)
-    finding = replace(finding, notes=tuple(dict.fromkeys(notes)), situation=situation)
+    signature = signature_of(finding, evidence, since_s, at_s)
+    finding = replace(finding, notes=tuple(dict.fromkeys(notes)), signature=signature)
     return replace(finding, precondition=precondition_of(finding, evidence, since_s, at_s))
 
 

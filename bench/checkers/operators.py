@@ -15,7 +15,7 @@ from bench.core.evidence import Evidence
 from bench.core.operations import Access, Join, Leave, Operation, Transfer
 from bench.core.timeline import RoundEnded, Status
 from bench.core.verdict import Finding, Verdict, cite
-from bench.core.violation import Situation
+from bench.core.violation import FailureSignature
 from faults.phrases import counted
 
 CHECK = "operator_requests_succeed"
@@ -68,7 +68,7 @@ def _outage(attempts: Sequence[Operation], lasted_s: float) -> Outage:
         nodes=(last.node,),
         since_s=since_s,
         operations=cite([attempts[0], last]),
-        situation=Situation(f"no {function}", "in an idle cluster"),
+        signature=FailureSignature(f"no {function}", "in an idle cluster"),
         advice=(f'if the system or its system config cannot do that, add unsupported = ["{function}"]',),
     )
     return Outage(finding, math.inf)

@@ -20,7 +20,7 @@ from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation
 from bench.core.steps import Heal, Inject, Restart
 from bench.core.timeline import RecoveryBegan, ShardsFound, Started
-from bench.core.verdict import Finding, Verdict, situation
+from bench.core.verdict import Finding, Verdict, signature
 from bench.core.violation import KeptViolation, Precondition, Requests
 from faults.kinds import Cut, FailedFsync, FullDisk, Pause, Stop
 
@@ -39,7 +39,7 @@ class _Interval(NamedTuple):
 
 def precondition_of(finding: Finding, evidence: Evidence, since_s: float, at_s: float) -> Precondition:
     """Return the precondition of a violation whose cause lies between these times."""
-    found = situation(finding)
+    found = signature(finding)
     periods = [period for period in cluster_fault_periods(evidence) if period.overlaps(since_s, at_s)]
     suspects = found.faults or [period.fault.kind for period in reversed(periods) if period.fault]
     hit = faults_that_hit(evidence)
@@ -73,8 +73,8 @@ def _strictest_first(finding: Finding, cited: Sequence[Operation], evidence: Evi
 
 def assumed_precondition(case: Case, violation: KeptViolation) -> Precondition:
     """Return the precondition for a case that stores none, from the name of its violation and from its steps."""
-    symptom = violation.situation.symptom
-    cause = violation.situation.faults[:1]
+    symptom = violation.signature.symptom
+    cause = violation.signature.faults[:1]
     entries = case.body.entries
     injected = [step.fault for step in entries if isinstance(step, Inject)]
     faults = tuple(dict.fromkeys([*cause, *(fault.kind for fault in injected)]))

@@ -1,6 +1,6 @@
 """The suspects for a violation: what its nodes had just done, and the faults that can have touched it.
 
-The faults make up its `Situation`, which tells apart two bugs with one symptom. Roles appear only in notes, because a
+The faults make up its `FailureSignature`, which tells apart two bugs with one symptom. Roles appear only in notes, because a
 poll may or may not have seen a change of role in time.
 """
 
@@ -22,8 +22,8 @@ from bench.analysis.periods import (
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation
 from bench.core.timeline import FaultBegan, FaultEnded, Record, RoundEnded, Started, Status, Triggered, UnsyncedDataLost
-from bench.core.verdict import Anomaly, Finding, Verdict, situation
-from bench.core.violation import CONNECTED, ISOLATED, Situation
+from bench.core.verdict import Anomaly, Finding, Verdict, signature
+from bench.core.violation import CONNECTED, ISOLATED, FailureSignature
 from faults.kinds import (
     ClockJump,
     Cut,
@@ -152,11 +152,11 @@ def _leader_of(op: Operation, evidence: Evidence) -> Status | None:
     return _last_leader(evidence, op.completed_s + LATE_PROOF_S) or _last_leader(evidence, op.completed_s)
 
 
-def situation_of(finding: Finding, evidence: Evidence, since_s: float, at_s: float) -> Situation:
-    """Return the situation of a violation whose cause lies between these times."""
+def signature_of(finding: Finding, evidence: Evidence, since_s: float, at_s: float) -> FailureSignature:
+    """Return the failure signature of a violation whose cause lies between these times."""
     if finding.verdict is Verdict.CRASH:  # Its message says more than any fault.
-        return Situation(f"crash ({finding.rule})" if finding.rule else finding.check)
-    known = situation(finding)
+        return FailureSignature(f"crash ({finding.rule})" if finding.rule else finding.check)
+    known = signature(finding)
     if finding.verdict is Verdict.FAILED:
         return known
     cited = cited_operations(finding, evidence) if finding.anomaly in OLD_READS else []
@@ -178,7 +178,7 @@ def situation_of(finding: Finding, evidence: Evidence, since_s: float, at_s: flo
         return fault not in own, fault not in own and not has_lasted, rank, is_too_early
 
     kinds = dict.fromkeys(fault.kind for fault, _ in sorted(around, key=unlikeliness))
-    return Situation(known.symptom, place, tuple(kinds))
+    return FailureSignature(known.symptom, place, tuple(kinds))
 
 
 def _is_earlier_power_loss_elsewhere(period: Period, write: Operation) -> bool:

@@ -93,7 +93,7 @@ def _outages(evidence: Evidence, ready: Ready, calm_since_s: float, calm_until_s
         reason = f"without a fault, the views differed for {until_s - since_s:.1f} s: {views.summary(found)}"
         nodes = tuple(dict.fromkeys(node for disagreement in found for node in disagreement.nodes))
         finding = Finding(CHECK, Verdict.OUTAGE, reason, due_s, views.describe_starts(known, members))
-        yield Outage(replace(finding, nodes=nodes, since_s=since_s, situation=SPLIT_VIEWS), agreed_s - since_s)
+        yield Outage(replace(finding, nodes=nodes, since_s=since_s, signature=SPLIT_VIEWS), agreed_s - since_s)
 
 
 def _splits(polls: Sequence[ViewsPolled], members: Sequence[str]) -> Iterator[tuple[float, float]]:

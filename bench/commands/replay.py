@@ -149,9 +149,9 @@ class _Replay:
         if attempts == 1:  # Several attempts run in other processes, and each gets only a line.
             runner = replace(runner, explain=partial(print_lines, self.out))
         if case.violation and not (bug or self.keep):
-            if str(case.violation.situation) in self.ignored:
+            if str(case.violation.signature) in self.ignored:
                 advice = "the case was kept for it; name only others"
-                raise UserError(f"cannot ignore {case.violation.situation}: {advice}")
+                raise UserError(f"cannot ignore {case.violation.signature}: {advice}")
             self.recurrence = Recurrence(case, self.ignored)
             return decide(self.out, runner, case, self.recurrence, self.attempts)
         click.get_current_context().with_resource(stack_hooks(self.out, case, earlier))

@@ -239,7 +239,7 @@ class PlannedRound(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit
     seed: int = 0
     point: str = ""
     """For a round with a crash point, a wildcard for its call. By default the round chooses one."""
-    circumstance: str = ""
+    modifier: str = ""
     """The name of an event before, during or after the round, such as ``"then_restart"``. The default is none."""
 
     def __post_init__(self) -> None:
@@ -247,8 +247,8 @@ class PlannedRound(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit
 
     @property
     def pair(self) -> str:
-        """The name with its circumstance, if it has one, as in "power_loss + after_restart"."""
-        return f"{self.name} + {self.circumstance}" if self.circumstance else self.name
+        """The name with its modifier, if it has one, as in "power_loss + after_restart"."""
+        return f"{self.name} + {self.modifier}" if self.modifier else self.name
 
     def __str__(self) -> str:
         return f"{self.pair} at `{self.point}`" if self.point else self.pair

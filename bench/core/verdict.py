@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation
-from bench.core.violation import Precondition, Situation
+from bench.core.violation import FailureSignature, Precondition
 from faults.arguments import convert_fields
 
 NO_BENCH_FAILURE = "no_bench_failure"
@@ -174,7 +174,7 @@ class Finding:
     """The operations that reproduce the violation; the HTML page gives each a lane."""
     cycle: tuple[Edge, ...] = field(default=(), compare=False)
     """The dependencies that contradict each other; the HTML page draws them."""
-    situation: Situation | None = field(default=None, compare=False)
+    signature: FailureSignature | None = field(default=None, compare=False)
     """The identity by which runs recognise a violation again. The bench sets it."""
     precondition: Precondition | None = field(default=None, compare=False)
     """The events that another run needs to reproduce the violation. The bench sets it."""
@@ -200,10 +200,10 @@ class Finding:
         )
 
 
-def situation(finding: Finding) -> Situation:
+def signature(finding: Finding) -> FailureSignature:
     """Return the identity of a violation. Without notes, that is its anomaly, or its check and rule."""
     check = f"{finding.check} ({finding.rule})" if finding.rule else finding.check
-    return finding.situation or Situation(str(finding.anomaly or check))
+    return finding.signature or FailureSignature(str(finding.anomaly or check))
 
 
 def passed(check: str, examined: int, reason: str, why_skipped: str) -> Finding:
@@ -231,7 +231,7 @@ def first_violation(findings: Iterable[Finding]) -> Finding | None:
 
 
 def distinct_violations(findings: Iterable[Finding], ignored: Collection[str] = ()) -> list[Finding]:
-    """Return the first violation of each situation.
+    """Return the first violation of each failure signature.
 
     All proofs count as one, because one bug often fails several checks. A proof that is `ignored` hides no other.
     """
@@ -241,7 +241,7 @@ def distinct_violations(findings: Iterable[Finding], ignored: Collection[str] = 
         is_proof = finding.verdict is Verdict.INVALID
         is_explained = (finding.is_secondary and first) or (is_proof and has_proof)
         if finding.verdict.is_violation and not is_explained:
-            name = str(situation(finding))
+            name = str(signature(finding))
             first.setdefault(name, finding)
             has_proof |= is_proof and name not in ignored
     return list(first.values())

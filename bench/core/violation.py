@@ -27,7 +27,7 @@ PHRASES: dict[Requests, str] = {
 }
 
 
-class Situation(NamedTuple):
+class FailureSignature(NamedTuple):
     """A violation's symptom and circumstances, without nodes and times. Its text is the name that users see.
 
     Two bugs can have one symptom, so "lost write after crash" and "lost write after power_loss" are two findings.
@@ -78,7 +78,7 @@ class KeptViolation(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fi
     """The violation that a live case has shown, and how often it recurred."""
 
     verdict: Literal["INVALID", "CRASH", "OUTAGE", "FAILED"]
-    situation: Situation
+    signature: FailureSignature
     reason: str = ""
     """Its headline in one run, for readers."""
     precondition: Precondition | None = None

@@ -13,7 +13,7 @@ from bench.checkers.liveness import NEVER_ENDED
 from bench.checkers.suspects import OLD_READS
 from bench.core.evidence import Evidence
 from bench.core.timeline import RoundEnded
-from bench.core.verdict import Finding, Verdict, situation
+from bench.core.verdict import Finding, Verdict, signature
 from bench.report import terminal
 from bench.report.causes import Explanation, is_same_fault
 from bench.report.explain import explain_stored_run
@@ -85,7 +85,7 @@ def _explanation(view: RunView, findings: Sequence[Finding]) -> Explanation | No
     """Return the explanation of one of these findings, if the run has a violation."""
     if view.explanation is None:
         return None
-    if situation(view.explanation.finding) in map(situation, findings):
+    if signature(view.explanation.finding) in map(signature, findings):
         return view.explanation
     return explain_stored_run(view.evidence, view.run.manifest, findings[0])
 
@@ -94,7 +94,7 @@ def _with_few_details(finding: Finding, view: RunView, explanation: Explanation)
     """Drop the details that the events repeat, and cut the others. A failed assertion keeps its source and values."""
     if finding.verdict is Verdict.FAILED or not finding.verdict.is_violation:
         return finding
-    if situation(finding) == situation(explanation.finding) and finding.detected_by is not None:
+    if signature(finding) == signature(explanation.finding) and finding.detected_by is not None:
         cites_operations = bool(finding.operations) and finding.since_s is None
         has_traces = not terminal.system_of(view.run.manifest)
         if cites_operations or (has_traces and finding.verdict is not Verdict.CRASH):

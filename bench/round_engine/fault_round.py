@@ -12,8 +12,8 @@ from bench.cluster.cluster import Cluster
 from bench.core.body import ClusterSize
 from bench.core.capabilities import STOPS
 from bench.core.timeline import FaultArmed, FaultBegan
-from bench.round_engine.circumstances import Place
 from bench.round_engine.context import RoundContext
+from bench.round_engine.modifiers import Place
 from bench.round_engine.runner import RoundFunction
 from bench.workloads import check_needs
 from faults.arguments import convert, converts_arguments

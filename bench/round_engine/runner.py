@@ -32,10 +32,10 @@ from bench.core.workload import Workload
 from bench.recovery.checklist import RESTART_OF_ALL
 from bench.recovery.convergence import differing_views
 from bench.recovery.phase import RecoveryPhase
-from bench.round_engine.circumstances import in_circumstance
 from bench.round_engine.cluster import RoundCluster
 from bench.round_engine.context import Experience, RoundContext, usual_election_s
 from bench.round_engine.load import BackgroundClients, Load, Mix
+from bench.round_engine.modifiers import with_modifier
 from bench.user_code.tracebacks import without_pytest
 from faults.disk.file_calls import FileCall
 from faults.errors import UserError
@@ -228,7 +228,7 @@ class RoundRunner:
     def _call(self, planned: PlannedRound, function: RoundFunction, context: RoundContext) -> str:
         """Call the round's function, and return why it did not complete, or ""."""
         try:
-            with self._collecting_file_calls(context), in_circumstance(planned.circumstance, self._cluster, context):
+            with self._collecting_file_calls(context), with_modifier(planned.modifier, self._cluster, context):
                 function.call(self._cluster, context)
         except BaseException as raised:
             error = without_pytest(raised)

@@ -14,7 +14,7 @@ from bench.core.steps import Administer, Inject, Restart, Send, Spawn, Step, Ste
 from bench.core.timeline import Commanded, UnrecordedRequest
 from bench.core.verdict import Finding, Verdict, first_violation
 from bench.core.violation import KeptViolation
-from bench.round_engine.circumstances import CIRCUMSTANCES
+from bench.round_engine.modifiers import MODIFIERS
 from bench.rounds import ROUNDS
 from bench.runs import by_hand, case_file, checking, store
 from bench.runs.manifest import Manifest, RunKind
@@ -131,7 +131,7 @@ def _test_of_finding(case: Case, violation: KeptViolation, manifest: Manifest) -
     warnings: tuple[str, ...] = () if violation.reproduced else (NO_RATE,)
     if case.found:
         warnings += (SHRUNK,)
-    name = f"against {violation.situation}"
+    name = f"against {violation.signature}"
     marker = _marker(case, manifest, case.settings)
     if isinstance(body, Steps):
         about = [found, f"{rate} {CHECKED}", *warnings]
@@ -145,8 +145,8 @@ def _test_of_finding(case: Case, violation: KeptViolation, manifest: Manifest) -
         raise UserError(f"a schedule has no steps; copy {store.SMALLEST} into your tests as NAME.case.json")
     names = dict.fromkeys(planned.name for planned in body.rounds)
     executed = [f"{name}: {ROUNDS[name].description}" if name in ROUNDS else name for name in names]
-    circumstances = dict.fromkeys(planned.circumstance for planned in body.rounds)
-    executed += [f"{name}: {CIRCUMSTANCES[name].description}" for name in circumstances if name in CIRCUMSTANCES]
+    modifiers = dict.fromkeys(planned.modifier for planned in body.rounds)
+    executed += [f"{name}: {MODIFIERS[name].description}" for name in modifiers if name in MODIFIERS]
     statements = write_rounds(body, violation, attempts, manifest.file and str(_relative(Path(manifest.file))))
     marker["workload"] = None if case.workload == OWN else case.workload
     about = [found, RUNS_ROUNDS, *executed, rate, *warnings]

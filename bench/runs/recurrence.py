@@ -13,8 +13,8 @@ from bench.analysis.periods import likely_round
 from bench.checkers.fault_coverage import some_fault_hit
 from bench.core.case import Case, Rounds
 from bench.core.coverage import Coverage, RoundResult
-from bench.core.verdict import Anomaly, Finding, Verdict, by_precedence, distinct_violations, situation
-from bench.core.violation import CONNECTED, ISOLATED, KeptViolation, Precondition, Situation
+from bench.core.verdict import Anomaly, Finding, Verdict, by_precedence, distinct_violations, signature
+from bench.core.violation import CONNECTED, ISOLATED, FailureSignature, KeptViolation, Precondition
 from bench.round_engine.runner import STOPPED_AT_VIOLATION
 from bench.runs.checking import OUTCOME
 from bench.runs.runner import Run
@@ -69,7 +69,7 @@ def kept_violation(finding: Finding, coverage: Coverage, ignored: Collection[str
     verdict: Any = finding.verdict.value
     return KeptViolation(
         verdict=verdict,
-        situation=situation(finding),
+        signature=signature(finding),
         reason=finding.reason,
         precondition=finding.precondition,
         round=name,
@@ -83,26 +83,26 @@ def find_in(run: Run, wanted: KeptViolation) -> Finding | None:
 
     A secondary one counts only if no better one of its verdict explains it.
     """
-    name = str(wanted.situation)
+    name = str(wanted.signature)
     violations = [finding for finding in by_precedence(run.findings) if finding.verdict == wanted.verdict]
     primary = [finding for finding in violations if not finding.is_secondary] or violations
     other_names = set(wanted.ignored) - {name}
     alike = (
-        found for found in primary if _has_symptom(found, wanted.situation) and _has_cause(found, wanted.situation)
+        found for found in primary if _has_symptom(found, wanted.signature) and _has_cause(found, wanted.signature)
     )
-    repeats = (found for found in alike if str(situation(found)) not in other_names)
-    return min(repeats, key=lambda finding: str(situation(finding)) != name, default=None)
+    repeats = (found for found in alike if str(signature(found)) not in other_names)
+    return min(repeats, key=lambda finding: str(signature(finding)) != name, default=None)
 
 
-def _has_symptom(finding: Finding, wanted: Situation) -> bool:
+def _has_symptom(finding: Finding, wanted: FailureSignature) -> bool:
     if wanted.symptom == Anomaly.LOST_OR_STALE:
         return finding.anomaly in (Anomaly.LOST_OR_STALE, Anomaly.LOST_WRITE, Anomaly.STALE_READ)
-    return situation(finding).symptom == wanted.symptom
+    return signature(finding).symptom == wanted.symptom
 
 
-def _has_cause(finding: Finding, wanted: Situation) -> bool:
+def _has_cause(finding: Finding, wanted: FailureSignature) -> bool:
     """Return whether the bench did the same before both: each one's likeliest cause is among the other's faults."""
-    found = situation(finding)
+    found = signature(finding)
     if wanted.place in (ISOLATED, CONNECTED):
         return found.place == wanted.place
     if not wanted.faults:
@@ -237,7 +237,7 @@ class Recurrence:
         names = Counter[str]()
         for run in self.runs:
             if run not in self.failed:
-                violations = [str(situation(finding)) for finding in distinct_violations(run.findings, self._ignored)]
+                violations = [str(signature(finding)) for finding in distinct_violations(run.findings, self._ignored)]
                 names.update(violations)
                 if set(violations) <= set(self._ignored):
                     errors = (finding for finding in run.findings if finding.verdict is Verdict.ERROR)
@@ -254,12 +254,12 @@ class Recurrence:
         if find_in(run, kept):
             return ""
         if run.verdict is Verdict.INVALID:
-            return f"it ended at another violation, {situation(run.decisive)}"
+            return f"it ended at another violation, {signature(run.decisive)}"
         body = self._case.body
         has_skipped_rounds = isinstance(body, Rounds) and len(run.coverage.rounds) < len(body.rounds) * body.repeat
         for other in distinct_violations(run.findings):
             if has_skipped_rounds or other.verdict is Verdict.CRASH or other.verdict == kept.verdict:
-                return f"another violation may have hidden it, {situation(other)}"
+                return f"another violation may have hidden it, {signature(other)}"
         return why_inconclusive(run, kept.round, needs_precondition=kept.needs_precondition)
 
     @property
@@ -296,7 +296,7 @@ class Recurrence:
         """Return the answer with its counts, and then what else went wrong."""
         kept = self._violation
         attempts = counted(len(self.runs), "attempt", "attempts")
-        lines = [f"{self.answer}: {kept.situation} {self.summary()}"]
+        lines = [f"{self.answer}: {kept.signature} {self.summary()}"]
         if kept.precondition:
             lines.append(f"  precondition: {kept.precondition}")
         if kept.attempts:

@@ -3,8 +3,8 @@
 from pathlib import Path
 
 from bench.core.capabilities import CAPABILITIES
-from bench.round_engine.circumstances import CIRCUMSTANCES
 from bench.round_engine.fault_round import gather
+from bench.round_engine.modifiers import MODIFIERS
 from bench.rounds import ROUNDS, Round
 from bench.systems.protocol import SystemDefinition
 from bench.user_code.loading import execute_file
@@ -30,6 +30,6 @@ def known_rounds(file: Path | None) -> dict[str, Round]:
 
 
 def check_unsupported(system: SystemDefinition) -> None:
-    """Raise UserError if the system config's `unsupported` has a name that is no capability, round or circumstance."""
+    """Raise UserError if the system config's `unsupported` has a name that is no capability, round or modifier."""
     families = (round_.family for round_ in ROUNDS.values())
-    system.check_unsupported(dict.fromkeys((*CAPABILITIES, *FUNCTIONS, *families, *ROUNDS, *CIRCUMSTANCES)))
+    system.check_unsupported(dict.fromkeys((*CAPABILITIES, *FUNCTIONS, *families, *ROUNDS, *MODIFIERS)))

@@ -344,7 +344,7 @@ class Session:
     def _decides(self, found: Finding) -> bool:
         if self._spec.is_wanted:  # That violation may still come.
             return found.verdict is Verdict.INVALID
-        return str(found.situation) not in self._spec.ignored
+        return str(found.signature) not in self._spec.ignored
 
     # The test
 

@@ -24,7 +24,7 @@ from bench.core.violation import Precondition
 from bench.core.workload import Workload
 from bench.live.capabilities import why_unsupported_here
 from bench.recovery.phase import RecoveryMode
-from bench.round_engine.circumstances import CIRCUMSTANCES
+from bench.round_engine.modifiers import MODIFIERS
 from bench.round_engine.runner import RoundRunner
 from bench.rounds import Round
 from bench.runs import checking
@@ -263,12 +263,12 @@ def _for_rounds(spec: RunSpec, body: Rounds, of_load: Sequence[str], known: Mapp
     for number, planned in enumerate(body.rounds):
         if planned.name not in known:
             raise UserError(f"there is no round {planned.name!r}; see `list --all`, or pass its file with --rounds")
-        if known[planned.name].place == "start" and (number or planned.circumstance):
-            raise UserError(f"cannot run {planned.pair}: it starts the nodes; put it first, without a circumstance")
+        if known[planned.name].place == "start" and (number or planned.modifier):
+            raise UserError(f"cannot run {planned.pair}: it starts the nodes; put it first, without a modifier")
         needs |= dict.fromkeys(known[planned.name].needs)
-        if planned.circumstance:
-            require_known("circumstance", planned.circumstance, CIRCUMSTANCES)
-            needs |= dict.fromkeys(CIRCUMSTANCES[planned.circumstance].needs)
+        if planned.modifier:
+            require_known("modifier", planned.modifier, MODIFIERS)
+            needs |= dict.fromkeys(MODIFIERS[planned.modifier].needs)
     return replace(
         spec,
         needs=tuple(needs),

@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, replace
 
 from bench.core.case import Case
 from bench.core.coverage import Coverage
-from bench.core.verdict import Finding, Verdict, distinct_violations, situation
+from bench.core.verdict import Finding, Verdict, distinct_violations, signature
 from bench.core.violation import KeptViolation
 from bench.runs.recurrence import find_in, kept_violation
 from bench.runs.runner import Run
@@ -67,11 +67,11 @@ class CaseResult:
 
     @property
     def kind(self) -> str:
-        """The name under which a search files the violation: its situation."""
-        return str(situation(self.finding))
+        """The name under which a search files the violation: its failure signature."""
+        return str(signature(self.finding))
 
     def beside(self, ignored: Collection[str]) -> CaseResult:
-        """Return the result with a violation for each situation. One that is ignored then hides no other."""
+        """Return the result with a violation for each failure signature. One that is ignored then hides no other."""
         if not (self.run and self.violation):
             return self
         first, *others = distinct_violations(self.run.findings, ignored)

@@ -9,7 +9,7 @@ from typing import Any, NamedTuple
 from bench.core.case import Case, LoadSize, NodeSettings, Rounds, Settings
 from bench.core.verdict import Visibility
 from bench.live.capabilities import unsupported_here, why_unsupported_here
-from bench.round_engine.circumstances import CIRCUMSTANCES
+from bench.round_engine.modifiers import MODIFIERS
 from bench.rounds import Round
 from bench.runs.round_files import check_unsupported
 from bench.search.order import plan_rounds
@@ -49,7 +49,7 @@ class SearchSpace(NamedTuple):
     left_out: frozenset[str] = frozenset()
     """The faults that the user has excluded."""
     rounds: tuple[RoundSpec, ...] = ()
-    circumstances: tuple[str, ...] = ()
+    modifiers: tuple[str, ...] = ()
     sizes: tuple[int, ...] = SIZES
     workloads: tuple[str, ...] = ()
     """The workloads that have the checks of the system's default one."""
@@ -63,9 +63,9 @@ class SearchSpace(NamedTuple):
         excluded: Collection[str] = (),
         named: Collection[str] = (),
     ) -> SearchSpace:
-        """Return the cases with the rounds and circumstances that the system supports here. Raises UserError.
+        """Return the cases with the rounds and modifiers that the system supports here. Raises UserError.
 
-        The circumstances that are `excluded` are left out too. A round or a family that the user has `named` runs
+        The modifiers that are `excluded` are left out too. A round or a family that the user has `named` runs
         even if the system config lists it as unsupported.
         """
         system = self.system.definition
@@ -92,10 +92,10 @@ class SearchSpace(NamedTuple):
         return self._replace(
             without=without,
             rounds=tuple(runnable),
-            circumstances=tuple(
+            modifiers=tuple(
                 name
-                for name, circumstance in CIRCUMSTANCES.items()
-                if (without | self.left_out).isdisjoint(circumstance.needs)
+                for name, modifier in MODIFIERS.items()
+                if (without | self.left_out).isdisjoint(modifier.needs)
                 and not (name in excluded or system.why_unsupported(name))
             ),
             sizes=tuple(size for size in sizes if fitting(runnable, size)),

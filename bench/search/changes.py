@@ -89,8 +89,8 @@ def rank(skips: Iterable[Skipped]) -> list[Change]:
 
 
 def measured_failovers_s(rounds: Iterable[RoundEnded]) -> list[float]:
-    """Return the durations of the failovers from a known leader that no circumstance has slowed."""
-    plain = [ended for ended in rounds if not (ended.round.circumstance or ended.has_stand_in)]
+    """Return the durations of the failovers from a known leader that no modifier has slowed."""
+    plain = [ended for ended in rounds if not (ended.round.modifier or ended.has_stand_in)]
     return [seconds for ended in plain for seconds in ended.failovers_s]
 
 

@@ -42,7 +42,7 @@ class CaseEvent(NamedTuple):
     seconds: float | None = None
     """The length of a round that has ended. With None, the activity begins."""
     pair: str = ""
-    """The round with its circumstance, if it has one."""
+    """The round with its modifier, if it has one."""
     violation: Finding | None = None
     """A violation that the case has just proven."""
     rounds: tuple[RoundEnded, ...] = ()
@@ -57,11 +57,11 @@ class CaseEvent(NamedTuple):
     @property
     def finding(self) -> str:
         """The name of the `violation`, or ""."""
-        return str(self.violation.situation) if self.violation else ""
+        return str(self.violation.signature) if self.violation else ""
 
 
 Executions = Mapping[str, tuple[int, float]]
-"""The number of runs of each activity, and their seconds. A pair of a round and a circumstance has no seconds."""
+"""The number of runs of each activity, and their seconds. A pair of a round and a modifier has no seconds."""
 
 
 def with_events(earlier: Executions, events: Iterable[CaseEvent]) -> Executions:
@@ -116,7 +116,7 @@ class SearchContext:
 
     def report_if_new(self, seed: int, found: Finding, evidence: Evidence) -> bool:
         """Report a certain violation, unless it is known or may be ignored. Return whether it was reported."""
-        name = str(found.situation)
+        name = str(found.signature)
         # The recovery phase may rename an anomaly.
         may_be_ignored = found.anomaly and any(other.startswith(tuple(Anomaly)) for other in self.ignored)
         if name in self.ignored or may_be_ignored or self.has_found(name):
@@ -146,7 +146,7 @@ class SearchRoundRunner(RoundRunner):
         super().__init__(cluster, workload, size)
 
     def run(self, planned: PlannedRound, function: RoundFunction) -> str:
-        self._report(planned.name, pair=planned.pair if planned.circumstance else "")
+        self._report(planned.name, pair=planned.pair if planned.modifier else "")
         since_s = self._cluster.now_s
         missed = super().run(planned, function)
         # The search charges a round for its finding. With the wait for an outage too, it would hardly run again.
@@ -214,7 +214,7 @@ class SearchRoundRunner(RoundRunner):
     @property
     def _is_ignored(self) -> bool:
         """Whether there are violations, and the search has ignored all of them."""
-        names = {str(found.situation) for found in self._lookout.violations}
+        names = {str(found.signature) for found in self._lookout.violations}
         return bool(names and names.issubset(self._search.ignored))
 
     def _on_long_wait(self) -> None:
@@ -234,7 +234,7 @@ class SearchRoundRunner(RoundRunner):
         """Report to the search that an activity begins, or has taken `seconds`."""
         search = self._search
         event = CaseEvent(self._backend.plan.seed, activity, seconds=seconds, pair=pair)
-        counting = (found for found in self._lookout.violations if str(found.situation) not in search.ignored)
+        counting = (found for found in self._lookout.violations if str(found.signature) not in search.ignored)
         if worst := next(counting, None):
-            event = event._replace(verdict=worst.verdict, is_known=search.has_found(str(worst.situation)))
+            event = event._replace(verdict=worst.verdict, is_known=search.has_found(str(worst.signature)))
         search.report(event)

@@ -245,7 +245,7 @@ class Search:
         rounds = [ended.round for run in self.totals.runs(decided=True) for ended in run.coverage.rounds]
         points = tuple((planned.name, planned.point) for planned in rounds if planned.point)
         context = SearchContext(
-            Order(self.space.rounds, self.space.circumstances),
+            Order(self.space.rounds, self.space.modifiers),
             ends_at,
             points,
             earlier=self.activities.executions,

@@ -1,6 +1,6 @@
 """The order in which a search runs its rounds: breadth first, and then each for its share of the time.
 
-Every family of rounds runs plainly first. After that most runs get a circumstance that the round has not had yet.
+Every family of rounds runs plainly first. After that most runs get a modifier that the round has not had yet.
 
 A case begins with a list of the rounds that it can run, and chooses the next one when the last has ended. The choice
 depends on what all cases have run so far, so the run stores the rounds that it has run, and those replay.
@@ -13,9 +13,9 @@ from dataclasses import dataclass
 from typing import get_args
 
 from bench.core.case import PlannedRound, Rounds
-from bench.round_engine.circumstances import CIRCUMSTANCES, Place
+from bench.round_engine.modifiers import MODIFIERS, Place
 from bench.search.context import Executions
-from bench.search.selection import FAULT_NAMES, RoundSpec, circumstances_of
+from bench.search.selection import FAULT_NAMES, RoundSpec, modifiers_of
 
 USUAL_S = 3.0
 """About the mean length of a round. Each run counts as this much besides its time, or short rounds would dominate."""
@@ -27,9 +27,9 @@ EARLY_RUNS = 2
 JITTER = 0.5
 """The share by which chance may postpone a round, so that searches from different seeds differ."""
 MIN_NODES = 3
-"""A smaller cluster has no node to spare for a circumstance."""
+"""A smaller cluster has no node to spare for a modifier."""
 PLAIN_SHARE = 0.25
-"""The share of the runs that stay plain, because a circumstance can spoil the race that a round aims at."""
+"""The share of the runs that stay plain, because a modifier can spoil the race that a round aims at."""
 
 
 def plan_rounds(seed: int, rounds: Sequence[RoundSpec]) -> tuple[PlannedRound, ...]:
@@ -45,7 +45,7 @@ class Order:
     """A `RoundOrder` for the `rounds` of one search. Workers receive it as a pickle."""
 
     rounds: tuple[RoundSpec, ...]
-    circumstances: tuple[str, ...] = ()
+    modifiers: tuple[str, ...] = ()
 
     def __call__(
         self, body: Rounds, seed: int, has_time: Callable[[], bool], executions: Callable[[], Executions]
@@ -59,8 +59,8 @@ class Order:
             candidates = [spec for spec in self.rounds if spec.place == place and spec.name in seeds]
             so_far = executions()
             if spec := self._choose(candidates, so_far, rng):
-                circumstance = self._choose_circumstance(spec, body, so_far, rng)
-                yield PlannedRound(spec.name, seeds[spec.name] + executed, circumstance=circumstance)
+                modifier = self._choose_modifier(spec, body, so_far, rng)
+                yield PlannedRound(spec.name, seeds[spec.name] + executed, modifier=modifier)
                 executed += 1
 
         yield from run_best("start")
@@ -91,17 +91,17 @@ class Order:
 
         return min(candidates, key=cost, default=None)
 
-    def _choose_circumstance(self, spec: RoundSpec, body: Rounds, so_far: Executions, rng: random.Random) -> str:
+    def _choose_modifier(self, spec: RoundSpec, body: Rounds, so_far: Executions, rng: random.Random) -> str:
         """Return one of those that the round has had least often, or "" while it or a family of the case is new."""
         families = {other.family for other in self.rounds if other.name in so_far}
         in_case = {planned.name for planned in body.rounds}
         is_early = any(
             other.family not in families for other in self.rounds if other.place == "any" and other.name in in_case
         )
-        fitting = circumstances_of(spec, self.circumstances) if body.nodes >= MIN_NODES else []
+        fitting = modifiers_of(spec, self.modifiers) if body.nodes >= MIN_NODES else []
         if not fitting or is_early or spec.name not in so_far or rng.random() < PLAIN_SHARE:
             return ""
-        executions = {name: so_far.get(PlannedRound(spec.name, circumstance=name).pair, (0,))[0] for name in fitting}
+        executions = {name: so_far.get(PlannedRound(spec.name, modifier=name).pair, (0,))[0] for name in fitting}
         rarest = [name for name in fitting if executions[name] == min(executions.values())]
-        (chosen,) = rng.choices(rarest, [CIRCUMSTANCES[name].weight for name in rarest])
+        (chosen,) = rng.choices(rarest, [MODIFIERS[name].weight for name in rarest])
         return chosen

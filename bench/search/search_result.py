@@ -26,7 +26,7 @@ from bench.search.attempts import CaseAttempt
 from bench.search.case_result import CaseResult
 from bench.search.cases import SearchSpace
 from bench.search.seeds import Ranges, count, difference, ranges_of, union
-from bench.search.selection import circumstances_of
+from bench.search.selection import modifiers_of
 from bench.search.shrink import size
 from bench.systems.spec import DEFAULT_SYSTEM
 from faults.errors import UserError
@@ -147,12 +147,12 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         return 10 * max(1, math.ceil(minutes / 10))
 
     def count_pairs(self) -> tuple[int, int]:
-        """Return the numbers of the pairs of a round and a circumstance that were run, and that are possible."""
+        """Return the numbers of the pairs of a round and a modifier that were run, and that are possible."""
         space = self.space
         pairs = [
-            PlannedRound(spec.name, circumstance=name).pair
+            PlannedRound(spec.name, modifier=name).pair
             for spec in space.rounds
-            for name in circumstances_of(spec, space.circumstances)
+            for name in modifiers_of(spec, space.modifiers)
         ]
         return sum(pair in self.rounds_run for pair in pairs), len(pairs)
 
@@ -190,7 +190,7 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
             for ended in coverage.rounds:
                 executions, seconds = self.rounds_run.get(ended.round.name, (0, 0.0))
                 self.rounds_run[ended.round.name] = (executions + 1, seconds + ended.at_s - ended.since_s)
-                if ended.round.circumstance:
+                if ended.round.modifier:
                     executions, _ = self.rounds_run.get(ended.round.pair, (0, 0.0))
                     self.rounds_run[ended.round.pair] = (executions + 1, 0.0)
         self._add_seeds(done=seed, unknown=())  # Last, so that Ctrl-C cannot leave a seed done without its violation.

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from bench import PROGRAM
 from bench.core.capabilities import NOT_LIVE, OPERATOR_ACTIONS
-from bench.round_engine.circumstances import CIRCUMSTANCES
+from bench.round_engine.modifiers import MODIFIERS
 from bench.rounds import Round
 from bench.rounds.random_faults import optional_needs, overlapping_faults
 from faults.errors import UserError, require_known
@@ -76,9 +76,9 @@ def select_rounds(names: Sequence[str], known: Mapping[str, Round], promised: Co
 def _matching(patterns: Sequence[str], known: Mapping[str, Round]) -> set[str]:
     """Return the names of the rounds that match. Raises UserError for a pattern that matches none."""
     for pattern in patterns:
-        if pattern not in known and (name := pattern.rpartition("+")[2].strip()) in CIRCUMSTANCES:
-            advice = f"leave it out with -{name}, or replay a case that has it (docs/guides/rounds.md#circumstances)"
-            raise UserError(f"cannot select {name}: the search draws the circumstances; {advice}")
+        if pattern not in known and (name := pattern.rpartition("+")[2].strip()) in MODIFIERS:
+            advice = f"leave it out with -{name}, or replay a case that has it (docs/guides/rounds.md#modifiers)"
+            raise UserError(f"cannot select {name}: the search draws the modifiers; {advice}")
     return {round_.name for pattern in patterns for round_ in find_rounds(pattern, known)}
 
 
@@ -95,9 +95,9 @@ def find_rounds(pattern: str, known: Mapping[str, Round]) -> list[Round]:
     raise UserError(f"there is no round {pattern!r}{hint} See: {PROGRAM} list, or add your own file: --rounds FILE.py")
 
 
-def circumstances_of(spec: RoundSpec, names: Iterable[str]) -> list[str]:
-    """Return those of the named circumstances that fit the round."""
-    return [name for name in names if spec.place in CIRCUMSTANCES[name].places]
+def modifiers_of(spec: RoundSpec, names: Iterable[str]) -> list[str]:
+    """Return those of the named modifiers that fit the round."""
+    return [name for name in names if spec.place in MODIFIERS[name].places]
 
 
 def fitting(rounds: Iterable[RoundSpec], size: int, without: Collection[str] = ()) -> list[RoundSpec]:

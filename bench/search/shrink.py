@@ -1,6 +1,6 @@
 """Shrinking of rounds and steps on real processes, where each attempt takes seconds and a failure recurs only sometimes.
 
-    many rounds ──> one round ──┬──> no circumstance, or plain steps ──> fewer steps
+    many rounds ──> one round ──┬──> no modifier, or plain steps ──> fewer steps
                                 └──> the load alone, a smaller load, or fewer kinds of faults
 
 Attempts run side by side, and each new one is derived from the smallest case so far.
@@ -151,9 +151,9 @@ def size(case: Case) -> tuple[float, ...]:
         return (0, len(body.steps), case.settings != _usual(case.settings), waits_s)
     assert isinstance(body, Rounds)
     has_faults = body.rounds != LOAD_ALONE
-    circumstances = sum(bool(planned.circumstance) for planned in body.rounds)
+    modifiers = sum(bool(planned.modifier) for planned in body.rounds)
     load = (body.load.writers, body.load.value_bytes)
-    return (1, len(body.rounds), has_faults, circumstances, body.nodes, -len(body.left_out), *load)
+    return (1, len(body.rounds), has_faults, modifiers, body.nodes, -len(body.left_out), *load)
 
 
 def _candidates(failed: CaseResult) -> Iterator[Case]:
@@ -162,17 +162,17 @@ def _candidates(failed: CaseResult) -> Iterator[Case]:
     body = case.body
     if isinstance(body, Steps):
         yield replace(case, settings=_usual(case.settings))
-        cause = failed.wanted.situation.faults[:1]
+        cause = failed.wanted.signature.faults[:1]
         reduced = sorted(_fewer_steps(body.steps, failed.finding.verdict), key=lambda fewer: not _injects(fewer, cause))
         yield from (case.with_body(steps=fewer) for fewer in reduced if fewer)
         return
     assert isinstance(body, Rounds)
     if len(body.rounds) > 1:
         yield from _fewer_rounds(failed, case)
-        yield from _without_circumstances(case, body)
+        yield from _without_modifiers(case, body)
         return
     repeated = _with_enough_rounds(failed).case.kept_for(None)
-    yield from _without_circumstances(repeated, body)
+    yield from _without_modifiers(repeated, body)
     yield from _as_steps(failed, case, body)
     yield from _lighter_round(failed, repeated)
 
@@ -204,11 +204,11 @@ def _fewer_rounds(failed: CaseResult, case: Case) -> Iterator[Case]:
     yield from cases_of(*alone[3:], six_up_to_the_next)
 
 
-def _without_circumstances(case: Case, body: Rounds) -> Iterator[Case]:
+def _without_modifiers(case: Case, body: Rounds) -> Iterator[Case]:
     """Yield the case with each of its rounds in turn ran plainly."""
     for place, planned in enumerate(body.rounds):
-        if planned.circumstance:
-            plain = replace(planned, circumstance="")
+        if planned.modifier:
+            plain = replace(planned, modifier="")
             yield case.with_body(rounds=(*body.rounds[:place], plain, *body.rounds[place + 1 :]))
 
 
@@ -233,7 +233,7 @@ def _lighter_round(failed: CaseResult, case: Case) -> Iterator[Case]:
         yield case.with_body(rounds=LOAD_ALONE, left_out=())
         if body.nodes > USUAL_NODES and not failed.run.stored.manifest.system.definition.roles:
             yield case.with_body(nodes=USUAL_NODES)
-        for kind in reversed(failed.wanted.situation.faults):
+        for kind in reversed(failed.wanted.signature.faults):
             if kind not in body.left_out:
                 yield case.with_body(left_out=(*body.left_out, kind))
     if body.load != SMALL_LOAD:

@@ -49,7 +49,7 @@ def failure_to_shrink(out: Console, runner: CaseRunner, case: Case, source: str)
     *_, last = follow(out, runner.reproduce(case))
     if failed := last.find_repeat_of(kept):
         return failed
-    problem = f"{kept.situation} did not recur" if kept else f"the case is {last.finding.verdict}"
+    problem = f"{kept.signature} did not recur" if kept else f"the case is {last.finding.verdict}"
     raise UserError(f"nothing to shrink: {problem}; see: {PROGRAM} replay")
 
 
@@ -158,7 +158,7 @@ class Shrinker:
         if best is None:
             print_lines(self._out, "no replay ended in time, so the case has no rate; `shrink --for 10m` measures it")
             return
-        faults = best.wanted.situation.faults
+        faults = best.wanted.signature.faults
         needs = f"; its faults: {listed(faults)}" if faults else ""
         print_lines(self._out, f"the smallest case, of {_describe_rate(best)}{needs}")
 

@@ -111,7 +111,7 @@ def round_rows(search: Search) -> list[RoundRow]:
 
 @cache
 def _bugs_by_round() -> dict[str, list[str]]:
-    """Return the names of the third-party bugs that each round has shown without any other, or a circumstance."""
+    """Return the names of the third-party bugs that each round has shown without any other, or a modifier."""
     bugs: dict[str, list[str]] = {}
     for name, bug in THIRD_PARTY_BUGS.items():
         body = case_file.read(bug.file).body if bug.file.suffix == ".json" else None

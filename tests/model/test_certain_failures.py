@@ -97,7 +97,7 @@ def test_an_outage_of_reads_and_then_of_writes_is_announced_once(tmp_path: Path)
         cluster.client("n1").put("y", "1")
 
     names = []
-    run_with(scenario, tmp_path, announce=lambda _, __, found: names.append(str(found.situation)))
+    run_with(scenario, tmp_path, announce=lambda _, __, found: names.append(str(found.signature)))
     assert names == ["no fresh reads"]
 
 

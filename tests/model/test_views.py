@@ -34,7 +34,7 @@ def test_views_that_stay_split_are_an_outage(
 
     assert run.verdict is Verdict.OUTAGE, explain(run.stored)
     assert words in run.decisive.reason
-    assert str(run.decisive.situation) == "split views after cut"
+    assert str(run.decisive.signature) == "split views after cut"
 
 
 @pytest.mark.usefixtures("toy")

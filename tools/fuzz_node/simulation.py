@@ -12,7 +12,7 @@ import msgspec
 
 from bench.checkers.traces.transitions import traces_follow_raft
 from bench.core.case import Case
-from bench.core.verdict import Finding, by_precedence, situation
+from bench.core.verdict import Finding, by_precedence, signature
 from bench.runs.checking import CRASHED
 from bench.runs.runner import Run, open_run
 from bench.runs.specs import RunSpec, Test, prepare_case
@@ -44,8 +44,8 @@ class Simulation:
 
     @property
     def symptom(self) -> str | None:
-        """The violation's situation without the faults, which shrinking removes. None without a violation."""
-        return situation(self.violation).symptom if self.violation else None
+        """The violation's failure signature without the faults, which shrinking removes. None without a violation."""
+        return signature(self.violation).symptom if self.violation else None
 
 
 SimulateAll = Callable[[Iterable[Case]], Iterator[Simulation]]

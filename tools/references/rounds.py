@@ -5,8 +5,8 @@ from collections.abc import Iterator, Sequence
 from types import ModuleType
 
 from bench.core.capabilities import CAPABILITIES
-from bench.round_engine.circumstances import CIRCUMSTANCES, Circumstance
 from bench.round_engine.fault_round import gather
+from bench.round_engine.modifiers import MODIFIERS, Modifier
 from bench.rounds import MODULES, ROUNDS, Round
 from tools.references import markdown
 
@@ -43,8 +43,8 @@ def page() -> str:
     blocks = [INTRODUCTION]
     for module in MODULES:
         blocks.extend(_topic(module))
-    blocks.extend(_circumstances())
-    all_declared: list[Round | Circumstance] = [*ROUNDS.values(), *CIRCUMSTANCES.values()]
+    blocks.extend(_modifiers())
+    all_declared: list[Round | Modifier] = [*ROUNDS.values(), *MODIFIERS.values()]
     needs = sorted({need for declared in all_declared for need in declared.needs} - {NEEDED_BY_ALL})
     blocks.append("## Capabilities")
     blocks.append(
@@ -54,11 +54,11 @@ def page() -> str:
     return markdown.join(blocks)
 
 
-def _circumstances() -> Iterator[str]:
-    yield "## Circumstances"
-    yield "A search adds one of these to [a round that it has run before](../guides/rounds.md#circumstances)."
-    rows = [(f"`{name}`", declared.description, _needs(declared)) for name, declared in CIRCUMSTANCES.items()]
-    yield markdown.table(("circumstance", "what happens", "needs"), rows)
+def _modifiers() -> Iterator[str]:
+    yield "## Modifiers"
+    yield "A search adds one of these to [a round that it has run before](../guides/rounds.md#modifiers)."
+    rows = [(f"`{name}`", declared.description, _needs(declared)) for name, declared in MODIFIERS.items()]
+    yield markdown.table(("modifier", "what happens", "needs"), rows)
 
 
 def _topic(module: ModuleType) -> Iterator[str]:
@@ -96,7 +96,7 @@ def _facts(variants: Sequence[Round]) -> Iterator[str]:
     yield markdown.bullets(facts)
 
 
-def _needs(declared: Round | Circumstance) -> str:
+def _needs(declared: Round | Modifier) -> str:
     needs = [f"`{need}`" for need in dict.fromkeys(declared.needs) if need != NEEDED_BY_ALL]
     return ", ".join(needs) or "nothing"
 

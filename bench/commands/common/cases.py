@@ -11,7 +11,7 @@ from rich.console import Console
 from bench.commands.common.options import disk_option, system_option, timeout_scale_option
 from bench.commands.common.prerequisites import fetch_programs
 from bench.core.case import Case, Rounds
-from bench.core.verdict import Finding, Visibility, situation
+from bench.core.verdict import Finding, Visibility, signature
 from bench.report import terminal
 from bench.report.brief import brief, notable
 from bench.report.console import print_lines, write_report
@@ -113,7 +113,7 @@ def print_run(out: Console, run: Run, replay: str = "", only: Finding | None = N
 def as_json(run: Run) -> dict[str, Any]:
     return {
         "verdict": run.verdict,
-        "situation": str(situation(run.decisive)) if run.verdict.is_violation else None,
+        "signature": str(signature(run.decisive)) if run.verdict.is_violation else None,
         "seconds": round(run.seconds, 3),
         "digest": run.digest,
         "folder": str(run.folder),

@@ -36,7 +36,7 @@ from bench.core.verdict import Verdict, Visibility
 from bench.report import terminal
 from bench.report.console import console, print_lines
 from bench.report.progress import showing
-from bench.round_engine.circumstances import CIRCUMSTANCES
+from bench.round_engine.modifiers import MODIFIERS
 from bench.runs.round_files import known_rounds
 from bench.runs.store import CASE, SMALLEST
 from bench.search.case_result import CaseResult
@@ -67,7 +67,7 @@ from faults.phrases import counted
     "--rounds",
     default="",
     metavar="NAMES",
-    help="Run only these rounds. A minus excludes one, or a circumstance. FILE.py adds your own.",
+    help="Run only these rounds. A minus excludes one, or a modifier. FILE.py adds your own.",
 )
 @click.option("--for", "limit_ms", type=GoDuration(), help="The time for searching and shrinking, such as 10m.")
 @click.option("--keep-going", is_flag=True, help="Continue past INVALID. --dask implies this.")
@@ -147,7 +147,7 @@ def _prepare(
     round_file, names = _file_and_names(rounds)
     runner = prepare_runner(options, "explore", round_file)
     promised = faults + CHECKSUM_ROUNDS if system.definition.checksummed_files else faults
-    excluded = [name for name in CIRCUMSTANCES if f"-{name}" in names]
+    excluded = [name for name in MODIFIERS if f"-{name}" in names]
     names = [name for name in names if not (name.startswith("-") and name[1:] in excluded)]
     space = space.with_rounds(select_rounds(names, known_rounds(runner.round_file), promised), nodes, excluded, names)
     return space, runner

@@ -268,7 +268,7 @@ def _covered(search: Search) -> str:
         covered += f"; {points_tried} of {counted(points_seen, 'crash point')} tried"
     pairs_tried, pairs = result.count_pairs()
     if pairs:
-        covered += f"; {pairs_tried} of {pairs} pairs with a circumstance"
+        covered += f"; {pairs_tried} of {pairs} pairs with a modifier"
     return covered
 
 

@@ -13,7 +13,7 @@ from bench.core.operations import Access
 from bench.core.status import NodeStatus, leader_among
 from bench.core.steps import Restart, StartClients, Step, Steps, StopClients, Wait
 from bench.core.timeline import NotFollowed, Record, Remark, select
-from bench.core.verdict import Finding, Verdict, by_precedence, distinct_violations, first_violation, situation
+from bench.core.verdict import Finding, Verdict, by_precedence, distinct_violations, first_violation, signature
 from bench.live.backend import LiveCluster
 from bench.live.log import LAST_LINES
 from bench.recovery.phase import RecoveryMode, RecoveryPhase
@@ -111,7 +111,7 @@ def _reproduce(case: Case, found: Finding, runs: Path) -> Replay:
     kept = case.kept_for(kept_violation(reproduced or found, last.coverage))
     store.write_atomically(last.folder / store.CASE, with_rate(kept, attempts).to_json())
     misses = attempts[:-1] if reproduced else attempts
-    others = {str(situation(other)): (other, run) for run in misses for other in distinct_violations(run.findings)}
+    others = {str(signature(other)): (other, run) for run in misses for other in distinct_violations(run.findings)}
     return Replay(last, reproduced, list(others.values()))
 
 

@@ -48,4 +48,4 @@ def test_they_agree_on_a_node_that_never_rejoins(tmp_path: Path) -> None:
         model = run_members(tmp_path, isolate_n3, timeout_scale=0.05)
 
     assert_agreement(real, model, Verdict.OUTAGE)
-    assert real.decisive.situation == model.decisive.situation
+    assert real.decisive.signature == model.decisive.signature

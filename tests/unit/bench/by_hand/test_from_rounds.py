@@ -7,7 +7,7 @@ from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome, Response, Transfer
 from bench.core.timeline import FaultArmed, Killed, Record, RoundEnded, Started, Status, Triggered
 from bench.core.verdict import Anomaly, Finding, Verdict
-from bench.core.violation import Situation
+from bench.core.violation import FailureSignature
 from bench.workloads.key_value.requests import Cas, Freshness, Get, Put
 from faults.kinds import Crash, Cut, Pause, PowerLoss, SlowDisk, Trigger
 from tests.unit.bench.records import NODES, active, in_order
@@ -90,7 +90,7 @@ def test_an_operators_request_that_has_failed_is_a_step_without_its_retries() ->
 
 
 def test_an_outage_has_its_faults_under_load_for_long_enough_to_prove_it() -> None:
-    finding = Finding("check", Verdict.OUTAGE, "", 23, since_s=13, situation=Situation("no writes"))
+    finding = Finding("check", Verdict.OUTAGE, "", 23, since_s=13, signature=FailureSignature("no writes"))
     faults = (*active(Crash("n2"), 10, 11), *active(SlowDisk("n2", 100), 13, 39))
     assert bodies(finding, *faults) == [
         [

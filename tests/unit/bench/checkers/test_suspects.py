@@ -126,8 +126,8 @@ def test_a_loss_names_every_earlier_fault_of_its_nodes_disks() -> None:
         (Anomaly.LOST_WRITE, (*BYSTANDERS[-1:], *active(PowerLoss(("n1",)), 18.5, 19)), "lost write after power_loss"),
     ],
 )
-def test_a_finding_is_named_by_its_situation(anomaly: Anomaly, timeline: tuple[Record, ...], name: str) -> None:
-    assert str(with_notes(proof(anomaly), Evidence((WRITE, READ), {}, in_order(*timeline))).situation) == name
+def test_a_finding_is_named_by_its_signature(anomaly: Anomaly, timeline: tuple[Record, ...], name: str) -> None:
+    assert str(with_notes(proof(anomaly), Evidence((WRITE, READ), {}, in_order(*timeline))).signature) == name
 
 
 @pytest.mark.parametrize(
@@ -143,7 +143,7 @@ def test_an_outage_is_named_after_its_rounds_own_fault(fault: AnyFault, needs: t
     outage = Finding("no writes", Verdict.OUTAGE, "", 31.0, since_s=21.0, nodes=("n3",))
     probe = active(Cut(sources=("n2",)), 20.5)
     timeline = in_order(*active(fault, 17, 18), *probe, RoundEnded(32, 16, PlannedRound("round"), needs=needs))
-    assert str(with_notes(outage, Evidence((READ,), {}, timeline)).situation) == f"no writes after {cause}"
+    assert str(with_notes(outage, Evidence((READ,), {}, timeline)).signature) == f"no writes after {cause}"
 
 
 def test_a_later_proof_that_shows_a_mechanism_is_a_note_on_the_first() -> None:
@@ -159,4 +159,4 @@ def test_a_later_proof_that_shows_a_mechanism_is_a_note_on_the_first() -> None:
 def test_a_loss_is_not_named_after_another_nodes_power_loss_before_the_write(node: str, cause: str) -> None:
     timeline = in_order(*active(PowerLoss((node,)), 17, 17.5), *active(Crash(("n1",)), 18.5, 19))
     found = with_notes(proof(Anomaly.LOST_WRITE), Evidence((WRITE, READ), {}, timeline))
-    assert str(found.situation) == f"lost write after {cause}"
+    assert str(found.signature) == f"lost write after {cause}"

@@ -10,7 +10,7 @@ from unittest import mock
 import pytest
 
 from bench.core.case import Case
-from bench.core.violation import KeptViolation, Situation
+from bench.core.violation import FailureSignature, KeptViolation
 from bench.runs import store
 from bench.runs.runner import run_case
 from bench.scenarios.known_bugs import BUGS
@@ -306,7 +306,9 @@ def test_a_case_of_rounds_is_a_regression_test_with_the_rounds_beside_it(pyteste
 def test_a_case_that_never_meets_its_precondition_is_skipped(
     pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch, options: list[str]
 ) -> None:
-    violation = KeptViolation(verdict="CRASH", situation=Situation("crash"), round="hopeless", reproduced=6, attempts=6)
+    violation = KeptViolation(
+        verdict="CRASH", signature=FailureSignature("crash"), round="hopeless", reproduced=6, attempts=6
+    )
     write_rounds(pytester.path)
     (pytester.path / "found.case.json").write_bytes(case_of("hopeless").kept_for(violation).to_json())
     monkeypatch.setattr("bench.pytest_plugin.runs.fetch", lambda *_: None)

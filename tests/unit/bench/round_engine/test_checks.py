@@ -54,7 +54,7 @@ def test_a_new_outage_is_reported_before_its_round_has_ended_and_gets_a_short_re
 ) -> None:
     run, search = run_stuck()
     assert [event.finding or event.activity for event in search.events[:3]] == ["longer_log", NAME, "longer_log"]
-    assert str(run.decisive.situation) == NAME
+    assert str(run.decisive.signature) == NAME
     assert outcomes(run) == [StallOutcome.CUT_SHORT]
     assert search.executions()["longer_log"] == (1, 0.0), "the wait for the outage is not the round's time"
 
@@ -70,7 +70,7 @@ def test_an_outage_that_is_ignored_ends_its_case_at_once(
     run_stuck: Callable[..., tuple[Run, SearchContext]],
 ) -> None:
     run, _ = run_stuck(ignored=(NAME,))
-    assert str(run.decisive.situation) == NAME
+    assert str(run.decisive.signature) == NAME
     assert len(run.coverage.rounds) == 1
     assert not list(run.stored.evidence().records(RecoveryBegan))
 
@@ -141,7 +141,7 @@ def test_a_transfer_that_never_succeeds_in_an_idle_cluster_is_an_outage(
 
     monkeypatch.setattr(Raft, "transfer_leadership", refuse_at_first)
     run = run_once(SearchContext(as_listed), tmp_path, "leadership_transfer[healthy]")
-    violations = [str(finding.situation) for finding in run.findings if finding.verdict.is_violation]
+    violations = [str(finding.signature) for finding in run.findings if finding.verdict.is_violation]
     assert violations == (["no transfer in an idle cluster"] if refusals > 4 else [])
 
 

@@ -60,16 +60,16 @@ def test_rounds_that_only_complete_earn_no_valid(tmp_path: Path) -> None:
         assert f"{summary['rounds'][0]['longest_gap_s']:.1f} s" in shown
 
 
-def test_a_round_of_your_own_runs_plainly_first_and_then_in_new_circumstances(tmp_path: Path) -> None:
+def test_a_round_of_your_own_runs_plainly_first_and_then_in_new_modifiers(tmp_path: Path) -> None:
     result = bench(tmp_path, f"{EXPLORE} --seeds 1 --keep-all --rounds rounds.py,harmless,-many_writes --faults -crash")
     (file,) = tmp_path.rglob("case.json")
-    first, *later = (planned.circumstance for planned in rounds_of(case_file.read(file)).rounds)
+    first, *later = (planned.modifier for planned in rounds_of(case_file.read(file)).rounds)
     tried = set(later) - {""}
     assert result.exit_code == 0, result.output
     assert first == ""
     assert tried == {"late_link", "late_connection", "then_snapshot"}
     assert tried.isdisjoint({"many_writes", "after_restart", "then_restart"})
-    assert f"{len(tried)} of {len(tried)} pairs with a circumstance" in result.stderr
+    assert f"{len(tried)} of {len(tried)} pairs with a modifier" in result.stderr
 
 
 def test_a_resumed_search_keeps_its_verdict_only_while_its_rounds_are_the_same(tmp_path: Path) -> None:
@@ -195,7 +195,7 @@ def test_the_summary_of_a_resumed_search_has_its_earlier_violations(tmp_path: Pa
         ("--rounds two_votes --faults -pause", "no round is left"),
         ("--faults cut,-cut", "leaves no fault"),
         ("--rounds -two_vote", "there is no round 'two_vote'; did you mean two_votes"),
-        ("--rounds two_votes+then_restart", "cannot select then_restart: the search draws the circumstances"),
+        ("--rounds two_votes+then_restart", "cannot select then_restart: the search draws the modifiers"),
     ],
 )
 def test_a_mistake_in_the_options_is_named(options: str, words: str, tmp_path: Path) -> None:

@@ -11,7 +11,7 @@ from bench.core.coverage import Coverage, RoundResult
 from bench.core.steps import Inject, Steps
 from bench.core.timeline import RoundEnded
 from bench.core.verdict import Finding, Verdict, distinct_violations
-from bench.core.violation import KeptViolation, Precondition, Situation
+from bench.core.violation import FailureSignature, KeptViolation, Precondition
 from bench.round_engine.runner import STOPPED_AT_VIOLATION
 from bench.runs import case_file
 from bench.runs.recurrence import SKIP, Answer, Recurrence, kept_violation, with_rate, with_repeat
@@ -19,15 +19,15 @@ from bench.runs.runner import Run
 from bench.runs.specs import LEFT_OUT
 from faults.kinds import Pause
 
-STUCK = Finding("check", Verdict.OUTAGE, "", 0.5, situation=Situation("no writes", faults=("pause", "cut")))
-STUCK_EARLIER = replace(STUCK, situation=Situation("no writes", faults=("cut",)))
-LOST = Finding("check", Verdict.INVALID, "", situation=Situation("lost write"))
-CRASHED = Finding("check", Verdict.CRASH, "", situation=Situation("crash"))
+STUCK = Finding("check", Verdict.OUTAGE, "", 0.5, signature=FailureSignature("no writes", faults=("pause", "cut")))
+STUCK_EARLIER = replace(STUCK, signature=FailureSignature("no writes", faults=("cut",)))
+LOST = Finding("check", Verdict.INVALID, "", signature=FailureSignature("lost write"))
+CRASHED = Finding("check", Verdict.CRASH, "", signature=FailureSignature("crash"))
 KEPT_LOSS = KeptViolation(
-    verdict="INVALID", situation=Situation("lost write", faults=("pause",)), reproduced=6, attempts=6
+    verdict="INVALID", signature=FailureSignature("lost write", faults=("pause",)), reproduced=6, attempts=6
 )
 KEPT = KeptViolation(
-    verdict="OUTAGE", situation=Situation("no writes", faults=("pause",)), round="r", reproduced=6, attempts=6
+    verdict="OUTAGE", signature=FailureSignature("no writes", faults=("pause",)), round="r", reproduced=6, attempts=6
 )
 CASE = Case(body=Rounds(rounds=(PlannedRound("r"),)))
 
@@ -50,7 +50,7 @@ def replayed(runs: Iterable[Run], kept: KeptViolation = KEPT, *ignored: str) -> 
     ("shown", "attempts", "needed"), [(6, 6, 2), (3, 6, 6), (1, 6, 23), (0, 6, None), (0, 0, None)]
 )
 def test_a_rarer_violation_needs_more_attempts(shown: int, attempts: int, needed: int | None) -> None:
-    kept = KeptViolation(verdict="CRASH", situation=Situation("crash"), reproduced=shown, attempts=attempts)
+    kept = KeptViolation(verdict="CRASH", signature=FailureSignature("crash"), reproduced=shown, attempts=attempts)
     assert kept.attempts_needed == needed
 
 
@@ -131,21 +131,21 @@ def test_a_similar_violation_that_is_ignored_is_another_one() -> None:
 
 def test_a_symptom_that_another_proof_explains_is_no_repeat() -> None:
     symptom = replace(LOST, is_secondary=True)
-    cause = replace(LOST, situation=Situation("replicas differ"))
+    cause = replace(LOST, signature=FailureSignature("replicas differ"))
     assert replayed([run(symptom)], KEPT_LOSS).answer is Answer.REPRODUCED
     assert replayed([run(symptom, cause)] * 9, KEPT_LOSS).answer is Answer.INCONCLUSIVE
 
 
 def test_without_a_rate_nothing_is_called_fixed() -> None:
-    unmeasured = KeptViolation(verdict="OUTAGE", situation=KEPT.situation, round="r")
+    unmeasured = KeptViolation(verdict="OUTAGE", signature=KEPT.signature, round="r")
     assert replayed([run()] * 9, unmeasured).answer is Answer.INCONCLUSIVE
     assert replayed([run()] * 9, unmeasured).exit_status == SKIP
-    never_recurred = KeptViolation(verdict="OUTAGE", situation=KEPT.situation, round="r", attempts=6)
+    never_recurred = KeptViolation(verdict="OUTAGE", signature=KEPT.signature, round="r", attempts=6)
     assert replayed([run()] * 9, never_recurred).exit_status == SKIP
 
 
 def test_a_proof_that_is_ignored_hides_no_other() -> None:
-    stale = Finding("check", Verdict.INVALID, "", 0.1, situation=Situation("stale read", "on a connected node"))
+    stale = Finding("check", Verdict.INVALID, "", 0.1, signature=FailureSignature("stale read", "on a connected node"))
     findings = [stale, LOST, STUCK, STUCK_EARLIER]
     assert distinct_violations(findings) == [stale, STUCK, STUCK_EARLIER]
     assert distinct_violations(findings, ["stale read on a connected node"]) == findings

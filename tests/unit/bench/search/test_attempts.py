@@ -14,7 +14,7 @@ import pytest
 
 from bench.commands.explore.summary import summary_text
 from bench.core.verdict import Finding, Verdict
-from bench.core.violation import Situation
+from bench.core.violation import FailureSignature
 from bench.rounds import ROUNDS
 from bench.search.case_result import CaseResult
 from bench.search.case_runner import CaseRunner
@@ -27,9 +27,9 @@ from faults.errors import UserError
 from tests.unit.bench.cases import PASSED
 from tests.unit.bench.searches import SHORT_SEARCH, bench, simulate_clusters
 
-STALE = Finding("linearizable", Verdict.INVALID, "an old value", situation=Situation("stale read"))
-LOST = replace(STALE, situation=Situation("lost write"))
-OUTAGE = Finding("service_recovers", Verdict.OUTAGE, "no write succeeded", situation=Situation("no writes"))
+STALE = Finding("linearizable", Verdict.INVALID, "an old value", signature=FailureSignature("stale read"))
+LOST = replace(STALE, signature=FailureSignature("lost write"))
+OUTAGE = Finding("service_recovers", Verdict.OUTAGE, "no write succeeded", signature=FailureSignature("no writes"))
 UNDECIDED = Finding("linearizable", Verdict.ERROR, "the check did not end")
 PROVEN = CaseEvent(0, "the checks", Verdict.INVALID, 0.0, violation=STALE, attempt="first")
 SUSPECTED = CaseEvent(0, "the recovery phase", Verdict.OUTAGE, attempt="first")

@@ -15,7 +15,7 @@ from bench.core.coverage import Coverage
 from bench.core.steps import Steps
 from bench.core.timeline import RoundEnded
 from bench.core.verdict import Anomaly, Finding, Verdict
-from bench.core.violation import Situation
+from bench.core.violation import FailureSignature
 from bench.runs.runner import Run
 from bench.search.case_result import CaseResult
 from bench.search.case_runner import CaseRunner
@@ -27,7 +27,9 @@ from tests.unit.bench.searches import this_process
 
 PLANNED = tuple(map(PlannedRound, "abcdef"))
 CASE = Case(body=Rounds(rounds=PLANNED))
-LOST_WRITE = Finding("lost_write", Verdict.INVALID, "", situation=Situation("lost write", faults=("full_disk", "cut")))
+LOST_WRITE = Finding(
+    "lost_write", Verdict.INVALID, "", signature=FailureSignature("lost write", faults=("full_disk", "cut"))
+)
 OTHER_BUG = Finding("other", Verdict.CRASH, "")
 Fails = Callable[[Case], bool]
 Shrink = Callable[[Case, Fails], ShrinkProgress]
@@ -73,13 +75,13 @@ def test_an_intermittent_failure_keeps_the_round_it_needs(shrink: Shrink) -> Non
 
 
 @pytest.mark.parametrize("needed", ["", "then_restart"])
-def test_a_circumstance_stays_only_if_it_is_needed(needed: str, shrink: Shrink) -> None:
+def test_a_modifier_stays_only_if_it_is_needed(needed: str, shrink: Shrink) -> None:
     def fails(case: Case) -> bool:
-        return any(turn.name == "c" and needed in turn.circumstance for turn in rounds_of(case).rounds)
+        return any(turn.name == "c" and needed in turn.modifier for turn in rounds_of(case).rounds)
 
-    rounds = tuple(PlannedRound(name, circumstance="then_restart") for name in "abc")
+    rounds = tuple(PlannedRound(name, modifier="then_restart") for name in "abc")
     smallest = shrink(Case(body=Rounds(rounds=rounds)), fails)
-    assert rounds_of(smallest.case).rounds == (PlannedRound("c", circumstance=needed),)
+    assert rounds_of(smallest.case).rounds == (PlannedRound("c", modifier=needed),)
 
 
 def test_a_failure_that_needs_two_rounds_keeps_both(shrink: Shrink) -> None:
@@ -140,7 +142,7 @@ def test_a_case_that_does_not_recur_as_found_is_run_more_often(tmp_path: Path) -
 
 def finding(verdict: Verdict, symptom: str, place: str = "", *faults: str) -> Finding:
     anomaly = Anomaly(symptom) if verdict is Verdict.INVALID else None
-    return Finding("check", verdict, "", anomaly=anomaly, situation=Situation(symptom, place, faults))
+    return Finding("check", verdict, "", anomaly=anomaly, signature=FailureSignature(symptom, place, faults))
 
 
 LOST = finding(Verdict.INVALID, Anomaly.LOST_WRITE, "", "power_loss")

@@ -172,8 +172,8 @@ def lag(*, is_seen: bool) -> RoundEnded:
     return RoundEnded(2, 0, PlannedRound(ROUND), observations=((GETS_SNAPSHOT, is_seen),))
 
 
-def failovers(*seconds: float, circumstance: str = "") -> RoundEnded:
-    return RoundEnded(2, 0, PlannedRound(ROUND, circumstance=circumstance), failovers_s=seconds)
+def failovers(*seconds: float, modifier: str = "") -> RoundEnded:
+    return RoundEnded(2, 0, PlannedRound(ROUND, modifier=modifier), failovers_s=seconds)
 
 
 @pytest.mark.parametrize(
@@ -185,7 +185,7 @@ def failovers(*seconds: float, circumstance: str = "") -> RoundEnded:
         pytest.param([failovers(5, 6), failovers(9)], "a failover took 6.0 s (median of 3)", id="slow failovers"),
         pytest.param([failovers(6, 6)], "go on", id="too few failovers"),
         pytest.param([failovers(1, 1, 20)], "go on", id="one slow failover"),
-        pytest.param([failovers(6, 6, 6, circumstance="slow_links")], "go on", id="slowed by the bench"),
+        pytest.param([failovers(6, 6, 6, modifier="slow_links")], "go on", id="slowed by the bench"),
     ],
 )
 def test_settings_come_first_only_with_evidence(search: Search, rounds: list[RoundEnded], advice: str) -> None:

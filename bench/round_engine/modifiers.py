@@ -1,7 +1,7 @@
-"""Circumstances: further events before, during or after a round.
+"""Modifiers: further events before, during or after a round.
 
 Many bugs need an ordinary round and one more thing, such as a restart before a snapshot has repaired the node. A search
-draws the circumstance independently of the round, so each function here multiplies all rounds, also your own.
+draws the modifier independently of the round, so each function here multiplies all rounds, also your own.
 
 Each function yields once, and the round runs there. None takes away a majority that the round counts on.
 """
@@ -27,7 +27,7 @@ Place = Literal["start", "first", "any", "last"]
 Around = Callable[[RoundCluster, RoundContext], Iterator[None]]
 
 
-class Circumstance(NamedTuple):
+class Modifier(NamedTuple):
     function: Around
     needs: tuple[str, ...]
     weight: int
@@ -40,30 +40,30 @@ class Circumstance(NamedTuple):
         return (self.function.__doc__ or "").partition("\n")[0]
 
 
-CIRCUMSTANCES: dict[str, Circumstance] = {}
+MODIFIERS: dict[str, Modifier] = {}
 
 
-def circumstance(
+def modifier(
     *needs: str, weight: int = 1, places: tuple[Place, ...] = ("first", "any", "last")
 ) -> Callable[[Around], Around]:
-    """Declare a circumstance that needs these capabilities."""
+    """Declare a modifier that needs these capabilities."""
 
     def declare(function: Around) -> Around:
-        CIRCUMSTANCES[function.__name__] = Circumstance(function, needs, weight, places)
+        MODIFIERS[function.__name__] = Modifier(function, needs, weight, places)
         return function
 
     return declare
 
 
-def in_circumstance(name: str, cluster: RoundCluster, context: RoundContext) -> AbstractContextManager[None]:
-    """Return the block in which a round has the named circumstance, or none for ""."""
-    return contextmanager(CIRCUMSTANCES[name].function)(cluster, context) if name else nullcontext()
+def with_modifier(name: str, cluster: RoundCluster, context: RoundContext) -> AbstractContextManager[None]:
+    """Return the block in which a round has the named modifier, or none for ""."""
+    return contextmanager(MODIFIERS[name].function)(cluster, context) if name else nullcontext()
 
 
 # Before the round
 
 
-@circumstance("crash", "restart", places=("any", "last"))
+@modifier("crash", "restart", places=("any", "last"))
 def after_restart(cluster: RoundCluster, context: RoundContext) -> Iterator[None]:
     """All followers have just restarted, so they have only what was on their disks."""
     followers = context.divide().followers
@@ -76,7 +76,7 @@ def after_restart(cluster: RoundCluster, context: RoundContext) -> Iterator[None
 # During the round
 
 
-@circumstance("delay")
+@modifier("delay")
 def late_link(cluster: RoundCluster, context: RoundContext) -> Iterator[None]:
     """One link to or from the leader delivers everything late, but before an election or a fast client's timeout."""
     sides = context.divide()
@@ -87,7 +87,7 @@ def late_link(cluster: RoundCluster, context: RoundContext) -> Iterator[None]:
         yield
 
 
-@circumstance("strand", *SPARES_A_NODE)
+@modifier("strand", *SPARES_A_NODE)
 def late_connection(cluster: RoundCluster, context: RoundContext) -> Iterator[None]:
     """A follower's open connections are silent until the round needs it. Then they deliver, after newer ones."""
     node = context.divide().followers[0]
@@ -96,7 +96,7 @@ def late_connection(cluster: RoundCluster, context: RoundContext) -> Iterator[No
         yield
 
 
-@circumstance("workload")
+@modifier("workload")
 def many_writes(_cluster: RoundCluster, context: RoundContext) -> Iterator[None]:
     """Every node has a writer at full speed, so the logs are compacted all the time.
 
@@ -110,7 +110,7 @@ def many_writes(_cluster: RoundCluster, context: RoundContext) -> Iterator[None]
 # After the round
 
 
-@circumstance("crash", "restart", weight=4, places=("first", "any"))
+@modifier("crash", "restart", weight=4, places=("first", "any"))
 def then_restart(cluster: RoundCluster, context: RoundContext) -> Iterator[None]:
     """The followers restart as soon as they have caught up, before a compaction can repair their files.
 
@@ -125,7 +125,7 @@ def then_restart(cluster: RoundCluster, context: RoundContext) -> Iterator[None]
         context.load.compare_replicas()
 
 
-@circumstance("cut", "workload", weight=2, places=("first", "any"))
+@modifier("cut", "workload", weight=2, places=("first", "any"))
 def then_snapshot(cluster: RoundCluster, context: RoundContext) -> Iterator[None]:
     """The majority compacts its logs before the faults are healed, so the other nodes get a snapshot. One then leads.
 

@@ -1,4 +1,4 @@
-"""Circumstances in the simulator: each has its effect, harms no correct node, and leaves the round its majority."""
+"""Modifiers in the simulator: each has its effect, harms no correct node, and leaves the round its majority."""
 
 from collections.abc import Iterator
 from pathlib import Path
@@ -10,9 +10,9 @@ from bench.core.capabilities import NOT_SIMULATED
 from bench.core.case import Case
 from bench.core.verdict import Verdict, Visibility
 from bench.report.terminal import explain
-from bench.round_engine.circumstances import CIRCUMSTANCES, Circumstance
 from bench.round_engine.cluster import RoundCluster
 from bench.round_engine.context import RoundContext
+from bench.round_engine.modifiers import MODIFIERS, Modifier
 from bench.rounds import ROUNDS
 from bench.runs.runner import Run
 from faults.errors import UserError
@@ -22,12 +22,12 @@ from tests.round_cases import case_of, simulate
 from tests.round_orders import planned_round
 from tests.unit.bench.rounds.controls import COMPACTING, SIMULATED, Control, run_once
 
-NAMES = [name for name, declared in CIRCUMSTANCES.items() if NOT_SIMULATED.keys().isdisjoint(declared.needs)]
+NAMES = [name for name, declared in MODIFIERS.items() if NOT_SIMULATED.keys().isdisjoint(declared.needs)]
 PAIRS = [
     f"{round_name} + {name}"
     for round_name in SIMULATED
     for name in NAMES
-    if ROUNDS[round_name].weight and ROUNDS[round_name].place in CIRCUMSTANCES[name].places
+    if ROUNDS[round_name].weight and ROUNDS[round_name].place in MODIFIERS[name].places
 ]
 SAMPLE = {f"weakest_majority[cut] + {name}" for name in NAMES}
 
@@ -57,7 +57,7 @@ def test_a_node_stays_away_only_while_the_others_have_a_majority(
         with cluster.absence(node, Pause(node), 3 * context.election_s):
             yield
 
-    monkeypatch.setitem(CIRCUMSTANCES, "node_away", Circumstance(node_away, ("pause",), 1, ("any",)))
+    monkeypatch.setitem(MODIFIERS, "node_away", Modifier(node_away, ("pause",), 1, ("any",)))
     run = run_correct("old_leader_reads[cut] + node_away", nodes, tmp_path)
     evidence = run.stored.evidence()
     pause, cut, *_ = fault_periods(evidence.timeline)
@@ -70,7 +70,7 @@ def test_a_node_stays_away_only_while_the_others_have_a_majority(
 
 @pytest.mark.parametrize("pair", ["idle + after_restart", "idle + then_restart"])
 @pytest.mark.usefixtures("few_reads")
-def test_a_circumstance_shows_a_bug_that_its_round_alone_misses(pair: str, tmp_path: Path) -> None:
+def test_a_modifier_shows_a_bug_that_its_round_alone_misses(pair: str, tmp_path: Path) -> None:
     control = Control("applied_index_split", settings=COMPACTING)
 
     def fails(name: str, seed: int) -> bool:
@@ -80,14 +80,14 @@ def test_a_circumstance_shows_a_bug_that_its_round_alone_misses(pair: str, tmp_p
 
 
 @pytest.mark.usefixtures("few_reads")
-def test_a_case_keeps_its_circumstance_and_replays_it(tmp_path: Path) -> None:
+def test_a_case_keeps_its_modifier_and_replays_it(tmp_path: Path) -> None:
     case = case_of("harmless").with_body(rounds=(planned_round("harmless + then_restart"),))
     first, second = (simulate(Case.from_json(case.to_json()), tmp_path) for _ in range(2))
     assert first.digest == second.digest
     assert first.coverage.hit["crash"] + first.coverage.hit["power_loss"] > 1  # The recovery phase kills once.
 
 
-def test_an_unknown_circumstance_is_named(tmp_path: Path) -> None:
+def test_an_unknown_modifier_is_named(tmp_path: Path) -> None:
     case = case_of("harmless").with_body(rounds=(planned_round("harmless + then_restarts"),))
     with pytest.raises(UserError, match=r"then_restarts.*then_restart"):
         simulate(case, tmp_path)
