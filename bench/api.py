@@ -11,7 +11,7 @@ A pytest test needs no import, because the fixture `cluster` is a `Cluster`. Sta
   `Operation` with an `Outcome`.
 * What nodes report and do: `NodeStatus` and `FileCall`.
 * Errors: `UserError`, and its subclasses `WaitTimeoutError` and `DidNotStartError`.
-* Your own checks: functions from `Evidence` to a `Finding` with a `Verdict`, or `linearizable_as` with your model.
+* Your own checks: functions from `Evidence` to a `CheckResult` with a `Verdict`, or `linearizable_as` with your model.
 
 docs/guides/pytest.md is the guide.
 """
@@ -24,7 +24,7 @@ from bench.core.errors import DidNotStartError, WaitTimeoutError
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Join, Leave, Operation, Outcome, Perform, Transfer
 from bench.core.status import NodeStatus
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import CheckResult, Verdict
 from bench.core.violation import Precondition
 from bench.core.workload import Rate
 from bench.round_engine.context import RoundContext, Sides
@@ -65,6 +65,7 @@ __all__ = [
     "ILLEGAL",
     "Access",
     "Bandwidth",
+    "CheckResult",
     "ClockDrift",
     "ClockJump",
     "Cluster",
@@ -79,7 +80,6 @@ __all__ = [
     "Evidence",
     "FailedFsync",
     "FileCall",
-    "Finding",
     "FullDisk",
     "Get",
     "Join",

@@ -86,7 +86,7 @@ def convert_fields(instance: Any) -> None:
     defaults = _field_defaults(kind)
     for name, converter in _field_converters(kind).items():
         value = getattr(instance, name)
-        if value is defaults[name]:  # Most fields of most requests and findings.
+        if value is defaults[name]:  # Most fields of most requests and results.
             continue
         converted = _apply(converter, value, name, kind.__name__)
         if converted is value:

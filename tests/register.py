@@ -4,7 +4,7 @@ import shutil
 from collections.abc import Callable
 from pathlib import Path
 
-from bench.api import Cluster, Finding, Settings
+from bench.api import CheckResult, Cluster, Settings
 from bench.core.timeline import Record, Remark, Status, select
 from bench.live.backend import LiveCluster
 from bench.runs.runner import Run
@@ -44,8 +44,8 @@ def run_register(folder: Path, scenario: Scenario, mode: str = "", keys: str = T
     )
 
 
-def finding_of(run: Run, check: str) -> Finding:
-    return next(finding for finding in run.findings if finding.check == check)
+def result_of(run: Run, check: str) -> CheckResult:
+    return next(result for result in run.results if result.check == check)
 
 
 def data_folder(cluster: Cluster, node: str) -> Path:

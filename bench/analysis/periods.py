@@ -17,7 +17,7 @@ from bench.core.timeline import (
     Stopped,
     select,
 )
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import CheckResult, Verdict
 from faults.kinds import Fault, Reset, Stop, Strand, Target
 from faults.kinds.mechanisms import Hits
 from faults.links import Link
@@ -170,41 +170,41 @@ def describe_state(targets: Sequence[Target], state: str) -> str:
     return f"{subject} {verb} {state}"
 
 
-def _shown_s(finding: Finding) -> float:
+def _shown_s(result: CheckResult) -> float:
     """Return when the violation first showed, which for an outage is its start. Infinity if it has no time."""
-    return finding.since_s or finding.at_s or math.inf
+    return result.since_s or result.at_s or math.inf
 
 
-def reproduces_in_recovery(finding: Finding, rounds: Sequence[RoundEnded]) -> bool:
+def reproduces_in_recovery(result: CheckResult, rounds: Sequence[RoundEnded]) -> bool:
     """Return whether the violation first showed after the last round. Any round, or none, may have caused it."""
     if not rounds:
         return False
-    if finding.verdict is Verdict.FAILED:  # Only a round asserts anything.
+    if result.verdict is Verdict.FAILED:  # Only a round asserts anything.
         return False
-    return _shown_s(finding) >= rounds[-1].at_s
+    return _shown_s(result) >= rounds[-1].at_s
 
 
-def round_of(finding: Finding, rounds: Iterable[RoundEnded]) -> RoundEnded | None:
+def round_of(result: CheckResult, rounds: Iterable[RoundEnded]) -> RoundEnded | None:
     """Return the round that a report names for a violation, or None if that showed in the recovery phase."""
     executed = list(rounds)
-    return None if reproduces_in_recovery(finding, executed) else likely_round(finding, executed)
+    return None if reproduces_in_recovery(result, executed) else likely_round(result, executed)
 
 
-def likely_round(finding: Finding, rounds: Iterable[RoundEnded]) -> RoundEnded | None:
+def likely_round(result: CheckResult, rounds: Iterable[RoundEnded]) -> RoundEnded | None:
     """Guess the round that caused a violation. Returns None if the violation showed before the first round.
 
     This is usually the round in which it showed. But a lost write shows only when it is read, which can be early in
     the next round, or in the recovery phase. The guess is then the round of the last operation that was still right.
     """
-    shown_s = _shown_s(finding)
-    is_from_statuses = bool(finding.indexes or finding.terms) and not finding.operations
+    shown_s = _shown_s(result)
+    is_from_statuses = bool(result.indexes or result.terms) and not result.operations
     if is_from_statuses:
         shown_s -= LATE_PROOF_S
     begun = [executed for executed in rounds if executed.since_s <= shown_s]
     if not begun:
         return None
-    is_outage = finding.since_s is not None
-    caused_s = shown_s if is_outage else last_right_s(finding, shown_s)
+    is_outage = result.since_s is not None
+    caused_s = shown_s if is_outage else last_right_s(result, shown_s)
     for suspect in _suspects(begun, shown_s):
         if suspect.since_s <= caused_s <= suspect.at_s:
             return suspect
@@ -223,12 +223,12 @@ def _suspects(begun: Sequence[RoundEnded], shown_s: float) -> Sequence[RoundEnde
     return [latest]
 
 
-def last_right_s(finding: Finding, default_s: float) -> float:
+def last_right_s(result: CheckResult, default_s: float) -> float:
     """Return the time of the last cited operation before the wrong one. The cause lies between the two.
 
-    If the finding cites only one operation, return the time of that. If it cites none, return `default_s`.
+    If the result cites only one operation, return the time of that. If it cites none, return `default_s`.
     """
-    invoked_s = sorted(cited.invoked_s for cited in finding.operations)
+    invoked_s = sorted(cited.invoked_s for cited in result.operations)
     if len(invoked_s) > 1:
         return invoked_s[-2]
     return invoked_s[0] if invoked_s else default_s

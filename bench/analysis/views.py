@@ -123,7 +123,7 @@ def with_starts(timeline: Iterable[Record], members: Collection[str]) -> dict[Di
 
 
 def describe_starts(timeline: Iterable[Record], members: Collection[str]) -> tuple[str, ...]:
-    """Return a line for each item of `with_starts`, for the details of a finding."""
+    """Return a line for each item of `with_starts`, for the details of a result."""
     return tuple(f"since {at_s:.4f} {found.sentence}" for found, at_s in with_starts(timeline, members).items())
 
 

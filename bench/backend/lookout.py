@@ -12,7 +12,7 @@ from bench.checkers.certainty import is_certain
 from bench.core.errors import FailFastError
 from bench.core.evidence import Evidence
 from bench.core.timeline import FaultBegan, FaultEnded, Record, RoundEnded, Timeline
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import CheckResult, Verdict
 from faults.unpatched import time
 
 POLL_S = 1.0
@@ -29,13 +29,13 @@ CALM_BEFORE_HEAL_S = 0.2
 class Policy:
     """A run's checks, and its reactions to their violations."""
 
-    find: Callable[[Evidence, float], list[Finding]] = lambda *_: []
+    find: Callable[[Evidence, float], list[CheckResult]] = lambda *_: []
     """Returns the violations, the worst first. It may assume that there was none before the given time."""
-    is_wanted: Callable[[Sequence[Finding]], bool] = lambda _: False
+    is_wanted: Callable[[Sequence[CheckResult]], bool] = lambda _: False
     """Returns whether the run stops at these certain violations."""
-    announce: Callable[[Evidence, Finding], None] = lambda *_: None
+    announce: Callable[[Evidence, CheckResult], None] = lambda *_: None
     """Gets each certain violation once, in any thread, unless the run stops at it."""
-    decides: Callable[[Finding], bool] = lambda _: True
+    decides: Callable[[CheckResult], bool] = lambda _: True
     """Returns whether a certain violation makes the rest of the run unnecessary, apart from its final reads."""
     keeps_faults: bool = False
     """Whether to look before each heal, and to take every violation as certain, because the user wants to see it."""
@@ -52,13 +52,13 @@ class Lookout:
         self._lock = threading.Lock()
         self._clean_until_s = 0.0
         self._due_s = 0.0
-        self._announced: list[Finding] = []
-        self._wanted: Finding | None = None
+        self._announced: list[CheckResult] = []
+        self._wanted: CheckResult | None = None
         self.open_round: Callable[[], RoundEnded] | None = None
         """Returns the record with which the present round would end now. A violation's name depends on its round."""
-        self.violations: list[Finding] = []
+        self.violations: list[CheckResult] = []
         """The violations at the last look, the worst first."""
-        self.certain: list[Finding] = []
+        self.certain: list[CheckResult] = []
         """The violations that no later event can refute."""
 
     def watch(self, policy: Policy) -> None:
@@ -113,8 +113,8 @@ class Lookout:
         was_clean = not self.violations
         if not found:
             self._clean_until_s = since_s
-        self.violations = [finding for finding in found if not finding.is_secondary] or found[:1]
-        self.certain = [finding for finding in self.violations if policy.keeps_faults or is_certain(finding, evidence)]
+        self.violations = [result for result in found if not result.is_secondary] or found[:1]
+        self.certain = [result for result in self.violations if policy.keeps_faults or is_certain(result, evidence)]
         # On busy cores a look mostly waits for its turn, which costs nothing. In the simulator it takes no time.
         spent_s = min(time.thread_time() - cpu_s, self._timeline.clock() - since_s)
         self._due_s = since_s + min(spent_s / CPU_SHARE, max(LONG_PAUSE_S, spent_s / MAX_CPU_SHARE))
@@ -126,17 +126,17 @@ class Lookout:
             self._announce(evidence)
 
     def _announce(self, evidence: Evidence) -> None:
-        for finding in self.certain:
-            if not any(_repeats(finding, earlier) for earlier in self._announced):
-                self._announced.append(finding)
-                self._policy.announce(evidence, finding)
+        for result in self.certain:
+            if not any(_repeats(result, earlier) for earlier in self._announced):
+                self._announced.append(result)
+                self._policy.announce(evidence, result)
 
 
-def _repeats(finding: Finding, earlier: Finding) -> bool:
+def _repeats(result: CheckResult, earlier: CheckResult) -> bool:
     """Return whether a violation adds nothing to one that was announced."""
     # Later reads may rename a proof, and the violations after it are likely to be its consequences.
-    if earlier.verdict is Verdict.INVALID or str(finding.signature) == str(earlier.signature):
+    if earlier.verdict is Verdict.INVALID or str(result.signature) == str(earlier.signature):
         return True
     # An outage of reads is renamed once the writes have missed their deadline too.
-    are_alike = finding.verdict is Verdict.OUTAGE and finding.check == earlier.check
-    return are_alike and (finding.since_s or 0) < (earlier.at_s or 0)
+    are_alike = result.verdict is Verdict.OUTAGE and result.check == earlier.check
+    return are_alike and (result.since_s or 0) < (earlier.at_s or 0)

@@ -22,7 +22,7 @@ from bench.core.evidence import Evidence
 from bench.core.operations import Access, AdminRequest, Invoke, Operation
 from bench.core.steps import Command, Step
 from bench.core.timeline import Commanded, FaultArmed, FaultBegan, FaultEnded, RoundEnded, Status, Triggered
-from bench.core.verdict import Anomaly, Finding, Verdict, signature
+from bench.core.verdict import Anomaly, CheckResult, Verdict, signature
 from bench.workloads.key_value.requests import Freshness, Get, Put
 from faults.kinds import AnyFault, NodeFault, Stop
 from faults.kinds.base import ANY
@@ -43,16 +43,16 @@ TRIGGER_S = 1.0
 """The time that a write gets to fire a trigger."""
 
 
-def candidate_steps(finding: Finding, evidence: Evidence, case: Case) -> Iterator[tuple[Step, ...]]:
+def candidate_steps(result: CheckResult, evidence: Evidence, case: Case) -> Iterator[tuple[Step, ...]]:
     """Yield the faults before a violation with the requests that prove it, then under load, and under more load.
 
     If a trigger has begun a fault, the first steps end with that trigger and the write that has fired it.
     """
     rounds = list(evidence.records(RoundEnded))
-    if not rounds or finding.at_s is None:
+    if not rounds or result.at_s is None:
         return
-    until_s = finding.at_s
-    likely = likely_round(finding, rounds)
+    until_s = result.at_s
+    likely = likely_round(result, rounds)
     # Without a likely round, the load alone has reproduced the violation before the first.
     began_s, ended_s = (likely.since_s, likely.at_s) if likely else (until_s - WARM_UP_S, until_s)
 
@@ -63,21 +63,21 @@ def candidate_steps(finding: Finding, evidence: Evidence, case: Case) -> Iterato
     if fired := next((record for record in evidence.records(Triggered) if belongs(record.at_s)), None):
         armed = [record for record in _armed(evidence) if belongs(record.since_s)]
         yield _up_to_trigger(faults, armed, fired, evidence, case)
-    if finding.anomaly in SHOWN_BY_TWO_REQUESTS or finding.verdict is Verdict.CRASH:
-        requests = _requests(cited_operations(finding, evidence))
+    if result.anomaly in SHOWN_BY_TWO_REQUESTS or result.verdict is Verdict.CRASH:
+        requests = _requests(cited_operations(result, evidence))
         yield _steps([*faults, *requests], until_s, evidence, case)
     if is_without_data(evidence):
         yield _steps(faults, until_s, evidence, case)
         return
     first_s = min((record.since_s for record in faults), default=began_s)
-    clients = _clients(finding, evidence, case, began_s, ended_s)
+    clients = _clients(result, evidence, case, began_s, ended_s)
     loads = {WARM_UP_S: clients}
-    if finding.verdict is Verdict.INVALID:
+    if result.verdict is Verdict.INVALID:
         loads[RACE_S] = structs.replace(clients, rate_per_s=max(clients.rate_per_s, RACE_RATE_PER_S))
     for lead_s, start in loads.items():
         load = Commanded(first_s - lead_s, first_s - lead_s, (start,))
-        if signature(finding).symptom in LOADS:
-            stalled_s = finding.since_s or until_s
+        if signature(result).symptom in LOADS:
+            stalled_s = result.since_s or until_s
             yield (*_timed_steps([load, *faults], stalled_s, evidence, case), steps.AwaitDeadline())
         else:
             yield _steps([load, *faults], until_s, evidence, case)
@@ -175,12 +175,12 @@ def _requests(cited: Sequence[Operation]) -> Iterator[Commanded]:
         yield Commanded(min(op.completed_s, op.invoked_s + LATE_PROOF_S), op.invoked_s, (send,))
 
 
-def _clients(finding: Finding, evidence: Evidence, case: Case, since_s: float, until_s: float) -> steps.StartClients:
+def _clients(result: CheckResult, evidence: Evidence, case: Case, since_s: float, until_s: float) -> steps.StartClients:
     """Return clients that write about as much as those of this period. A loss shows best if no key is overwritten."""
     writes = [op for op in evidence.history if op.ok and op.request.access is Access.WRITE]
     count = sum(since_s <= write.invoked_s <= until_s for write in writes)
     rate_per_s = count / max(until_s - since_s, WARM_UP_S) / CLIENTS
-    is_lost_key = finding.anomaly in (Anomaly.LOST_WRITE, Anomaly.LOST_OR_STALE)
+    is_lost_key = result.anomaly in (Anomaly.LOST_WRITE, Anomaly.LOST_OR_STALE)
     rounded_per_s = MIN_RATE_PER_S * max(1, math.ceil(rate_per_s / MIN_RATE_PER_S))
     return steps.StartClients("keys" if is_lost_key else case.workload, CLIENTS, rounded_per_s)
 

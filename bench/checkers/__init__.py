@@ -1,6 +1,6 @@
-"""Checks that turn the evidence of a run into findings. They do no I/O, so a stored run can be checked again.
+"""Checks that turn the evidence of a run into results. They do no I/O, so a stored run can be checked again.
 
-A finding says what happened, and no check changes another's verdict. INVALID cites the records that contradict each
+A result says what happened, and no check changes another's verdict. INVALID cites the records that contradict each
 other. VALID covers only what was examined: a check with nothing to examine is SKIPPED, and one whose evidence is
 incomplete is UNKNOWN.
 
@@ -16,7 +16,7 @@ incomplete is UNKNOWN.
 * `crashes`, `logs`: CRASH, if a node exits by itself, hangs at a stop, or logs a panic.
 * `symptoms`, `waivers`: what checks report as data, and the one table of the reasons for which that may pass.
 * `certainty`: whether a violation in an unfinished run stands, whatever happens next.
-* `notes`: the other events around a finding, for its notes and for the system config's `expected`.
+* `notes`: the other events around a result, for its notes and for the system config's `expected`.
 * `availability`, `fault_coverage`: UNKNOWN, if too few operations succeeded or the faults missed. ERROR, if the
   bench failed.
 * `unrecorded`: how far the writes of other clients cast doubt on a violation.

@@ -11,7 +11,7 @@ from bench.analysis.periods import awake_between
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation
 from bench.core.timeline import BenchStalled
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import CheckResult, Verdict
 from faults.phrases import counted
 
 MAX_RETRY_DELAY_S = 1.0
@@ -33,7 +33,7 @@ class WriteGap(NamedTuple):
         return self.since_s + self.lasted_s
 
 
-def enough_operations_succeed(evidence: Evidence) -> list[Finding]:
+def enough_operations_succeed(evidence: Evidence) -> list[CheckResult]:
     """Check that enough writes and enough operations succeeded, because the other checks would pass vacuously."""
     sent = [operation for operation in evidence.history if operation.request.access is not Access.ADMIN]
     writes = [operation for operation in sent if operation.request.access is Access.WRITE]
@@ -47,7 +47,7 @@ def enough_operations_succeed(evidence: Evidence) -> list[Finding]:
                 f"only {served} of {counted(len(operations), noun)} succeeded, so little was checked "
                 f"(most common error: {error}); check the client, or slow the schedule with --timeout-scale"
             )
-            return [Finding(enough_operations_succeed.__name__, Verdict.UNKNOWN, reason)]
+            return [CheckResult(enough_operations_succeed.__name__, Verdict.UNKNOWN, reason)]
     return []
 
 

@@ -1,4 +1,4 @@
-"""The operations of a run as calls for the linearizability checker, and as the evidence of a finding."""
+"""The operations of a run as calls for the linearizability checker, and as the evidence of a result."""
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
@@ -6,7 +6,7 @@ from dataclasses import replace
 from bench.checkers.linearizability import Budget, check_linearizable
 from bench.checkers.models import Call, Model
 from bench.core.operations import Access, Operation, Outcome
-from bench.core.verdict import Cited, Finding, Verdict
+from bench.core.verdict import CheckResult, Cited, Verdict
 from bench.text import phrases
 from bench.text.event_listing import line
 
@@ -16,10 +16,10 @@ STEPS_PER_CALL = 10
 """Added to the budget, because a long run can have a million calls."""
 
 
-def violation(check: str, reason: str, *operations: Operation) -> Finding:
-    """Return an INVALID finding that shows the operations. The last one contradicts the others."""
+def violation(check: str, reason: str, *operations: Operation) -> CheckResult:
+    """Return an INVALID result that shows the operations. The last one contradicts the others."""
     details = tuple(map(line, operations))
-    return Finding(check, Verdict.INVALID, reason, operations[-1].completed_s, details).citing(*operations)
+    return CheckResult(check, Verdict.INVALID, reason, operations[-1].completed_s, details).citing(*operations)
 
 
 def as_calls(operations: Iterable[Operation], duplicated: Callable[[Operation], bool] | None = None) -> Iterator[Call]:
@@ -63,21 +63,23 @@ def describe_call(call: Call) -> str:
     return str(call) if call.source is None else line(call.source)
 
 
-def check_calls(check: str, calls: Sequence[Call], model: Model) -> Finding:
-    """Return the finding of the named check: whether calls from `as_calls` are linearizable under the model."""
+def check_calls(check: str, calls: Sequence[Call], model: Model) -> CheckResult:
+    """Return the result of the named check: whether calls from `as_calls` are linearizable under the model."""
     if not calls:
-        return Finding(check, Verdict.UNKNOWN, "the history has no write or fresh read")
+        return CheckResult(check, Verdict.UNKNOWN, "the history has no write or fresh read")
     budget = replace(BUDGET, steps=BUDGET.steps + STEPS_PER_CALL * len(calls))
     result = check_linearizable(calls, model, budget)
     found = result.counterexample
     if found is None:
-        return Finding(check, result.verdict, result.reason)
+        return CheckResult(check, result.verdict, result.reason)
     wrong = found.call.source
     request = wrong.request.describe()
     response = phrases.outcome(wrong.response, with_result=True)
     reason = f"not linearizable: no order of the calls lets {wrong.node} respond to {request} with: {response}"
     involved = (*found.order[-1:], *found.overlapping, found.call)
-    finding = violation(check, reason, *(call.source for call in involved))
+    check_result = violation(check, reason, *(call.source for call in involved))
     shown = (call for _, section, _ in found.sections() for call in section)
     cited = tuple(Cited(call.source.client, call.invoked_s, found.note_on(call)) for call in shown)
-    return replace(finding, at_s=found.call.completed_s, details=tuple(found.lines(describe_call)), operations=cited)
+    return replace(
+        check_result, at_s=found.call.completed_s, details=tuple(found.lines(describe_call)), operations=cited
+    )

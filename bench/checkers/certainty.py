@@ -12,10 +12,10 @@ from bench.core.evidence import Evidence
 from bench.core.expected import limits_outages
 from bench.core.operations import Outcome, Response
 from bench.core.timeline import Stopped
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import CheckResult, Verdict
 
 
-def is_certain(violation: Finding, evidence: Evidence) -> bool:
+def is_certain(violation: CheckResult, evidence: Evidence) -> bool:
     """Return whether no later event can refute the violation, or make a waiver cover it."""
     if violation.verdict is Verdict.CRASH:
         return _is_certain_crash(violation, evidence)
@@ -29,7 +29,7 @@ def is_certain(violation: Finding, evidence: Evidence) -> bool:
     return violation.check in (liveness.RECOVERY, views.CHECK)
 
 
-def _is_certain_crash(crash: Finding, evidence: Evidence) -> bool:
+def _is_certain_crash(crash: CheckResult, evidence: Evidence) -> bool:
     """A request under way may remove the node, and a disk's fault explains a panic only once its process has ended."""
     node = crash.nodes[0]
     at_s = crash.at_s or 0.0

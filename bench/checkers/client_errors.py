@@ -11,7 +11,7 @@ from bench.checkers.notes import aftermath_s
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation
 from bench.core.timeline import StatusUnreadable
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import CheckResult, Verdict
 from faults.phrases import counted
 
 ADVICE = (
@@ -19,39 +19,39 @@ ADVICE = (
 )
 
 
-def client_errors(evidence: Evidence) -> list[Finding]:
-    """Return a SKIPPED finding for the requests that ended in an error of the client, if there are any."""
+def client_errors(evidence: Evidence) -> list[CheckResult]:
+    """Return a SKIPPED result for the requests that ended in an error of the client, if there are any."""
     failed = [op for op in evidence.history if op.response.is_client_error]
     if not failed:
         return []
     reason = f"{counted(len(failed), 'request')} ended in an error of the client, first {failed[0].reason}"
-    return [Finding("client_errors", Verdict.SKIPPED, reason)]
+    return [CheckResult("client_errors", Verdict.SKIPPED, reason)]
 
 
-def unless_client_error(finding: Finding, evidence: Evidence) -> Finding:
-    """Return the finding, or an ERROR in place of an OUTAGE or FAILED that an error of the client may explain."""
-    if finding.verdict not in (Verdict.OUTAGE, Verdict.FAILED) or finding.at_s is None:
-        return finding
-    since_s = finding.at_s - aftermath_s(evidence) if finding.since_s is None else finding.since_s
-    operations = [op for op in evidence.history if since_s <= op.completed_s <= finding.at_s]
-    errors = [(op.node, op.reason) for op in _last_attempts(operations, finding) if op.response.is_client_error]
+def unless_client_error(result: CheckResult, evidence: Evidence) -> CheckResult:
+    """Return the result, or an ERROR in place of an OUTAGE or FAILED that an error of the client may explain."""
+    if result.verdict not in (Verdict.OUTAGE, Verdict.FAILED) or result.at_s is None:
+        return result
+    since_s = result.at_s - aftermath_s(evidence) if result.since_s is None else result.since_s
+    operations = [op for op in evidence.history if since_s <= op.completed_s <= result.at_s]
+    errors = [(op.node, op.reason) for op in _last_attempts(operations, result) if op.response.is_client_error]
     writes = [op for op in operations if op.request.access is Access.WRITE]
     if not writes or any(write.ok for write in writes):  # Failed writes show an outage without any status.
-        errors += _unreadable_statuses(evidence, finding.at_s)
-    if finding.verdict is Verdict.OUTAGE and finding.nodes:
-        errors = [(node, error) for node, error in errors if node in finding.nodes]
+        errors += _unreadable_statuses(evidence, result.at_s)
+    if result.verdict is Verdict.OUTAGE and result.nodes:
+        errors = [(node, error) for node, error in errors if node in result.nodes]
     if not errors:
-        return finding
+        return result
     node, error = errors[0]
-    reason = f"{finding.reason}; the cause may be an error of the client on {node}: {error}"
-    return replace(finding, verdict=Verdict.ERROR, reason=reason, advice=(ADVICE,))
+    reason = f"{result.reason}; the cause may be an error of the client on {node}: {error}"
+    return replace(result, verdict=Verdict.ERROR, reason=reason, advice=(ADVICE,))
 
 
-def _last_attempts(operations: Iterable[Operation], finding: Finding) -> Iterable[Operation]:
+def _last_attempts(operations: Iterable[Operation], result: CheckResult) -> Iterable[Operation]:
     """Return the operations that no later one supersedes. One error on a truncated response explains no outage."""
 
     def kind(op: Operation) -> Hashable:
-        return (op.node, op.request.function) if finding.verdict is Verdict.OUTAGE else op.request
+        return (op.node, op.request.function) if result.verdict is Verdict.OUTAGE else op.request
 
     return {kind(op): op for op in operations}.values()
 

@@ -23,19 +23,19 @@ from bench.core.capabilities import NOT_LIVE
 from bench.core.evidence import Evidence
 from bench.core.expected import Expected
 from bench.core.timeline import Exit, Logged, ShutDown, Started, Stopped
-from bench.core.verdict import Finding, Verdict, passed
+from bench.core.verdict import CheckResult, Verdict, passed
 from faults.phrases import counted
 
 CHECK = "no_node_crashes"
 MAX_DETAILS_OF_REPEATS = 10
-"""The lines that later crashes of the same kind may add to the first one's finding."""
+"""The lines that later crashes of the same kind may add to the first one's result."""
 
 
 class _Summary(NamedTuple):
     """The words for one crash."""
 
     kind: str
-    """The finding's rule, which is the same whenever the crash repeats."""
+    """The result's rule, which is the same whenever the crash repeats."""
     phrase: str
     """The reason, worded to follow the node's name."""
     details: tuple[str, ...] = ()
@@ -43,26 +43,26 @@ class _Summary(NamedTuple):
     """A regular expression for the line that names the crash, if there is one."""
 
 
-def no_node_crashes(evidence: Evidence) -> list[Finding]:
+def no_node_crashes(evidence: Evidence) -> list[CheckResult]:
     """Check that a node runs until it is stopped, or until its disk fails.
 
-    Returns a finding for each kind of crash, or else one that passes. The first lists the waivers.
+    Returns a result for each kind of crash, or else one that passes. The first lists the waivers.
     """
     waived: list[str] = []
-    found: dict[str, list[Finding]] = {}
+    found: dict[str, list[CheckResult]] = {}
     for panics, end in _incidents(evidence):
         panics.sort(key=lambda panic: not BUG_LINES.search(panic.line))  # The first one names the crash.
         waivers = _waivers(panics, end, evidence)
         waived += [waiver for waiver in dict.fromkeys(waivers.values()) if waiver]
         if standing := [record for record, waiver in waivers.items() if not waiver]:
-            finding = _crash(standing, evidence)
-            found.setdefault(finding.rule, []).append(finding)
-    findings = [_with_repeats(*alike) for alike in found.values()]
-    if not findings:
+            result = _crash(standing, evidence)
+            found.setdefault(result.rule, []).append(result)
+    results = [_with_repeats(*alike) for alike in found.values()]
+    if not results:
         starts = len(list(evidence.records(Started)))
         reason = f"no crash in {counted(starts, 'process', 'processes')}"
-        findings.append(passed(CHECK, starts, reason, "no node was started"))
-    first, *others = findings
+        results.append(passed(CHECK, starts, reason, "no node was started"))
+    first, *others = results
     return [replace(first, waived=tuple(waived)), *others]
 
 
@@ -102,8 +102,8 @@ def _belongs_to(panic: Logged, end: Stopped, evidence: Evidence) -> bool:
     return not has_served(end.node, panic.at_s + aftermath_s(evidence), end.at_s, evidence)
 
 
-def _crash(events: list[Logged | Exit], evidence: Evidence) -> Finding:
-    """Return the finding for a panic, an exit, or panics and then an exit."""
+def _crash(events: list[Logged | Exit], evidence: Evidence) -> CheckResult:
+    """Return the result for a panic, an exit, or panics and then an exit."""
     panics = [event for event in events if isinstance(event, Logged)]
     last = events[-1]
     exited = last if isinstance(last, Exit) else None
@@ -117,10 +117,12 @@ def _crash(events: list[Logged | Exit], evidence: Evidence) -> Finding:
         fault = next((kind for kind in recent_fault_kinds(exited, evidence) if kind not in NOT_LIVE), "")
         entries.append(Expected(exit=exit_status(exited), log=summary.pattern, fault=fault))
     reason = f"{last.node} {summary.phrase}"
-    finding = Finding(CHECK, Verdict.CRASH, reason, last.at_s, summary.details, rule=summary.kind, nodes=(last.node,))
+    result = CheckResult(
+        CHECK, Verdict.CRASH, reason, last.at_s, summary.details, rule=summary.kind, nodes=(last.node,)
+    )
     if PROGRAMMING_ERROR.search(reason):
-        return finding
-    return with_suggestion(finding, evidence, *dict.fromkeys(entries))
+        return result
+    return with_suggestion(result, evidence, *dict.fromkeys(entries))
 
 
 def _summarize_panics(panics: list[Logged], exited: Exit | None) -> _Summary:
@@ -168,7 +170,7 @@ def _describe(exited: Exit) -> tuple[str, str]:
     return kind, f"{how} {kind}"
 
 
-def _with_repeats(first: Finding, *repeats: Finding) -> Finding:
+def _with_repeats(first: CheckResult, *repeats: CheckResult) -> CheckResult:
     if not repeats:
         return first
     note = f"{counted(len(repeats), 'more time')}, last on {repeats[-1].nodes[0]} at {repeats[-1].at_s:.4f}"

@@ -29,7 +29,7 @@ from bench.core.timeline import (
     VersionRan,
     VersionSet,
 )
-from bench.core.verdict import NO_BENCH_FAILURE, Finding, Verdict
+from bench.core.verdict import NO_BENCH_FAILURE, CheckResult, Verdict
 from faults.kinds import Cut, Fault, LinkFault, MessageFaults, Reset, Target, Toxic
 from faults.kinds.base import NODE, combined_hits
 from faults.kinds.mechanisms import Hits
@@ -37,42 +37,42 @@ from faults.links import CLIENT, Link, Mode
 from faults.phrases import counted, describe_links, listed
 
 MAX_LOSSES_SHOWN = 3
-"""The losses of unsynced data that fit in a finding's one-line reason. Its details have all."""
+"""The losses of unsynced data that fit in a result's one-line reason. Its details have all."""
 GAPS_PER_ROUND = 3
 """The search for the longest outage looks only at the longest gaps, because a run has a gap for every write."""
 REAL_PARTITIONS = "real partitions"
-"""The `check` of the finding for a run whose cuts dropped no packets."""
+"""The `check` of the result for a run whose cuts dropped no packets."""
 PRECONDITION_NOT_MET = "not reached"
-"""The `rule` of the finding for a round that never met its precondition."""
+"""The `rule` of the result for a round that never met its precondition."""
 UNCOUNTED_REFUSALS = "; the bench cannot count what it refuses to your own driver, so connect before the cut"
 
 
-def faults_hit(evidence: Evidence) -> Finding:
+def faults_hit(evidence: Evidence) -> CheckResult:
     """Check that every fault could have had its effect, and say what the faults affected."""
     return _check_hits(faults_hit.__name__, evidence, allows_chance=False)
 
 
-def some_fault_hit(evidence: Evidence) -> Finding:
+def some_fault_hit(evidence: Evidence) -> CheckResult:
     """Check that every fault works on this system, and that not all of them missed. Meant for random schedules."""
     return _check_hits(some_fault_hit.__name__, evidence, allows_chance=True)
 
 
-def _check_hits(check: str, evidence: Evidence, *, allows_chance: bool) -> Finding:
+def _check_hits(check: str, evidence: Evidence, *, allows_chance: bool) -> CheckResult:
     if bypass := bypass_reason(evidence):
-        return Finding(check, Verdict.ERROR, bypass)
+        return CheckResult(check, Verdict.ERROR, bypass)
     if missed := _missed_upgrade(evidence, allows_chance=allows_chance):
-        return Finding(check, Verdict.UNKNOWN, missed)
+        return CheckResult(check, Verdict.UNKNOWN, missed)
     # A round without a fault is no evidence.
     rounds = [result for result in round_results(evidence) if result.ended.missed or result.has_faults]
     if rounds and all(result.ended.missed or result.fault_missed for result in rounds):
         last = rounds[-1]
         reason = f"no round met its precondition; {last.ended.round}: {last.unmet_precondition}"
-        return Finding(check, Verdict.UNKNOWN, reason)
+        return CheckResult(check, Verdict.UNKNOWN, reason)
     faults = [(record.fault, hits) for record, hits in _hits(evidence)]
     if not faults:
-        return Finding(check, Verdict.SKIPPED, "no fault was injected")
+        return CheckResult(check, Verdict.SKIPPED, "no fault was injected")
     if missed := _first_miss(faults, allows_chance=allows_chance):
-        return Finding(check, Verdict.UNKNOWN, missed)
+        return CheckResult(check, Verdict.UNKNOWN, missed)
     amounts = Counter[str]()
     for _, hits in faults:
         if hits is not None and hits.unit != NODE:
@@ -81,7 +81,7 @@ def _check_hits(check: str, evidence: Evidence, *, allows_chance: bool) -> Findi
     if amounts:
         reason += f" affected {listed([counted(amount, unit) for unit, amount in amounts.items()])}"
     losses = tuple(dict.fromkeys(f"{loss.node} {loss.phrase}" for loss in evidence.records(UnsyncedDataLost)))
-    return Finding(check, Verdict.VALID, "; ".join((reason, *losses[:MAX_LOSSES_SHOWN])), details=losses)
+    return CheckResult(check, Verdict.VALID, "; ".join((reason, *losses[:MAX_LOSSES_SHOWN])), details=losses)
 
 
 def _first_miss(faults: Sequence[tuple[Fault, Hits | None]], *, allows_chance: bool) -> str:
@@ -98,29 +98,29 @@ def _first_miss(faults: Sequence[tuple[Fault, Hits | None]], *, allows_chance: b
     return ""
 
 
-def unreached_rounds(evidence: Evidence) -> list[Finding]:
+def unreached_rounds(evidence: Evidence) -> list[CheckResult]:
     """Return a line under "skipped" for each round that was run, but never met its precondition."""
     reasons = unmet_preconditions(round_results(evidence))
     return [
-        Finding(f"the state of {name}", Verdict.SKIPPED, why, rule=PRECONDITION_NOT_MET)
+        CheckResult(f"the state of {name}", Verdict.SKIPPED, why, rule=PRECONDITION_NOT_MET)
         for name, why in reasons.items()
     ]
 
 
-def unfollowed_calls(evidence: Evidence) -> list[Finding]:
+def unfollowed_calls(evidence: Evidence) -> list[CheckResult]:
     """Return a line under "skipped" for each interface of the kernel whose calls the bench does not follow."""
-    return [Finding(record.interface, Verdict.SKIPPED, record.effect) for record in evidence.records(NotFollowed)]
+    return [CheckResult(record.interface, Verdict.SKIPPED, record.effect) for record in evidence.records(NotFollowed)]
 
 
-def without_packet_drops(evidence: Evidence) -> list[Finding]:
+def without_packet_drops(evidence: Evidence) -> list[CheckResult]:
     """Return a line under "skipped" if the machine has made the bench fall back to toxics."""
-    return [Finding(REAL_PARTITIONS, Verdict.SKIPPED, record.effect) for record in evidence.records(NoPacketDrops)]
+    return [CheckResult(REAL_PARTITIONS, Verdict.SKIPPED, record.effect) for record in evidence.records(NoPacketDrops)]
 
 
-def half_closes(evidence: Evidence) -> list[Finding]:
+def half_closes(evidence: Evidence) -> list[CheckResult]:
     """Return a line under "skipped" if a program has half-closed a connection, whose response the proxy loses."""
     first = next(iter(evidence.records(HalfClosed)), None)
-    return [Finding("half-close", Verdict.SKIPPED, first.effect)] if first else []
+    return [CheckResult("half-close", Verdict.SKIPPED, first.effect)] if first else []
 
 
 def round_results(evidence: Evidence) -> list[RoundResult]:
@@ -223,17 +223,17 @@ def _outages(evidence: Evidence, rounds: Sequence[RoundEnded]) -> Iterator[tuple
             yield until_s - since_s, name
 
 
-def no_bench_failure(evidence: Evidence) -> Finding:
+def no_bench_failure(evidence: Evidence) -> CheckResult:
     """Check that the bench caused no fault that the run did not ask for."""
     for record in evidence.timeline:
         if isinstance(record, BenchFailed):
-            return Finding(NO_BENCH_FAILURE, Verdict.ERROR, f"at {record.at_s:.4f} {record.detail}")
+            return CheckResult(NO_BENCH_FAILURE, Verdict.ERROR, f"at {record.at_s:.4f} {record.detail}")
         if isinstance(record, PortTaken):
             reason = f"{record.node} started at {record.at_s:.4f}, but its port {record.address} was in use by "
             reason += f"{record.program}; stop that program, and run this again"
             printed = next((exited.printed for exited in evidence.records(Exited) if exited.node == record.node), "")
-            return Finding(NO_BENCH_FAILURE, Verdict.ERROR, reason, details=tuple(printed.splitlines()))
-    return Finding(NO_BENCH_FAILURE, Verdict.VALID, "the bench caused no unintended faults")
+            return CheckResult(NO_BENCH_FAILURE, Verdict.ERROR, reason, details=tuple(printed.splitlines()))
+    return CheckResult(NO_BENCH_FAILURE, Verdict.VALID, "the bench caused no unintended faults")
 
 
 def bypass_reason(evidence: Evidence) -> str | None:

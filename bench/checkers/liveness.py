@@ -46,7 +46,7 @@ from bench.core.timeline import (
     Status,
     ViewsPolled,
 )
-from bench.core.verdict import Finding, Verdict, cite, passed
+from bench.core.verdict import CheckResult, Verdict, cite, passed
 from bench.core.violation import FailureSignature
 from faults.kinds import KINDS, Bandwidth, Delay, SlowDisk, Toxic
 from faults.links import CLIENT
@@ -66,7 +66,7 @@ WAIT_SHARE = 0.05
 STALL_SHARE = 0.2
 """The share of the deadline that each stall of the machine adds, for the election that it may cause."""
 MAX_RESPONSES = 4
-"""The number of distinct responses that a finding lists for each node."""
+"""The number of distinct responses that a result lists for each node."""
 DURATION = re.compile(r" after [\d.]+ s")
 """The part of an error that differs between otherwise equal responses."""
 LIMIT_MARGIN = 1.2
@@ -99,10 +99,10 @@ class _Attempt(NamedTuple):
     has_failed: bool
 
 
-def healthy_majority_is_available(evidence: Evidence) -> list[Finding]:
+def healthy_majority_is_available(evidence: Evidence) -> list[CheckResult]:
     """Check that a healthy majority has a leader, and serves some writes and fresh reads, within the deadline.
 
-    Return a finding for each kind of outage, or else one that passes. The first lists the waivers.
+    Return a result for each kind of outage, or else one that passes. The first lists the waivers.
     """
     deadline_s = evidence.settings.deadline_s
     is_traced = any(record["event"] == "membership" for trace in evidence.traces.values() for record in trace)
@@ -126,9 +126,9 @@ def healthy_majority_is_available(evidence: Evidence) -> list[Finding]:
     otherwise = passed(CHECK, examined_s > 0 and not suspected, reason, why_not)
     otherwise = replace(otherwise, details=_unchecked(evidence))
 
-    findings = [first_unwaived(alike, evidence, otherwise) for alike in _grouped(outages, evidence)]
-    waived = tuple(waiver for finding in findings for waiver in finding.waived)
-    violations = [replace(finding, waived=()) for finding in findings if finding.verdict.is_violation]
+    results = [first_unwaived(alike, evidence, otherwise) for alike in _grouped(outages, evidence)]
+    waived = tuple(waiver for result in results for waiver in result.waived)
+    violations = [replace(result, waived=()) for result in results if result.verdict.is_violation]
     first, *others = violations or [otherwise]
     return [replace(first, waived=waived), *others]
 
@@ -196,34 +196,34 @@ def _grouped(outages: Sequence[Outage], evidence: Evidence) -> Iterable[list[Out
     deadline_s = evidence.settings.deadline_s
     groups: dict[str, list[Outage]] = defaultdict(list)
     for outage in unreported:
-        since_s = outage.finding.since_s or 0
-        first = next(other for other in unreported if abs((other.finding.since_s or 0) - since_s) < deadline_s)
-        groups[first.finding.rule].append(outage)
+        since_s = outage.result.since_s or 0
+        first = next(other for other in unreported if abs((other.result.since_s or 0) - since_s) < deadline_s)
+        groups[first.result.rule].append(outage)
     return groups.values()
 
 
 def _is_in_stalled_recovery(outage: Outage, evidence: Evidence) -> bool:
-    at_s = outage.finding.at_s or 0
+    at_s = outage.result.at_s or 0
     return reaches_stalled_recovery(evidence, at_s, at_s)
 
 
 def reaches_stalled_recovery(evidence: Evidence, since_s: float, until_s: float) -> bool:
-    """Return whether `service_recovers` reports this outage. That finding also says what has ended it."""
+    """Return whether `service_recovers` reports this outage. That result also says what has ended it."""
     stalled = (ended for ended in evidence.records(RecoveryFinished) if ended.outcome in OUTAGES_OF_STALLS)
     return any(since_s <= ended.at_s and ended.since_s <= until_s for ended in stalled)
 
 
-def stalls_of_the_bench(evidence: Evidence) -> list[Finding]:
+def stalls_of_the_bench(evidence: Evidence) -> list[CheckResult]:
     """List the time for which the bench stalled as skipped. It could have hidden an outage."""
     stalls = _stalls(evidence)
     if not stalls:
         return []
     lasted_s = sum(stall.lasted_s for stall in stalls)
     reason = f"the bench stalled for {lasted_s:.1f} s in all, first at {stalls[0].since_s:.4f}; no deadline counts that"
-    return [Finding("availability during stalls", Verdict.SKIPPED, reason)]
+    return [CheckResult("availability during stalls", Verdict.SKIPPED, reason)]
 
 
-def service_recovers(evidence: Evidence) -> Finding:
+def service_recovers(evidence: Evidence) -> CheckResult:
     """Check that all members converge and serve within the deadline, once the faults are healed.
 
     A missed deadline is an outage only if the recovery phase was sending requests. Otherwise it is ERROR.
@@ -246,7 +246,7 @@ def service_recovers(evidence: Evidence) -> Finding:
         stall = unproven[0]
         reason = f"{stall.reason}, but the recovery phase sent no request meanwhile, so that shows no outage"
         advice = "if the system config has no workload, add one; otherwise, please report this bug"
-        otherwise = Finding(RECOVERY, Verdict.ERROR, f"{reason}; {advice}", at_s=stall.at_s, details=stall.details)
+        otherwise = CheckResult(RECOVERY, Verdict.ERROR, f"{reason}; {advice}", at_s=stall.at_s, details=stall.details)
     return first_unwaived(outages, evidence, otherwise)
 
 
@@ -287,15 +287,15 @@ def _outage_of_recovery(ended: RecoveryFinished, stall: Stall, evidence: Evidenc
     else:
         phrase = phrase.format(recovered="served", stuck="not back in service", seconds=round(lasted_s))
     signature = SPLIT_VIEWS if stall.is_about_views else FailureSignature("no recovery")
-    finding = Finding(RECOVERY, Verdict.OUTAGE, f"{phrase}: {stall.reason}", stall.at_s, stall.details, rule=kind)
-    finding = replace(finding, nodes=stall.nodes, since_s=ended.since_s, signature=signature)
+    result = CheckResult(RECOVERY, Verdict.OUTAGE, f"{phrase}: {stall.reason}", stall.at_s, stall.details, rule=kind)
+    result = replace(result, nodes=stall.nodes, since_s=ended.since_s, signature=signature)
     if kind == "late":
-        return Outage(finding, lasted_s, outcome=ended.outcome)
+        return Outage(result, lasted_s, outcome=ended.outcome)
     given_up_s = ended.at_s if ended.outcome is StallOutcome.RESTART_DID_NOT_HELP else 0.0
-    return Outage(finding, math.inf, given_up_s, ended.outcome)
+    return Outage(result, math.inf, given_up_s, ended.outcome)
 
 
-def first_unwaived(outages: Iterable[Outage], evidence: Evidence, otherwise: Finding) -> Finding:
+def first_unwaived(outages: Iterable[Outage], evidence: Evidence, otherwise: CheckResult) -> CheckResult:
     """Return the first outage that no waiver covers, or `otherwise`, with the waivers of the others."""
     waived = []
     standing = []
@@ -305,7 +305,7 @@ def first_unwaived(outages: Iterable[Outage], evidence: Evidence, otherwise: Fin
         else:
             standing.append(_explained(outage, evidence))
     first = standing[0] if standing else otherwise
-    starts_s = [finding.since_s or 0 for finding in standing]
+    starts_s = [result.since_s or 0 for result in standing]
     later_s = sorted({round(since_s) for since_s in starts_s if since_s > (first.at_s or 0)})
     notes = first.notes
     if later_s:
@@ -317,11 +317,11 @@ def _likely_causes(outage: Outage, evidence: Evidence) -> list[RecentFault]:
     """Return the recent faults that an entry of `expected` can name, the likeliest cause of the outage first."""
     since_s, due_s = outage.interval
     small = small_latencies(evidence)
-    earliest_s = causes_since_s(outage.finding, evidence)
+    earliest_s = causes_since_s(outage.result, evidence)
     # Rounds cut off or kill other nodes to test a victim, so a stalled node's own fault says more, even if over.
     own = [
         recent
-        for recent in recent_faults(evidence, outage.finding.nodes, since_s, due_s)
+        for recent in recent_faults(evidence, outage.result.nodes, since_s, due_s)
         if recent.fault.kind not in ("cut", "crash") and recent.period.until_s >= earliest_s
     ]
 
@@ -334,24 +334,24 @@ def _likely_causes(outage: Outage, evidence: Evidence) -> list[RecentFault]:
     return sorted((recent for recent in of_all_nodes if recent.fault.kind not in NOT_LIVE), key=unlikeliness)
 
 
-def _explained(outage: Outage, evidence: Evidence) -> Finding:
-    """Return the outage's finding with the nodes' responses, and with the entry that would declare it expected."""
+def _explained(outage: Outage, evidence: Evidence) -> CheckResult:
+    """Return the outage's result with the nodes' responses, and with the entry that would declare it expected."""
     since_s, due_s = outage.interval
     causes = _likely_causes(outage, evidence)
-    details = (*outage.finding.details, *_responses(evidence, outage.finding.nodes, since_s, due_s))
-    finding = replace(outage.finding, details=details)
+    details = (*outage.result.details, *_responses(evidence, outage.result.nodes, since_s, due_s))
+    result = replace(outage.result, details=details)
     ended_s = since_s + outage.lasted_s
     if math.isinf(ended_s) or _needed_restart(since_s, ended_s, evidence):
-        return finding  # An entry for an outage without an end would hide real bugs.
+        return result  # An entry for an outage without an end would hide real bugs.
     if healed := [cause for cause in causes if due_s <= cause.period.until_s <= ended_s]:
         causes = healed  # A larger timeout scale would only wait for the heal.
-        finding = replace(finding, notes=("it ended only after a fault was healed",))
+        result = replace(result, notes=("it ended only after a fault was healed",))
         if not isinstance(healed[0].fault, SlowDisk):  # Many systems wait for a disk by design.
-            return finding  # The cluster may never have recovered, and a limit would only be the length of that fault.
+            return result  # The cluster may never have recovered, and a limit would only be the length of that fault.
     else:
-        finding = replace(finding, advice=("it ended by itself; if the system is only slow, raise --timeout-scale",))
+        result = replace(result, advice=("it ended by itself; if the system is only slow, raise --timeout-scale",))
     limit_s = LIMIT_STEP_S * math.ceil(LIMIT_MARGIN * outage.lasted_s / LIMIT_STEP_S)
-    return with_suggestion(finding, evidence, Expected(outage=limit_s, fault=causes[0].fault.kind if causes else ""))
+    return with_suggestion(result, evidence, Expected(outage=limit_s, fault=causes[0].fault.kind if causes else ""))
 
 
 def _needed_restart(since_s: float, ended_s: float, evidence: Evidence) -> bool:
@@ -617,9 +617,9 @@ def _outage(
             reason += f", while the disk of the leader {period.target} hung"
             break
     notes = () if has_ended else (NEVER_ENDED,)
-    finding = Finding(CHECK, Verdict.OUTAGE, reason, due_s, rule=rule, notes=notes, signature=signature)
-    finding = replace(finding, nodes=nodes, since_s=since_s, operations=cite(failed))
-    return Outage(finding, lasted_s if has_ended else math.inf)
+    result = CheckResult(CHECK, Verdict.OUTAGE, reason, due_s, rule=rule, notes=notes, signature=signature)
+    result = replace(result, nodes=nodes, since_s=since_s, operations=cite(failed))
+    return Outage(result, lasted_s if has_ended else math.inf)
 
 
 def _active_throughout(since_s: float, due_s: float, evidence: Evidence) -> list[Period]:

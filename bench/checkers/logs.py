@@ -76,7 +76,7 @@ MAIN_FIELDS = ("level", "msg", "message", "error")
 """The fields of a JSON line that `readable` puts first."""
 NUMBER_OR_ID = re.compile(r"\b(?:0x)?[\da-f]{8,}\b|\d+(?:[-:.,/T]\d+)*")
 MAX_SHOWN_CHARS = 300
-"""The length to which findings cut a log line."""
+"""The length to which results cut a log line."""
 MAX_PATTERN_CHARS = 80
 """The length of the part of a message from which its pattern is made. Users copy the pattern into a system config."""
 

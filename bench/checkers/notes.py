@@ -1,4 +1,4 @@
-"""The other events around a finding. They become its notes, and the entries of `expected` refer to them."""
+"""The other events around a result. They become its notes, and the entries of `expected` refer to them."""
 
 import math
 import re
@@ -37,7 +37,7 @@ from bench.core.timeline import (
     Triggered,
     UnsyncedDataLost,
 )
-from bench.core.verdict import Anomaly, Finding, Verdict, by_precedence, distinct_violations, first_violation
+from bench.core.verdict import Anomaly, CheckResult, Verdict, by_precedence, distinct_violations, first_violation
 from faults.kinds import Cut, DamagedFile, DiskLoss, FailedFsync, Fault, FullDisk, PowerLoss, Stop, Target
 from faults.links import Link, Mode
 from faults.phrases import describe_links, listed
@@ -120,34 +120,34 @@ def is_announced(entry: Expected, evidence: Evidence, nodes: Collection[str], si
     return any(served_s.get(line.node, 0) - aftermath_s(evidence) <= line.at_s for line in lines)
 
 
-def with_suggestion(finding: Finding, evidence: Evidence, *entries: Expected) -> Finding:
+def with_suggestion(result: CheckResult, evidence: Evidence, *entries: Expected) -> CheckResult:
     """Add the line of a system config that would declare a crash or an outage expected."""
     if evidence.guarantees.get("by_design") == "nothing-else":
-        return finding
+        return result
     line = f"if this is by design, add to the system config: expected = [{', '.join(map(str, entries))}]"
-    return replace(finding, advice=(*finding.advice, line))
+    return replace(result, advice=(*result.advice, line))
 
 
-def with_consequences(findings: Sequence[Finding], evidence: Evidence) -> list[Finding]:
-    """Make an outage of the recovery phase a note on the violation that has led to it. One event gives one finding."""
+def with_consequences(results: Sequence[CheckResult], evidence: Evidence) -> list[CheckResult]:
+    """Make an outage of the recovery phase a note on the violation that has led to it. One event gives one result."""
     recoveries_s = {ended.since_s for ended in evidence.records(RecoveryFinished)}
-    outages = (finding for finding in findings if finding.verdict is Verdict.OUTAGE)
+    outages = (result for result in results if result.verdict is Verdict.OUTAGE)
     stall = next((outage for outage in outages if outage.since_s in recoveries_s), None)
-    cause = None if stall is None else _cause_of_stall(stall, findings, evidence)
+    cause = None if stall is None else _cause_of_stall(stall, results, evidence)
     if stall is None or cause is None:
-        return list(findings)
+        return list(results)
     linked = []
-    for finding in findings:
-        if finding is cause:
+    for result in results:
+        if result is cause:
             linked.append(replace(cause, notes=(*cause.notes, f"with all faults healed, {stall.reason}")))
-        elif finding is stall:
+        elif result is stall:
             linked.append(replace(stall, is_secondary=True))
         else:
-            linked.append(finding)
+            linked.append(result)
     return linked
 
 
-def _cause_of_stall(stall: Finding, findings: Sequence[Finding], evidence: Evidence) -> Finding | None:
+def _cause_of_stall(stall: CheckResult, results: Sequence[CheckResult], evidence: Evidence) -> CheckResult | None:
     """Return the violation that explains an outage of the recovery phase.
 
     That is a proof, a crash of a node that still exits during the recovery phase, or another violation of the last round.
@@ -155,7 +155,7 @@ def _cause_of_stall(stall: Finding, findings: Sequence[Finding], evidence: Evide
     assert stall.since_s is not None
     last_round_s = max((ended.since_s for ended in evidence.records(RoundEnded)), default=0.0)
     still_exiting = {exited.node for exited in evidence.records(Exited) if exited.at_s >= stall.since_s}
-    for violation in distinct_violations(findings):
+    for violation in distinct_violations(results):
         if violation.verdict is Verdict.INVALID:
             return violation
         if violation.verdict is Verdict.CRASH:
@@ -166,82 +166,82 @@ def _cause_of_stall(stall: Finding, findings: Sequence[Finding], evidence: Evide
     return None
 
 
-def with_unread_data(findings: Sequence[Finding], evidence: Evidence) -> list[Finding]:
+def with_unread_data(results: Sequence[CheckResult], evidence: Evidence) -> list[CheckResult]:
     """Add a note to the worst violation if the recovery phase has given up, because a worse one may then have gone unseen."""
     ended = max(evidence.records(RecoveryFinished), key=lambda ended: ended.at_s, default=None)
-    worst = first_violation(findings)
+    worst = first_violation(results)
     if worst is None or ended is None or ended.stall is None or ended.outcome not in EARLY_OUTCOMES:
-        return list(findings)
+        return list(results)
     note = (
         f"the recovery phase gave up {ended.at_s - ended.since_s:.0f} s after the heal, and may have missed lost data"
     )
     if ended.outcome is StallOutcome.CUT_SHORT:
         note += f": {ended.stall.reason}"
     noted = replace(worst, notes=(*worst.notes, note), advice=(*worst.advice, DIAGNOSE))
-    return [noted if finding is worst else finding for finding in findings]
+    return [noted if result is worst else result for result in results]
 
 
-def with_clues(findings: Sequence[Finding]) -> list[Finding]:
+def with_clues(results: Sequence[CheckResult]) -> list[CheckResult]:
     """Add to the first proof, the only one that reports show, a note for each other proof that shows a mechanism."""
-    proofs = [finding for finding in by_precedence(findings) if finding.verdict is Verdict.INVALID]
+    proofs = [result for result in by_precedence(results) if result.verdict is Verdict.INVALID]
     if not proofs:
-        return list(findings)
+        return list(results)
     first, *others = proofs
     mechanisms = set(MECHANISMS) - {first.anomaly}
     clues = {proof.anomaly: proof for proof in reversed(others) if proof.anomaly in mechanisms}
     notes = [f"a second finding: {clue.reason}" for clue in by_precedence(clues.values())[:MAX_CLUES]]
-    return [replace(first, notes=(*notes, *first.notes)) if finding is first else finding for finding in findings]
+    return [replace(first, notes=(*notes, *first.notes)) if result is first else result for result in results]
 
 
-def with_notes(finding: Finding, evidence: Evidence) -> Finding:
+def with_notes(result: CheckResult, evidence: Evidence) -> CheckResult:
     """Add to a violation its failure signature, its precondition, and notes on other events of its nodes and the bench."""
-    if not finding.verdict.is_violation:
-        return finding
-    since_s = causes_since_s(finding, evidence)
-    at_s = evidence.end_s if finding.at_s is None else finding.at_s
-    suspects = without_bystanders(finding, evidence)
+    if not result.verdict.is_violation:
+        return result
+    since_s = causes_since_s(result, evidence)
+    at_s = evidence.end_s if result.at_s is None else result.at_s
+    suspects = without_bystanders(result, evidence)
     notes = (
-        *serving_node_notes(finding, evidence),
-        *_recent_fault_notes(finding, suspects, since_s, at_s)[:MAX_FAULT_NOTES],
-        *_earlier_fault_notes(finding, suspects, at_s),
-        *_disk_notes(finding, suspects, since_s, at_s),
-        *_event_notes(finding, suspects, since_s, at_s),
-        *_bench_notes(finding, evidence, at_s),
-        *finding.notes,
+        *serving_node_notes(result, evidence),
+        *_recent_fault_notes(result, suspects, since_s, at_s)[:MAX_FAULT_NOTES],
+        *_earlier_fault_notes(result, suspects, at_s),
+        *_disk_notes(result, suspects, since_s, at_s),
+        *_event_notes(result, suspects, since_s, at_s),
+        *_bench_notes(result, evidence, at_s),
+        *result.notes,
     )
-    signature = signature_of(finding, evidence, since_s, at_s)
-    finding = replace(finding, notes=tuple(dict.fromkeys(notes)), signature=signature)
-    return replace(finding, precondition=precondition_of(finding, evidence, since_s, at_s))
+    signature = signature_of(result, evidence, since_s, at_s)
+    result = replace(result, notes=tuple(dict.fromkeys(notes)), signature=signature)
+    return replace(result, precondition=precondition_of(result, evidence, since_s, at_s))
 
 
-def causes_since_s(finding: Finding, evidence: Evidence) -> float:
+def causes_since_s(result: CheckResult, evidence: Evidence) -> float:
     """Return the time from which faults may have led to the violation: a round's start, if the run has rounds."""
-    shown_s = finding.since_s or finding.at_s or evidence.end_s
-    if finding.verdict is Verdict.INVALID:
-        shown_s = last_right_s(finding, shown_s)
+    shown_s = result.since_s or result.at_s or evidence.end_s
+    if result.verdict is Verdict.INVALID:
+        shown_s = last_right_s(result, shown_s)
     recent_since_s = shown_s - (aftermath_s(evidence) + evidence.restart_s)
-    suspected_round = likely_round(finding, evidence.records(RoundEnded))
+    suspected_round = likely_round(result, evidence.records(RoundEnded))
     if suspected_round is None:
         return recent_since_s
     since_s = min(suspected_round.since_s, shown_s)
-    if finding.operations:
+    if result.operations:
         return since_s
     # A node may fail on its damaged files only once the next round has begun.
     stops = [
         period
         for period in fault_periods(evidence.timeline)
         if isinstance(period.fault, Stop)
-        and period.target in finding.nodes
+        and period.target in result.nodes
         and recent_since_s <= period.until_s <= shown_s
     ]
     return min(since_s, stops[-1].since_s) if stops else since_s
 
 
-def _recent_fault_notes(finding: Finding, evidence: Evidence, since_s: float, at_s: float) -> list[str]:
+def _recent_fault_notes(result: CheckResult, evidence: Evidence, since_s: float, at_s: float) -> list[str]:
     """Describe the active faults, the latest of each kind, and each node's latest stop."""
-    nodes = finding.nodes if finding.verdict is Verdict.CRASH else ()  # Any node can cause the other results.
-    began_s = at_s if finding.since_s is None else finding.since_s
-    recents = recent_faults(evidence, (), since_s, at_s, with_applications=finding.verdict is Verdict.FAILED)
+    nodes = result.nodes if result.verdict is Verdict.CRASH else ()  # Any node can cause the other results.
+    began_s = at_s if result.since_s is None else result.since_s
+    recents = recent_faults(evidence, (), since_s, at_s, with_applications=result.verdict is Verdict.FAILED)
     faults = [recent for recent in recents if recent.period.until_s >= since_s]
     notes: dict[str, str] = {}  # Notes under the key of a fault's kind exclude each other.
     stopped: list[Target] = []
@@ -283,10 +283,10 @@ def _targets_in_same_state(period: Period, faults: Sequence[RecentFault], at_s: 
     return list(dict.fromkeys(targets))
 
 
-def _earlier_fault_notes(finding: Finding, evidence: Evidence, at_s: float) -> Iterator[str]:
+def _earlier_fault_notes(result: CheckResult, evidence: Evidence, at_s: float) -> Iterator[str]:
     """Describe the faults at a proof's earlier request, if that was lost or long before, and losses of synced data."""
-    sent_s = last_right_s(finding, at_s)
-    if finding.verdict is Verdict.INVALID and (sent_s < at_s - AFTERMATH_S or finding.anomaly in LOSSES):
+    sent_s = last_right_s(result, at_s)
+    if result.verdict is Verdict.INVALID and (sent_s < at_s - AFTERMATH_S or result.anomaly in LOSSES):
         still_active = active_faults(evidence, at_s)
         ended = [line for line in active_faults(evidence, sent_s) if line not in still_active]
         for line in ended[:MAX_NOTES_OF_A_KIND]:
@@ -296,14 +296,14 @@ def _earlier_fault_notes(finding: Finding, evidence: Evidence, at_s: float) -> I
             yield f"at {period.since_s:.4f} {period.target} was {period.state}; Raft assumes that synced data survives"
 
 
-def _disk_notes(finding: Finding, evidence: Evidence, since_s: float, at_s: float) -> Iterator[str]:
+def _disk_notes(result: CheckResult, evidence: Evidence, since_s: float, at_s: float) -> Iterator[str]:
     """Describe a proof's torn writes, and for a loss the disks' faults before `since_s`. Damage can show much later."""
-    if finding.verdict is not Verdict.INVALID:
+    if result.verdict is not Verdict.INVALID:
         return
-    losses = [loss for loss in evidence.records(UnsyncedDataLost) if loss.node in finding.nodes and loss.at_s <= at_s]
+    losses = [loss for loss in evidence.records(UnsyncedDataLost) if loss.node in result.nodes and loss.at_s <= at_s]
     for loss in [loss for loss in losses if loss.loss.torn][-MAX_NOTES_OF_A_KIND:]:
         yield f"in the power loss at {loss.at_s:.4f} {loss.node} {loss.phrase}"
-    for node in finding.nodes if finding.anomaly in LOSSES else ():
+    for node in result.nodes if result.anomaly in LOSSES else ():
         periods = (period for period in fault_periods(evidence.timeline) if period.target == node)
         earlier = [period for period in periods if isinstance(period.fault, DISK_FAULTS) and period.until_s < since_s]
         if earlier:
@@ -311,8 +311,8 @@ def _disk_notes(finding: Finding, evidence: Evidence, since_s: float, at_s: floa
             yield f"earlier, {node} was {', '.join(faults)}"
 
 
-def _event_notes(finding: Finding, evidence: Evidence, since_s: float, at_s: float) -> Iterator[str]:
-    """Describe the last record of each kind that may be a cause, preferring those of the finding's nodes."""
+def _event_notes(result: CheckResult, evidence: Evidence, since_s: float, at_s: float) -> Iterator[str]:
+    """Describe the last record of each kind that may be a cause, preferring those of the result's nodes."""
     losses = [record for record in evidence.records(UnsyncedDataLost) if record.loss.lost_bytes or record.loss.undone]
     lines = [logged for logged in evidence.records(Logged) if not logged.panic]
     for records, template in (
@@ -323,41 +323,41 @@ def _event_notes(finding: Finding, evidence: Evidence, since_s: float, at_s: flo
         (list(evidence.records(PortTaken)), "at {:.4f} {} {}"),
     ):
         earlier = [record for record in records if since_s <= record.at_s <= at_s]
-        own = [record for record in earlier if record.node in finding.nodes]
-        relevant = own if own or finding.verdict is Verdict.CRASH else earlier
+        own = [record for record in earlier if record.node in result.nodes]
+        relevant = own if own or result.verdict is Verdict.CRASH else earlier
         if relevant:
             last = relevant[-1]
             yield template.format(last.at_s, last.node, last.phrase)
 
 
-def _arose_under_hold(finding: Finding, evidence: Evidence, at_s: float) -> bool:
-    since_s = causes_since_s(finding, evidence)
+def _arose_under_hold(result: CheckResult, evidence: Evidence, at_s: float) -> bool:
+    since_s = causes_since_s(result, evidence)
     faults = [period.fault for period in cluster_fault_periods(evidence) if period.overlaps(since_s, at_s)]
     return any(isinstance(fault, Cut) and fault.mode is Mode.HOLD for fault in faults)
 
 
-def _bench_notes(finding: Finding, evidence: Evidence, at_s: float) -> Iterator[str]:
+def _bench_notes(result: CheckResult, evidence: Evidence, at_s: float) -> Iterator[str]:
     """Describe the ways in which the bench, the machine or a client may have contributed."""
     # The bench notices its own failure only afterwards.
     failures = [failure for failure in evidence.records(BenchFailed) if failure.at_s <= at_s + AFTERMATH_S]
     for failure in failures[-MAX_NOTES_OF_A_KIND:]:
         yield f"at {failure.at_s:.4f} {failure.detail}"
-    since_s = (finding.since_s or at_s) - AFTERMATH_S
+    since_s = (result.since_s or at_s) - AFTERMATH_S
     stalls = [stall for stall in evidence.records(BenchStalled) if since_s <= stall.at_s and stall.since_s <= at_s]
     for stall in stalls[-MAX_NOTES_OF_A_KIND:]:
         yield f"until {stall.at_s:.4f} the bench {stall.phrase}"
     loads = [load for load in evidence.records(Overloaded) if since_s <= load.at_s <= at_s]
-    if loads and finding.verdict is Verdict.OUTAGE:
+    if loads and result.verdict is Verdict.OUTAGE:
         yield f"the machine had a load average of {loads[-1].load_per_core:.0f} per core; replay when it is idle"
     if bypass := bypass_reason(evidence):
         yield bypass
     yield from (record.effect for record in evidence.records(NoPacketDrops))
     half_closes = [record for record in evidence.records(HalfClosed) if record.at_s <= at_s]
-    if half_closes and finding.verdict in (Verdict.FAILED, Verdict.OUTAGE):
+    if half_closes and result.verdict in (Verdict.FAILED, Verdict.OUTAGE):
         yield half_closes[-1].effect
-    if _arose_under_hold(finding, evidence, at_s):
+    if _arose_under_hold(result, evidence, at_s):
         yield HOLD_NOTE
-    if INTERRUPTED.search(" ".join((finding.reason, *finding.details))):
+    if INTERRUPTED.search(" ".join((result.reason, *result.details))):
         yield "the bench's interception may have caused that EINTR; install signal handlers with SA_RESTART"
     timeout_s = evidence.settings.client_timeout_s
     pending = (op for op in evidence.history if math.isinf(op.completed_s))

@@ -14,7 +14,7 @@ from bench.checkers.views import calm_periods
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Join, Leave, Operation, Transfer
 from bench.core.timeline import RoundEnded, Status
-from bench.core.verdict import Finding, Verdict, cite
+from bench.core.verdict import CheckResult, Verdict, cite
 from bench.core.violation import FailureSignature
 from faults.phrases import counted
 
@@ -23,7 +23,7 @@ MIN_ATTEMPTS = 3
 """A system may need a request or two to prepare, as when it first lets the target catch up."""
 
 
-def operator_requests_succeed(evidence: Evidence) -> list[Finding]:
+def operator_requests_succeed(evidence: Evidence) -> list[CheckResult]:
     """Check that a transfer, a join or a leave that a round repeats in an idle cluster succeeds within the deadline."""
     requests = [op for op in evidence.history if isinstance(op.request, Transfer | Join | Leave)]
     if len(requests) < MIN_ATTEMPTS:
@@ -33,10 +33,10 @@ def operator_requests_succeed(evidence: Evidence) -> list[Finding]:
     for attempts, lasted_s in _futile_attempts(requests, evidence):
         if _has_missed_the_leader(attempts, evidence):
             reason = f"the requests to {attempts[0].request.function} went only to followers, which may refuse them"
-            skipped.append(Finding(CHECK, Verdict.SKIPPED, reason))
+            skipped.append(CheckResult(CHECK, Verdict.SKIPPED, reason))
         else:
             outages.append(_outage(attempts, lasted_s))
-    by_design = Finding(CHECK, Verdict.SKIPPED, "the requests failed by design")
+    by_design = CheckResult(CHECK, Verdict.SKIPPED, "the requests failed by design")
     return [first_unwaived(outages, evidence, by_design)] if outages else skipped[:1]
 
 
@@ -59,7 +59,7 @@ def _outage(attempts: Sequence[Operation], lasted_s: float) -> Outage:
     result = "was accepted, but the leader stayed" if last.ok else f"ended with: {last.reason}"
     reason = f"in an idle cluster without faults, {counted(len(attempts), 'request')} to {function} had no effect"
     reason += f" for {lasted_s:.1f} s; the last, to {last.node}, {result}"
-    finding = Finding(
+    check_result = CheckResult(
         CHECK,
         Verdict.OUTAGE,
         reason,
@@ -71,7 +71,7 @@ def _outage(attempts: Sequence[Operation], lasted_s: float) -> Outage:
         signature=FailureSignature(f"no {function}", "in an idle cluster"),
         advice=(f'if the system or its system config cannot do that, add unsupported = ["{function}"]',),
     )
-    return Outage(finding, math.inf)
+    return Outage(check_result, math.inf)
 
 
 def _has_missed_the_leader(attempts: Sequence[Operation], evidence: Evidence) -> bool:

@@ -20,7 +20,7 @@ from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation
 from bench.core.steps import Heal, Inject, Restart
 from bench.core.timeline import RecoveryBegan, ShardsFound, Started
-from bench.core.verdict import Finding, Verdict, signature
+from bench.core.verdict import CheckResult, Verdict, signature
 from bench.core.violation import KeptViolation, Precondition, Requests
 from faults.kinds import Cut, FailedFsync, FullDisk, Pause, Stop
 
@@ -37,9 +37,9 @@ class _Interval(NamedTuple):
         return self.since_s <= at_s <= self.until_s
 
 
-def precondition_of(finding: Finding, evidence: Evidence, since_s: float, at_s: float) -> Precondition:
+def precondition_of(result: CheckResult, evidence: Evidence, since_s: float, at_s: float) -> Precondition:
     """Return the precondition of a violation whose cause lies between these times."""
-    found = signature(finding)
+    found = signature(result)
     periods = [period for period in cluster_fault_periods(evidence) if period.overlaps(since_s, at_s)]
     suspects = found.faults or [period.fault.kind for period in reversed(periods) if period.fault]
     hit = faults_that_hit(evidence)
@@ -49,19 +49,19 @@ def precondition_of(finding: Finding, evidence: Evidence, since_s: float, at_s: 
         active = {period.fault.kind for period in periods if period.fault and period.overlaps(moment_s, moment_s)}
         return tuple(kind for kind in faults if kind in active)
 
-    if finding.verdict is Verdict.OUTAGE:
+    if result.verdict is Verdict.OUTAGE:
         load = LOADS.get(found.symptom, "") if evidence.history else ""
         during = active_at(at_s) if load else ()
         return Precondition(faults=faults, requests=load, during=during, deadline_s=evidence.settings.deadline_s)
-    cited = cited_operations(finding, evidence)
+    cited = cited_operations(result, evidence)
     during = active_at(cited[0].completed_s) if cited else ()
     plain = Precondition(faults=faults)
-    candidates = (replace(plain, requests=kind, during=during) for kind in _strictest_first(finding, cited, evidence))
+    candidates = (replace(plain, requests=kind, during=during) for kind in _strictest_first(result, cited, evidence))
     return next((candidate for candidate in candidates if _has_requests(candidate, evidence)), plain)
 
 
-def _strictest_first(finding: Finding, cited: Sequence[Operation], evidence: Evidence) -> Iterator[Requests]:
-    if cited and finding.anomaly in OLD_READS:
+def _strictest_first(result: CheckResult, cited: Sequence[Operation], evidence: Evidence) -> Iterator[Requests]:
+    if cited and result.anomaly in OLD_READS:
         if _is_isolated(cited[-1].node, cited[-1].invoked_s, evidence):
             yield "isolated read"
         yield "read"

@@ -17,7 +17,7 @@ from bench.checkers.traces.leaderships import reported_leaderships
 from bench.core.evidence import Evidence
 from bench.core.operations import Join
 from bench.core.timeline import FaultBegan, Record, Started, StateDigest, Status
-from bench.core.verdict import Anomaly, Finding, Verdict, passed
+from bench.core.verdict import Anomaly, CheckResult, Verdict, passed
 from faults.kinds import DamagedFile, DiskLoss
 from faults.phrases import counted, in_term
 
@@ -25,7 +25,7 @@ CHECK = "statuses_are_consistent"
 STALE_ROLE = "which is no proof: one of them had just led an earlier term, and may not have updated its role"
 
 
-def statuses_are_consistent(evidence: Evidence) -> Finding:
+def statuses_are_consistent(evidence: Evidence) -> CheckResult:
     """Check that digests match at each index, terms never decrease, and no term or instant has two leaders."""
     reported_twice = next(_one_leader_per_term(list(evidence.records(Status))), None)
     if evidence.guarantees.get("role_and_term") != "atomic":
@@ -65,14 +65,14 @@ def _without_stale_roles(timeline: Iterable[Record]) -> Iterator[Record]:
         yield record
 
 
-def _violation(reason: str, record: Status | StateDigest, *others: str, indexes: tuple[int, ...] = ()) -> Finding:
-    """Return the finding for a status that contradicts an earlier one, of the same node or of `others`."""
+def _violation(reason: str, record: Status | StateDigest, *others: str, indexes: tuple[int, ...] = ()) -> CheckResult:
+    """Return the result for a status that contradicts an earlier one, of the same node or of `others`."""
     nodes = (record.node, *others)
     terms = (record.term,) if isinstance(record, Status) and record.term else ()
-    return Finding(CHECK, Verdict.INVALID, reason, record.at_s, nodes=nodes, terms=terms, indexes=indexes)
+    return CheckResult(CHECK, Verdict.INVALID, reason, record.at_s, nodes=nodes, terms=terms, indexes=indexes)
 
 
-def _digests_agree(digests: Sequence[tuple[int, Status | StateDigest]]) -> Iterator[Finding]:
+def _digests_agree(digests: Sequence[tuple[int, Status | StateDigest]]) -> Iterator[CheckResult]:
     """Check State Machine Safety (Raft §5.4.3) by comparing log or state digests at the same applied index."""
     first: dict[int, Status | StateDigest] = {}
     for index, record in digests:
@@ -89,7 +89,7 @@ def _digests_agree(digests: Sequence[tuple[int, Status | StateDigest]]) -> Itera
             yield _violation(reason, record, other.node, indexes=(index,)).named(Anomaly.DIVERGED_REPLICAS)
 
 
-def _one_leader_per_term(statuses: Sequence[Status]) -> Iterator[Finding]:
+def _one_leader_per_term(statuses: Sequence[Status]) -> Iterator[CheckResult]:
     """Check Election Safety (Raft §5.2)."""
     leaders: dict[int | None, str] = {}
     for record in _with_a_term(statuses):
@@ -101,7 +101,7 @@ def _one_leader_per_term(statuses: Sequence[Status]) -> Iterator[Finding]:
             yield _violation(reason, record, first).named(Anomaly.TWO_LEADERS)
 
 
-def _terms_never_decrease(evidence: Evidence) -> Iterator[Finding]:
+def _terms_never_decrease(evidence: Evidence) -> Iterator[CheckResult]:
     """Check that terms never decrease (Raft, Figure 2).
 
     A restart must keep the terms in which the node has led, or all that it has reported if the system claims that. A
@@ -141,7 +141,7 @@ def _with_a_term(statuses: Iterable[Status]) -> Iterator[Status]:
     return (record for record in statuses if record.term is not None)
 
 
-def _one_leader_at_a_time(evidence: Evidence) -> Iterator[Finding]:
+def _one_leader_at_a_time(evidence: Evidence) -> Iterator[CheckResult]:
     """Check that no two leaderships overlap, if the system claims that. A lease guarantees it (thesis 6.4.1)."""
     if evidence.guarantees.get("leaders") != "one-at-a-time":
         return

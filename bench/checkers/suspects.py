@@ -22,7 +22,7 @@ from bench.analysis.periods import (
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation
 from bench.core.timeline import FaultBegan, FaultEnded, Record, RoundEnded, Started, Status, Triggered, UnsyncedDataLost
-from bench.core.verdict import Anomaly, Finding, Verdict, signature
+from bench.core.verdict import Anomaly, CheckResult, Verdict, signature
 from bench.core.violation import CONNECTED, ISOLATED, FailureSignature
 from faults.kinds import (
     ClockJump,
@@ -57,18 +57,18 @@ class NodeChange(NamedTuple):
     phrase: str
 
 
-def serving_node_notes(finding: Finding, evidence: Evidence) -> Iterator[str]:
+def serving_node_notes(result: CheckResult, evidence: Evidence) -> Iterator[str]:
     """Describe the node that gave a proof's wrong response. For a loss, first describe the one that acknowledged."""
-    cited = cited_operations(finding, evidence) if finding.verdict is Verdict.INVALID else []
-    if len(cited) > 1 and finding.anomaly in (*LOSSES, Anomaly.DIVERGED_REPLICAS):
+    cited = cited_operations(result, evidence) if result.verdict is Verdict.INVALID else []
+    if len(cited) > 1 and result.anomaly in (*LOSSES, Anomaly.DIVERGED_REPLICAS):
         yield from _notes_on(cited[0], evidence, "the missing write")
     if cited:
         yield from _notes_on(cited[-1], evidence, "this write" if _is_write(cited[-1]) else "this read")
 
 
-def cited_operations(finding: Finding, evidence: Evidence) -> list[Operation]:
-    """Return the operations that a finding cites, with the wrong one last."""
-    wanted = [(cited.client, cited.invoked_s) for cited in finding.operations]
+def cited_operations(result: CheckResult, evidence: Evidence) -> list[Operation]:
+    """Return the operations that a result cites, with the wrong one last."""
+    wanted = [(cited.client, cited.invoked_s) for cited in result.operations]
     found = {(op.client, op.invoked_s): op for op in evidence.history} if wanted else {}
     return [found[key] for key in wanted if key in found]
 
@@ -152,19 +152,19 @@ def _leader_of(op: Operation, evidence: Evidence) -> Status | None:
     return _last_leader(evidence, op.completed_s + LATE_PROOF_S) or _last_leader(evidence, op.completed_s)
 
 
-def signature_of(finding: Finding, evidence: Evidence, since_s: float, at_s: float) -> FailureSignature:
+def signature_of(result: CheckResult, evidence: Evidence, since_s: float, at_s: float) -> FailureSignature:
     """Return the failure signature of a violation whose cause lies between these times."""
-    if finding.verdict is Verdict.CRASH:  # Its message says more than any fault.
-        return FailureSignature(f"crash ({finding.rule})" if finding.rule else finding.check)
-    known = signature(finding)
-    if finding.verdict is Verdict.FAILED:
+    if result.verdict is Verdict.CRASH:  # Its message says more than any fault.
+        return FailureSignature(f"crash ({result.rule})" if result.rule else result.check)
+    known = signature(result)
+    if result.verdict is Verdict.FAILED:
         return known
-    cited = cited_operations(finding, evidence) if finding.anomaly in OLD_READS else []
+    cited = cited_operations(result, evidence) if result.anomaly in OLD_READS else []
     place = _place_of(cited[0], cited[-1], evidence) if cited else known.place
-    lost = cited_operations(finding, evidence) if finding.anomaly in LOSSES else []
-    is_outage = finding.verdict is Verdict.OUTAGE
-    own = _own_faults(finding, evidence) if is_outage else []
-    suspects = without_bystanders(finding, evidence) if is_outage else evidence
+    lost = cited_operations(result, evidence) if result.anomaly in LOSSES else []
+    is_outage = result.verdict is Verdict.OUTAGE
+    own = _own_faults(result, evidence) if is_outage else []
+    suspects = without_bystanders(result, evidence) if is_outage else evidence
     periods = with_lasting_strands(cluster_fault_periods(suspects))
     around = [(period.fault, period) for period in periods if period.fault and period.overlaps(since_s, at_s)]
 
@@ -192,7 +192,7 @@ def _place_of(missed: Operation, read: Operation, evidence: Evidence) -> str:
     return ISOLATED if any(_lacked_majority(read.node, at_s, at_s, evidence) for at_s in moments_s) else CONNECTED
 
 
-def _own_faults(outage: Finding, evidence: Evidence) -> list[Fault]:
+def _own_faults(outage: CheckResult, evidence: Evidence) -> list[Fault]:
     """Return the faults that the round of an outage is about. Without rounds, return those of disks and clocks.
 
     The cluster often serves after such a fault, until a cut makes the majority depend on the harmed node.
@@ -206,9 +206,9 @@ def _own_faults(outage: Finding, evidence: Evidence) -> list[Fault]:
     return [fault for fault in faults if isinstance(fault, (*DISK_DAMAGE, ClockJump))]
 
 
-def without_bystanders(finding: Finding, evidence: Evidence) -> Evidence:
+def without_bystanders(result: CheckResult, evidence: Evidence) -> Evidence:
     """Return the evidence without the faults that cannot have touched the violation."""
-    is_suspect = _suspicion(finding, evidence)
+    is_suspect = _suspicion(result, evidence)
     periods = fault_periods(evidence.timeline)
     # One suspect link keeps its whole fault. Otherwise an isolation would read as the cut of that link.
     suspects = {(period.since_s, id(period.fault)) for period in periods if not is_suspect or is_suspect(period)}
@@ -218,11 +218,11 @@ def without_bystanders(finding: Finding, evidence: Evidence) -> Evidence:
     return replace(evidence, timeline=tuple(_without(cleared, evidence)))
 
 
-def _suspicion(finding: Finding, evidence: Evidence) -> Callable[[Period], bool] | None:
+def _suspicion(result: CheckResult, evidence: Evidence) -> Callable[[Period], bool] | None:
     """Return the test for a fault that can have touched the violation, or None if any fault can have."""
-    if finding.verdict is Verdict.OUTAGE and finding.since_s is not None:
-        return _suspicion_of_outage(finding, finding.since_s, evidence)
-    cited = cited_operations(finding, evidence) if finding.anomaly in OLD_READS else []
+    if result.verdict is Verdict.OUTAGE and result.since_s is not None:
+        return _suspicion_of_outage(result, result.since_s, evidence)
+    cited = cited_operations(result, evidence) if result.anomaly in OLD_READS else []
     if not cited:
         return None
     *earlier, read = cited
@@ -242,7 +242,7 @@ def _suspicion(finding: Finding, evidence: Evidence) -> Callable[[Period], bool]
     return is_suspect
 
 
-def _suspicion_of_outage(outage: Finding, since_s: float, evidence: Evidence) -> Callable[[Period], bool] | None:
+def _suspicion_of_outage(outage: CheckResult, since_s: float, evidence: Evidence) -> Callable[[Period], bool] | None:
     """Clear the faults after which each of the nodes has served, if there is a later one to suspect."""
     served_s = {op.node: op.invoked_s for op in evidence.history if op.ok and op.invoked_s < since_s}
     all_served_s = min((served_s.get(node, 0.0) for node in outage.nodes), default=0.0)

@@ -6,7 +6,7 @@ from bench.checkers.logs import last_error
 from bench.checkers.notes import recent_faults
 from bench.core.evidence import Evidence
 from bench.core.timeline import Exit, Logged, NodeRecord, ShutDown, StallOutcome, Started, Stopped
-from bench.core.verdict import Finding
+from bench.core.verdict import CheckResult
 from bench.core.workload import KeyState
 
 LATE_LINES_S = 1.0
@@ -44,7 +44,7 @@ class CrashEvent(NamedTuple):
 class Outage(NamedTuple):
     """A deadline that the cluster missed."""
 
-    finding: Finding
+    result: CheckResult
     lasted_s: float
     """Infinite if it did not end by itself."""
     given_up_s: float = 0.0
@@ -55,7 +55,7 @@ class Outage(NamedTuple):
     @property
     def interval(self) -> tuple[float, float]:
         """The start and the end of the deadline."""
-        return self.finding.since_s or 0.0, self.finding.at_s or 0.0
+        return self.result.since_s or 0.0, self.result.at_s or 0.0
 
 
 Symptom = CrashEvent | Outage | KeyState

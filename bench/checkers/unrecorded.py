@@ -12,7 +12,7 @@ from bench.analysis.other_clients import DISCOVERY, UnrecordedWrites
 from bench.checkers.waivers import waive
 from bench.core.evidence import Evidence
 from bench.core.timeline import RecordingBegan, UnrecordedRequest
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import CheckResult, Verdict
 from bench.core.workload import KeyState, WasWritten
 from faults.phrases import counted
 
@@ -25,12 +25,12 @@ DECLARE_REQUEST = (
 
 
 def unless_explained(
-    violation: Finding,
+    violation: CheckResult,
     evidence: Evidence,
     writes: UnrecordedWrites,
-    check_again: Callable[[WasWritten], Finding | None],
-) -> Finding:
-    """Return a violation that no unrecorded write explains, or else a weaker finding.
+    check_again: Callable[[WasWritten], CheckResult | None],
+) -> CheckResult:
+    """Return a violation that no unrecorded write explains, or else a weaker result.
 
     `check_again` repeats the check without what some writes can explain. It returns None if it cannot tell.
     """
@@ -61,15 +61,15 @@ def unless_explained(
     return replace(rest, waived=(*rest.waived, *sorted(set(waivers.values()) - {""})))
 
 
-def with_advice_on_requests(finding: Finding, evidence: Evidence) -> Finding:
+def with_advice_on_requests(result: CheckResult, evidence: Evidence) -> CheckResult:
     """Add to a crash or an outage how to declare a request, if one that the bench cannot decode came before it."""
-    earlier = (request for request in evidence.records(UnrecordedRequest) if request.at_s <= (finding.at_s or 0))
-    if finding.verdict in (Verdict.CRASH, Verdict.OUTAGE) and not all(request.is_understood for request in earlier):
-        return replace(finding, advice=(DECLARE_REQUEST, *finding.advice))
-    return finding
+    earlier = (request for request in evidence.records(UnrecordedRequest) if request.at_s <= (result.at_s or 0))
+    if result.verdict in (Verdict.CRASH, Verdict.OUTAGE) and not all(request.is_understood for request in earlier):
+        return replace(result, advice=(DECLARE_REQUEST, *result.advice))
+    return result
 
 
-def _in_doubt(violation: Finding, requests: list[UnrecordedRequest], advice: str) -> Finding:
+def _in_doubt(violation: CheckResult, requests: list[UnrecordedRequest], advice: str) -> CheckResult:
     reason = f"{violation.reason}; that is no proof, because other clients sent {_summary(requests)}; {advice}"
     return replace(violation, verdict=Verdict.ERROR, reason=reason)
 
@@ -88,20 +88,20 @@ def _summary(requests: list[UnrecordedRequest]) -> str:
     return f"{count}, such as {what} (to {last.node} at {last.at_s:.4f})"
 
 
-def with_note_on_blocks(finding: Finding, evidence: Evidence) -> Finding:
-    """Return the finding with a note if it is a proof that rests on blocks of `Cluster.record`."""
+def with_note_on_blocks(result: CheckResult, evidence: Evidence) -> CheckResult:
+    """Return the result with a note if it is a proof that rests on blocks of `Cluster.record`."""
     clients = {began.client for began in evidence.records(RecordingBegan)}
-    if finding.verdict is not Verdict.INVALID or not clients:
-        return finding
-    cited = {(operation.client, operation.invoked_s) for operation in finding.operations}
+    if result.verdict is not Verdict.INVALID or not clients:
+        return result
+    cited = {(operation.client, operation.invoked_s) for operation in result.operations}
     recorded = [op for op in evidence.history if op.client in clients]
     if cited:
-        objects = set(finding.objects)
+        objects = set(result.objects)
         recorded = [op for op in recorded if (op.client, op.invoked_s) in cited or objects & set(op.request.objects)]
     if not recorded:
-        return finding
+        return result
     note = (
         f"this proof rests on {counted(len(recorded), '`record` block')}, such as {recorded[-1].request.describe()}; "
         "it holds only if your client did exactly what each block says"
     )
-    return replace(finding, notes=(*finding.notes, note))
+    return replace(result, notes=(*result.notes, note))

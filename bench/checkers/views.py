@@ -28,12 +28,12 @@ from bench.checkers.symptoms import Outage
 from bench.core.evidence import Evidence
 from bench.core.operations import Access
 from bench.core.timeline import Ready, RecoveryBegan, ViewsPolled
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import CheckResult, Verdict
 
 CHECK = "views_converge"
 
 
-def views_converge(evidence: Evidence) -> list[Finding]:
+def views_converge(evidence: Evidence) -> list[CheckResult]:
     """Check that the views of a cluster without faults never differ for as long as it may take to recover.
 
     Only a live run has this check, because only its nodes are polled all the time.
@@ -45,11 +45,11 @@ def views_converge(evidence: Evidence) -> list[Finding]:
     outages = [
         outage for calm in calm_periods(evidence, ready.at_s, admin) for outage in _outages(evidence, ready, *calm)
     ]
-    finding = first_unwaived(outages, evidence, Finding(CHECK, Verdict.SKIPPED, "the views differed by design"))
-    return [finding] if outages else _undecided(evidence)
+    result = first_unwaived(outages, evidence, CheckResult(CHECK, Verdict.SKIPPED, "the views differed by design"))
+    return [result] if outages else _undecided(evidence)
 
 
-def _undecided(evidence: Evidence) -> list[Finding]:
+def _undecided(evidence: Evidence) -> list[CheckResult]:
     """List as skipped the views that have differed for a while at the end of a healed run without a recovery phase."""
     end_s = evidence.end_s
     if any(evidence.records(RecoveryBegan)) or active_faults(evidence, end_s):
@@ -58,7 +58,7 @@ def _undecided(evidence: Evidence) -> list[Finding]:
     recent_s = end_s - evidence.settings.deadline_s / 2
     lasting = [found for found, since_s in starts_s.items() if max(since_s, healed_s(evidence)) < recent_s]
     reason = f"the run ended before the deadline, but {views.summary(lasting)}"
-    return [Finding(CHECK, Verdict.SKIPPED, reason)] if lasting else []
+    return [CheckResult(CHECK, Verdict.SKIPPED, reason)] if lasting else []
 
 
 def calm_periods(
@@ -87,13 +87,13 @@ def _outages(evidence: Evidence, ready: Ready, calm_since_s: float, calm_until_s
         if until_s < due_s or reaches_stalled_recovery(evidence, since_s, until_s):
             continue
         if ready.has_workload and not _has_written(evidence, since_s, (since_s + due_s) / 2):
-            continue  # An idle cluster need not make progress, and one that refuses writes has another finding.
+            continue  # An idle cluster need not make progress, and one that refuses writes has another result.
         known = [polled for polled in polls if polled.at_s <= due_s]
         found = views.disagreements(known[-1], members)
         reason = f"without a fault, the views differed for {until_s - since_s:.1f} s: {views.summary(found)}"
         nodes = tuple(dict.fromkeys(node for disagreement in found for node in disagreement.nodes))
-        finding = Finding(CHECK, Verdict.OUTAGE, reason, due_s, views.describe_starts(known, members))
-        yield Outage(replace(finding, nodes=nodes, since_s=since_s, signature=SPLIT_VIEWS), agreed_s - since_s)
+        result = CheckResult(CHECK, Verdict.OUTAGE, reason, due_s, views.describe_starts(known, members))
+        yield Outage(replace(result, nodes=nodes, since_s=since_s, signature=SPLIT_VIEWS), agreed_s - since_s)
 
 
 def _splits(polls: Sequence[ViewsPolled], members: Sequence[str]) -> Iterator[tuple[float, float]]:

@@ -57,7 +57,7 @@ class Waiver(NamedTuple):
 
 
 def waive(symptom: Symptom, evidence: Evidence) -> str:
-    """Return the line for `Finding.waived` of the first waiver that covers the symptom, or "" if it stands."""
+    """Return the line for `CheckResult.waived` of the first waiver that covers the symptom, or "" if it stands."""
     for waiver in WAIVERS:
         if isinstance(symptom, waiver.kind) and (found := waiver.predicate(symptom, evidence)):
             return f"{waiver.name}: {found}"
@@ -234,7 +234,7 @@ def _declared_outage(outage: Outage, evidence: Evidence) -> str:
         interval = outage.interval
         if entry.until == "restart" and outage.given_up_s:  # The restart has voided the earlier lines.
             interval = (outage.given_up_s, outage.given_up_s)
-        if is_announced(entry, evidence, outage.finding.nodes, *interval):
+        if is_announced(entry, evidence, outage.result.nodes, *interval):
             return str(entry)
     return ""
 

@@ -120,12 +120,16 @@ def _check_run(run: StoredRun, system: SystemSpec | None) -> Verdict:
     out = console()
     with out.status("checking"):
         result = recheck(run, own_checks)
-    distinct = distinct_violations(result.findings.all)
-    shown = [finding for finding in result.findings.all if not finding.is_secondary or finding in distinct]
-    lines = [*terminal.findings(shown), *terminal.advice(shown)]
+    distinct = distinct_violations(result.results.all)
+    shown = [
+        check_result for check_result in result.results.all if not check_result.is_secondary or check_result in distinct
+    ]
+    lines = [*terminal.results(shown), *terminal.advice(shown)]
     if result.stored:
-        changed = [finding for finding in result.stored.all if finding not in result.findings.all]
-        lines += [f"originally {finding.verdict} {finding.check}: {finding.reason}" for finding in changed]
+        changed = [check_result for check_result in result.stored.all if check_result not in result.results.all]
+        lines += [
+            f"originally {check_result.verdict} {check_result.check}: {check_result.reason}" for check_result in changed
+        ]
     print_lines(out, "\n".join(f"  {line}" for line in lines))
     if run.manifest.machine.code != code_digest():
         print_lines(out, "the run was recorded by another version of the bench")
@@ -136,7 +140,7 @@ def _check_run(run: StoredRun, system: SystemSpec | None) -> Verdict:
     elif state is RunState.ENDED and run.manifest.verdict is None:
         comparison = ", checked only now"
         if run.manifest.kind is RunKind.UP:
-            by_hand.store_case(store.with_findings(run, result.findings))
+            by_hand.store_case(store.with_results(run, result.results))
     print_lines(out, comparison, beside=f"[{VERDICT_COLOURS[result.verdict]}]{result.verdict}[/]")
     return result.verdict
 

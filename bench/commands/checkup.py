@@ -101,8 +101,8 @@ def _print_replay(out: Console, replay: Replay) -> None:
     write_report(replay.run.folder)
     stored = replay.run.stored
     out.print()
-    if finding := replay.reproduced:
-        lines = ["a case of these steps shows it on a new cluster too:", f"{finding.verdict} {finding.reason}"]
+    if result := replay.reproduced:
+        lines = ["a case of these steps shows it on a new cluster too:", f"{result.verdict} {result.reason}"]
     else:
         lines = [
             f"a case of these steps did not reproduce it in {REPLAY_ATTEMPTS} attempts; the last was {replay.run.verdict}"

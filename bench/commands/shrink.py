@@ -42,5 +42,5 @@ def shrink_command(options: CaseOptions, source: str, round_file: str | None, li
     limit_s = SHRINK_S if limit_ms is None else limit_ms / 1000
     smallest, replay = Shrinker(out, runner, failed).shrink(limit_s, is_quick=limit_ms is None)
     assert smallest.run is not None
-    print_run(out, smallest.run, replay, smallest.finding)
+    print_run(out, smallest.run, replay, smallest.result)
     print_lines(out, offer_test(smallest))

@@ -12,7 +12,7 @@ from bench.cluster import Cluster
 from bench.control import registry
 from bench.control.registry import DEFAULT_NAME, name_suffix
 from bench.core.timeline import Occasion
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import CheckResult, Verdict
 from bench.live.backend import LiveCluster
 from bench.live.node import LiveNode
 from bench.report import terminal
@@ -45,7 +45,7 @@ class Keeper:
         self.exit_signal: int | None = None
         """The signal that has ended the cluster, if it should also end the program."""
 
-    def __call__(self, cluster: Cluster, failure: Finding) -> None:
+    def __call__(self, cluster: Cluster, failure: CheckResult) -> None:
         from bench.control.serving import SIGNALS, StopRequests  # Slow to import.
 
         self.has_kept = True
@@ -77,7 +77,7 @@ def replay_until_kept(
 
 
 @contextlib.contextmanager
-def kept(cluster: Cluster, failure: Finding, stop_requests: "StopRequests") -> Iterator[None]:
+def kept(cluster: Cluster, failure: CheckResult, stop_requests: "StopRequests") -> Iterator[None]:
     """End the run, and let other terminals control its cluster during the block, like one from `up`."""
     from bench.control.serving import serving
 
@@ -93,7 +93,7 @@ def kept(cluster: Cluster, failure: Finding, stop_requests: "StopRequests") -> I
     with registry.reserved(name), serving(name, cluster, stop_requests) as commands:
         out = console()
         print_lines(out, f"{store.read(backend.recording.folder).manifest.name} failed; its cluster is still running:")
-        print_lines(out, "\n".join(f"  {line}" for line in terminal.finding(failure)))
+        print_lines(out, "\n".join(f"  {line}" for line in terminal.result(failure)))
         for heading, lines in stuck_nodes([failure], backend.evidence()).items():
             print_lines(out, "\n  ".join([heading, *lines]))
         out.print(cluster_table(commands.status()), soft_wrap=not out.is_terminal)

@@ -48,7 +48,7 @@ class Coverage:
     """The time for each part of the runs."""
     acknowledged: int = 0
     waived: Counter[str] = field(default_factory=Counter)
-    """How often each waiver was applied, by its line in `Finding.waived`."""
+    """How often each waiver was applied, by its line in `CheckResult.waived`."""
     results: tuple[RoundResult, ...] = ()
     """The result of each of the `rounds`."""
     write_gaps_ms: Counter[str] = field(default_factory=Counter)

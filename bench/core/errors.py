@@ -2,7 +2,7 @@
 
 from typing import Any
 
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import CheckResult, Verdict
 from faults.errors import UserError
 
 
@@ -30,21 +30,21 @@ class NodeCrashedError(UserError):
 
 
 class ViolationError(Exception):
-    """A violated invariant of a simulated run. `fields` are further fields of its `Finding`."""
+    """A violated invariant of a simulated run. `fields` are further fields of its `CheckResult`."""
 
     def __init__(self, check: str, reason: str, **fields: Any) -> None:
         super().__init__(check, reason)
-        self.finding = Finding(**{"check": check, "verdict": Verdict.INVALID, "reason": reason, **fields})
+        self.result = CheckResult(**{"check": check, "verdict": Verdict.INVALID, "reason": reason, **fields})
 
     def __str__(self) -> str:
-        return f"{self.finding.check}: {self.finding.reason}"
+        return f"{self.result.check}: {self.result.reason}"
 
 
 class FailFastError(BaseException):
     """A violation at which a replay, or a run with `--keep`, stops. It bypasses ``except Exception``."""
 
-    def __init__(self, finding: Finding) -> None:
-        super().__init__(f"{finding.verdict} {finding.check}: {finding.reason}")
+    def __init__(self, result: CheckResult) -> None:
+        super().__init__(f"{result.verdict} {result.check}: {result.reason}")
 
 
 class NoDigestError(Exception):

@@ -31,15 +31,15 @@ class LogLine(NamedTuple):
 class Evidence:
     """Everything that a run has recorded: its history, its timeline and the nodes' traces.
 
-    A check is a pure function from the evidence to a `Finding`, so it can run again on a stored run. All times are
+    A check is a pure function from the evidence to a `CheckResult`, so it can run again on a stored run. All times are
     seconds since the start of the run, on one monotonic clock.
 
     Example::
 
-        def some_write_succeeds(evidence: Evidence) -> Finding:
+        def some_write_succeeds(evidence: Evidence) -> Result:
             writes = [op for op in evidence.history if op.ok and op.request.access is Access.WRITE]
             verdict = Verdict.VALID if writes else Verdict.UNKNOWN
-            return Finding("some_write_succeeds", verdict, f"{len(writes)} writes were acknowledged")
+            return CheckResult("some_write_succeeds", verdict, f"{len(writes)} writes were acknowledged")
     """
 
     history: tuple[Operation, ...]

@@ -47,7 +47,7 @@ class Expected(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
 
 
 def limits_outages(entries: Iterable[Expected]) -> bool:
-    """Return whether an outage is expected up to some length, so that only its end shows whether it is a finding."""
+    """Return whether an outage is expected up to some length, so that only its end shows whether it is a result."""
     return any(entry.outage not in (None, "any") for entry in entries)
 
 

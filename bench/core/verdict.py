@@ -1,4 +1,4 @@
-"""Findings and verdicts: the results of checks."""
+"""Results and verdicts: the results of checks."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ NO_BENCH_FAILURE = "no_bench_failure"
 
 
 class Verdict(StrEnum):
-    """The result of a check or a run. A run has the worst verdict of its findings (docs/reference/results.md).
+    """The result of a check or a run. A run has the worst verdict of its results (docs/reference/results.md).
 
     The members are listed from worst to best. Compare them by `rank`: ``<`` compares their names as strings.
     """
@@ -102,7 +102,7 @@ class Anomaly(StrEnum):
 
 
 class Cited(NamedTuple):
-    """A reference from a finding to an operation of the history."""
+    """A reference from a result to an operation of the history."""
 
     client: int
     invoked_s: float
@@ -123,7 +123,7 @@ def cite(operations: Iterable[Operation]) -> tuple[Cited, ...]:
 
 
 @dataclass(frozen=True)
-class Finding:
+class CheckResult:
     """The result of one check, with its supporting evidence. Immutable.
 
     Only `check`, `verdict` and `reason` are required. For a violation, also set `at_s` and call `citing`, so that the
@@ -133,7 +133,7 @@ class Finding:
     Example::
 
         reason = f"{read.node} returned {read.value!r}, which no client wrote"
-        Finding("values_were_written", Verdict.INVALID, reason, at_s=read.completed_s).citing(read)
+        CheckResult("values_were_written", Verdict.INVALID, reason, at_s=read.completed_s).citing(read)
     """
 
     check: str
@@ -146,7 +146,7 @@ class Finding:
     details: tuple[str, ...] = ()
     """Lines of evidence: the failed assertion, node statuses, or conflicting operations and records."""
     detected_by: Visibility | None = field(default=None, compare=False)
-    """None for findings of an invariant, or of a user's own scenario or check."""
+    """None for results of an invariant, or of a user's own scenario or check."""
     rule: str = field(default="", compare=False)
     """The violated rule, if the check has several."""
     notes: tuple[str, ...] = ()
@@ -182,11 +182,11 @@ class Finding:
     def __post_init__(self) -> None:
         convert_fields(self)
 
-    def named(self, anomaly: Anomaly) -> Finding:
+    def named(self, anomaly: Anomaly) -> CheckResult:
         """Return a copy that has this `anomaly`, and whose reason begins with its name, as in "lost write: ..."."""
         return replace(self, anomaly=anomaly, reason=f"{anomaly}: {self.reason}")
 
-    def citing(self, *operations: Operation) -> Finding:
+    def citing(self, *operations: Operation) -> CheckResult:
         """Return a copy that cites these `operations`, and has their nodes and log indexes.
 
         Pass the operation with the wrong response last: `objects` and the first of `nodes` come from it.
@@ -200,58 +200,58 @@ class Finding:
         )
 
 
-def signature(finding: Finding) -> FailureSignature:
+def signature(result: CheckResult) -> FailureSignature:
     """Return the identity of a violation. Without notes, that is its anomaly, or its check and rule."""
-    check = f"{finding.check} ({finding.rule})" if finding.rule else finding.check
-    return finding.signature or FailureSignature(str(finding.anomaly or check))
+    check = f"{result.check} ({result.rule})" if result.rule else result.check
+    return result.signature or FailureSignature(str(result.anomaly or check))
 
 
-def passed(check: str, examined: int, reason: str, why_skipped: str) -> Finding:
-    """Return the finding of a check that saw no violation in `examined` items: VALID, or SKIPPED if there were none."""
-    return Finding(check, Verdict.VALID, reason) if examined else Finding(check, Verdict.SKIPPED, why_skipped)
+def passed(check: str, examined: int, reason: str, why_skipped: str) -> CheckResult:
+    """Return the result of a check that saw no violation in `examined` items: VALID, or SKIPPED if there were none."""
+    return CheckResult(check, Verdict.VALID, reason) if examined else CheckResult(check, Verdict.SKIPPED, why_skipped)
 
 
-def by_precedence(findings: Iterable[Finding]) -> list[Finding]:
-    """Sort the findings from the worst verdict to the best, and then by time. The first one explains a run's verdict.
+def by_precedence(results: Iterable[CheckResult]) -> list[CheckResult]:
+    """Sort the results from the worst verdict to the best, and then by time. The first one explains a run's verdict.
 
     A failure of the bench precedes the other errors, because it is their likely cause.
     """
 
-    def precedence(finding: Finding) -> tuple[int, bool, bool, float]:
-        is_bench_failure = finding.verdict is Verdict.ERROR and finding.check == NO_BENCH_FAILURE
-        at_s = math.inf if finding.at_s is None else finding.at_s
-        return finding.verdict.rank, not is_bench_failure, finding.is_secondary, at_s
+    def precedence(result: CheckResult) -> tuple[int, bool, bool, float]:
+        is_bench_failure = result.verdict is Verdict.ERROR and result.check == NO_BENCH_FAILURE
+        at_s = math.inf if result.at_s is None else result.at_s
+        return result.verdict.rank, not is_bench_failure, result.is_secondary, at_s
 
-    return sorted(findings, key=precedence)
-
-
-def first_violation(findings: Iterable[Finding]) -> Finding | None:
-    """Return the first finding `by_precedence`, or None if it is no violation."""
-    return next((finding for finding in by_precedence(findings) if finding.verdict.is_violation), None)
+    return sorted(results, key=precedence)
 
 
-def distinct_violations(findings: Iterable[Finding], ignored: Collection[str] = ()) -> list[Finding]:
+def first_violation(results: Iterable[CheckResult]) -> CheckResult | None:
+    """Return the first result `by_precedence`, or None if it is no violation."""
+    return next((result for result in by_precedence(results) if result.verdict.is_violation), None)
+
+
+def distinct_violations(results: Iterable[CheckResult], ignored: Collection[str] = ()) -> list[CheckResult]:
     """Return the first violation of each failure signature.
 
     All proofs count as one, because one bug often fails several checks. A proof that is `ignored` hides no other.
     """
-    first: dict[str, Finding] = {}
+    first: dict[str, CheckResult] = {}
     has_proof = False
-    for finding in by_precedence(findings):
-        is_proof = finding.verdict is Verdict.INVALID
-        is_explained = (finding.is_secondary and first) or (is_proof and has_proof)
-        if finding.verdict.is_violation and not is_explained:
-            name = str(signature(finding))
-            first.setdefault(name, finding)
+    for result in by_precedence(results):
+        is_proof = result.verdict is Verdict.INVALID
+        is_explained = (result.is_secondary and first) or (is_proof and has_proof)
+        if result.verdict.is_violation and not is_explained:
+            name = str(signature(result))
+            first.setdefault(name, result)
             has_proof |= is_proof and name not in ignored
     return list(first.values())
 
 
-def count_waivers(findings: Iterable[Finding]) -> Counter[str]:
+def count_waivers(results: Iterable[CheckResult]) -> Counter[str]:
     """Return how often each waiver was applied. Several checks see the same symptom, so the highest count stands."""
     counts = Counter[str]()
-    for finding in findings:
-        counts |= Counter(finding.waived)
+    for result in results:
+        counts |= Counter(result.waived)
     return counts
 
 
@@ -261,10 +261,10 @@ def worst(verdicts: Iterable[Verdict]) -> Verdict:
     return next((verdict for verdict in Verdict if verdict in present), Verdict.UNKNOWN)
 
 
-Check = Callable[[Evidence], Finding]
+Check = Callable[[Evidence], CheckResult]
 """A check of a run's evidence. `bench.runs.check_table` lists the built-in ones."""
 
 
-def combined(findings: Iterable[Finding]) -> Verdict:
-    """Return the worst verdict of the findings."""
-    return worst(finding.verdict for finding in findings)
+def combined(results: Iterable[CheckResult]) -> Verdict:
+    """Return the worst verdict of the results."""
+    return worst(result.verdict for result in results)

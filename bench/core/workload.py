@@ -16,7 +16,7 @@ import msgspec
 from bench.core.evidence import Evidence
 from bench.core.history import merge_attempts
 from bench.core.operations import Access, Operation, Outcome, Request
-from bench.core.verdict import Check, Finding
+from bench.core.verdict import Check, CheckResult
 from faults.arguments import convert_fields, converts_arguments
 
 OpGenerator = Generator[Request, Operation, None]
@@ -94,7 +94,7 @@ class Workload:
     sends these reads until there are none, and the table of recovery checks lists any that remain.
     """
     checks: tuple[Check, ...]
-    """Functions from the `Evidence` to a `Finding`."""
+    """Functions from the `Evidence` to a `CheckResult`."""
     final_checks: tuple[Check, ...] = ()
     """Further checks, which cannot decide without the final reads."""
     next_read: NextRead | None = None
@@ -112,7 +112,7 @@ class Workload:
     """Returns a fresh read, given the name of a `write`. Its result is the text."""
     read_copy: Callable[[Sequence[str]], Request] | None = None
     """Returns a read of one or several names from the node's own copy, which may be stale."""
-    despite_other_clients: Callable[[Check, Evidence, WasWritten], Finding | None] = lambda *_: None
+    despite_other_clients: Callable[[Check, Evidence, WasWritten], CheckResult | None] = lambda *_: None
     """Repeats a check without the reads that other clients' writes can explain, or returns None if it cannot."""
     request_types: tuple[type[Request], ...] = ()
     """The classes of its requests, which a stored history is read back into. `Invoke` needs no entry."""

@@ -82,7 +82,7 @@ T = TypeVar("T")
 MAX_OPEN_FILES = 1 << 16
 """High because each client has a connection to each node."""
 MAX_LOAD_PER_CORE = 4.0
-"""A higher load average is recorded, so that the finding for an outage can name it as a possible cause."""
+"""A higher load average is recorded, so that the result for an outage can name it as a possible cause."""
 SATURATED_SHARE = 0.95
 """Cores that are less busy starve no node. The load average lags by a minute, and bursts of short threads raise it."""
 LOAD_INTERVAL_S = 5.0

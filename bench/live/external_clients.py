@@ -2,7 +2,7 @@
 
 Each client link has a second proxy for them, at the address that users see. A relay behind that proxy notes in the
 timeline which keys their requests write, as far as `bench.systems.wire` can tell, and when the node responds. It stores
-only checksums of values. `bench.checkers.waivers` decides what that means for a finding.
+only checksums of values. `bench.checkers.waivers` decides what that means for a result.
 """
 
 import contextlib

@@ -86,9 +86,9 @@ class LiveStacks(Stacks):
         pause_s = POLL_S
         while not ended.wait(pause_s) and len(self._outages_s) < MAX_OUTAGES:
             since_s = state.now_s
-            findings = healthy_majority_is_available(state.evidence()) if self._do_requests_fail() else []
+            results = healthy_majority_is_available(state.evidence()) if self._do_requests_fail() else []
             pause_s = max(POLL_S, (state.now_s - since_s) / CHECK_SHARE)
-            outages_s = {finding.since_s for finding in findings if finding.verdict is Verdict.OUTAGE}
+            outages_s = {result.since_s for result in results if result.verdict is Verdict.OUTAGE}
             if outages_s - self._outages_s:
                 self._outages_s |= outages_s
                 self.dump(Occasion.OUTAGE)

@@ -186,12 +186,12 @@ def _ends_test(run: Run) -> bool:
 def _conclude(item: pytest.Item, executed: Sequence[Run], preferred: Iterable[Run] = ()) -> None:
     """Report a preferred run, or else the worst. Raises pytest's failure or UnsupportedError."""
     decisive = next(iter(preferred), worst_run(executed))
-    reporting.attach_waivers(item, count_waivers(finding for run in executed for finding in run.findings))
+    reporting.attach_waivers(item, count_waivers(result for run in executed for result in run.results))
     try:
-        runs.report(item, decisive.folder, decisive.findings, may_fail=True)
+        runs.report(item, decisive.folder, decisive.results, may_fail=True)
     finally:
         for run in executed:
             runs.report_or_discard(item.config, run)
-    for finding in decisive.findings:  # Passing without one of its faults proves nothing.
-        if finding.rule == LEFT_OUT or decisive.verdict is Verdict.SKIPPED:
-            raise UnsupportedError(finding.reason)
+    for result in decisive.results:  # Passing without one of its faults proves nothing.
+        if result.rule == LEFT_OUT or decisive.verdict is Verdict.SKIPPED:
+            raise UnsupportedError(result.reason)

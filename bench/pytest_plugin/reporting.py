@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from bench.checkers.fault_coverage import bypass_reason
-from bench.core.verdict import Finding, Verdict, distinct_violations
+from bench.core.verdict import CheckResult, Verdict, distinct_violations
 from bench.pytest_plugin.options import OPTIONS
 from bench.report import terminal
 from bench.report.brief import brief
@@ -33,23 +33,23 @@ def replay_command(owner: pytest.Item | pytest.Module, seed: int) -> str:
     return shlex.join(["pytest", f"{file}{separator}{name}", *arguments])
 
 
-def attach(item: pytest.Item, folder: Path, finding: Finding, *, has_headline: bool = True) -> None:
-    """Add the run's verdict to the test's properties. Unless it passed, add a report that begins with `finding`.
+def attach(item: pytest.Item, folder: Path, result: CheckResult, *, has_headline: bool = True) -> None:
+    """Add the run's verdict to the test's properties. Unless it passed, add a report that begins with `result`.
 
-    Pass `has_headline=False` if the test's failure already shows the finding's first line.
+    Pass `has_headline=False` if the test's failure already shows the result's first line.
     """
-    verdict = finding.verdict
+    verdict = result.verdict
     earlier = Verdict(str(dict(item.user_properties).get("cluster_verdict", Verdict.VALID)))
     if not earlier.exit_status or verdict.rank < earlier.rank:  # A test with several clusters has the worst verdict.
-        reason = "" if verdict is Verdict.VALID else finding.reason
+        reason = "" if verdict is Verdict.VALID else result.reason
         item.user_properties += [("cluster_verdict", verdict.value), ("cluster_reason", reason)]
         if verdict.exit_status or item.config.stash[OPTIONS].stores_valid_runs:
             item.user_properties.append(("cluster_run", str(folder)))
     if hook_files.hooks_requested() and store.read(folder).manifest.has_stack_hooks:
         item.user_properties.append(("cluster_note", hook_files.NOTE))
     if verdict.exit_status:
-        headline, *lines = _section(store.read(folder), finding)
-        if has_headline or not headline.endswith(finding.reason):
+        headline, *lines = _section(store.read(folder), result)
+        if has_headline or not headline.endswith(result.reason):
             lines.insert(0, headline)
         item.add_report_section("call", "cluster", "\n".join(lines))
 
@@ -59,14 +59,14 @@ def attach_waivers(item: pytest.Item, counts: Mapping[str, int]) -> None:
     item.user_properties += [("cluster_waiver", line) for line in terminal.waivers(counts)]
 
 
-def _section(run: store.StoredRun, finding: Finding) -> list[str]:
+def _section(run: store.StoredRun, result: CheckResult) -> list[str]:
     view = view_of(run)
-    violations = [other for other in distinct_violations(view.findings) if other != finding]
+    violations = [other for other in distinct_violations(view.results) if other != result]
     bypass = bypass_reason(view.evidence)
-    if bypass and bypass not in (finding.reason, *finding.notes):
-        finding = replace(finding, notes=(*finding.notes, bypass))
+    if bypass and bypass not in (result.reason, *result.notes):
+        result = replace(result, notes=(*result.notes, bypass))
     others = [other if other.verdict is Verdict.FAILED else replace(other, details=()) for other in violations]
-    return brief(view, [finding, *others], terminal.repeat_command(run))
+    return brief(view, [result, *others], terminal.repeat_command(run))
 
 
 def summary_table(reports: Iterable[pytest.TestReport]) -> str:

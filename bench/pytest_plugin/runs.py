@@ -18,7 +18,7 @@ from bench.core.capabilities import CAPABILITIES
 from bench.core.case import PROFILES, Settings, TimeoutScale
 from bench.core.errors import UnsupportedError
 from bench.core.evidence import Evidence
-from bench.core.verdict import Check, Finding, Verdict, by_precedence, combined, count_waivers, first_violation
+from bench.core.verdict import Check, CheckResult, Verdict, by_precedence, combined, count_waivers, first_violation
 from bench.core.violation import Precondition
 from bench.pytest_plugin import reporting
 from bench.pytest_plugin.options import NO_SEEDED_BUG, OPTIONS
@@ -139,7 +139,7 @@ class ClusterRun:
         self._stage: Literal["in test", "between tests", "kept for pdb", "stopped"] = "in test"
         """A test lasts until its check ends, so "in test" at the teardown means an interruption."""
         self._test_began_s = 0.0
-        self._reported: list[Finding] = []
+        self._reported: list[CheckResult] = []
         """The failures and warnings of the earlier tests on a shared cluster."""
         self._is_for_pdb = self._spec.manifest.world == "live" and owner.config.getoption("usepdb")
         self._keeper = keeper_of(owner.config) if self._options.keep and not self._is_for_pdb else None
@@ -227,48 +227,48 @@ class ClusterRun:
             if may_fail:
                 _fail_or_warn(failure, self._session.folder)
             return
-        findings = self._check_for_reuse(outcome, error) or self._unreported(self._finish())
-        waivers = count_waivers(findings)
+        results = self._check_for_reuse(outcome, error) or self._unreported(self._finish())
+        waivers = count_waivers(results)
         reporting.attach_waivers(item, waivers - self._reported_waivers)
         self._reported_waivers = waivers
-        if is_skipped and not first_violation(findings):
-            findings = [outcome]
+        if is_skipped and not first_violation(results):
+            results = [outcome]
         run = self._session.run if self.has_ended else None
         try:
-            report(item, self._session.folder, findings, may_fail=may_fail)
+            report(item, self._session.folder, results, may_fail=may_fail)
         finally:
             if run:
                 report_or_discard(self._config, run)
-        decisive = by_precedence(findings)[0]
+        decisive = by_precedence(results)[0]
         if error is None and self._marker_of(item)["skip_inconclusive"] and decisive.verdict is Verdict.UNKNOWN:
             raise UnsupportedError(f"inconclusive: {decisive.check}: {decisive.reason}")
         if error is None and run and run.missed:
             raise UnsupportedError(f"inconclusive: {run.missed}")
 
-    def _check_for_reuse(self, outcome: Finding, error: BaseException | None) -> list[Finding] | None:
-        """Return the test's findings if the next test can use its cluster: only the test's own code may have failed."""
+    def _check_for_reuse(self, outcome: CheckResult, error: BaseException | None) -> list[CheckResult] | None:
+        """Return the test's results if the next test can use its cluster: only the test's own code may have failed."""
         has_unraised_error = outcome.verdict.is_failure and error is None
         if not self._is_shared or has_unraised_error or not self._session.recover():
             return None
         checked = check_last_test(self._spec.checks, self._session.evidence_so_far(), self._test_began_s)
         if combined(checked).is_failure:
             return None
-        own = [finding for finding in checked if finding.at_s is None or finding.at_s >= self._test_began_s]
-        findings = [outcome, *own]
-        self._reported += [finding for finding in findings if finding.verdict.exit_status]
+        own = [result for result in checked if result.at_s is None or result.at_s >= self._test_began_s]
+        results = [outcome, *own]
+        self._reported += [result for result in results if result.verdict.exit_status]
         self._test_began_s = self.cluster.now_s
-        return findings
+        return results
 
-    def _unreported(self, run: Run) -> list[Finding]:
-        """Return the findings that no earlier test has reported. The final checks may have reworded those."""
+    def _unreported(self, run: Run) -> list[CheckResult]:
+        """Return the results that no earlier test has reported. The final checks may have reworded those."""
 
-        def identity(finding: Finding) -> object:
-            return finding.check, finding.at_s, finding.verdict.is_failure
+        def identity(result: CheckResult) -> object:
+            return result.check, result.at_s, result.verdict.is_failure
 
         reported = set(map(identity, self._reported))
-        return [finding for finding in run.findings if identity(finding) not in reported]
+        return [result for result in run.results if identity(result) not in reported]
 
-    def _keep_for_prompt(self) -> Finding | None:
+    def _keep_for_prompt(self) -> CheckResult | None:
         """If the run has failed, leave its cluster as it is until the teardown, and return the failure."""
         from bench.control.keep import kept  # Slow to import.
         from bench.control.serving import StopRequests
@@ -303,7 +303,7 @@ def announcing(owner: pytest.Item | pytest.Module, world: str) -> Iterator[Annou
         descriptor = os.dup(STDERR)
     with os.fdopen(descriptor, "w", errors="backslashreplace") as stream:
 
-        def announce(folder: Path, evidence: Evidence, found: Finding) -> None:
+        def announce(folder: Path, evidence: Evidence, found: CheckResult) -> None:
             lines = ["", f"{owner.nodeid} is failing:", *early_brief(folder, evidence, found).splitlines()]
             print("\n".join(map(printable, lines)), file=stream, flush=True)
 
@@ -380,25 +380,25 @@ def _print_step(step: InstallStep) -> None:
         print(printable(str(step)), file=sys.stderr)
 
 
-def report(item: pytest.Item, folder: Path, findings: Sequence[Finding], *, may_fail: bool) -> None:
-    """Attach the worst finding to the test. With `may_fail`, it also decides the test's result."""
-    decisive = by_precedence(findings)[0]
+def report(item: pytest.Item, folder: Path, results: Sequence[CheckResult], *, may_fail: bool) -> None:
+    """Attach the worst result to the test. With `may_fail`, it also decides the test's result."""
+    decisive = by_precedence(results)[0]
     fails = may_fail and decisive.verdict.is_failure
     if not may_fail and (decisive.check, decisive.rule) == (OUTCOME, CRASHED):
         decisive = replace(decisive, details=())  # Pytest prints the traceback of the test's own exception.
     reporting.attach(item, folder, decisive, has_headline=not fails)
-    for finding in findings:
-        if finding.check == REAL_PARTITIONS:
-            warnings.warn(finding.reason, stacklevel=1)
+    for result in results:
+        if result.check == REAL_PARTITIONS:
+            warnings.warn(result.reason, stacklevel=1)
     if may_fail:
         _fail_or_warn(decisive, folder)
 
 
-def _fail_or_warn(finding: Finding, folder: Path, *, has_report: bool = True) -> None:
-    headline = f"{finding.verdict} {finding.check}: {finding.reason}"
-    if finding.verdict.is_failure:
+def _fail_or_warn(result: CheckResult, folder: Path, *, has_report: bool = True) -> None:
+    headline = f"{result.verdict} {result.check}: {result.reason}"
+    if result.verdict.is_failure:
         pytest.fail(headline if has_report else f"{headline}; see {folder}", pytrace=False)
-    if finding.verdict is Verdict.UNKNOWN:
+    if result.verdict is Verdict.UNKNOWN:
         warnings.warn(f"{headline}; see {folder}", stacklevel=1)
 
 

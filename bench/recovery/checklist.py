@@ -26,7 +26,7 @@ from bench.core import timeline
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Request
 from bench.core.timeline import RecoveryBegan, RecoveryFinished, ViewsPolled
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import CheckResult, Verdict
 from bench.core.workload import Workload, each_served
 from bench.workloads import WORKLOADS
 from bench.workloads.key_value import KEY_VALUE
@@ -506,7 +506,7 @@ def _users_workload(began: RecoveryBegan, evidence: Evidence) -> Workload:
     return replace(KEY_VALUE[0], name=began.workload, write=None, read=None, unread=each_served(lambda _: reads))
 
 
-def recovery_checks_pass(evidence: Evidence) -> list[Finding]:
+def recovery_checks_pass(evidence: Evidence) -> list[CheckResult]:
     """Check that every member has shown all that it must since the last fault.
 
     A row that was tried and refused is an OUTAGE, and one that was inconclusive is an ERROR. Each row that the run cannot
@@ -520,33 +520,33 @@ def recovery_checks_pass(evidence: Evidence) -> list[Finding]:
     untried = [row for row in rows if row.state is CheckState.INCONCLUSIVE]
     skipped = [row for row in rows if row.state is CheckState.SKIPPED]
     if ended.stall and ended.outcome is timeline.StallOutcome.NO_MAJORITY:
-        finding = Finding(CHECK, Verdict.UNKNOWN, f"{ended.stall.reason}; stop fewer nodes")
+        result = CheckResult(CHECK, Verdict.UNKNOWN, f"{ended.stall.reason}; stop fewer nodes")
     elif ended.stall and ended.outcome is timeline.StallOutcome.CUT_SHORT:
-        finding = Finding(
+        result = CheckResult(
             CHECK, Verdict.UNKNOWN, f"the recovery phase was cut short after a failure: {ended.stall.reason}"
         )
     elif ended.stall and (refused or untried):
-        if service_recovers(evidence).verdict is Verdict.OUTAGE:  # That finding has the row, and the outage's length.
+        if service_recovers(evidence).verdict is Verdict.OUTAGE:  # That result has the row, and the outage's length.
             return list(_skipped(skipped))
         reason = f"{summarize(refused or untried)}; even if that is by design, it has left members unchecked"
-        finding = Finding(CHECK, Verdict.ERROR, reason)
+        result = CheckResult(CHECK, Verdict.ERROR, reason)
     elif refused:
-        finding = Finding(CHECK, Verdict.OUTAGE, summarize(refused), ended.at_s, since_s=ended.since_s)
+        result = CheckResult(CHECK, Verdict.OUTAGE, summarize(refused), ended.at_s, since_s=ended.since_s)
     elif untried:
         reason = f"{summarize(untried)}; {ADVICE.get(untried[0].check, REPORT_IT)}"
         lacks_only_rounds = all(row.check is RecoveryCheck.ROUNDS for row in untried)
-        finding = Finding(CHECK, Verdict.UNKNOWN if lacks_only_rounds else Verdict.ERROR, reason)
+        result = CheckResult(CHECK, Verdict.UNKNOWN if lacks_only_rounds else Verdict.ERROR, reason)
     elif views.have_ignored_partition(evidence) and not any(_shows_service(row) for row in rows):
         unchanged = [row for row in rows if row.check is RecoveryCheck.MEMBERS]
-        finding = Finding(CHECK, Verdict.UNKNOWN, f"{summarize(unchanged)}; {LIST_LIVE_MEMBERS}")
+        result = CheckResult(CHECK, Verdict.UNKNOWN, f"{summarize(unchanged)}; {LIST_LIVE_MEMBERS}")
     else:
         members = sorted(row.subject for row in rows if row.check is RecoveryCheck.RESTART)
         counts = f"{len(rows) - len(skipped)} met"
         if skipped:
             counts += f" and {len(skipped)} skipped"
         reason = f"{counts}, with the members {', '.join(members)}"
-        finding = Finding(CHECK, Verdict.VALID, reason)
-    return [finding, *_skipped(skipped)]
+        result = CheckResult(CHECK, Verdict.VALID, reason)
+    return [result, *_skipped(skipped)]
 
 
 def _shows_service(row: ChecklistRow) -> bool:
@@ -564,9 +564,9 @@ def summarize(rows: Sequence[ChecklistRow]) -> str:
     return f"{CLUSTER if CLUSTER in subjects else listed(list(subjects))} {rows[0].detail}"
 
 
-def _skipped(rows: Sequence[ChecklistRow]) -> Iterator[Finding]:
+def _skipped(rows: Sequence[ChecklistRow]) -> Iterator[CheckResult]:
     groups: dict[tuple[RecoveryCheck, str], list[str]] = defaultdict(list)
     for row in rows:
         groups[row.check, row.detail].append(row.subject)
     for (check, detail), subjects in groups.items():
-        yield Finding(f"recovery check '{check}'", Verdict.SKIPPED, f"{listed(subjects)}: {detail}")
+        yield CheckResult(f"recovery check '{check}'", Verdict.SKIPPED, f"{listed(subjects)}: {detail}")

@@ -1,6 +1,6 @@
 """The recovery phase of every run: heal, and work off the recovery checks. After a certain failure, only read the data back.
 
-The recovery phase decides nothing. It records the outcome of a stall, and `bench.checkers.liveness` turns that into a finding.
+The recovery phase decides nothing. It records the outcome of a stall, and `bench.checkers.liveness` turns that into a result.
 """
 
 from collections.abc import Sequence

@@ -6,7 +6,7 @@
 its lanes turn evidence into `shapes`, measured in seconds. `drawing` lays them out as SVG, which `static/chart.js` only
 zooms, so the picture also works without scripts. `log_panel` puts the logs on the same axis. `page` renders the HTML
 and `writer` stores it. `terminal` and `link_matrix` produce plain text, `stacks` selects the places where nodes were
-stuck, `new_lines` and `log_excerpts` the log lines, and `brief` fits a finding onto one screen.
+stuck, `new_lines` and `log_excerpts` the log lines, and `brief` fits a result onto one screen.
 
 * Large runs are summarised, and the picture notes what it omits.
 * All text is escaped, and the content security policy allows only the page's own script.

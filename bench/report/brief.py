@@ -1,4 +1,4 @@
-"""A run's findings on one screen: their notes, as much evidence as fits, and the command that replays them.
+"""A run's results on one screen: their notes, as much evidence as fits, and the command that replays them.
 
 Headlines and notes are never cut, because they can weaken a verdict. The report has all that is left out.
 """
@@ -13,7 +13,7 @@ from bench.checkers.liveness import NEVER_ENDED
 from bench.checkers.suspects import OLD_READS
 from bench.core.evidence import Evidence
 from bench.core.timeline import RoundEnded
-from bench.core.verdict import Finding, Verdict, signature
+from bench.core.verdict import CheckResult, Verdict, signature
 from bench.report import terminal
 from bench.report.causes import Explanation, is_same_fault
 from bench.report.explain import explain_stored_run
@@ -42,67 +42,67 @@ def height(lines: Iterable[str]) -> int:
     return sum(math.ceil(len(line) / COLUMNS) or 1 for text in lines for line in text.split("\n"))
 
 
-def notable(view: RunView) -> list[Finding]:
-    """Return the findings that explain the run's verdict, and then the skipped ones that bear on it."""
-    findings = terminal.notable(view.findings)
-    others = [finding for finding in terminal.applicable(view.findings) if finding not in findings]
-    return findings + [finding for finding in others if finding.verdict is Verdict.SKIPPED]
+def notable(view: RunView) -> list[CheckResult]:
+    """Return the results that explain the run's verdict, and then the skipped ones that bear on it."""
+    results = terminal.notable(view.results)
+    others = [result for result in terminal.applicable(view.results) if result not in results]
+    return results + [result for result in others if result.verdict is Verdict.SKIPPED]
 
 
-def brief(view: RunView, findings: Sequence[Finding], replay: str, rows: float = ROWS) -> list[str]:
-    """Return the findings, the case, the evidence for the first finding, the report's path, and the command `replay`.
+def brief(view: RunView, results: Sequence[CheckResult], replay: str, rows: float = ROWS) -> list[str]:
+    """Return the results, the case, the evidence for the first result, the report's path, and the command `replay`.
 
     Events and log lines are cut to fit into `rows`. With `math.inf`, nothing is cut.
     """
     is_whole = math.isinf(rows)
-    explanation = _explanation(view, findings)
-    shown = list(findings)
+    explanation = _explanation(view, results)
+    shown = list(results)
     if explanation is not None and not is_whole:
-        shown = [_with_few_details(finding, view, explanation) for finding in findings]
+        shown = [_with_few_details(result, view, explanation) for result in results]
     system = terminal.system_of(view.run.manifest)
-    head = terminal.findings(shown, None if view.case else view.evidence, system)
-    head += _case(view, findings[0], is_whole=is_whole)
-    foot = [*terminal.advice(findings), *_paths(view, replay)]
+    head = terminal.results(shown, None if view.case else view.evidence, system)
+    head += _case(view, results[0], is_whole=is_whole)
+    foot = [*terminal.advice(results), *_paths(view, replay)]
     stacks = _sections(
-        link_clues(findings, view.evidence) | stuck_nodes(findings, view.evidence, None if is_whole else MAX_STACKS)
+        link_clues(results, view.evidence) | stuck_nodes(results, view.evidence, None if is_whole else MAX_STACKS)
     )
     spare = max(MIN_EVIDENCE_ROWS, rows - height([*head, *stacks, *foot]))
-    return [*head, *_evidence(view, findings[0], explanation, spare), *stacks, *foot]
+    return [*head, *_evidence(view, results[0], explanation, spare), *stacks, *foot]
 
 
-def early_brief(folder: Path, evidence: Evidence, finding: Finding) -> str:
+def early_brief(folder: Path, evidence: Evidence, result: CheckResult) -> str:
     """Return the explanation of a violation in a run that is still running, and so has no report yet."""
     run = store.read(folder)
-    view = view_with(run, evidence, (finding,), None)
-    notes = tuple("it has not ended yet" if note == NEVER_ENDED else note for note in finding.notes)
-    lines = brief(view, [replace(finding, notes=notes, advice=())], "")
+    view = view_with(run, evidence, (result,), None)
+    notes = tuple("it has not ended yet" if note == NEVER_ENDED else note for note in result.notes)
+    lines = brief(view, [replace(result, notes=notes, advice=())], "")
     return "\n".join(
         [*lines[:-1], f"the run goes on, and then writes the report: {terminal.relative_path(run.report)}"]
     )
 
 
-def _explanation(view: RunView, findings: Sequence[Finding]) -> Explanation | None:
-    """Return the explanation of one of these findings, if the run has a violation."""
+def _explanation(view: RunView, results: Sequence[CheckResult]) -> Explanation | None:
+    """Return the explanation of one of these results, if the run has a violation."""
     if view.explanation is None:
         return None
-    if signature(view.explanation.finding) in map(signature, findings):
+    if signature(view.explanation.result) in map(signature, results):
         return view.explanation
-    return explain_stored_run(view.evidence, view.run.manifest, findings[0])
+    return explain_stored_run(view.evidence, view.run.manifest, results[0])
 
 
-def _with_few_details(finding: Finding, view: RunView, explanation: Explanation) -> Finding:
+def _with_few_details(result: CheckResult, view: RunView, explanation: Explanation) -> CheckResult:
     """Drop the details that the events repeat, and cut the others. A failed assertion keeps its source and values."""
-    if finding.verdict is Verdict.FAILED or not finding.verdict.is_violation:
-        return finding
-    if signature(finding) == signature(explanation.finding) and finding.detected_by is not None:
-        cites_operations = bool(finding.operations) and finding.since_s is None
+    if result.verdict is Verdict.FAILED or not result.verdict.is_violation:
+        return result
+    if signature(result) == signature(explanation.result) and result.detected_by is not None:
+        cites_operations = bool(result.operations) and result.since_s is None
         has_traces = not terminal.system_of(view.run.manifest)
-        if cites_operations or (has_traces and finding.verdict is not Verdict.CRASH):
-            return replace(finding, details=())
-    details = list(finding.details)
-    if finding.verdict is Verdict.CRASH:  # A traceback ends with its cause.
-        return replace(finding, details=tuple(_first(details[::-1], MAX_DETAILS)[::-1]))
-    return replace(finding, details=tuple(_first(details, MAX_DETAILS)))
+        if cites_operations or (has_traces and result.verdict is not Verdict.CRASH):
+            return replace(result, details=())
+    details = list(result.details)
+    if result.verdict is Verdict.CRASH:  # A traceback ends with its cause.
+        return replace(result, details=tuple(_first(details[::-1], MAX_DETAILS)[::-1]))
+    return replace(result, details=tuple(_first(details, MAX_DETAILS)))
 
 
 def _first(lines: list[str], most: int, indent: str = "") -> list[str]:
@@ -112,13 +112,13 @@ def _first(lines: list[str], most: int, indent: str = "") -> list[str]:
     return [*kept, f"{indent}... {len(lines) - len(kept)} more in the report"]
 
 
-def _case(view: RunView, finding: Finding, *, is_whole: bool) -> list[str]:
+def _case(view: RunView, result: CheckResult, *, is_whole: bool) -> list[str]:
     if view.case is None:
         return []
     rounds = list(view.evidence.records(RoundEnded))
-    has_failed = finding.verdict.is_violation
-    title, *items = terminal.faults(view.case, round_of(finding, rounds) if has_failed else None).splitlines()
-    if has_failed and reproduces_in_recovery(finding, rounds):
+    has_failed = result.verdict.is_violation
+    title, *items = terminal.faults(view.case, round_of(result, rounds) if has_failed else None).splitlines()
+    if has_failed and reproduces_in_recovery(result, rounds):
         title += "; the violation showed in the recovery phase, after the last round"
     return [title, *(items if is_whole else _first(items, MAX_FAULTS, "  "))]
 
@@ -129,32 +129,32 @@ def _paths(view: RunView, replay: str) -> list[str]:
         lines.insert(0, f"digest: {view.run.manifest.digest}")
     if view.run.manifest.has_stack_hooks:
         lines.insert(0, hook_files.NOTE)
-    if any(finding.rule == STOPPED for finding in view.findings):
+    if any(result.rule == STOPPED for result in view.results):
         lines.insert(0, "the run stopped at this violation, without a recovery phase; --diagnose runs it to its end")
     if replay:
         lines.append(f"replay: {replay}")
     return lines
 
 
-def _evidence(view: RunView, finding: Finding, explanation: Explanation | None, rows: float) -> list[str]:
+def _evidence(view: RunView, result: CheckResult, explanation: Explanation | None, rows: float) -> list[str]:
     """Return events and log lines for `rows`. The last lines of applications come on top: they are the user's own."""
-    if not finding.verdict.exit_status:
+    if not result.verdict.exit_status:
         return []
     # A node does not notice a stale read, and a simulated node logs only its events.
-    needs_logs = explanation is None or (view.run.manifest.world == "live" and finding.anomaly not in OLD_READS)
-    if set(finding.nodes).intersection(view.evidence.applications):
+    needs_logs = explanation is None or (view.run.manifest.world == "live" and result.anomaly not in OLD_READS)
+    if set(result.nodes).intersection(view.evidence.applications):
         needs_logs = False
-    logs = _node_logs(view, finding, rows if explanation is None else rows / 2) if needs_logs else []
+    logs = _node_logs(view, result, rows if explanation is None else rows / 2) if needs_logs else []
     causes = events(explanation, rows - height(logs)) if explanation else []
-    return [*causes, *_sections(application_excerpts(view.log, view.evidence, finding)), *logs]
+    return [*causes, *_sections(application_excerpts(view.log, view.evidence, result)), *logs]
 
 
 def events(explanation: Explanation, rows: float = math.inf) -> list[str]:
     """Return the events before the violation. To fit into `rows`, keep the essential, cited and latest ones."""
     *before, violation = explanation.events
-    if explanation.finding.verdict is Verdict.CRASH:  # The headline is about that exit.
+    if explanation.result.verdict is Verdict.CRASH:  # The headline is about that exit.
         before = [
-            event for event in before if event.kind is not EventKind.DOWN or event.at_s != explanation.finding.at_s
+            event for event in before if event.kind is not EventKind.DOWN or event.at_s != explanation.result.at_s
         ]
     if not before:
         return []
@@ -173,10 +173,10 @@ def events(explanation: Explanation, rows: float = math.inf) -> list[str]:
     return [heading, *lines]
 
 
-def _node_logs(view: RunView, finding: Finding, rows: float) -> list[str]:
+def _node_logs(view: RunView, result: CheckResult, rows: float) -> list[str]:
     """Return the excerpt of the nodes' logs. A line may take two rows, because an error often ends with its cause."""
     most = 0 if math.isinf(rows) else min(LINES, max(MIN_LOG_LINES, int(rows) * 2 // 3))
-    return _sections(node_excerpt(view.log, view.evidence, finding, most).sections)
+    return _sections(node_excerpt(view.log, view.evidence, result, most).sections)
 
 
 def _sections(excerpts: Mapping[str, list[str]]) -> list[str]:

@@ -1,6 +1,6 @@
 """The explanation of a violation: the events of a run that led to it. Pure.
 
-A finding names nodes, terms and log indexes. Also relevant are the latest term of each named node, and the term of the
+A result names nodes, terms and log indexes. Also relevant are the latest term of each named node, and the term of the
 preceding leader. The explanation keeps the events of these terms and indexes, the operators' requests, and the faults
 that hit a node between two kept events.
 
@@ -19,7 +19,7 @@ from bench.checkers.suspects import without_bystanders
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.operations import Operation, Outcome
 from bench.core.timeline import Logged
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import CheckResult, Verdict
 from bench.text import phrases
 from bench.text.events import Event, EventKind, of_black_box, of_faults, of_operators
 from faults.kinds import Pause
@@ -53,7 +53,7 @@ ORDER = {
 class Explanation:
     """A violation and the events that led to it."""
 
-    finding: Finding
+    result: CheckResult
     events: tuple[Event, ...]
     """In time order, recovery phase with the violation."""
 
@@ -80,60 +80,60 @@ class Explanation:
         return [line for event in self.events for line in wrapper.wrap(f"{event.at_s:8.4f}  {event}")]
 
 
-def select_causes(finding: Finding, evidence: Evidence, events: Iterable[Event], at_s: float) -> Explanation:
+def select_causes(result: CheckResult, evidence: Evidence, events: Iterable[Event], at_s: float) -> Explanation:
     """Explain a violation at `at_s` by the faults in the evidence and the nodes' `events`."""
     events = [*of_faults(evidence.timeline), *events]
     # Diverged states explain a liveness violation by themselves.
-    if finding.since_s is not None and all(event.kind is not EventKind.DIVERGED for event in events):
-        events = _with_summary(events, evidence, finding.since_s, at_s)
-    events = [*events, *of_operators(evidence.history, causes_since_s(finding, evidence))]
-    violation = _violation_event(finding, at_s)
+    if result.since_s is not None and all(event.kind is not EventKind.DIVERGED for event in events):
+        events = _with_summary(events, evidence, result.since_s, at_s)
+    events = [*events, *of_operators(evidence.history, causes_since_s(result, evidence))]
+    violation = _violation_event(result, at_s)
     before = [event for event in events if event.at_s <= violation.at_s]
-    if finding.verdict is Verdict.CRASH:  # The violation is that exit.
+    if result.verdict is Verdict.CRASH:  # The violation is that exit.
         before = [event for event in before if event.kind is not EventKind.DOWN or event.at_s != at_s]
     before.sort(key=lambda event: (round(event.at_s, DECIMALS), ORDER.get(event.kind, 0)))
-    before = _with_essentials(finding, evidence, before, at_s)
-    kept = [*_relevant(finding, before), violation]
+    before = _with_essentials(result, evidence, before, at_s)
+    kept = [*_relevant(result, before), violation]
     # The user's own assertion is often about a client, whose faults concern no term or index.
-    outside = {CLIENT, *evidence.applications} if finding.verdict is Verdict.FAILED else set()
+    outside = {CLIENT, *evidence.applications} if result.verdict is Verdict.FAILED else set()
     selected = _with_faults(before, kept, outside)
-    return Explanation(finding, (*_merged(selected), violation))
+    return Explanation(result, (*_merged(selected), violation))
 
 
-def black_box_causes(finding: Finding, evidence: Evidence, at_s: float) -> Explanation:
+def black_box_causes(result: CheckResult, evidence: Evidence, at_s: float) -> Explanation:
     """Explain a violation without traces: by the operations that contradict each other, and the faults around them."""
-    cited = {(client, invoked_s) for client, invoked_s, _ in finding.operations}
+    cited = {(client, invoked_s) for client, invoked_s, _ in result.operations}
     events = [
         Event(op.invoked_s, (f"client {op.client}",), phrases.operation(op), EventKind.RESPONSE)
         for op in evidence.history
-        if (op.client, op.invoked_s) in cited and (finding.since_s is None or op.invoked_s <= at_s)
+        if (op.client, op.invoked_s) in cited and (result.since_s is None or op.invoked_s <= at_s)
     ]
-    since_s = causes_since_s(finding, evidence)
+    since_s = causes_since_s(result, evidence)
     # The log is shown by itself.
     timeline = tuple(
-        record for record in without_bystanders(finding, evidence).timeline if not isinstance(record, Logged)
+        record for record in without_bystanders(result, evidence).timeline if not isinstance(record, Logged)
     )
     observed = [event for event in of_black_box(replace(evidence, timeline=timeline)) if event.at_s <= at_s]
     observed.sort(key=lambda event: event.at_s)
-    observed = _with_essentials(finding, evidence, observed, at_s)
+    observed = _with_essentials(result, evidence, observed, at_s)
     events += (event for event in observed if event.is_essential or event.at_s >= since_s)
     events += (event for event in of_operators(evidence.history, since_s) if event.at_s <= at_s)
     events.sort(key=lambda event: event.at_s)
-    return Explanation(finding, (*_merged(events), _violation_event(finding, at_s)))
+    return Explanation(result, (*_merged(events), _violation_event(result, at_s)))
 
 
-def _violation_event(finding: Finding, at_s: float) -> Event:
+def _violation_event(result: CheckResult, at_s: float) -> Event:
     """Return the violation as an event that follows all others of its instant."""
-    kind = EventKind.FAILURE if finding.verdict is Verdict.FAILED else EventKind.VIOLATION
-    return Event(at_s + 10**-DECIMALS, finding.nodes, finding.reason, kind)
+    kind = EventKind.FAILURE if result.verdict is Verdict.FAILED else EventKind.VIOLATION
+    return Event(at_s + 10**-DECIMALS, result.nodes, result.reason, kind)
 
 
-def _with_essentials(finding: Finding, evidence: Evidence, events: list[Event], at_s: float) -> list[Event]:
+def _with_essentials(result: CheckResult, evidence: Evidence, events: list[Event], at_s: float) -> list[Event]:
     """For a failed test, mark the starts of the active faults and the last change of the leader among sorted events.
 
     A wait fails only at its timeout, which can be long after both.
     """
-    if finding.verdict is not Verdict.FAILED:
+    if result.verdict is not Verdict.FAILED:
         return events
     essential = [event for event in events if event.kind is EventKind.ELECTED][-2:]
     for period in fault_periods(evidence.timeline):
@@ -144,13 +144,13 @@ def _with_essentials(finding: Finding, evidence: Evidence, events: list[Event], 
     return [event._replace(is_essential=event in essential) for event in events]
 
 
-def _relevant(finding: Finding, events: Sequence[Event]) -> Iterator[Event]:
-    """Yield the events that concern the finding's terms and indexes."""
-    indexes = set(finding.indexes)
-    terms = set(finding.terms)
+def _relevant(result: CheckResult, events: Sequence[Event]) -> Iterator[Event]:
+    """Yield the events that concern the result's terms and indexes."""
+    indexes = set(result.indexes)
+    terms = set(result.terms)
     latest_terms = {node: max(event.terms) for event in events if event.terms for node in event.who}
-    terms.update(latest_terms[node] for node in finding.nodes if node in latest_terms)
-    if not terms or not (finding.nodes or finding.terms):
+    terms.update(latest_terms[node] for node in result.nodes if node in latest_terms)
+    if not terms or not (result.nodes or result.terms):
         terms.add(max(latest_terms.values(), default=0))
     terms_with_leader = (max(event.terms) for event in events if event.kind is EventKind.ELECTED)
     preceding_term = max((term for term in terms_with_leader if term < min(terms)), default=0)

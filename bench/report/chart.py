@@ -12,7 +12,7 @@ import msgspec
 from bench.analysis.periods import round_of
 from bench.core.evidence import Evidence, LogLine
 from bench.core.timeline import RoundEnded
-from bench.core.verdict import Finding, distinct_violations, first_violation
+from bench.core.verdict import CheckResult, distinct_violations, first_violation
 from bench.report import node_lanes
 from bench.report.client_lanes import ClientLanes
 from bench.report.link_lanes import link_lanes
@@ -38,7 +38,7 @@ IDLE_MARGIN_S = 0.5
 def chart_of(
     evidence: Evidence,
     members: Sequence[str],
-    findings: Sequence[Finding] = (),
+    results: Sequence[CheckResult] = (),
     *,
     log: Sequence[LogLine] = (),
     final_burst_s: tuple[float, float] | None = None,
@@ -50,8 +50,8 @@ def chart_of(
     `final_burst_s` is the period that led to the first violation.
     `now_s` is the current time of a run in progress.
     """
-    violations = distinct_violations(findings)
-    pins = [Pin(finding.at_s, finding.reason) for finding in violations if finding.at_s is not None]
+    violations = distinct_violations(results)
+    pins = [Pin(result.at_s, result.reason) for result in violations if result.at_s is not None]
     to_s = _end_s(evidence, pins) if now_s is None else now_s
     upper = [node_lanes.lane(node, evidence, from_s, to_s) for node in members]
     upper += [node_lanes.application_lane(name, evidence, to_s) for name in evidence.applications]
@@ -59,7 +59,7 @@ def chart_of(
     instants = _key_instants(pins, upper)
 
     # The distinct violations come first, because only the first cited operations get their own lanes.
-    all_violations = [finding for finding in findings if finding.verdict.is_violation]
+    all_violations = [result for result in results if result.verdict.is_violation]
     clients = ClientLanes(evidence, [*violations, *all_violations], from_s, to_s)
     drawn_operations = closest([op.invoked_s for op in clients.background], instants, MAX_OPERATIONS)
     sent = tuple(node_lanes.votes(evidence.traces))
@@ -140,7 +140,7 @@ def _idle_periods(
             yield since_s + IDLE_MARGIN_S, until_s - IDLE_MARGIN_S
 
 
-def _round_lanes(evidence: Evidence, violation: Finding | None) -> list[Lane]:
+def _round_lanes(evidence: Evidence, violation: CheckResult | None) -> list[Lane]:
     rounds = list(evidence.records(RoundEnded))
     failed = round_of(violation, rounds) if violation else None
     spans = []

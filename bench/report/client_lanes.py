@@ -1,6 +1,6 @@
 """The lanes for client operations, throughput and latency.
 
-An operation gets its own labelled lane if a finding cites it or a scenario issues it directly. All others share rows:
+An operation gets its own labelled lane if a result cites it or a scenario issues it directly. All others share rows:
 a client keeps its row until its last operation, and then another client reuses it.
 """
 
@@ -15,7 +15,7 @@ import msgspec
 from bench.checkers.availability import skips_of
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome
-from bench.core.verdict import Cited, Finding
+from bench.core.verdict import CheckResult, Cited
 from bench.report.shapes import Column, Group, Lane, Level, Span
 from bench.text import phrases
 from bench.text.event_listing import MAX_LISTED
@@ -34,7 +34,7 @@ MIN_LATENCY_S = 1e-5
 class ClientLanes:
     """The operations of a period, divided by the way in which they are drawn."""
 
-    def __init__(self, evidence: Evidence, violations: Iterable[Finding], from_s: float, to_s: float) -> None:
+    def __init__(self, evidence: Evidence, violations: Iterable[CheckResult], from_s: float, to_s: float) -> None:
         self._evidence = evidence
         self._from_s = from_s
         self._to_s = to_s
@@ -163,11 +163,11 @@ def _scripted(operations: Sequence[Operation]) -> list[Operation]:
     return scripted if len(scripted) <= MAX_OWN_LANES else []
 
 
-def _notes_of_cited(violations: Iterable[Finding]) -> dict[tuple[int, float], str]:
+def _notes_of_cited(violations: Iterable[CheckResult]) -> dict[tuple[int, float], str]:
     """Return the first operations that the violations cite, by their `_key`, each with its last note or ""."""
     notes: dict[tuple[int, float], str] = {}
-    for finding in violations:
-        for cited in finding.operations:
+    for result in violations:
+        for cited in result.operations:
             key = _key(cited)
             if key in notes or len(notes) < MAX_OWN_LANES:
                 notes[key] = cited.note or notes.get(key, "")

@@ -6,22 +6,22 @@ from dataclasses import replace
 from bench.checkers.liveness import RECOVERY
 from bench.core.evidence import Evidence
 from bench.core.timeline import Exited, Started
-from bench.core.verdict import Finding
+from bench.core.verdict import CheckResult
 from bench.report.causes import Explanation, black_box_causes, select_causes
 from bench.runs.manifest import Manifest
 from bench.text.events import Event, EventKind, of_states, of_traces
 
 
-def explain_stored_run(evidence: Evidence, manifest: Manifest, finding: Finding) -> Explanation:
+def explain_stored_run(evidence: Evidence, manifest: Manifest, result: CheckResult) -> Explanation:
     """Explain a violation from the traces and timeline of a stored run."""
-    diverged = list(of_states(evidence.traces, evidence.timeline)) if finding.check == RECOVERY else []
+    diverged = list(of_states(evidence.traces, evidence.timeline)) if result.check == RECOVERY else []
     if diverged:
-        finding = replace(finding, indexes=tuple(diverged[0].entries))
-    at_s = (manifest.seconds or 0.0) if finding.at_s is None else finding.at_s
+        result = replace(result, indexes=tuple(diverged[0].entries))
+    at_s = (manifest.seconds or 0.0) if result.at_s is None else result.at_s
     if not evidence.traces:
-        return black_box_causes(finding, evidence, at_s)
+        return black_box_causes(result, evidence, at_s)
     events = [*of_traces(evidence.traces), *_failed_starts(evidence), *diverged]
-    return select_causes(finding, evidence, events, at_s)
+    return select_causes(result, evidence, events, at_s)
 
 
 def _failed_starts(evidence: Evidence) -> Iterator[Event]:

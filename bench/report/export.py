@@ -1,4 +1,4 @@
-"""A finding as a folder for a maintainer. The export copies the code that a run names, and executes none of it."""
+"""A result as a folder for a maintainer. The export copies the code that a run names, and executes none of it."""
 
 import ast
 import re
@@ -12,7 +12,7 @@ from msgspec import structs, to_builtins
 from bench import PROGRAM, __version__
 from bench.core.case import Case
 from bench.core.timeline import RoundEnded
-from bench.core.verdict import Finding, first_violation
+from bench.core.verdict import CheckResult, first_violation
 from bench.report import page, terminal
 from bench.report.redaction import has_credentials, redact, redact_source
 from bench.report.run_view import RunView, view_of
@@ -48,8 +48,8 @@ def export(run: StoredRun, folder: Path) -> list[str]:
     run, case = _smallest(run)
     manifest = run.manifest
     view = replace(view_of(run), with_applications=False)
-    finding = first_violation(view.findings)
-    if finding is None:
+    result = first_violation(view.results)
+    if result is None:
         return _export_evidence(view, folder)
     if reason := _why_no_replay(run, case):
         return [*_export_evidence(view, folder), f"no {SCRIPT}, because {reason}"]
@@ -68,7 +68,7 @@ def export(run: StoredRun, folder: Path) -> list[str]:
     if source:
         names[source.parent] = str(SYSTEM)
     view = _with_redacted_log(view, names)
-    texts = _texts(view, _issue(view, finding, config, own, command=command, builds=builds), command)
+    texts = _texts(view, _issue(view, result, config, own, command=command, builds=builds), command)
     store.unpack(folder, {file: redact(text, names).encode() for file, text in texts.items()})
     return [*texts, *copies]
 
@@ -194,7 +194,7 @@ def _summaries(own: Path | None) -> dict[str, str]:
 
 
 def _issue(
-    view: RunView, finding: Finding, system: schema.SystemConfig | None, own: Path | None, **more: object
+    view: RunView, result: CheckResult, system: schema.SystemConfig | None, own: Path | None, **more: object
 ) -> str:
     manifest = view.run.manifest
     used = fields_in(to_builtins(system))
@@ -206,14 +206,14 @@ def _issue(
         manifest=manifest,
         case=view.case,
         steps=terminal.faults(view.case).splitlines()[1:] if view.case and view.has_steps else [],
-        finding=finding,
-        check=page.describe_check(finding.check),
+        result=result,
+        check=page.describe_check(result.check),
         config=system,
         options=manifest.system.options.items(),
         settings={name: value for name, value in settings_fields(manifest.plan.settings).items() if name in used},
         summaries=_summaries(own),
-        until_s=finding.at_s or view.evidence.end_s,
+        until_s=result.at_s or view.evidence.end_s,
         rounds=list(view.evidence.records(RoundEnded)),
         events=sorted(events, key=lambda event: event.at_s),
-        log=terminal.log(view.run, view.evidence, finding, with_applications=False),
+        log=terminal.log(view.run, view.evidence, result, with_applications=False),
     )

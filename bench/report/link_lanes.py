@@ -7,7 +7,7 @@ from typing import NamedTuple
 from bench.analysis.periods import disturbances, fault_periods
 from bench.core.evidence import Evidence
 from bench.core.timeline import LinksUsed
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import CheckResult, Verdict
 from bench.report.shapes import Group, Lane, Mark, Span
 from faults.kinds import PowerLoss
 from faults.links import Activity, Link
@@ -80,9 +80,9 @@ def _spans(
         yield Span(since_s, until_s, kind, f"{link}: {counted(total, unit)} from {since_s:.1f} to {until_s:.1f}")
 
 
-def link_clues(findings: Iterable[Finding], evidence: Evidence) -> dict[str, list[str]]:
+def link_clues(results: Iterable[CheckResult], evidence: Evidence) -> dict[str, list[str]]:
     """Return what was unusual about the links during the first outage, under a heading."""
-    outage = next((finding for finding in findings if finding.verdict is Verdict.OUTAGE), None)
+    outage = next((result for result in results if result.verdict is Verdict.OUTAGE), None)
     if outage is None or outage.since_s is None or outage.at_s is None:
         return {}
     lines = [*_silences(evidence, outage.since_s, outage.at_s), *_dead_connections(evidence, outage.at_s)]

@@ -1,4 +1,4 @@
-"""The lines of a run's log that bear on a finding: a panic with its stack, or what is new since the fault."""
+"""The lines of a run's log that bear on a result: a panic with its stack, or what is new since the fault."""
 
 import math
 import re
@@ -9,7 +9,7 @@ from bench.checkers.logs import CAUSE, LogPatterns, readable
 from bench.checkers.symptoms import LATE_LINES_S
 from bench.core.evidence import Evidence, LogLine
 from bench.core.timeline import Started
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import CheckResult, Verdict
 from bench.report.new_lines import NewLine, new_lines, suspected_fault_s
 from bench.runs.store import StoredRun
 from bench.text.phrases import without_middle
@@ -40,24 +40,26 @@ class Excerpt(NamedTuple):
 
 
 def log_excerpts(
-    run: StoredRun, evidence: Evidence, finding: Finding | None, *, with_applications: bool = True
+    run: StoredRun, evidence: Evidence, result: CheckResult | None, *, with_applications: bool = True
 ) -> dict[str, list[str]]:
-    """Return lines by their heading. They end at the finding, or else before the bench stops the nodes."""
+    """Return lines by their heading. They end at the result, or else before the bench stops the nodes."""
     log = list(read_log(run))
-    of_nodes = node_excerpt(log, evidence, finding).sections
-    of_applications = application_excerpts(log, evidence, finding) if with_applications else {}
-    if finding and finding.verdict is Verdict.FAILED:  # The user's own assertion is about the user's own programs.
+    of_nodes = node_excerpt(log, evidence, result).sections
+    of_applications = application_excerpts(log, evidence, result) if with_applications else {}
+    if result and result.verdict is Verdict.FAILED:  # The user's own assertion is about the user's own programs.
         return of_applications | of_nodes
     return of_nodes | of_applications
 
 
-def _end_s(evidence: Evidence, finding: Finding | None) -> float:
-    return evidence.end_s if finding is None or finding.at_s is None else finding.at_s
+def _end_s(evidence: Evidence, result: CheckResult | None) -> float:
+    return evidence.end_s if result is None or result.at_s is None else result.at_s
 
 
-def application_excerpts(log: Sequence[LogLine], evidence: Evidence, finding: Finding | None) -> dict[str, list[str]]:
+def application_excerpts(
+    log: Sequence[LogLine], evidence: Evidence, result: CheckResult | None
+) -> dict[str, list[str]]:
     """Return each application's last lines as it printed them. Unlike a node's, they may differ only in a number."""
-    until_s = _end_s(evidence, finding)
+    until_s = _end_s(evidence, result)
     excerpts = {}
     for name in evidence.applications:
         if lines := [line for line in log if line.node == name and line.at_s <= until_s + LATE_OUTPUT_S]:
@@ -65,15 +67,15 @@ def application_excerpts(log: Sequence[LogLine], evidence: Evidence, finding: Fi
     return excerpts
 
 
-def node_excerpt(log: Sequence[LogLine], evidence: Evidence, finding: Finding | None, most: int = 0) -> Excerpt:
+def node_excerpt(log: Sequence[LogLine], evidence: Evidence, result: CheckResult | None, most: int = 0) -> Excerpt:
     """Return a crashed node's panic, or else the new lines of all nodes. `most` makes it shorter than usual."""
-    until_s = _end_s(evidence, finding)
+    until_s = _end_s(evidence, result)
     nodes = {start.node for start in evidence.records(Started)}
-    if finding and finding.verdict is Verdict.CRASH and nodes.intersection(finding.nodes[:1]):
-        own = _lines_of_process(log, finding.nodes[0], until_s, evidence)
-        heading = f"the log of {finding.nodes[0]} at its crash"
+    if result and result.verdict is Verdict.CRASH and nodes.intersection(result.nodes[:1]):
+        own = _lines_of_process(log, result.nodes[0], until_s, evidence)
+        heading = f"the log of {result.nodes[0]} at its crash"
         return Excerpt({heading: _around_panic(own, most or STACK_LINES)} if own else {})
-    fault_s = suspected_fault_s(evidence, finding, until_s)
+    fault_s = suspected_fault_s(evidence, result, until_s)
     read_until_s = until_s + LATE_OUTPUT_S if until_s < evidence.end_s else until_s
     ranked = new_lines((line for line in log if line.node in nodes and line.at_s <= read_until_s), evidence, fault_s)
     if not ranked:

@@ -14,7 +14,7 @@ from bench.checkers.logs import COLOUR, LogPatterns
 from bench.checkers.notes import causes_since_s
 from bench.core.evidence import Evidence, LogLine
 from bench.core.timeline import RecoveryBegan, RoundEnded
-from bench.core.verdict import Finding
+from bench.core.verdict import CheckResult
 
 MAX_COMPARED_CHARS = 500
 WORD = re.compile(r"(?<![\w/-])[^\W\d]++(?:-[^\W\d]++)*+(?![\w/-])")
@@ -40,13 +40,13 @@ class NewLine(NamedTuple):
     weight: int
 
 
-def suspected_fault_s(evidence: Evidence, finding: Finding | None, until_s: float) -> float | None:
-    """Return the start of the first fault in the finding's round, or else in the run. None if there was no fault."""
+def suspected_fault_s(evidence: Evidence, result: CheckResult | None, until_s: float) -> float | None:
+    """Return the start of the first fault in the result's round, or else in the run. None if there was no fault."""
     periods = [period for period in fault_periods(evidence.timeline) if period.since_s <= until_s]
     rounds = list(evidence.records(RoundEnded))
-    if finding and rounds:
-        since_s = causes_since_s(finding, evidence)
-        is_in_unfinished_round = any(rounds[-1].at_s <= period.since_s <= (finding.since_s or 0) for period in periods)
+    if result and rounds:
+        since_s = causes_since_s(result, evidence)
+        is_in_unfinished_round = any(rounds[-1].at_s <= period.since_s <= (result.since_s or 0) for period in periods)
         if is_in_unfinished_round and not any(evidence.records(RecoveryBegan)):
             since_s = rounds[-1].at_s
         periods = [period for period in periods if period.until_s >= since_s] or periods

@@ -20,7 +20,7 @@ from bench.checkers.traces.rules import BY_NAME
 from bench.core.case import Rounds
 from bench.core.timeline import RoundEnded
 from bench.core.verdict import (
-    Finding,
+    CheckResult,
     Verdict,
     by_precedence,
     count_waivers,
@@ -49,15 +49,15 @@ VERDICT_SUMMARIES = {
 }
 
 
-class FindingView(NamedTuple):
-    """A finding with the context that the page shows beside it."""
+class CheckResultView(NamedTuple):
+    """A result with the context that the page shows beside it."""
 
-    finding: Finding
+    result: CheckResult
     description: str
     risk: str
     """The possible consequence, if known."""
     active_faults: list[str]
-    """Only for a failed test. For other findings, the notes name the faults that matter."""
+    """Only for a failed test. For other results, the notes name the faults that matter."""
     round: RoundEnded | None
     is_in_recovery: bool
 
@@ -65,10 +65,10 @@ class FindingView(NamedTuple):
 def page(view: RunView) -> str:
     """Render the run as one self-contained HTML document."""
     manifest = view.run.manifest
-    findings = by_precedence(terminal.applicable(view.findings))
-    inconclusive = [finding for finding in findings if finding.verdict in (Verdict.ERROR, Verdict.UNKNOWN)]
-    failures = distinct_violations(findings) or inconclusive
-    rows = terminal.applicable_recovery_checks(view.evidence, view.findings)
+    results = by_precedence(terminal.applicable(view.results))
+    inconclusive = [result for result in results if result.verdict in (Verdict.ERROR, Verdict.UNKNOWN)]
+    failures = distinct_violations(results) or inconclusive
+    rows = terminal.applicable_recovery_checks(view.evidence, view.results)
     first = failures[0] if failures else None
     # A simulated node logs only its events, which the explanation has.
     excerpt = node_excerpt(view.log if manifest.world == "live" else (), view.evidence, first)
@@ -81,12 +81,12 @@ def page(view: RunView) -> str:
         outcome=terminal.outcome(view.run),
         summary=VERDICT_SUMMARIES.get(manifest.verdict, ""),
         header=terminal.header(manifest),
-        failures=[_finding_view(finding, view) for finding in failures],
-        others=[_finding_view(finding, view) for finding in findings if finding not in failures],
+        failures=[_result_view(result, view) for result in failures],
+        others=[_result_view(result, view) for result in results if result not in failures],
         recovery_checks=_by_subject(rows),
         checks=[check for check in RecoveryCheck if any(row.check is check for row in rows)],
         rounds=list(view.evidence.records(RoundEnded)),
-        waivers=terminal.waivers(count_waivers(view.findings)),
+        waivers=terminal.waivers(count_waivers(view.results)),
         seeded_bug=_about(manifest.plan.seeded_bug)
         if manifest.plan.seeded_bug and manifest.plan.seeded_bug in BUGS
         else "",
@@ -125,24 +125,24 @@ def _next_commands(view: RunView, attached: Path | None) -> Iterator[tuple[str, 
         yield "to check the run", terminal.command("check", run.folder)
     if view.has_steps:
         yield "to keep it as a test", terminal.command("show", run.folder, "--as-test")
-    elif attached and view.case and isinstance(view.case.body, Rounds) and first_violation(view.findings):
+    elif attached and view.case and isinstance(view.case.body, Rounds) and first_violation(view.results):
         yield "to shrink the case", terminal.shrink_command_for(attached, manifest)
 
 
-def _finding_view(finding: Finding, view: RunView) -> FindingView:
-    description = describe_check(finding.check)
-    rule = BY_NAME.get(finding.rule) if finding.check == transitions.CHECK else None
+def _result_view(result: CheckResult, view: RunView) -> CheckResultView:
+    description = describe_check(result.check)
+    rule = BY_NAME.get(result.rule) if result.check == transitions.CHECK else None
     risk = rule.risk if rule else ""
-    if not finding.verdict.is_violation or finding.at_s is None:
-        return FindingView(finding, description, risk, active_faults=[], round=None, is_in_recovery=False)
+    if not result.verdict.is_violation or result.at_s is None:
+        return CheckResultView(result, description, risk, active_faults=[], round=None, is_in_recovery=False)
     rounds = list(view.evidence.records(RoundEnded))
-    return FindingView(
-        finding,
+    return CheckResultView(
+        result,
         description,
         risk,
-        active_faults=periods.active_faults(view.evidence, finding.at_s) if finding.verdict is Verdict.FAILED else [],
-        round=periods.round_of(finding, rounds),
-        is_in_recovery=periods.reproduces_in_recovery(finding, rounds),
+        active_faults=periods.active_faults(view.evidence, result.at_s) if result.verdict is Verdict.FAILED else [],
+        round=periods.round_of(result, rounds),
+        is_in_recovery=periods.reproduces_in_recovery(result, rounds),
     )
 
 

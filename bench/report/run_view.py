@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from bench.core.case import Case
 from bench.core.evidence import Evidence, LogLine
 from bench.core.steps import Steps
-from bench.core.verdict import Finding, first_violation
+from bench.core.verdict import CheckResult, first_violation
 from bench.report.causes import Explanation
 from bench.report.chart import chart_of
 from bench.report.explain import explain_stored_run
@@ -19,7 +19,7 @@ from bench.runs.store import StoredRun
 class RunView:
     run: StoredRun
     evidence: Evidence
-    findings: tuple[Finding, ...]
+    results: tuple[CheckResult, ...]
     """Empty if the run did not finish."""
     case: Case | None
     explanation: Explanation | None
@@ -38,21 +38,21 @@ class RunView:
 def view_of(run: StoredRun) -> RunView:
     """Load the run and build its chart. Raises UserError if its files cannot be read."""
     evidence = run.evidence()
-    stored = run.findings()
-    findings = stored.all if stored is not None else ()
-    return view_with(run, evidence, findings, run.case())
+    stored = run.results()
+    results = stored.all if stored is not None else ()
+    return view_with(run, evidence, results, run.case())
 
 
-def view_with(run: StoredRun, evidence: Evidence, findings: tuple[Finding, ...], case: Case | None) -> RunView:
-    """Return the view of a run with this evidence and these findings, which need not be stored yet."""
-    violation = first_violation(findings)
+def view_with(run: StoredRun, evidence: Evidence, results: tuple[CheckResult, ...], case: Case | None) -> RunView:
+    """Return the view of a run with this evidence and these results, which need not be stored yet."""
+    violation = first_violation(results)
     explanation = explain_stored_run(evidence, run.manifest, violation) if violation else None
     log = list(read_log(run))
     chart = chart_of(
         evidence,
         run.manifest.plan.nodes,
-        findings,
+        results,
         log=log,
         final_burst_s=explanation.final_burst_s if explanation is not None else None,
     )
-    return RunView(run, evidence, findings, case, explanation, chart, log)
+    return RunView(run, evidence, results, case, explanation, chart, log)

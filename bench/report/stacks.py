@@ -6,12 +6,12 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from bench.core.evidence import Evidence
 from bench.core.timeline import Occasion, Stack, StacksDumped
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import CheckResult, Verdict
 from bench.systems.stacks.threads import OWN_FRAMES
 from faults.phrases import listed
 
 MAX_STACKS = 5
-"""The stacks that fit on a screen beside a finding."""
+"""The stacks that fit on a screen beside a result."""
 CROWD = 3
 """A stack that a healthy node has too is unusual if it has more than this many times as many threads."""
 EVENT_LOOP = re.compile(r"(?i)(_forever|run_until_complete|\bselect|poll|epoll_p?wait|\baccept(4|TCP)?|Queue\.take)$")
@@ -23,10 +23,12 @@ Place = tuple[tuple[str, ...], str]
 """The frames of a stack, and the function that it is inside."""
 
 
-def stuck_nodes(findings: Iterable[Finding], evidence: Evidence, most: int | None = MAX_STACKS) -> dict[str, list[str]]:
-    """Return the stacks of the first of these findings that has any, under their heading."""
-    for finding in findings:
-        if dumps := _dumps_of(finding, evidence):
+def stuck_nodes(
+    results: Iterable[CheckResult], evidence: Evidence, most: int | None = MAX_STACKS
+) -> dict[str, list[str]]:
+    """Return the stacks of the first of these results that has any, under their heading."""
+    for result in results:
+        if dumps := _dumps_of(result, evidence):
             heading = f"threads at {dumps[0].at_s:.4f} that a healthy node does not have"
             if all(dumped.occasion is not Occasion.HEALTH for dumped in evidence.records(StacksDumped)):
                 heading = f"threads at {dumps[0].at_s:.4f}, with no healthy node to compare"
@@ -36,18 +38,18 @@ def stuck_nodes(findings: Iterable[Finding], evidence: Evidence, most: int | Non
     return {}
 
 
-def _dumps_of(finding: Finding, evidence: Evidence) -> list[StacksDumped]:
+def _dumps_of(result: CheckResult, evidence: Evidence) -> list[StacksDumped]:
     """Return each node's first dump from the time of an outage or of a stop that hung."""
-    if finding.at_s is None or finding.verdict not in (Verdict.OUTAGE, Verdict.CRASH):
+    if result.at_s is None or result.verdict not in (Verdict.OUTAGE, Verdict.CRASH):
         return []
     deadline_s = evidence.settings.deadline_s
-    since_s = finding.at_s - deadline_s if finding.since_s is None else finding.since_s
+    since_s = result.at_s - deadline_s if result.since_s is None else result.since_s
     # The proof of an outage needs a request to each node after the deadline, and a client may take long to send one.
-    until_s = finding.at_s + deadline_s + len(finding.nodes) * evidence.settings.client_timeout_s
+    until_s = result.at_s + deadline_s + len(result.nodes) * evidence.settings.client_timeout_s
     first: dict[str, StacksDumped] = {}
     for dumped in evidence.records(StacksDumped):
-        is_of_outage = finding.verdict is Verdict.OUTAGE and dumped.occasion is Occasion.OUTAGE
-        is_of_stop = dumped.occasion is Occasion.STOP and dumped.node in finding.nodes
+        is_of_outage = result.verdict is Verdict.OUTAGE and dumped.occasion is Occasion.OUTAGE
+        is_of_stop = dumped.occasion is Occasion.STOP and dumped.node in result.nodes
         if (is_of_outage or is_of_stop) and since_s <= dumped.at_s <= until_s:
             first.setdefault(dumped.node, dumped)
     return sorted(first.values(), key=lambda dumped: (not dumped.file, dumped.node))

@@ -1,4 +1,4 @@
-"""A run as plain text: findings, timeline and commands to reproduce it."""
+"""A run as plain text: results, timeline and commands to reproduce it."""
 
 import shlex
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -15,7 +15,7 @@ from bench.core.schedule import Schedule
 from bench.core.steps import Spawn, Steps
 from bench.core.timeline import ApplicationStopped, RoundEnded, Signalled
 from bench.core.verdict import (
-    Finding,
+    CheckResult,
     Verdict,
     Visibility,
     by_precedence,
@@ -46,7 +46,7 @@ HEAD_LINES = 10
 
 def explain(run: StoredRun, *, whole: bool = False) -> str:
     """Describe the run, its failure first. `whole` adds the other checks and the full timeline. Raises UserError."""
-    stored = run.findings()
+    stored = run.results()
     evidence = run.evidence()
     system = system_of(run.manifest)
     everything = stored.all if stored is not None else ()
@@ -66,7 +66,7 @@ def explain(run: StoredRun, *, whole: bool = False) -> str:
         **(log_excerpts(run, evidence, first) if has_failed or stored is None else {}),
         **link_clues(notable(everything), evidence),
         **stuck_nodes(notable(everything), evidence, None if whole else MAX_STACKS),
-        "other checks": findings(others, evidence, system) if whole else [],
+        "other checks": results(others, evidence, system) if whole else [],
         "recovery checks since the last fault": _checklist(evidence, everything) if whole else [],
         "timeline, in seconds from the start": events if whole else _shortened(events, run),
     }
@@ -77,7 +77,7 @@ def explain(run: StoredRun, *, whole: bool = False) -> str:
         "in a browser": [str(run.report)] if run.report.exists() else [],
         "to reproduce": [repeat] if repeat else [],
     }
-    rendered = [_section(f"{run.manifest.name}: {outcome(run)}", findings(shown, evidence, system))]
+    rendered = [_section(f"{run.manifest.name}: {outcome(run)}", results(shown, evidence, system))]
     rendered += [_section(heading, lines) for heading, lines in sections.items() if lines]
     rendered += advice(shown)
     if run.manifest.has_stack_hooks:
@@ -86,26 +86,26 @@ def explain(run: StoredRun, *, whole: bool = False) -> str:
     return "\n".join(rendered)
 
 
-def _checklist(evidence: Evidence, items: Sequence[Finding]) -> list[str]:
+def _checklist(evidence: Evidence, items: Sequence[CheckResult]) -> list[str]:
     return [
         f"{row.state:12}{row.subject} {row.check}: {row.detail}" for row in applicable_recovery_checks(evidence, items)
     ]
 
 
-def notable(items: Sequence[Finding]) -> list[Finding]:
-    """Return one finding for each event that went wrong, or else the findings that have the run's verdict."""
+def notable(items: Sequence[CheckResult]) -> list[CheckResult]:
+    """Return one result for each event that went wrong, or else the results that have the run's verdict."""
     verdict = combined(items)
     return distinct_violations(items) or [item for item in by_precedence(items) if item.verdict is verdict]
 
 
-def applicable(items: Sequence[Finding]) -> list[Finding]:
+def applicable(items: Sequence[CheckResult]) -> list[CheckResult]:
     """After a violation, leave out the checks that did not apply. They only limit what a pass would have meant."""
     if first_violation(items) is None:
         return list(items)
     return [item for item in items if item.verdict is not Verdict.SKIPPED or item.rule == LEFT_OUT]
 
 
-def applicable_recovery_checks(evidence: Evidence, items: Sequence[Finding]) -> list[ChecklistRow]:
+def applicable_recovery_checks(evidence: Evidence, items: Sequence[CheckResult]) -> list[ChecklistRow]:
     """Return the run's recovery checks. After a violation, an untested one remains only if `--diagnose` would test it."""
     rows = recovery_checks(evidence)
     if first_violation(items) is None:
@@ -118,9 +118,9 @@ def system_of(manifest: Manifest) -> str:
     return manifest.system_title if manifest.system.is_third_party else ""
 
 
-def log(run: StoredRun, evidence: Evidence, finding: Finding | None, *, with_applications: bool = True) -> list[str]:
-    """Return a section for each excerpt of the log that bears on the finding."""
-    excerpts = log_excerpts(run, evidence, finding, with_applications=with_applications)
+def log(run: StoredRun, evidence: Evidence, result: CheckResult | None, *, with_applications: bool = True) -> list[str]:
+    """Return a section for each excerpt of the log that bears on the result."""
+    excerpts = log_excerpts(run, evidence, result, with_applications=with_applications)
     return [_section(heading, lines) for heading, lines in excerpts.items()]
 
 
@@ -200,8 +200,8 @@ def outcome(run: StoredRun) -> str:
             return str(run.manifest.verdict or "ended, without a verdict")
 
 
-def findings(items: Iterable[Finding], evidence: Evidence | None = None, system: str = "") -> list[str]:
-    """Return the findings `by_precedence`, the waivers that were applied, and what was skipped."""
+def results(items: Iterable[CheckResult], evidence: Evidence | None = None, system: str = "") -> list[str]:
+    """Return the results `by_precedence`, the waivers that were applied, and what was skipped."""
     ordered = by_precedence(items)
     lines: list[str] = []
     skipped = []
@@ -210,16 +210,16 @@ def findings(items: Iterable[Finding], evidence: Evidence | None = None, system:
             skipped.append(f"  {item.check}: {item.reason}")
             skipped += [f"    {line}" for line in item.details]
         else:
-            lines += finding(item, evidence, system)
+            lines += result(item, evidence, system)
     lines += waivers(count_waivers(ordered))
     if skipped:
         lines += ["skipped", *skipped]
     return lines
 
 
-def _without_repeats(items: Iterable[Finding], system: str) -> list[Finding]:
+def _without_repeats(items: Iterable[CheckResult], system: str) -> list[CheckResult]:
     """Keep one violation for each reason if a `system` is named in place of the checks, since they read the same."""
-    distinct: dict[str | int, Finding] = {}
+    distinct: dict[str | int, CheckResult] = {}
     for item in items:
         key = item.reason if system and item.verdict.is_violation else id(item)
         distinct[key] = item
@@ -231,26 +231,26 @@ def waivers(counts: Mapping[str, int]) -> list[str]:
     return [f"waived, {times(count)}: {waiver}" for waiver, count in counts.items()]
 
 
-def finding(finding: Finding, evidence: Evidence | None = None, system: str = "") -> Iterator[str]:
-    """Yield the finding and its details. A violation names a third-party `system` in place of its check.
+def result(result: CheckResult, evidence: Evidence | None = None, system: str = "") -> Iterator[str]:
+    """Yield the result and its details. A violation names a third-party `system` in place of its check.
 
     With `evidence`, add the faults that were active in the bundled node's cluster.
     """
     indent = " " * 8
-    if not finding.verdict.is_violation:
+    if not result.verdict.is_violation:
         system = ""
-    yield f"{finding.verdict:8}{system or finding.check}: {finding.reason}"
-    if finding.verdict is Verdict.INVALID and finding.detected_by is not None and not system:
-        yield f"{indent}detected by {finding.detected_by.description}"
-    yield from (f"{indent}{line}" for line in finding.details)
-    yield from (f"{indent}note: {line}" for line in finding.notes)
-    if system or evidence is None or finding.at_s is None or not finding.verdict.is_violation:
+    yield f"{result.verdict:8}{system or result.check}: {result.reason}"
+    if result.verdict is Verdict.INVALID and result.detected_by is not None and not system:
+        yield f"{indent}detected by {result.detected_by.description}"
+    yield from (f"{indent}{line}" for line in result.details)
+    yield from (f"{indent}note: {line}" for line in result.notes)
+    if system or evidence is None or result.at_s is None or not result.verdict.is_violation:
         return
-    yield from (f"{indent}active fault: {line}" for line in active_faults(evidence, finding.at_s))
+    yield from (f"{indent}active fault: {line}" for line in active_faults(evidence, result.at_s))
 
 
-def advice(items: Iterable[Finding]) -> list[str]:
-    """Return the findings' advice. It can make a real bug pass, so it comes after all evidence."""
+def advice(items: Iterable[CheckResult]) -> list[str]:
+    """Return the results' advice. It can make a real bug pass, so it comes after all evidence."""
     return list(dict.fromkeys(f"advice: {line}" for item in items for line in item.advice))
 
 
@@ -328,7 +328,7 @@ def _shortened(lines: list[str], run: StoredRun) -> list[str]:
 
 def result_by_hand(run: StoredRun) -> list[str]:
     """Return the result of a cluster that has stopped, what was not checked, and how to keep its steps."""
-    stored = run.findings()
+    stored = run.results()
     if stored is None or not stored.all:
         return [
             "not checked yet, because that would take a while; to check it and store the result:",
@@ -337,11 +337,11 @@ def result_by_hand(run: StoredRun) -> list[str]:
     if combined(stored.all) is Verdict.VALID:
         lines = ["VALID   no check found a violation in what has happened"]
     else:
-        lines = findings(notable(stored.all), system=system_of(run.manifest))
+        lines = results(notable(stored.all), system=system_of(run.manifest))
     skipped = [found for found in stored.offline if found.verdict is Verdict.SKIPPED]
     worth_a_line = [found for found in skipped if found.check in (REAL_PARTITIONS, views.CHECK)]
     skipped_items = [found for found in stored.online if found.verdict is Verdict.SKIPPED]
-    lines += findings([*skipped_items, *worth_a_line])
+    lines += results([*skipped_items, *worth_a_line])
     lines += _notes_by_hand(run)
     if (run.folder / CASE).exists():
         lines += ["to keep these steps as a test:", f"  {PROGRAM} show {run.id} --as-test > test_by_hand.py"]

@@ -1,6 +1,6 @@
 """One run, from its specification to its stored verdict.
 
-* `runner`: the life of every run. `specs` has its inputs, and `outcomes` turns its errors into findings.
+* `runner`: the life of every run. `specs` has its inputs, and `outcomes` turns its errors into results.
 * `checking`: the selection and execution of its checks.
 * `store`, `manifest`, `folders`: its folder on disk.
 * `round_files`, `case_file`: the loaders of the rounds and cases that users name.

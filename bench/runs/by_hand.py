@@ -16,8 +16,8 @@ from faults.errors import UserError
 
 def store_case(run: StoredRun) -> None:
     """Store the case of a run that has ended and was checked, if it has any steps."""
-    findings = run.findings()
-    case = _derive_case(run, findings) if findings else None
+    results = run.results()
+    case = _derive_case(run, results) if results else None
     if case:
         store.write_atomically(run.folder / store.CASE, case.to_json())
 
@@ -26,7 +26,7 @@ def case_of(run: StoredRun) -> Case:
     """Return the steps of a run by hand, or of its replay, even if it has not ended. Raises UserError."""
     case = run.case()
     if case is None and run.manifest.kind is RunKind.UP:
-        case = _derive_case(run, checking.recheck(run).findings)
+        case = _derive_case(run, checking.recheck(run).results)
         if case is None:
             raise UserError(f"{run.id} has no steps: no command changed or read its cluster; try `isolate` and `put`")
     if case is None or not isinstance(case.body, Steps):
@@ -35,10 +35,10 @@ def case_of(run: StoredRun) -> Case:
     return case
 
 
-def _derive_case(run: StoredRun, findings: store.Findings) -> Case | None:
+def _derive_case(run: StoredRun, results: store.CheckResults) -> Case | None:
     manifest = run.manifest
     plan = manifest.plan
-    violation = first_violation(findings.all)
+    violation = first_violation(results.all)
     shown_s = violation.at_s if violation and violation.at_s else math.inf
     steps = derive_steps(run.evidence(), plan, shown_s)
     if not steps:

@@ -10,13 +10,13 @@ from typing import NamedTuple
 from bench.checkers import availability, client_errors, crashes, fault_coverage, liveness, operators, statuses, views
 from bench.checkers.traces import elections, transitions
 from bench.core.evidence import Evidence
-from bench.core.verdict import Check, Finding, Visibility
+from bench.core.verdict import Check, CheckResult, Visibility
 from bench.recovery import checklist
 from bench.workloads import WORKLOADS
 from bench.workloads.key_value import unrecorded
 
-AnyCheck = Callable[[Evidence], Finding | list[Finding]]
-"""A built-in check may return a list of findings, such as one for each kind of crash. A user's check returns one."""
+AnyCheck = Callable[[Evidence], CheckResult | list[CheckResult]]
+"""A built-in check may return a list of results, such as one for each kind of crash. A user's check returns one."""
 
 
 class Use(Enum):
@@ -35,7 +35,7 @@ class CheckRow(NamedTuple):
 
 
 def table(of_workload: Iterable[Check], of_test: Iterable[Check]) -> list[CheckRow]:
-    """Return the rows in the order of their findings, with the checks of a workload and a test in their places."""
+    """Return the rows in the order of their results, with the checks of a workload and a test in their places."""
     return [
         CheckRow(crashes.no_node_crashes),
         CheckRow(elections.one_leader_at_a_time, visibility=Visibility.TRACES),

@@ -1,6 +1,6 @@
 """Selection and execution of checks, at the end of a run or on a stored run.
 
-A check is a function from evidence to a finding, and `bench.runs.check_table` lists the built-in ones. A run stores
+A check is a function from evidence to a result, and `bench.runs.check_table` lists the built-in ones. A run stores
 only the names of its checks. User checks are looked up only in a file that the user passes, so a stored run can never
 cause code to be executed.
 """
@@ -22,11 +22,11 @@ from bench.checkers.unrecorded import unless_explained, with_advice_on_requests,
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation
 from bench.core.timeline import FaultArmed, FaultBegan, FaultEnded
-from bench.core.verdict import Check, Finding, Verdict, Visibility, by_precedence, combined
+from bench.core.verdict import Check, CheckResult, Verdict, Visibility, by_precedence, combined
 from bench.core.workload import Workload
 from bench.runs.check_table import BUILT_IN_CHECKS, OF_WORKLOADS, AnyCheck, Use, table
 from bench.runs.manifest import RunKind
-from bench.runs.store import Findings, RunState, StoredRun
+from bench.runs.store import CheckResults, RunState, StoredRun
 from bench.user_code.timeouts import Limit, TimeLimitError, time_limit, time_limits
 from bench.user_code.tracebacks import line_of, user_traceback
 from bench.workloads import WORKLOADS, Provider, default_workload, supported_workloads
@@ -39,26 +39,26 @@ LIMIT_S = 120.0
 """The time limit for one check."""
 USER_PREFIX = "own:"
 OUTCOME = "outcome"
-"""The name of the finding for the scenario's own result."""
+"""The name of the result for the scenario's own result."""
 CRASHED = "crashed"
-"""The `rule` of the finding for a check that has a bug."""
-DID_NOT_END = Finding(OUTCOME, Verdict.ERROR, "the run did not end")
-NO_RECOVERY = Finding(
+"""The `rule` of the result for a check that has a bug."""
+DID_NOT_END = CheckResult(OUTCOME, Verdict.ERROR, "the run did not end")
+NO_RECOVERY = CheckResult(
     "recovery",
     Verdict.SKIPPED,
     "the bench did not heal the faults and read everything back, so it can miss a lost write or a node that does not "
     "recover; `replay` and the test from `show --as-test` do both",
 )
-NO_DATA = Finding("the checks of data", Verdict.SKIPPED, "the system config has no writes and reads")
+NO_DATA = CheckResult("the checks of data", Verdict.SKIPPED, "the system config has no writes and reads")
 CHECKS_OF_DATA = (healthy_majority_is_available, *OF_WORKLOADS)
 NEED_RECOVERY = (*WORKLOADS["eventual"].final_checks, no_message_is_lost)
 """The checks whose violation a later read can refute, because the data may only be late."""
 
-RunCheck = Callable[[AnyCheck, Evidence], list[Finding]]
+RunCheck = Callable[[AnyCheck, Evidence], list[CheckResult]]
 
 
 def checks_of_run(own: Iterable[Check], visibility: Visibility, workload: Workload | None) -> tuple[AnyCheck, ...]:
-    """Return the checks of every run and of the workload, plus a test's `own`, in the order of their findings.
+    """Return the checks of every run and of the workload, plus a test's `own`, in the order of their results.
 
     Every fault must hit, unless `own` has the weaker `some_fault_hit`. Black-box runs omit the checks of traces.
     """
@@ -88,8 +88,8 @@ def workload_of(own: Collection[Check], system: Provider) -> Workload | None:
     return None if has_user_check and not supported_workloads(system) else default_workload(system)
 
 
-def check_all(checks: Iterable[AnyCheck], evidence: Evidence, run: RunCheck | None = None) -> tuple[Finding, ...]:
-    """Return the findings of the checks with their notes, and what was skipped. `run` replaces `run_check`."""
+def check_all(checks: Iterable[AnyCheck], evidence: Evidence, run: RunCheck | None = None) -> tuple[CheckResult, ...]:
+    """Return the results of the checks with their notes, and what was skipped. `run` replaces `run_check`."""
     if run is None:
         with time_limits(LIMIT_S) as limit:
             return check_all(checks, evidence, partial(run_check, limit=limit))
@@ -98,18 +98,18 @@ def check_all(checks: Iterable[AnyCheck], evidence: Evidence, run: RunCheck | No
     if without_data:
         checks = tuple(check for check in checks if check not in CHECKS_OF_DATA)
     skipped = [row.check for row in BUILT_IN_CHECKS.values() if row.use is Use.LISTS_SKIPPED]
-    findings = [
-        *_findings_of(checks, evidence, run),
+    results = [
+        *_results_of(checks, evidence, run),
         *_other_workloads(evidence, checks),
         *without_data,
-        *_findings_of(skipped, evidence, run),
+        *_results_of(skipped, evidence, run),
     ]
-    noted = [with_notes(finding, evidence) for finding in findings]
-    linked = [unless_client_error(finding, evidence) for finding in with_consequences(noted, evidence)]
+    noted = [with_notes(result, evidence) for result in results]
+    linked = [unless_client_error(result, evidence) for result in with_consequences(noted, evidence)]
     return tuple(with_unread_data(with_clues(linked), evidence))
 
 
-def check_last_test(checks: Iterable[AnyCheck], evidence: Evidence, since_s: float) -> tuple[Finding, ...]:
+def check_last_test(checks: Iterable[AnyCheck], evidence: Evidence, since_s: float) -> tuple[CheckResult, ...]:
     """Return `check_all` for a test that began at `since_s`, on a cluster that earlier tests have used.
 
     Only its own faults and requests decide whether it has done enough. All other checks need the whole run.
@@ -120,7 +120,7 @@ def check_last_test(checks: Iterable[AnyCheck], evidence: Evidence, since_s: flo
     history = (op for op in evidence.history if op.invoked_s >= since_s)
     own = replace(evidence, timeline=tuple(timeline), history=tuple(history))
 
-    def run(check: AnyCheck, whole: Evidence) -> list[Finding]:
+    def run(check: AnyCheck, whole: Evidence) -> list[CheckResult]:
         examined = own if check in (faults_hit, some_fault_hit, enough_operations_succeed) else whole
         return run_check(check, examined, limit)
 
@@ -128,7 +128,7 @@ def check_last_test(checks: Iterable[AnyCheck], evidence: Evidence, since_s: flo
         return check_all(checks, evidence, run)
 
 
-def violations_so_far(checks: Iterable[AnyCheck], evidence: Evidence, since_s: float) -> list[Finding]:
+def violations_so_far(checks: Iterable[AnyCheck], evidence: Evidence, since_s: float) -> list[CheckResult]:
     """Return the violations of an unfinished run that had none before `since_s`, the worst first."""
     checks = [check for check in checks if not needs_traces(check) and check not in NEED_RECOVERY]
     try:
@@ -139,8 +139,8 @@ def violations_so_far(checks: Iterable[AnyCheck], evidence: Evidence, since_s: f
         return []
 
 
-def violations_among(findings: Iterable[Finding]) -> list[Finding]:
-    return [finding for finding in by_precedence(findings) if finding.verdict.is_violation]
+def violations_among(results: Iterable[CheckResult]) -> list[CheckResult]:
+    return [result for result in by_precedence(results) if result.verdict.is_violation]
 
 
 def _is_suspicious_since(checks: Iterable[AnyCheck], evidence: Evidence, since_s: float) -> bool:
@@ -151,8 +151,8 @@ def _is_suspicious_since(checks: Iterable[AnyCheck], evidence: Evidence, since_s
     deadline_s = recovery_deadline_s(evidence.settings)
     recent = replace(evidence, history=tuple(op for op in evidence.history if op.completed_s >= since_s - deadline_s))
     in_use = replace(evidence, history=_on_objects_in_use(evidence.history, since_s))
-    findings = (run_unguarded(check, in_use if check in OF_WORKLOADS else recent) for check in checks)
-    return any(finding.verdict.is_violation for finding in itertools.chain.from_iterable(findings))
+    results = (run_unguarded(check, in_use if check in OF_WORKLOADS else recent) for check in checks)
+    return any(result.verdict.is_violation for result in itertools.chain.from_iterable(results))
 
 
 def _on_objects_in_use(history: Sequence[Operation], since_s: float) -> tuple[Operation, ...]:
@@ -165,29 +165,27 @@ def _on_objects_in_use(history: Sequence[Operation], since_s: float) -> tuple[Op
     return tuple(op for op in history if objects.issuperset(op.request.objects))
 
 
-def _findings_of(checks: Iterable[AnyCheck], evidence: Evidence, run: RunCheck) -> Iterator[Finding]:
+def _results_of(checks: Iterable[AnyCheck], evidence: Evidence, run: RunCheck) -> Iterator[CheckResult]:
     for check in checks:
         examined = without_foreign_reads(evidence) if check in CLIENTS else evidence
-        for finding in run(check, examined):
-            if finding.verdict.is_violation:
-                finding = _despite_other_clients(finding, check, examined, run)
-            yield replace(finding, detected_by=_visibility_of(check))
+        for result in run(check, examined):
+            if result.verdict.is_violation:
+                result = _despite_other_clients(result, check, examined, run)
+            yield replace(result, detected_by=_visibility_of(check))
 
 
-def _despite_other_clients(violation: Finding, check: AnyCheck, evidence: Evidence, run: RunCheck) -> Finding:
+def _despite_other_clients(violation: CheckResult, check: AnyCheck, evidence: Evidence, run: RunCheck) -> CheckResult:
     """If the check reads the history, allow for the writes of clients that the history lacks."""
     workload = next((workload for workload in WORKLOADS.values() if check in workload.all_checks), None)
     if workload is not None:
         check_again = partial(workload.despite_other_clients, lambda part: run(check, part)[0], evidence)
         writes = UnrecordedWrites(evidence, knows_all_calls=not workload.request_types)
-        finding = unless_explained(violation, evidence, writes, check_again)
+        result = unless_explained(violation, evidence, writes, check_again)
     elif name_of(check).startswith(USER_PREFIX) and (violation.operations or violation.check == OWN_CHECK):
-        finding = unless_explained(
-            violation, evidence, UnrecordedWrites(evidence, knows_all_calls=True), lambda _: None
-        )
+        result = unless_explained(violation, evidence, UnrecordedWrites(evidence, knows_all_calls=True), lambda _: None)
     else:
         return with_advice_on_requests(violation, evidence)
-    return with_note_on_blocks(finding, evidence)
+    return with_note_on_blocks(result, evidence)
 
 
 def name_of(check: AnyCheck) -> str:
@@ -207,7 +205,7 @@ def find(name: str, own: Iterable[AnyCheck] = ()) -> AnyCheck | None:
     return next((check for check in own if name_of(check) == name), None)
 
 
-def _other_workloads(evidence: Evidence, checks: Collection[AnyCheck]) -> Iterator[Finding]:
+def _other_workloads(evidence: Evidence, checks: Collection[AnyCheck]) -> Iterator[CheckResult]:
     """Check the requests of workloads that `checks` do not cover. The recovery phase sent no final reads for those."""
     checked = [workload for workload in WORKLOADS.values() if any(check in checks for check in workload.all_checks)]
     if not checked:
@@ -217,59 +215,61 @@ def _other_workloads(evidence: Evidence, checks: Collection[AnyCheck]) -> Iterat
     for workload in WORKLOADS.values():
         if unchecked.intersection(workload.request_types):
             unchecked.difference_update(workload.request_types)
-            yield from _findings_of(workload.checks, evidence, run_check)
+            yield from _results_of(workload.checks, evidence, run_check)
             reason = f"clients also ran the workload {workload.name}, which was not checked for lost writes"
-            yield Finding("workload_is_checked", Verdict.UNKNOWN, f"{reason}; pick it with --workload {workload.name}")
+            yield CheckResult(
+                "workload_is_checked", Verdict.UNKNOWN, f"{reason}; pick it with --workload {workload.name}"
+            )
 
 
-def run_check(check: AnyCheck, evidence: Evidence, limit: Limit = lambda: time_limit(LIMIT_S)) -> list[Finding]:
-    """Run the check. Its finding is ERROR if it raises or times out."""
+def run_check(check: AnyCheck, evidence: Evidence, limit: Limit = lambda: time_limit(LIMIT_S)) -> list[CheckResult]:
+    """Run the check. Its result is ERROR if it raises or times out."""
     name = name_of(check).removeprefix(USER_PREFIX)
     try:
         with limit():
             return run_unguarded(check, evidence)
     except TimeLimitError:
-        return [Finding(name, Verdict.ERROR, f"the check did not end within {LIMIT_S:g} s")]
+        return [CheckResult(name, Verdict.ERROR, f"the check did not end within {LIMIT_S:g} s")]
     except KeyboardInterrupt:
         raise
     except BaseException as error:  # noqa: BLE001
         *traceback, last = user_traceback(error).splitlines()
         reason = f"the check failed: {line_of(error)} {last}".replace(":  ", ": ")
-        return [Finding(name, Verdict.ERROR, reason, details=tuple(traceback), rule=CRASHED)]
+        return [CheckResult(name, Verdict.ERROR, reason, details=tuple(traceback), rule=CRASHED)]
 
 
-def run_unguarded(check: AnyCheck, evidence: Evidence) -> list[Finding]:
+def run_unguarded(check: AnyCheck, evidence: Evidence) -> list[CheckResult]:
     """Run the check without a time limit of its own, and let its exceptions pass."""
     result = check(evidence)
-    if isinstance(result, Finding):
+    if isinstance(result, CheckResult):
         return [result]
     name = name_of(check)
     if name in BUILT_IN_CHECKS:
         return result
-    reason = f"the check returned {result!r}, which is not a Finding"
-    return [Finding(name.removeprefix(USER_PREFIX), Verdict.ERROR, reason, rule=CRASHED)]
+    reason = f"the check returned {result!r}, which is not a CheckResult"
+    return [CheckResult(name.removeprefix(USER_PREFIX), Verdict.ERROR, reason, rule=CRASHED)]
 
 
 @dataclass(frozen=True)
 class Recheck:
-    """The findings from checking a stored run again, and the original ones."""
+    """The results from checking a stored run again, and the original ones."""
 
-    findings: Findings
-    stored: Findings | None
+    results: CheckResults
+    stored: CheckResults | None
     """None if the run did not end."""
 
     @property
     def verdict(self) -> Verdict:
-        return combined(self.findings.all)
+        return combined(self.results.all)
 
     @property
     def agrees(self) -> bool:
-        return self.findings == self.stored
+        return self.results == self.stored
 
 
 def recheck(run: StoredRun, own: Collection[Check] = ()) -> Recheck:
     """Repeat a stored run's offline checks, taking user checks from `own`. Raises UserError."""
-    stored = run.findings()
+    stored = run.results()
     if stored is not None and stored.all and not stored.offline:  # The run was skipped.
         return Recheck(stored, stored)
     checks = [_stored_check(name, own) for name in run.manifest.checks]
@@ -280,28 +280,30 @@ def recheck(run: StoredRun, own: Collection[Check] = ()) -> Recheck:
         online = (NO_RECOVERY,)
     else:
         online = (DID_NOT_END,)
-    return Recheck(Findings(online=online, offline=offline), stored)
+    return Recheck(CheckResults(online=online, offline=offline), stored)
 
 
 def check_run(
     kind: RunKind, checks: Iterable[AnyCheck], evidence: Evidence, *, is_running: bool = False
-) -> tuple[Finding, ...]:
+) -> tuple[CheckResult, ...]:
     """Return `check_all` for a run of this kind, allowing for a run by hand to have no recovery phase."""
     run_one = partial(_run_without_recovery, is_running=is_running) if kind is RunKind.UP else None
     return check_all(checks, evidence, run_one)
 
 
-def _run_without_recovery(check: AnyCheck, evidence: Evidence, *, is_running: bool) -> list[Finding]:
+def _run_without_recovery(check: AnyCheck, evidence: Evidence, *, is_running: bool) -> list[CheckResult]:
     """Run a check on a run by hand. A check that cannot decide for lack of a recovery phase counts as skipped."""
-    findings = run_check(check, evidence)
-    if not any(finding.verdict is Verdict.UNKNOWN for finding in findings):
-        return findings
+    results = run_check(check, evidence)
+    if not any(result.verdict is Verdict.UNKNOWN for result in results):
+        return results
     if any(check in workload.final_checks for workload in WORKLOADS.values()):
-        return [Finding(name_of(check), Verdict.SKIPPED, "not every acknowledged write was read back")]
+        return [CheckResult(name_of(check), Verdict.SKIPPED, "not every acknowledged write was read back")]
     has_active_fault = any(math.isinf(period.until_s) for period in fault_periods(evidence.timeline))
     if check is faults_hit and is_running and has_active_fault:
-        return [Finding(name_of(check), Verdict.SKIPPED, "the hits of a fault are counted when it ends, or at `down`")]
-    return findings
+        return [
+            CheckResult(name_of(check), Verdict.SKIPPED, "the hits of a fault are counted when it ends, or at `down`")
+        ]
+    return results
 
 
 def _stored_check(name: str, own: Iterable[Check]) -> AnyCheck:
@@ -312,4 +314,4 @@ def _stored_check(name: str, own: Iterable[Check]) -> AnyCheck:
         hint = "pass its system config with --system, or run its test again"
     else:
         hint = "this version of the bench lacks it"
-    return lambda _: Finding(name.removeprefix(USER_PREFIX), Verdict.UNKNOWN, f"there is no such check; {hint}")
+    return lambda _: CheckResult(name.removeprefix(USER_PREFIX), Verdict.UNKNOWN, f"there is no such check; {hint}")

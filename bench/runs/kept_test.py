@@ -1,4 +1,4 @@
-"""The pytest file that repeats a run: one by hand, or a finding of a search (docs/guides/fixing.md)."""
+"""The pytest file that repeats a run: one by hand, or a result of a search (docs/guides/fixing.md)."""
 
 from collections.abc import Sequence
 from pathlib import Path
@@ -12,7 +12,7 @@ from bench.core.case import PROFILES, Case, Rounds, Settings
 from bench.core.evidence import Evidence
 from bench.core.steps import Administer, Inject, Restart, Send, Spawn, Step, Steps
 from bench.core.timeline import Commanded, UnrecordedRequest
-from bench.core.verdict import Finding, Verdict, first_violation
+from bench.core.verdict import CheckResult, Verdict, first_violation
 from bench.core.violation import KeptViolation
 from bench.round_engine.modifiers import MODIFIERS
 from bench.rounds import ROUNDS
@@ -88,8 +88,8 @@ def as_test(run: StoredRun, file: Path | None = None) -> KeptTest:
     case = case_file.read(file) if file.exists() else None
     if case and case.violation and (case.violation.attempts or manifest.kind is not RunKind.UP):
         return _test_of_finding(case, case.violation, manifest)
-    findings = run.findings() if manifest.verdict else checking.recheck(run).findings
-    found = findings.all if findings else ()
+    results = run.results() if manifest.verdict else checking.recheck(run).results
+    found = results.all if results else ()
     violation = first_violation(found)
     if case and violation and isinstance(case.body, Rounds):
         kept = kept_violation(violation, coverage_of(run.evidence()))
@@ -162,10 +162,10 @@ def _statements(body: Steps, manifest: Manifest) -> list[str]:
     return write_steps(list(map(_from_working_folder, body.steps)), len(body.names.nodes), asserts=asserts)
 
 
-def _why_it_may_pass(steps: Sequence[Step], findings: Sequence[Finding]) -> list[str]:
+def _why_it_may_pass(steps: Sequence[Step], results: Sequence[CheckResult]) -> list[str]:
     """Return what the test of a run without a violation cannot notice."""
     warnings = [NO_VIOLATION]
-    if doubt := next((finding for finding in findings if finding.verdict is Verdict.ERROR), None):
+    if doubt := next((result for result in results if result.verdict is Verdict.ERROR), None):
         warnings.append(f"The test may not repeat this, because its cause is unknown: {doubt.reason}.")
     unserved = [step for step in steps if isinstance(step, Send | Administer) and not step.was_served]
     if unserved:
@@ -182,7 +182,7 @@ def _relative(path: Path) -> Path:
     return path.relative_to(Path.cwd()) if path.is_relative_to(Path.cwd()) else path
 
 
-def _test_name(violation: Finding | None) -> str:
+def _test_name(violation: CheckResult | None) -> str:
     if violation is None:
         return "recorded steps"
     if violation.verdict is not Verdict.INVALID:

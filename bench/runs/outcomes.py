@@ -1,4 +1,4 @@
-"""The outcome of a run: the one place that turns an exception of a test or of its cluster into a finding."""
+"""The outcome of a run: the one place that turns an exception of a test or of its cluster into a result."""
 
 import math
 import traceback
@@ -16,7 +16,7 @@ from bench.core.errors import (
 )
 from bench.core.operations import Outcome
 from bench.core.timeline import PortTaken, ScenarioFailed, select
-from bench.core.verdict import Finding, Verdict, cite
+from bench.core.verdict import CheckResult, Verdict, cite
 from bench.round_engine.runner import NeverServedError
 from bench.runs.checking import CRASHED, OUTCOME
 from bench.runs.manifest import Manifest, RunKind
@@ -33,7 +33,7 @@ from bench.user_code.tracebacks import (
 )
 
 MAX_PENDING_SHOWN = 5
-"""The number of pending operations that the finding for a violated invariant cites."""
+"""The number of pending operations that the result for a violated invariant cites."""
 
 # The values of an outcome's `rule`.
 FAILED_WAIT = "wait"
@@ -52,7 +52,7 @@ class Phase(StrEnum):
     STOP = "the stop of the cluster"
 
 
-def classify(error: BaseException, phase: Phase, cluster: Cluster, manifest: Manifest) -> Finding:
+def classify(error: BaseException, phase: Phase, cluster: Cluster, manifest: Manifest) -> CheckResult:
     """Return the outcome of a run in whose `phase` this error was raised. It is never VALID.
 
     A violated invariant is INVALID. A failed assertion of the user is FAILED, and so is a timeout or a crash
@@ -62,31 +62,31 @@ def classify(error: BaseException, phase: Phase, cluster: Cluster, manifest: Man
     is_test = phase is Phase.TEST
     match error:
         case KeyboardInterrupt():
-            return Finding(OUTCOME, Verdict.ERROR, "interrupted")
+            return CheckResult(OUTCOME, Verdict.ERROR, "interrupted")
         case FailFastError():
             reason = "the run stopped at its violation, without a recovery phase"
-            return Finding(OUTCOME, Verdict.ERROR, reason, at_s=cluster.now_s, rule=STOPPED)
+            return CheckResult(OUTCOME, Verdict.ERROR, reason, at_s=cluster.now_s, rule=STOPPED)
         case ViolationError():
             return _violation(cluster, error)
         case TimeLimitError():
             reason = f"{line_of(error)} {phase} did not finish within {error.seconds:.4g} s".strip()
-            return Finding(
+            return CheckResult(
                 OUTCOME, Verdict.ERROR, reason, at_s=cluster.now_s, details=error_details(error), rule=TIME_LIMIT
             )
         case NeverServedError():
-            return Finding(OUTCOME, Verdict.ERROR, str(error), at_s=cluster.now_s, rule=NEVER_SERVED)
+            return CheckResult(OUTCOME, Verdict.ERROR, str(error), at_s=cluster.now_s, rule=NEVER_SERVED)
         case UnsupportedError() if is_test:
-            return Finding(OUTCOME, Verdict.SKIPPED, str(error))
+            return CheckResult(OUTCOME, Verdict.SKIPPED, str(error))
         case AssertionError() if phase in (Phase.TEST, Phase.RECOVERY) and is_raised_by_user(error):
             return _failed(cluster, error)
         case DidNotStartError() if any(select(cluster.timeline, PortTaken)):  # That is not the system's fault.
             return _error(cluster, error)
         case WaitTimeoutError() | NodeCrashedError() if is_test and cluster.backend.lifecycle.has_been_ready:
             return _failed_wait(cluster, error, manifest)
-    finding = _error(cluster, error)
+    result = _error(cluster, error)
     if phase in (Phase.RECOVERY, Phase.STOP):
-        return replace(finding, reason=f"{phase} did not finish: {finding.reason}")
-    return finding
+        return replace(result, reason=f"{phase} did not finish: {result.reason}")
+    return result
 
 
 def timeout_fails_test(manifest: Manifest) -> bool:
@@ -94,15 +94,15 @@ def timeout_fails_test(manifest: Manifest) -> bool:
     return manifest.kind is RunKind.TEST
 
 
-def _failed(cluster: Cluster, error: BaseException) -> Finding:
+def _failed(cluster: Cluster, error: BaseException) -> CheckResult:
     # Report when the failure happened, not when the enclosing `with` blocks finished healing.
     at_s = cluster.now_s
     if cluster.injector.keep_on_failure.last is error:
         at_s = max(failure.at_s for failure in select(cluster.timeline, ScenarioFailed))
-    return Finding(OUTCOME, Verdict.FAILED, headline(error), at_s, error_details(error))
+    return CheckResult(OUTCOME, Verdict.FAILED, headline(error), at_s, error_details(error))
 
 
-def _failed_wait(cluster: Cluster, error: WaitTimeoutError | NodeCrashedError, manifest: Manifest) -> Finding:
+def _failed_wait(cluster: Cluster, error: WaitTimeoutError | NodeCrashedError, manifest: Manifest) -> CheckResult:
     failure = _failed(cluster, error)
     if isinstance(error, WaitTimeoutError):
         failure = replace(failure, rule=FAILED_WAIT, nodes=(error.application,) if error.application else ())
@@ -113,10 +113,10 @@ def _failed_wait(cluster: Cluster, error: WaitTimeoutError | NodeCrashedError, m
     return replace(failure, verdict=Verdict.ERROR, reason=f"did not meet its precondition: {failure.reason}")
 
 
-def _error(cluster: Cluster, error: BaseException) -> Finding:
+def _error(cluster: Cluster, error: BaseException) -> CheckResult:
     """Return the message of an error that the bench has raised on purpose, and the traceback of any other."""
     if type(error).__module__.startswith(("bench.", "faults.")):
-        return Finding(OUTCOME, Verdict.ERROR, headline(error), at_s=cluster.now_s, details=error_details(error))
+        return CheckResult(OUTCOME, Verdict.ERROR, headline(error), at_s=cluster.now_s, details=error_details(error))
     location = line_of(error)
     is_own_assertion = isinstance(error, AssertionError) and not is_raised_by_user(error)
     is_bug_of_bench = is_own_assertion or not location
@@ -126,22 +126,22 @@ def _error(cluster: Cluster, error: BaseException) -> Finding:
     reason = f"{location} {summary}".strip()
     if is_own_assertion:
         reason = f"an assertion of the bench failed: {reason}; please report this bug"
-    return Finding(OUTCOME, Verdict.ERROR, reason, at_s=cluster.now_s, details=tuple(frames), rule=CRASHED)
+    return CheckResult(OUTCOME, Verdict.ERROR, reason, at_s=cluster.now_s, details=tuple(frames), rule=CRASHED)
 
 
-def _violation(cluster: Cluster, error: ViolationError) -> Finding:
-    """Return a finding for the first violation, citing related operations. Later violations usually follow from it."""
-    finding = (cluster.backend.violation or error).finding
-    acknowledged = [op for op in cluster.history if op.outcome is Outcome.OK and op.modify_index in finding.indexes]
+def _violation(cluster: Cluster, error: ViolationError) -> CheckResult:
+    """Return a result for the first violation, citing related operations. Later violations usually follow from it."""
+    result = (cluster.backend.violation or error).result
+    acknowledged = [op for op in cluster.history if op.outcome is Outcome.OK and op.modify_index in result.indexes]
     pending = [op for op in cluster.history if math.isinf(op.completed_s)][-MAX_PENDING_SHOWN:]
     details = (
-        *finding.details,
+        *result.details,
         *(f"acknowledged: {event_listing.line(op).strip()}" for op in acknowledged),
         *(f"under way: {event_listing.line(op).strip()}" for op in pending),
     )
     return replace(
-        finding,
-        at_s=cluster.now_s if finding.at_s is None else finding.at_s,
+        result,
+        at_s=cluster.now_s if result.at_s is None else result.at_s,
         details=details,
         operations=cite([*acknowledged, *pending]),
     )

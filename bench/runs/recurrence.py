@@ -13,7 +13,7 @@ from bench.analysis.periods import likely_round
 from bench.checkers.fault_coverage import some_fault_hit
 from bench.core.case import Case, Rounds
 from bench.core.coverage import Coverage, RoundResult
-from bench.core.verdict import Anomaly, Finding, Verdict, by_precedence, distinct_violations, signature
+from bench.core.verdict import Anomaly, CheckResult, Verdict, by_precedence, distinct_violations, signature
 from bench.core.violation import CONNECTED, ISOLATED, FailureSignature, KeptViolation, Precondition
 from bench.round_engine.runner import STOPPED_AT_VIOLATION
 from bench.runs.checking import OUTCOME
@@ -62,53 +62,53 @@ class Answer(StrEnum):
     INCONCLUSIVE = "inconclusive"
 
 
-def kept_violation(finding: Finding, coverage: Coverage, ignored: Collection[str] = ()) -> KeptViolation:
+def kept_violation(result: CheckResult, coverage: Coverage, ignored: Collection[str] = ()) -> KeptViolation:
     """Return what a case stores about a violation that has shown in a run with this coverage."""
-    likely = likely_round(finding, coverage.rounds)
+    likely = likely_round(result, coverage.rounds)
     name = likely.round.name if likely else ""
-    verdict: Any = finding.verdict.value
+    verdict: Any = result.verdict.value
     return KeptViolation(
         verdict=verdict,
-        signature=signature(finding),
-        reason=finding.reason,
-        precondition=finding.precondition,
+        signature=signature(result),
+        reason=result.reason,
+        precondition=result.precondition,
         round=name,
         needs_precondition=_needs_state(_executions(coverage, name), default=True),
         ignored=tuple(ignored),
     )
 
 
-def find_in(run: Run, wanted: KeptViolation) -> Finding | None:
+def find_in(run: Run, wanted: KeptViolation) -> CheckResult | None:
     """Return the run's finding with the wanted violation's verdict, symptom and cause, preferably one of its name.
 
     A secondary one counts only if no better one of its verdict explains it.
     """
     name = str(wanted.signature)
-    violations = [finding for finding in by_precedence(run.findings) if finding.verdict == wanted.verdict]
-    primary = [finding for finding in violations if not finding.is_secondary] or violations
+    violations = [result for result in by_precedence(run.results) if result.verdict == wanted.verdict]
+    primary = [result for result in violations if not result.is_secondary] or violations
     other_names = set(wanted.ignored) - {name}
     alike = (
         found for found in primary if _has_symptom(found, wanted.signature) and _has_cause(found, wanted.signature)
     )
     repeats = (found for found in alike if str(signature(found)) not in other_names)
-    return min(repeats, key=lambda finding: str(signature(finding)) != name, default=None)
+    return min(repeats, key=lambda result: str(signature(result)) != name, default=None)
 
 
-def _has_symptom(finding: Finding, wanted: FailureSignature) -> bool:
+def _has_symptom(result: CheckResult, wanted: FailureSignature) -> bool:
     if wanted.symptom == Anomaly.LOST_OR_STALE:
-        return finding.anomaly in (Anomaly.LOST_OR_STALE, Anomaly.LOST_WRITE, Anomaly.STALE_READ)
-    return signature(finding).symptom == wanted.symptom
+        return result.anomaly in (Anomaly.LOST_OR_STALE, Anomaly.LOST_WRITE, Anomaly.STALE_READ)
+    return signature(result).symptom == wanted.symptom
 
 
-def _has_cause(finding: Finding, wanted: FailureSignature) -> bool:
+def _has_cause(result: CheckResult, wanted: FailureSignature) -> bool:
     """Return whether the bench did the same before both: each one's likeliest cause is among the other's faults."""
-    found = signature(finding)
+    found = signature(result)
     if wanted.place in (ISOLATED, CONNECTED):
         return found.place == wanted.place
     if not wanted.faults:
         return True
     if not found.faults:  # A wrong response may need no fault. An outage before its fault is another one.
-        return finding.verdict is not Verdict.OUTAGE
+        return result.verdict is not Verdict.OUTAGE
     return wanted.faults[0] in found.faults and found.faults[0] in wanted.faults
 
 
@@ -116,12 +116,12 @@ def with_rate(case: Case, runs: Sequence[Run]) -> Case:
     """Return a case with the rate of its violation in these replays, and with only the repetitions that they needed."""
     wanted = case.violation
     assert wanted is not None
-    failed = [(run, finding) for run in runs if (finding := find_in(run, wanted))]
+    failed = [(run, check_result) for run in runs if (check_result := find_in(run, wanted))]
     executions = [result for run, _ in failed for result in _executions(run.coverage, wanted.round)]
     needs_precondition = _needs_state(executions, default=wanted.needs_precondition)
     if isinstance(case.body, Rounds) and failed:
-        case = case.repeated(max(_passes_until(finding, run, case.body) for run, finding in failed))
-    if seen := [finding.precondition for _, finding in failed if finding.precondition]:
+        case = case.repeated(max(_passes_until(check_result, run, case.body) for run, check_result in failed))
+    if seen := [check_result.precondition for _, check_result in failed if check_result.precondition]:
         wanted = replace(wanted, precondition=_common(seen))
     return case.kept_for(
         replace(wanted, needs_precondition=needs_precondition, reproduced=len(failed), attempts=len(runs))
@@ -158,9 +158,9 @@ def _needs_state(failed: Sequence[RoundResult], *, default: bool) -> bool:
     return any(result.ended.missed or not result.unmet_precondition for result in executions) if executions else default
 
 
-def _passes_until(finding: Finding, run: Run, body: Rounds) -> int:
+def _passes_until(result: CheckResult, run: Run, body: Rounds) -> int:
     """Return how often the run had begun its list of rounds when the violation showed."""
-    begun = sum(finding.at_s is None or ended.since_s <= finding.at_s for ended in run.coverage.rounds)
+    begun = sum(result.at_s is None or ended.since_s <= result.at_s for ended in run.coverage.rounds)
     return max(1, math.ceil(begun / len(body.rounds)))
 
 
@@ -175,12 +175,14 @@ def why_inconclusive(run: Run, round_name: str, *, needs_precondition: bool = Tr
         return f"{round_name}: {reasons[-1]}"
     if round_name and not executions:
         return f"{round_name} was not run: {run.decisive.reason}"
-    for finding in by_precedence(run.findings):
-        has_no_fault = finding.check == some_fault_hit.__name__ and not run.coverage.injected
-        is_undecided = finding.verdict is Verdict.ERROR or (finding.verdict is Verdict.UNKNOWN and not has_no_fault)
-        is_unfinished = finding.check == OUTCOME and finding.verdict is not Verdict.VALID
-        if is_undecided or is_unfinished or finding.rule == LEFT_OUT or run.verdict is Verdict.SKIPPED:
-            return f"{finding.check}: {finding.reason}"
+    for check_result in by_precedence(run.results):
+        has_no_fault = check_result.check == some_fault_hit.__name__ and not run.coverage.injected
+        is_undecided = check_result.verdict is Verdict.ERROR or (
+            check_result.verdict is Verdict.UNKNOWN and not has_no_fault
+        )
+        is_unfinished = check_result.check == OUTCOME and check_result.verdict is not Verdict.VALID
+        if is_undecided or is_unfinished or check_result.rule == LEFT_OUT or run.verdict is Verdict.SKIPPED:
+            return f"{check_result.check}: {check_result.reason}"
     return run.missed
 
 
@@ -237,11 +239,11 @@ class Recurrence:
         names = Counter[str]()
         for run in self.runs:
             if run not in self.failed:
-                violations = [str(signature(finding)) for finding in distinct_violations(run.findings, self._ignored)]
+                violations = [str(signature(result)) for result in distinct_violations(run.results, self._ignored)]
                 names.update(violations)
                 if set(violations) <= set(self._ignored):
-                    errors = (finding for finding in run.findings if finding.verdict is Verdict.ERROR)
-                    names.update({f"ERROR {finding.check}" for finding in errors})
+                    errors = (result for result in run.results if result.verdict is Verdict.ERROR)
+                    names.update({f"ERROR {result.check}" for result in errors})
         return names
 
     def _why_no_test(self, run: Run) -> str:
@@ -257,7 +259,7 @@ class Recurrence:
             return f"it ended at another violation, {signature(run.decisive)}"
         body = self._case.body
         has_skipped_rounds = isinstance(body, Rounds) and len(run.coverage.rounds) < len(body.rounds) * body.repeat
-        for other in distinct_violations(run.findings):
+        for other in distinct_violations(run.results):
             if has_skipped_rounds or other.verdict is Verdict.CRASH or other.verdict == kept.verdict:
                 return f"another violation may have hidden it, {signature(other)}"
         return why_inconclusive(run, kept.round, needs_precondition=kept.needs_precondition)

@@ -25,7 +25,7 @@ from bench.core.errors import FailFastError, UnsupportedError, WaitTimeoutError
 from bench.core.evidence import Evidence
 from bench.core.timeline import Occasion, Record, RecoveryBegan, Remark, RoundsStopped, StacksDumped, StopCause, select
 from bench.core.verdict import (
-    Finding,
+    CheckResult,
     Verdict,
     by_precedence,
     combined,
@@ -40,7 +40,7 @@ from bench.runs import checking, store
 from bench.runs.checking import OUTCOME
 from bench.runs.outcomes import FAILED_WAIT, NEVER_SERVED, STOPPED, TIME_LIMIT, Phase, classify, timeout_fails_test
 from bench.runs.specs import LIMIT_S, Announce, RunSpec, SearchHooks, Test, prepare_case
-from bench.runs.store import Findings, Recording, StoredRun
+from bench.runs.store import CheckResults, Recording, StoredRun
 from bench.systems.stacks.hook_files import SWITCH
 from bench.text import event_listing
 from bench.user_code.timeouts import TimeLimitError, time_limit
@@ -56,17 +56,17 @@ if TYPE_CHECKING:
 
 LIMITS_S = {Phase.START: 120.0, Phase.RECOVERY: LIMIT_S, Phase.STOP: 120.0}
 """The time limit of each phase around the test, at a timeout scale of 1."""
-UNFINISHED_RECOVERY = Finding(OUTCOME, Verdict.ERROR, "the recovery phase did not finish; please report this bug")
-UNCONFIRMED = Finding(
+UNFINISHED_RECOVERY = CheckResult(OUTCOME, Verdict.ERROR, "the recovery phase did not finish; please report this bug")
+UNCONFIRMED = CheckResult(
     OUTCOME,
     Verdict.ERROR,
     "the recovery phase was cut short at a violation that the final checks lack; repeat with --diagnose",
 )
-SKIPPED_RECOVERY = Finding(
+SKIPPED_RECOVERY = CheckResult(
     OUTCOME, Verdict.UNKNOWN, "the search skipped the recovery phase, at a finding that is ignored"
 )
 
-OnFailure = Callable[[Cluster, Finding], None]
+OnFailure = Callable[[Cluster, CheckResult], None]
 
 
 @contextmanager
@@ -77,7 +77,7 @@ def open_run(spec: RunSpec, runs: Path | None, on_failure: OnFailure | None = No
             session.execute(test)
         print(session.run.verdict)
 
-    An error while the cluster starts, runs, ends or stops becomes a finding, so that later runs continue. Ctrl-C, a
+    An error while the cluster starts, runs, ends or stops becomes a result, so that later runs continue. Ctrl-C, a
     full disk and the block's own exception are raised. Without `runs`, a simulated run stays in memory.
 
     With `on_failure`, the run stops as soon as it fails, and calls that function while its faults are still active.
@@ -136,7 +136,7 @@ def run_case(
 
 
 def _report_to(
-    search: SearchHooks, seed: int, announce: Announce | None, folder: Path, evidence: Evidence, found: Finding
+    search: SearchHooks, seed: int, announce: Announce | None, folder: Path, evidence: Evidence, found: CheckResult
 ) -> None:
     if search.report_if_new(seed, found, evidence) and announce:
         announce(folder, evidence, found)
@@ -148,7 +148,7 @@ class Run:
 
     name: str
     folder: Path
-    findings: tuple[Finding, ...]
+    results: tuple[CheckResult, ...]
     seconds: float
     digest: str | None
     """A digest of all events, for simulated runs."""
@@ -159,21 +159,21 @@ class Run:
     @classmethod
     def of_stored(cls, stored: StoredRun) -> Run:
         """Return the result of a finished run. Raises UserError."""
-        findings = stored.findings()
-        if not (findings and findings.all):
+        results = stored.results()
+        if not (results and results.all):
             raise UserError(f"{stored.id} has no result; check it with: {PROGRAM} check {stored.id}")
         manifest = stored.manifest
         coverage = coverage_of(stored.evidence())
-        return cls(manifest.name, stored.folder, findings.all, manifest.seconds or 0.0, manifest.digest, coverage)
+        return cls(manifest.name, stored.folder, results.all, manifest.seconds or 0.0, manifest.digest, coverage)
 
     @property
     def verdict(self) -> Verdict:
-        return combined(self.findings)
+        return combined(self.results)
 
     @property
-    def decisive(self) -> Finding:
-        """The finding that explains the verdict: the first `by_precedence`."""
-        return by_precedence(self.findings)[0]
+    def decisive(self) -> CheckResult:
+        """The result that explains the verdict: the first `by_precedence`."""
+        return by_precedence(self.results)[0]
 
     def as_run(self, case: Case) -> Case:
         """Return the case with the rounds of this run, and the crash points that they chose."""
@@ -199,12 +199,12 @@ class Session:
     def __init__(self, spec: RunSpec, recording: Recording | None, *, keeps_faults: bool) -> None:
         self._spec = spec
         self._keeps_faults = keeps_faults
-        self.findings: tuple[Finding, ...] = ()
-        """All findings, once the block of `open_run` has ended."""
-        self._outcomes: list[Finding] = []
+        self.results: tuple[CheckResult, ...] = ()
+        """All results, once the block of `open_run` has ended."""
+        self._outcomes: list[CheckResult] = []
         """The outcome of each test, and of each error in another phase. Tests can share a cluster."""
         self._start_error: BaseException | None = None
-        self._skipped: Findings | None = None
+        self._skipped: CheckResults | None = None
         """The result of a run whose cluster lacks a capability that it needs."""
         self._is_recovery_due = False
         self._running = ExitStack()
@@ -256,7 +256,7 @@ class Session:
             if phase is Phase.START:
                 self._start_error = UserError(outcome.reason) if isinstance(error, TimeLimitError) else error
 
-    def _add_error(self, error: BaseException, phase: Phase) -> Finding:
+    def _add_error(self, error: BaseException, phase: Phase) -> CheckResult:
         outcome = classify(error, phase, self._cluster, self._spec.manifest)
         self._outcomes.append(outcome)
         return outcome
@@ -267,7 +267,9 @@ class Session:
         """Start the cluster, unless it lacks a capability that the run needs."""
         needs = (*self._spec.needs, "seeded_bugs") if self._cluster.plan.seeded_bug else self._spec.needs
         if unmet := {need: reason for need in needs if (reason := self._backend.why_unsupported(need))}:
-            self._skipped = Findings(online=tuple(Finding(need, Verdict.SKIPPED, why) for need, why in unmet.items()))
+            self._skipped = CheckResults(
+                online=tuple(CheckResult(need, Verdict.SKIPPED, why) for need, why in unmet.items())
+            )
             self._start_error = UnsupportedError("; ".join(unmet.values()))
             return
         self._cluster.timeline.listeners.append(self._report_slow_start)
@@ -311,7 +313,7 @@ class Session:
             self._running.enter_context(backend.repeating(lookout.POLL_S, backend.lookout.look_if_due))
         self._running.callback(backend.lookout.stop)
 
-    def _find(self, evidence: Evidence, since_s: float) -> list[Finding]:
+    def _find(self, evidence: Evidence, since_s: float) -> list[CheckResult]:
         spec = self._spec
         if self._keeps_faults:
             return checking.violations_among(checking.check_all(spec.checks, self.evidence_so_far()))
@@ -320,19 +322,19 @@ class Session:
             checks = tuple(check for check in checks if not checking.name_of(check).startswith(checking.USER_PREFIX))
         return checking.violations_so_far(checks, evidence, since_s)
 
-    def _is_wanted(self, certain: Sequence[Finding]) -> bool:
+    def _is_wanted(self, certain: Sequence[CheckResult]) -> bool:
         is_wanted = self._keeps_faults or bool(self._spec.is_wanted and self._spec.is_wanted(certain))
         if is_wanted:
             self._stacks_at(certain[0])
         return is_wanted
 
-    def _announce(self, evidence: Evidence, found: Finding) -> None:
+    def _announce(self, evidence: Evidence, found: CheckResult) -> None:
         if self._spec.announce:
             known = list(evidence.records(StacksDumped))
             dumps = [dump for dump in self._stacks_at(found) if dump not in known]
             self._spec.announce(self.folder, replace(evidence, timeline=(*evidence.timeline, *dumps)), found)
 
-    def _stacks_at(self, found: Finding) -> list[StacksDumped]:
+    def _stacks_at(self, found: CheckResult) -> list[StacksDumped]:
         """Return the stacks during an outage. Dump them, unless the backend's own watch has seen that outage first."""
         backend = self._backend
         if found.verdict is not Verdict.OUTAGE:
@@ -341,7 +343,7 @@ class Session:
             dumps = [dump for dump in select(backend.timeline, StacksDumped) if dump.at_s >= (found.at_s or 0.0)]
             return dumps or backend.stacks.dump(Occasion.OUTAGE)
 
-    def _decides(self, found: Finding) -> bool:
+    def _decides(self, found: CheckResult) -> bool:
         if self._spec.is_wanted:  # That violation may still come.
             return found.verdict is Verdict.INVALID
         return str(found.signature) not in self._spec.ignored
@@ -357,7 +359,7 @@ class Session:
             test(self._cluster)
             self._confirm_success()
 
-    def end_test(self, error: BaseException | None = None) -> Finding:
+    def end_test(self, error: BaseException | None = None) -> CheckResult:
         """Return the outcome of a test that the caller has run itself, and that has raised `error`, if any."""
         self._is_recovery_due = True
         if error is not None:
@@ -372,7 +374,7 @@ class Session:
             raise self._backend.violation
         self._backend.check_clients()
         self._cluster.injector.check_blocks()
-        self._outcomes.append(Finding(OUTCOME, Verdict.VALID, "no step raised an error"))
+        self._outcomes.append(CheckResult(OUTCOME, Verdict.VALID, "no step raised an error"))
 
     def _keeps_faults_after(self, error: BaseException) -> bool:
         """Return whether faults outlast the blocks that this error ends. After a timeout, `recover` needs them."""
@@ -427,14 +429,14 @@ class Session:
         is_live = isinstance(self._cluster, LiveCluster)  # Its nodes write their traces to disk.
         return self._recording.evidence() if self._recording and is_live else self._backend.evidence()
 
-    def failure_so_far(self) -> Finding | None:
+    def failure_so_far(self) -> CheckResult | None:
         """Return the first violation of a started cluster, or else its first outcome that is a failure, if any."""
         if self._start_error:
             return None
         violation = first_violation(checking.check_all(self._spec.checks, self.evidence_so_far()))
         return violation or next(iter(self._failures()), None)
 
-    def _failures(self) -> list[Finding]:
+    def _failures(self) -> list[CheckResult]:
         return [outcome for outcome in self._outcomes if outcome.verdict.exit_status]
 
     def stop(self) -> None:
@@ -451,30 +453,30 @@ class Session:
     # The result
 
     def check_and_store(self) -> None:
-        """Check the evidence of the stopped cluster, and set `findings`. For a run with a folder, also set `run`.
+        """Check the evidence of the stopped cluster, and set `results`. For a run with a folder, also set `run`.
 
         The evidence of a stored run is read back from disk, so that the command `check` later reaches the same result.
         """
         recording = self._recording
         if recording is None:
-            self.findings = (self._skipped or self._check(self._backend.evidence())).all
+            self.results = (self._skipped or self._check(self._backend.evidence())).all
             return
         recording.end_writes()
         digest = _collect(self._simulated, recording) if self._simulated else None
-        findings = self._skipped or Findings()
+        results = self._skipped or CheckResults()
         coverage = Coverage()
         missed = ""
         if not self._skipped and recording.evidence_bytes <= self._spec.max_checked_bytes:
             evidence = recording.evidence()
-            findings = self._check(evidence)
-            coverage = _coverage(self._spec, findings, evidence)
+            results = self._check(evidence)
+            coverage = _coverage(self._spec, results, evidence)
             missed = _why_missed(self._spec, evidence)
-        recording.finish(findings, digest)
-        self.findings = findings.all
+        recording.finish(results, digest)
+        self.results = results.all
         seconds = recording.manifest.seconds or 0.0
-        self.run = Run(recording.manifest.name, recording.folder, findings.all, seconds, digest, coverage, missed)
+        self.run = Run(recording.manifest.name, recording.folder, results.all, seconds, digest, coverage, missed)
 
-    def _check(self, evidence: Evidence) -> Findings:
+    def _check(self, evidence: Evidence) -> CheckResults:
         outcomes = [with_notes(outcome, evidence) for outcome in self._final_outcomes(evidence)]
         outcomes = [unless_client_error(outcome, evidence) for outcome in outcomes]
         checked = checking.check_run(self._spec.manifest.kind, self._spec.checks, evidence)
@@ -482,9 +484,9 @@ class Session:
             outcomes.append(UNCONFIRMED)
         if combined(outcomes) is Verdict.SKIPPED and not first_violation(checked):
             checked = ()
-        return Findings(online=(*self._spec.skipped, *outcomes), offline=checked)
+        return CheckResults(online=(*self._spec.skipped, *outcomes), offline=checked)
 
-    def _final_outcomes(self, evidence: Evidence) -> list[Finding]:
+    def _final_outcomes(self, evidence: Evidence) -> list[CheckResult]:
         """Return the failures. Without any, return one outcome, which is VALID only after a test and its recovery phase."""
         if failures := self._failures():
             return failures
@@ -523,8 +525,8 @@ def _why_missed(spec: RunSpec, evidence: Evidence) -> str:
     return why_missed(spec.precondition, evidence)
 
 
-def _coverage(spec: RunSpec, findings: Findings, evidence: Evidence) -> Coverage:
-    coverage = replace(coverage_of(evidence), waived=count_waivers(findings.offline))
+def _coverage(spec: RunSpec, results: CheckResults, evidence: Evidence) -> Coverage:
+    coverage = replace(coverage_of(evidence), waived=count_waivers(results.offline))
     if coverage.rounds and acknowledged_writes_survive in spec.checks:
         verified, writes = count_verified(evidence)
         coverage = replace(coverage, writes=writes, verified_writes=verified)

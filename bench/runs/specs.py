@@ -19,7 +19,7 @@ from bench.core.case import Case, LoadSize, Plan, Rounds, Settings
 from bench.core.evidence import Evidence
 from bench.core.schedule import Admin, Schedule
 from bench.core.steps import Steps, Wait
-from bench.core.verdict import Check, Finding, Verdict, Visibility
+from bench.core.verdict import Check, CheckResult, Verdict, Visibility
 from bench.core.violation import Precondition
 from bench.core.workload import Workload
 from bench.live.capabilities import why_unsupported_here
@@ -50,10 +50,10 @@ SCHEDULE_SLACK = 3
 ROUNDS_PER_LIMIT = 10
 """The number of rounds that add `LIMIT_S` to the time limit of a case."""
 LEFT_OUT = "left out"
-"""The `rule` of the finding for the faults of a case that the cluster cannot inject."""
+"""The `rule` of the result for the faults of a case that the cluster cannot inject."""
 
 Test = Callable[[Cluster], None]
-Announce = Callable[[Path, Evidence, Finding], None]
+Announce = Callable[[Path, Evidence, CheckResult], None]
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -95,8 +95,8 @@ class RunSpec:
     """The capabilities without which the run is SKIPPED."""
     left_out: Collection[str] = ()
     """The capabilities that the run must not use. A fault that it also `needs` does nothing."""
-    skipped: tuple[Finding, ...] = ()
-    """A finding for each check and fault that this run omits."""
+    skipped: tuple[CheckResult, ...] = ()
+    """A result for each check and fault that this run omits."""
     limit_s: float = LIMIT_S
     """The time limit of the test, in real seconds."""
     start: Literal["ready", "deferred", "manual"] = "ready"
@@ -111,7 +111,7 @@ class RunSpec:
     """Gets each reason why the cluster is not ready yet."""
     announce: Announce | None = None
     """Gets each violation as soon as it is certain, in any thread, with the run's folder and its evidence so far."""
-    is_wanted: Callable[[Sequence[Finding]], object] | None = None
+    is_wanted: Callable[[Sequence[CheckResult]], object] | None = None
     """Returns whether these certain violations include the one at which the run stops, without a recovery phase."""
     ignored: Collection[str] = ()
     """The names of the violations that do not shorten the recovery phase."""
@@ -161,7 +161,7 @@ def spec_of(
     spec = _new_spec(manifest, definition, required.checks, workload)
     wanted = checking.checks_of_run(required.checks, Visibility.TRACES, workload)
     dropped = [checking.name_of(check) for check in wanted if check not in spec.checks]
-    skipped = tuple(Finding(name, Verdict.SKIPPED, str(definition.why_unsupported("traces"))) for name in dropped)
+    skipped = tuple(CheckResult(name, Verdict.SKIPPED, str(definition.why_unsupported("traces"))) for name in dropped)
     spec = replace(spec, start="ready" if required.start else "deferred")
     return replace(spec, needs=required.needs, skipped=skipped, limit_s=LIMIT_S * settings.wait_factor)
 
@@ -198,7 +198,7 @@ class SearchHooks(Protocol):
     def ignored(self) -> tuple[str, ...]: ...
     def round_runner(self, cluster: Cluster, workload: Workload, size: LoadSize) -> RoundRunner: ...
     def report_slow_start(self, seed: int, why: str) -> None: ...
-    def report_if_new(self, seed: int, found: Finding, evidence: Evidence) -> bool: ...
+    def report_if_new(self, seed: int, found: CheckResult, evidence: Evidence) -> bool: ...
 
 
 def prepare_case(
@@ -214,7 +214,7 @@ def prepare_case(
 ) -> tuple[RunSpec, Test]:
     """Return the specification of the case's run, and the function that runs the case.
 
-    Faults that the cluster cannot inject are left out, and SKIPPED findings list them. If that leaves none, the run is
+    Faults that the cluster cannot inject are left out, and SKIPPED checks list them. If that leaves none, the run is
     UNKNOWN. Clients retry only if the system deduplicates writes. `round_file` has the user's own rounds. In a
     `search`, the case runs only as many rounds as that allows. The `precondition` is for a case that stores no
     violation. Raises UserError for an unknown round.
@@ -228,7 +228,7 @@ def prepare_case(
     case = msgspec.structs.replace(
         case, settings=definition.effective_settings(case.settings, timeout_scale=timeout_scale)
     )
-    skipped: list[Finding] = []
+    skipped: list[CheckResult] = []
     if isinstance(case.body, Schedule):
         case, skipped = _without_unmet_needs(case, system, world)
     workload = find_workload(case.workload, definition)
@@ -291,8 +291,8 @@ def _for_schedule(spec: RunSpec, schedule: Schedule, workload: Workload) -> RunS
     )
 
 
-def _without_unmet_needs(case: Case, system: SystemSpec, world: str) -> tuple[Case, list[Finding]]:
-    """Return the case without the faults that its cluster cannot inject, and the findings that list them."""
+def _without_unmet_needs(case: Case, system: SystemSpec, world: str) -> tuple[Case, list[CheckResult]]:
+    """Return the case without the faults that its cluster cannot inject, and the results that list them."""
 
     def why_unsupported(need: str) -> str | None:
         if world != "live":
@@ -307,14 +307,14 @@ def _without_unmet_needs(case: Case, system: SystemSpec, world: str) -> tuple[Ca
     retries = schedule.retries and not why_unsupported("deduplication")
     case = case.with_body(faults=schedule.without(unmet).faults, retries=retries)
     if unmet and not any(isinstance(action, Fault | Admin) for action in case.schedule.faults):
-        advice = "add --world live" if world != "live" else "see the SKIPPED findings"
-        skipped.append(Finding(some_fault_hit.__name__, Verdict.UNKNOWN, f"every fault was left out; {advice}"))
+        advice = "add --world live" if world != "live" else "see the SKIPPED checks"
+        skipped.append(CheckResult(some_fault_hit.__name__, Verdict.UNKNOWN, f"every fault was left out; {advice}"))
     return case, skipped
 
 
-def _skipped_faults(schedule: Schedule, need: str, reason: str) -> Finding:
+def _skipped_faults(schedule: Schedule, need: str, reason: str) -> CheckResult:
     faults = [f"left out: {fault}" for fault in schedule.faults if need in fault.all_needs]
-    return Finding(f"without {need}", Verdict.SKIPPED, reason, details=tuple(faults), rule=LEFT_OUT)
+    return CheckResult(f"without {need}", Verdict.SKIPPED, reason, details=tuple(faults), rule=LEFT_OUT)
 
 
 def _run_rounds(

@@ -7,7 +7,7 @@
         history.jsonl        the clients' operations
         timeline.jsonl       the bench's actions
         nodes/<node>/        trace.jsonl, the node's data, and the dumps of its stacks
-        verdict.json         the findings
+        verdict.json         the results
         report.html          all of the above as a page
         cluster.log, toxiproxy.log, prometheus.log, prometheus/
         up.log               the output of `up --detach` after it has returned
@@ -42,7 +42,7 @@ from bench.core.case import Case
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.history import HistoryRecord
 from bench.core.timeline import AnyRecord, Record
-from bench.core.verdict import Finding, combined
+from bench.core.verdict import CheckResult, combined
 from bench.runs.manifest import FORMAT, Manifest
 from bench.workloads import parse_history
 from faults.disk.file_system import why_unsuitable
@@ -79,14 +79,14 @@ class RunOverError(Exception):
     """The run has finished, so nothing more can be recorded."""
 
 
-class Findings(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    online: tuple[Finding, ...] = ()
+class CheckResults(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
+    online: tuple[CheckResult, ...] = ()
     """Reported while the cluster ran. They cannot be checked again."""
-    offline: tuple[Finding, ...] = ()
+    offline: tuple[CheckResult, ...] = ()
     """Derived from the evidence by `bench.runs.checking.check_all`."""
 
     @property
-    def all(self) -> tuple[Finding, ...]:
+    def all(self) -> tuple[CheckResult, ...]:
         return (*self.online, *self.offline)
 
 
@@ -189,15 +189,15 @@ class Recording:
         """Read the evidence back from disk, exactly as `check` will later. Raises UserError."""
         return StoredRun(self.folder, self.manifest).read_evidence()
 
-    def finish(self, findings: Findings, digest: str | None = None) -> None:
-        """Store the findings and mark the run as finished."""
+    def finish(self, results: CheckResults, digest: str | None = None) -> None:
+        """Store the results and mark the run as finished."""
         self.end_writes()
-        _write_json(self.folder / VERDICT, findings)
+        _write_json(self.folder / VERDICT, results)
         ended_s = self._ended_s or time.monotonic()
         self._update_manifest(
             ended=now(),
             seconds=round(ended_s - self._began_s, 3),
-            verdict=combined(findings.all) if findings.all else None,
+            verdict=combined(results.all) if results.all else None,
             digest=digest,
             checksums={name: _checksum(file) for name, file in _evidence_files(self.folder, self.manifest).items()},
         )
@@ -304,11 +304,11 @@ class StoredRun:
         file = self.folder / CASE
         return _load(file, Case.from_json) if file.exists() else None
 
-    def findings(self) -> Findings | None:
-        """Return the findings, or None if the run did not finish."""
+    def results(self) -> CheckResults | None:
+        """Return the results, or None if the run did not finish."""
         if self.manifest.ended is None:
             return None
-        return _load(self.folder / VERDICT, msgspec.json.Decoder(Findings).decode)
+        return _load(self.folder / VERDICT, msgspec.json.Decoder(CheckResults).decode)
 
     def evidence(self) -> Evidence:
         """Return the evidence.
@@ -420,10 +420,10 @@ def read(folder: Path) -> StoredRun:
     return StoredRun(folder, _load(folder / MANIFEST, _manifest))
 
 
-def with_findings(run: StoredRun, findings: Findings) -> StoredRun:
-    """Store the findings of a run that has ended without any, and return the updated run. Raises OSError."""
-    _write_json(run.folder / VERDICT, findings)
-    _write_json(run.folder / MANIFEST, msgspec.structs.replace(run.manifest, verdict=combined(findings.all)))
+def with_results(run: StoredRun, results: CheckResults) -> StoredRun:
+    """Store the results of a run that has ended without any, and return the updated run. Raises OSError."""
+    _write_json(run.folder / VERDICT, results)
+    _write_json(run.folder / MANIFEST, msgspec.structs.replace(run.manifest, verdict=combined(results.all)))
     return read(run.folder)
 
 

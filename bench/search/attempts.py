@@ -27,7 +27,7 @@ class CaseAttempt:
         if self._has_passed:
             return []
         failures = self.result.by_kind() if self.result else []
-        ranks = [failure.finding.verdict.rank for failure in failures if failure.kind not in failure.ignored]
+        ranks = [failure.result.verdict.rank for failure in failures if failure.kind not in failure.ignored]
         return [
             event
             for event in self.events
@@ -44,4 +44,4 @@ class CaseAttempt:
 
     @property
     def _has_passed(self) -> bool:
-        return self.result is not None and self.result.finding.verdict is Verdict.VALID
+        return self.result is not None and self.result.result.verdict is Verdict.VALID

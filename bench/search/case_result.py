@@ -7,7 +7,7 @@ from dataclasses import dataclass, field, replace
 
 from bench.core.case import Case
 from bench.core.coverage import Coverage
-from bench.core.verdict import Finding, Verdict, distinct_violations, signature
+from bench.core.verdict import CheckResult, Verdict, distinct_violations, signature
 from bench.core.violation import KeptViolation
 from bench.runs.recurrence import find_in, kept_violation
 from bench.runs.runner import Run
@@ -19,9 +19,9 @@ class CaseResult:
     """A case and the result of running it once."""
 
     case: Case
-    finding: Finding
+    result: CheckResult
     """The finding that explains the verdict."""
-    other_violations: tuple[Finding, ...] = ()
+    other_violations: tuple[CheckResult, ...] = ()
     """The first violation of each further kind."""
     is_shrunk: bool = False
     run: Run | None = None
@@ -35,7 +35,7 @@ class CaseResult:
 
     @classmethod
     def of(cls, case: Case, run: Run) -> CaseResult:
-        violations = distinct_violations(run.findings)
+        violations = distinct_violations(run.results)
         return cls(case, run.decisive, other_violations=tuple(violations[1:]), run=run)
 
     @classmethod
@@ -48,45 +48,45 @@ class CaseResult:
         if event.violation.verdict is not Verdict.INVALID:
             case = case.kept_for(kept_violation(event.violation, Coverage(rounds=event.rounds), ignored))
         note = "its run ended without a final verdict on this, so it has no report; a replay writes one"
-        finding = replace(event.violation, notes=(*event.violation.notes, note))
-        return cls(case, finding, ignored=ignored)
+        result = replace(event.violation, notes=(*event.violation.notes, note))
+        return cls(case, result, ignored=ignored)
 
     @property
-    def violation(self) -> Finding | None:
-        return self.finding if self.finding.verdict.is_violation else None
+    def violation(self) -> CheckResult | None:
+        return self.result if self.result.verdict.is_violation else None
 
     @property
-    def error(self) -> Finding | None:
+    def error(self) -> CheckResult | None:
         """The first ERROR, even beside a violation, which the search may have ignored."""
-        findings = (self.finding, *(self.run.findings if self.run else ()))
-        return next((finding for finding in findings if finding.verdict is Verdict.ERROR), None)
+        results = (self.result, *(self.run.results if self.run else ()))
+        return next((result for result in results if result.verdict is Verdict.ERROR), None)
 
     @property
     def is_decided(self) -> bool:
-        return self.finding.verdict not in (Verdict.ERROR, Verdict.UNKNOWN, Verdict.SKIPPED)
+        return self.result.verdict not in (Verdict.ERROR, Verdict.UNKNOWN, Verdict.SKIPPED)
 
     @property
     def kind(self) -> str:
         """The name under which a search files the violation: its failure signature."""
-        return str(signature(self.finding))
+        return str(signature(self.result))
 
     def beside(self, ignored: Collection[str]) -> CaseResult:
         """Return the result with a violation for each failure signature. One that is ignored then hides no other."""
         if not (self.run and self.violation):
             return self
-        first, *others = distinct_violations(self.run.findings, ignored)
-        return replace(self, finding=first, other_violations=tuple(others), ignored=tuple(ignored))
+        first, *others = distinct_violations(self.run.results, ignored)
+        return replace(self, result=first, other_violations=tuple(others), ignored=tuple(ignored))
 
     def by_kind(self) -> list[CaseResult]:
         """Return this result once for each kind of violation in it, so that a frequent crash hides no other."""
         return [self._only(violation) for violation in (self.violation, *self.other_violations) if violation]
 
-    def _only(self, violation: Finding) -> CaseResult:
+    def _only(self, violation: CheckResult) -> CaseResult:
         """Return the result with this violation alone. Its case is then kept for that."""
         case = self.case
         if self.run:
             case = case.kept_for(kept_violation(violation, self.run.coverage, self.ignored))
-        return replace(self, case=case, finding=violation, other_violations=())
+        return replace(self, case=case, result=violation, other_violations=())
 
     def find_repeat_of(self, wanted: KeptViolation | None) -> CaseResult | None:
         """Return this result with the wanted violation alone, if its run shows that, perhaps under fewer faults.
@@ -95,16 +95,16 @@ class CaseResult:
         """
         if wanted is None:
             return next(iter(self.by_kind()), None)
-        finding = find_in(self.run, wanted) if self.run else None
-        if finding is None:
+        result = find_in(self.run, wanted) if self.run else None
+        if result is None:
             return None
-        (repeat,) = replace(self, finding=finding, other_violations=(), ignored=wanted.ignored).by_kind()
+        (repeat,) = replace(self, result=result, other_violations=(), ignored=wanted.ignored).by_kind()
         return repeat
 
     @property
     def wanted(self) -> KeptViolation:
         """The violation of this failure, as further runs look for it."""
-        return kept_violation(self.finding, self.run.coverage if self.run else Coverage(), self.ignored)
+        return kept_violation(self.result, self.run.coverage if self.run else Coverage(), self.ignored)
 
 
 RunCase = Callable[[Case], CaseResult]

@@ -11,7 +11,7 @@ from pathlib import Path
 
 from bench.core.case import Case, Rounds
 from bench.core.evidence import Evidence
-from bench.core.verdict import Finding, Verdict, Visibility
+from bench.core.verdict import CheckResult, Verdict, Visibility
 from bench.core.violation import KeptViolation
 from bench.recovery.phase import RecoveryMode
 from bench.report.brief import early_brief
@@ -71,7 +71,7 @@ class CaseRunner:
             until=partial(find_in, wanted=wanted) if wanted else None,
         )
 
-    def _announce(self, seed: int, folder: Path, evidence: Evidence, found: Finding) -> None:
+    def _announce(self, seed: int, folder: Path, evidence: Evidence, found: CheckResult) -> None:
         text = early_brief(folder, evidence, found)
         if self.search:
             self.search.report(CaseEvent(seed, CHECKS, seconds=0.0, explanation=text))

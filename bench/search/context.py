@@ -10,7 +10,7 @@ from bench.core.case import LoadSize, PlannedRound, Rounds
 from bench.core.errors import WaitTimeoutError
 from bench.core.evidence import Evidence
 from bench.core.timeline import Overloaded, RoundEnded, RoundsPlanned, RoundsStopped, StopCause, select
-from bench.core.verdict import Anomaly, Finding, Verdict
+from bench.core.verdict import Anomaly, CheckResult, Verdict
 from bench.core.workload import Workload
 from bench.recovery.phase import RecoveryPhase
 from bench.round_engine.load import Mix
@@ -43,7 +43,7 @@ class CaseEvent(NamedTuple):
     """The length of a round that has ended. With None, the activity begins."""
     pair: str = ""
     """The round with its modifier, if it has one."""
-    violation: Finding | None = None
+    violation: CheckResult | None = None
     """A violation that the case has just proven."""
     rounds: tuple[RoundEnded, ...] = ()
     """The rounds up to that violation, so that it can be replayed even if the case never ends."""
@@ -55,7 +55,7 @@ class CaseEvent(NamedTuple):
     """The text that explains the violation which the case has just reported."""
 
     @property
-    def finding(self) -> str:
+    def result(self) -> str:
         """The name of the `violation`, or ""."""
         return str(self.violation.signature) if self.violation else ""
 
@@ -114,7 +114,7 @@ class SearchContext:
     def report(self, event: CaseEvent) -> None:
         self.events.append(event)
 
-    def report_if_new(self, seed: int, found: Finding, evidence: Evidence) -> bool:
+    def report_if_new(self, seed: int, found: CheckResult, evidence: Evidence) -> bool:
         """Report a certain violation, unless it is known or may be ignored. Return whether it was reported."""
         name = str(found.signature)
         # The recovery phase may rename an anomaly.
@@ -126,7 +126,7 @@ class SearchContext:
         return True
 
     def has_found(self, name: str) -> bool:
-        return name in self.found or any(event.finding == name for event in self.events[self.position :])
+        return name in self.found or any(event.result == name for event in self.events[self.position :])
 
     def has_other_case(self, seed: int) -> bool:
         """Return whether another case has run on this machine since that of `seed` began."""

@@ -111,7 +111,7 @@ class Search:
         """The names of the violations so far. An INVALID keeps its first name, which the final reads may change."""
         announced = {event.seed for event in self.proven.values() if event.verdict == Verdict.INVALID}
         failures = self.result.failures
-        invalid = (kind for kind in self.result.kinds if failures[kind].finding.verdict is Verdict.INVALID)
+        invalid = (kind for kind in self.result.kinds if failures[kind].result.verdict is Verdict.INVALID)
         renamed = {kind for kind in invalid if failures[kind].case.seed in announced}
         return {*self.proven, *(set(self.result.kinds) - renamed)}
 
@@ -182,9 +182,9 @@ class Search:
                 self._attempts[event.seed, event.attempt].events.append(event)
             if event.explanation:
                 self.explanations.append(event.explanation)
-            if event.finding:
-                self.proven.setdefault(event.finding, event)
-                self.totals.note_found(event.finding)
+            if event.result:
+                self.proven.setdefault(event.result, event)
+                self.totals.note_found(event.result)
 
     def _penalties(self, result: CaseResult) -> list[CaseEvent]:
         """Charge time to the families of rounds that have given a finding, so that they make room for the others.
@@ -192,7 +192,7 @@ class Search:
         A finding at one of several crash points costs only that share, because the next run tries another point.
         """
         rounds = result.run.coverage.rounds if result.run else ()
-        likely = (likely_round(failure.finding, rounds) for failure in result.by_kind())
+        likely = (likely_round(failure.result, rounds) for failure in result.by_kind())
         points = {ended.round.name: len(ended.points) or 1 for ended in likely if ended}
         charges_s = {spec.family: FINDING_S / points[spec.name] for spec in self.space.rounds if spec.name in points}
         return [

@@ -101,7 +101,7 @@ def print_case_result(out: Console, result: CaseResult) -> None:
     if result.violation:
         executed += f": {result.kind}"
     elif run.verdict is not Verdict.VALID:
-        executed += f": {result.finding.reason}"
+        executed += f": {result.result.reason}"
     print_lines(out, f"{run.verdict:8}{run.seconds:5.1f} s  {run.folder.name}  {executed}")
 
 

@@ -93,7 +93,7 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     def verdict(self) -> Verdict:
         """The worst violation, or else ERROR. Without either, VALID if enough was tested, else UNKNOWN."""
         if self.kinds:
-            return worst(self.failures[kind].finding.verdict for kind in self.kinds)
+            return worst(self.failures[kind].result.verdict for kind in self.kinds)
         if self.error or self.violated:
             return Verdict.ERROR
         if self.reason:
@@ -164,7 +164,7 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     def kinds(self) -> list[str]:
         """The kinds of violations that are not ignored, the worst first."""
         kinds = self.failures.keys() - self.ignored
-        return sorted(kinds, key=lambda kind: (self.failures[kind].finding.verdict.rank, kind))
+        return sorted(kinds, key=lambda kind: (self.failures[kind].result.verdict.rank, kind))
 
     def describe_ignored(self) -> list[str]:
         """Return a line with the count of each kind that is ignored, even if it has not shown."""
@@ -246,7 +246,7 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         for kind, failure in self.failures.items():
             store.write_atomically(self.case_file(runs, kind), failure.case.to_json())
             # A run is left out, because a file from elsewhere must not name a folder to which the bench then writes.
-            failures[kind] = CaseResult(failure.case, failure.finding, is_shrunk=failure.is_shrunk)
+            failures[kind] = CaseResult(failure.case, failure.result, is_shrunk=failure.is_shrunk)
         failing_seeds = {kind: self.failing_seeds[kind] for kind in failures}
         stored = msgspec.structs.replace(self, failures=failures, failing_seeds=failing_seeds)
         store.write_atomically(file, msgspec.json.encode(stored, order="deterministic") + b"\n")

@@ -125,7 +125,7 @@ def _is_sound(repeat: CaseResult, found: CaseResult) -> bool:
     """
     assert repeat.run is not None
     assert found.run is not None
-    if repeat.finding.verdict is not Verdict.INVALID:
+    if repeat.result.verdict is not Verdict.INVALID:
         return not _was_overloaded(repeat) or _was_overloaded(found)
     if isinstance(repeat.case.body, Rounds):
         missed_before = {ended.round.name for ended in found.run.coverage.rounds if ended.missed}
@@ -133,13 +133,13 @@ def _is_sound(repeat: CaseResult, found: CaseResult) -> bool:
         return any(
             ended.missed in ("", STOPPED_AT_VIOLATION) or ended.round.name in missed_before for ended in executed
         )
-    outcomes = (finding for finding in repeat.run.findings if finding.check == OUTCOME)
+    outcomes = (result for result in repeat.run.results if result.check == OUTCOME)
     return all(outcome.verdict is Verdict.VALID or outcome.rule == STOPPED for outcome in outcomes)
 
 
 def _was_overloaded(failed: CaseResult) -> bool:
     assert failed.run is not None
-    shown_s = failed.finding.at_s or math.inf
+    shown_s = failed.result.at_s or math.inf
     return any(overload.at_s <= shown_s for overload in failed.run.stored.evidence().records(Overloaded))
 
 
@@ -163,7 +163,7 @@ def _candidates(failed: CaseResult) -> Iterator[Case]:
     if isinstance(body, Steps):
         yield replace(case, settings=_usual(case.settings))
         cause = failed.wanted.signature.faults[:1]
-        reduced = sorted(_fewer_steps(body.steps, failed.finding.verdict), key=lambda fewer: not _injects(fewer, cause))
+        reduced = sorted(_fewer_steps(body.steps, failed.result.verdict), key=lambda fewer: not _injects(fewer, cause))
         yield from (case.with_body(steps=fewer) for fewer in reduced if fewer)
         return
     assert isinstance(body, Rounds)
@@ -187,7 +187,7 @@ def _fewer_rounds(failed: CaseResult, case: Case) -> Iterator[Case]:
     assert failed.run is not None
     executed = failed.run.coverage.rounds
     rounds = tuple(case.body.entries)
-    likely = likely_round(failed.finding, executed)
+    likely = likely_round(failed.result, executed)
     place = executed.index(likely) % len(rounds) if likely else 0
     nearest_first = sorted(range(len(rounds)), key=lambda number: abs(number - place))
     alone = [(rounds[number],) for number in nearest_first]
@@ -215,9 +215,9 @@ def _without_modifiers(case: Case, body: Rounds) -> Iterator[Case]:
 def _as_steps(failed: CaseResult, case: Case, body: Rounds) -> Iterator[Case]:
     """Yield the round as plain steps. Each comes with two seeds, because it has only one chance in an attempt."""
     assert failed.run is not None
-    if failed.finding.at_s is None:
+    if failed.result.at_s is None:
         return
-    derived = candidate_steps(failed.finding, failed.run.stored.evidence(), case)
+    derived = candidate_steps(failed.result, failed.run.stored.evidence(), case)
     candidates = [_tidied(found) or found for found in derived if found]
     for seed in (case.seed, case.seed + 1):
         for found in candidates:

@@ -49,7 +49,7 @@ def failure_to_shrink(out: Console, runner: CaseRunner, case: Case, source: str)
     *_, last = follow(out, runner.reproduce(case))
     if failed := last.find_repeat_of(kept):
         return failed
-    problem = f"{kept.signature} did not recur" if kept else f"the case is {last.finding.verdict}"
+    problem = f"{kept.signature} did not recur" if kept else f"the case is {last.result.verdict}"
     raise UserError(f"nothing to shrink: {problem}; see: {PROGRAM} replay")
 
 
@@ -178,8 +178,8 @@ class Shrinker:
             for result in results:
                 assert result.run is not None
                 runs.append(result.run)
-                if finding := find_in(result.run, wanted):
-                    failed = replace(result, finding=finding, other_violations=())
+                if check_result := find_in(result.run, wanted):
+                    failed = replace(result, result=check_result, other_violations=())
                     shown += 1
                 progress.done = f"replaying the smallest case: {shown} of {len(runs)} failed"
                 progress.share = len(runs) / RATE_ATTEMPTS
@@ -193,7 +193,7 @@ def offer_test(failed: CaseResult) -> str:
     """Return the line with the command for a failure's test. Save its case if the run's ID stands for another one."""
     assert failed.run is not None
     stored = failed.run.stored
-    if failed.finding == failed.run.decisive:
+    if failed.result == failed.run.decisive:
         return terminal.as_test_line(stored.id)
     file = _file_of(failed)
     store.write_atomically(file, failed.case.to_json())
@@ -205,9 +205,7 @@ def _file_of(failed: CaseResult) -> Path:
     run = failed.run
     assert run is not None
     file = run.folder / store.SMALLEST
-    return (
-        file if failed.finding == run.decisive else file.with_stem(f"{file.stem}-{run.findings.index(failed.finding)}")
-    )
+    return file if failed.result == run.decisive else file.with_stem(f"{file.stem}-{run.results.index(failed.result)}")
 
 
 def _rate(measured: CaseResult) -> float:

@@ -8,7 +8,7 @@ from bench.analysis.periods import reproduces_in_recovery, round_of
 from bench.checkers.fault_coverage import PRECONDITION_NOT_MET
 from bench.core.case import Rounds
 from bench.core.coverage import Coverage, unmet_preconditions
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import CheckResult, Verdict
 from bench.rounds.random_faults import overlapping_faults
 from bench.runs import case_file
 from bench.scenarios.known_bugs import THIRD_PARTY_BUGS
@@ -87,7 +87,7 @@ def round_rows(search: Search) -> list[RoundRow]:
     coverage = total_coverage(search)
     reached = [planned.name for planned in coverage.reached]
     failures = (*search.totals.failed, *search.result.failures.values())
-    found = {(_only_round(failure), failure.finding.verdict) for failure in failures}
+    found = {(_only_round(failure), failure.result.verdict) for failure in failures}
     rows = []
     for name, known in search.known_rounds.items():
         executed = [ended for ended in coverage.rounds if ended.round.name == name]
@@ -125,9 +125,9 @@ def where_it_reproduced(failure: CaseResult) -> str:
     if failure.run is None:
         return ""
     rounds = failure.run.coverage.rounds
-    if reproduces_in_recovery(failure.finding, rounds):
+    if reproduces_in_recovery(failure.result, rounds):
         return "the recovery phase"
-    ended = round_of(failure.finding, rounds)
+    ended = round_of(failure.result, rounds)
     return ended.round.name if ended else ""
 
 
@@ -256,12 +256,12 @@ def _setup_skip(name: str, change: str) -> Skipped:
 def _skipped_checks(search: Search) -> Iterator[Skipped]:
     """Yield each check that a case with a verdict has skipped, with one reason and the number of such cases."""
     runs = search.totals.runs(decided=True)
-    by_check: dict[str, list[Finding]] = {}
+    by_check: dict[str, list[CheckResult]] = {}
     for run in runs:
-        skipped = {finding.check: finding for finding in run.findings if finding.verdict is Verdict.SKIPPED}
-        for check, finding in skipped.items():
-            by_check.setdefault(check, []).append(finding)
-    for check, findings in by_check.items():
-        if findings[0].rule != PRECONDITION_NOT_MET:  # The table of rounds counts those.
-            reason = findings[0].reason.partition(";")[0]
-            yield Skipped(check, f"{reason} (in {len(findings)} of {counted(len(runs), 'case')})")
+        skipped = {result.check: result for result in run.results if result.verdict is Verdict.SKIPPED}
+        for check, result in skipped.items():
+            by_check.setdefault(check, []).append(result)
+    for check, results in by_check.items():
+        if results[0].rule != PRECONDITION_NOT_MET:  # The table of rounds counts those.
+            reason = results[0].reason.partition(";")[0]
+            yield Skipped(check, f"{reason} (in {len(results)} of {counted(len(runs), 'case')})")

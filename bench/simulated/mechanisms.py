@@ -247,7 +247,7 @@ class SimulatedProcesses(Processes):
         try:
             yield
         except ViolationError as error:
-            error.finding = replace(error.finding, at_s=self._state.now_s)
+            error.result = replace(error.result, at_s=self._state.now_s)
             self._state.violation = self._state.violation or error
             raise
         except Exception as error:

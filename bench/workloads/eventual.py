@@ -21,7 +21,7 @@ from bench.checkers.symptoms import Outage
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Request
 from bench.core.timeline import BenchStalled
-from bench.core.verdict import Anomaly, Check, Finding, Verdict, passed
+from bench.core.verdict import Anomaly, Check, CheckResult, Verdict, passed
 from bench.core.workload import KeyState, OpGenerator, WasWritten, Workload
 from bench.text.phrases import short
 from bench.workloads.key_value.anomalies import shown_value
@@ -204,7 +204,7 @@ def _last_write_s(history: KeyHistory) -> float:
     return max(effect.write.completed_s if effect.acknowledged else effect.write.invoked_s for effect in effects)
 
 
-def replicas_agree(evidence: Evidence) -> Finding:
+def replicas_agree(evidence: Evidence) -> CheckResult:
     """Check that all nodes come to return the same value for each key, once writes and faults have ended."""
     check = "replicas_agree"
     states = list(_final_states(evidence))
@@ -218,22 +218,22 @@ def replicas_agree(evidence: Evidence) -> Finding:
             reason = f"the replicas of {history.key} still differ {waited_s:.0f} s "
             reason += f"after its last write and the last fault: {listed(values)}"
             # No wait is long enough to prove that they will never agree.
-            finding = replace(violation(check, reason, *reads), verdict=Verdict.OUTAGE, since_s=quiet_s)
-            return first_unwaived([Outage(finding, math.inf)], evidence, Finding(check, Verdict.UNKNOWN, reason))
+            result = replace(violation(check, reason, *reads), verdict=Verdict.OUTAGE, since_s=quiet_s)
+            return first_unwaived([Outage(result, math.inf)], evidence, CheckResult(check, Verdict.UNKNOWN, reason))
         if differ or not reads or len(reads) < len(nodes):
             undecided += 1
     keys = counted(len(states), "written key")
     if undecided or not states:
-        return Finding(check, Verdict.UNKNOWN, f"{undecided} of {keys} not read until all nodes agreed, {NOT_READ}")
-    return Finding(check, Verdict.VALID, f"{keys}, each the same on {listed(sorted(nodes))}")
+        return CheckResult(check, Verdict.UNKNOWN, f"{undecided} of {keys} not read until all nodes agreed, {NOT_READ}")
+    return CheckResult(check, Verdict.VALID, f"{keys}, each the same on {listed(sorted(nodes))}")
 
 
-def writes_survive_eventually(evidence: Evidence) -> Finding:
+def writes_survive_eventually(evidence: Evidence) -> CheckResult:
     """Check that each key with an acknowledged write ends with a value on some node."""
     check = "writes_survive_eventually"
     states = [state for state in _final_states(evidence) if state.history.acknowledged]
     if not states:
-        return Finding(check, Verdict.UNKNOWN, "no write was acknowledged, so nothing was checked")
+        return CheckResult(check, Verdict.UNKNOWN, "no write was acknowledged, so nothing was checked")
     absent = [state for state in states if _is_lost(state.history, state.reads)]
     if lost := [state for state in absent if state.is_overdue]:
         history, reads, _, _ = lost[0]
@@ -243,11 +243,11 @@ def writes_survive_eventually(evidence: Evidence) -> Finding:
         return violation(check, reason, write, *reads).named(Anomaly.LOST_WRITE)
     keys = counted(len(states), "acknowledged key")
     if absent:
-        return Finding(check, Verdict.UNKNOWN, f"{len(absent)} of {keys} not read back, {NOT_READ}")
-    return Finding(check, Verdict.VALID, f"{keys}, each read back")
+        return CheckResult(check, Verdict.UNKNOWN, f"{len(absent)} of {keys} not read back, {NOT_READ}")
+    return CheckResult(check, Verdict.VALID, f"{keys}, each read back")
 
 
-def newer_writes_win(evidence: Evidence) -> Finding:
+def newer_writes_win(evidence: Evidence) -> CheckResult:
     """Check that no key ends in a state that a later write had replaced.
 
     Unless the system claims linearizable writes, both writes must have gone to one node while clocks were true.
@@ -275,12 +275,12 @@ def newer_writes_win(evidence: Evidence) -> Finding:
         else:
             return violation(check, reason, old, new, *reads).named(Anomaly.LOST_WRITE)
     if doubts:
-        return Finding(check, Verdict.UNKNOWN, doubts[0])
+        return CheckResult(check, Verdict.UNKNOWN, doubts[0])
     reason = f"{counted(count, 'overwritten or deleted key')}, none back in an older state"
     return passed(check, count, reason, "no node overwrote a key while clocks were true")
 
 
-def _despite_other_clients(check: Check, evidence: Evidence, was_written: WasWritten) -> Finding:
+def _despite_other_clients(check: Check, evidence: Evidence, was_written: WasWritten) -> CheckResult:
     """Leave out the reads of their writes, and the keys that end with one. Even an older write of theirs may win."""
     histories = key_histories(evidence)
 

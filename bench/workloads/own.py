@@ -9,7 +9,7 @@ from bench.checkers.calls import as_calls, check_calls
 from bench.checkers.models import Model, as_model
 from bench.core.evidence import Evidence
 from bench.core.operations import Invoke, Operation, Request
-from bench.core.verdict import Check, Finding, Verdict
+from bench.core.verdict import Check, CheckResult, Verdict
 from bench.core.workload import OpGenerator, Workload, each_served
 from faults.arguments import converts_arguments
 from faults.errors import UserError
@@ -47,7 +47,7 @@ def linearizable_as(model: Model | type) -> Check:
         def test_counter(cluster): ...
     """
 
-    def follows_model(evidence: Evidence) -> Finding:
+    def follows_model(evidence: Evidence) -> CheckResult:
         history = (op for op in evidence.history if not PROBE_KEY.fullmatch(getattr(op.request, "key", "")))
         return check_calls("follows_model", list(as_calls(history)), as_model(model))
 
@@ -122,21 +122,21 @@ def _as_request(step: object, where: str) -> Request:
 
 
 def _as_check(function: Callable[..., object]) -> Check:
-    def check(evidence: Evidence) -> Finding:
+    def check(evidence: Evidence) -> CheckResult:
         """The user's function returns a violation as text, or nothing; an assertion may fail instead."""
         if not any(operation.ok for operation in evidence.history):
-            return Finding(OWN_CHECK, Verdict.UNKNOWN, "no operation succeeded, so nothing was checked")
+            return CheckResult(OWN_CHECK, Verdict.UNKNOWN, "no operation succeeded, so nothing was checked")
         try:
             result = function(evidence.history)
         except AssertionError as error:
             result = str(error) or "an assertion failed"
-        if isinstance(result, Finding):
+        if isinstance(result, CheckResult):
             return result
         if result is not None and not isinstance(result, str):
             reason = f"check returned {result!r:.40}; return a violation as text, or None"
-            return Finding(OWN_CHECK, Verdict.ERROR, reason)
+            return CheckResult(OWN_CHECK, Verdict.ERROR, reason)
         if result:
-            return Finding(OWN_CHECK, Verdict.INVALID, result)
-        return Finding(OWN_CHECK, Verdict.VALID, "the history passed")
+            return CheckResult(OWN_CHECK, Verdict.INVALID, result)
+        return CheckResult(OWN_CHECK, Verdict.VALID, "the history passed")
 
     return check

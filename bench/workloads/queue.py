@@ -18,7 +18,7 @@ from bench.checkers.calls import violation
 from bench.checkers.liveness import healed_s, settling_s
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Outcome, Request, Response
-from bench.core.verdict import Anomaly, Finding, Verdict, passed
+from bench.core.verdict import Anomaly, CheckResult, Verdict, passed
 from bench.core.workload import OpGenerator, Workload
 from bench.text.phrases import short
 from faults.phrases import counted, some_of, times
@@ -213,17 +213,19 @@ def _settled_s(empty_since_s: float, evidence: Evidence) -> float:
     return after_awake(evidence.timeline, since_s, settling_s(evidence.settings))
 
 
-def no_message_is_lost(evidence: Evidence) -> Finding:
+def no_message_is_lost(evidence: Evidence) -> CheckResult:
     """Check that each acknowledged message was dequeued, or was delivered until a client confirmed it."""
     check = "no_message_is_lost"
     messages = _Messages(evidence.history)
     acknowledged = [op for op in itertools.chain.from_iterable(messages.enqueues.values()) if op.ok]
     if not acknowledged:
-        return Finding(check, Verdict.UNKNOWN, "no enqueue was acknowledged, so nothing was checked")
+        return CheckResult(check, Verdict.UNKNOWN, "no enqueue was acknowledged, so nothing was checked")
     total = counted(len(acknowledged), "acknowledged message")
     missing = messages.missing()
     if not missing:
-        return Finding(check, Verdict.VALID, f"{total}, all dequeued; {len(messages.returned)} abandoned and returned")
+        return CheckResult(
+            check, Verdict.VALID, f"{total}, all dequeued; {len(messages.returned)} abandoned and returned"
+        )
 
     last_deliveries = [deliveries[-1] for deliveries in messages.deliveries.values()]
     quiet_s = max(healed_s(evidence), *(op.completed_s for op in acknowledged + last_deliveries))
@@ -232,7 +234,7 @@ def no_message_is_lost(evidence: Evidence) -> Finding:
     is_at_most_once = evidence.guarantees.get("delivery") == "at-most-once"
     summary = f"{len(missing)} of {total} never dequeued"
     if empty and is_at_most_once and not messages.unexplained(empty[0].invoked_s):
-        return Finding(check, Verdict.VALID, f"{summary}, but {_may_have_taken(unknown)}")
+        return CheckResult(check, Verdict.VALID, f"{summary}, but {_may_have_taken(unknown)}")
     if empty and len(missing) <= len(unknown):
         doubt = f"{_may_have_taken(unknown)}; {MISTIMED if is_at_most_once else ONE_STEP}"
     elif not empty or empty[-1].invoked_s < _settled_s(empty[0].invoked_s, evidence):
@@ -241,7 +243,7 @@ def no_message_is_lost(evidence: Evidence) -> Finding:
         return _loss(check, messages, overdue[0], empty, summary)
     else:
         doubt = "each may still await its redelivery; shorten the system's timeout for that, or raise --timeout-scale"
-    return Finding(check, Verdict.UNKNOWN, f"{summary}; {doubt}")
+    return CheckResult(check, Verdict.UNKNOWN, f"{summary}; {doubt}")
 
 
 def _may_have_taken(unknown: Sequence[Operation]) -> str:
@@ -249,7 +251,7 @@ def _may_have_taken(unknown: Sequence[Operation]) -> str:
     return f"{counted(len(unknown), 'dequeue')} of unknown outcome may have taken one each: {spans}"
 
 
-def _loss(check: str, messages: _Messages, enqueue: Operation, empty: Sequence[Operation], summary: str) -> Finding:
+def _loss(check: str, messages: _Messages, enqueue: Operation, empty: Sequence[Operation], summary: str) -> CheckResult:
     """Return the violation for the message of `enqueue`. `empty` has the final reads that found the queue empty."""
     message = _message(enqueue)
     cited = [enqueue]
@@ -264,7 +266,7 @@ def _loss(check: str, messages: _Messages, enqueue: Operation, empty: Sequence[O
     return violation(check, reason, *cited, empty[-1]).named(Anomaly.LOST_MESSAGE)
 
 
-def no_message_is_unexpected(evidence: Evidence) -> Finding:
+def no_message_is_unexpected(evidence: Evidence) -> CheckResult:
     """Check that each dequeued message comes from an earlier enqueue that did not definitely fail."""
     check = "no_message_is_unexpected"
     messages = _Messages(evidence.history)
@@ -278,7 +280,7 @@ def no_message_is_unexpected(evidence: Evidence) -> Finding:
     return passed(check, count, f"{counted(count, 'dequeued message')}, each enqueued before", "nothing was dequeued")
 
 
-def no_message_is_duplicated(evidence: Evidence) -> Finding:
+def no_message_is_duplicated(evidence: Evidence) -> CheckResult:
     """Check that no message is delivered after its dequeue or confirmation, unless delivery is at-least-once."""
     check = "no_message_is_duplicated"
     messages = _Messages(evidence.history)
@@ -286,7 +288,7 @@ def no_message_is_duplicated(evidence: Evidence) -> Finding:
     guarantee = evidence.guarantees.get("delivery") or "at-least-once"
     if guarantee == "at-least-once":
         reason = f"{counted(len(duplicated), 'message')} delivered again, which at-least-once delivery allows"
-        return Finding(check, Verdict.SKIPPED, reason)
+        return CheckResult(check, Verdict.SKIPPED, reason)
     if duplicated:
         message = duplicated[0]
         deliveries = messages.deliveries[message]

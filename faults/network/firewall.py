@@ -228,7 +228,7 @@ class Firewall:
             self._changed_s[source] = time.monotonic()
             self._next_scan_s[source] = time.monotonic() + TICK_S
 
-    # Finding sockets
+    # Result sockets
 
     def _hold_connections(self, routes: Collection[Route]) -> list[_End]:
         """Hold the sockets of all connections on these routes, including those that Toxiproxy is just opening."""

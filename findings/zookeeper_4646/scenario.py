@@ -7,16 +7,16 @@ import pytest
 
 from bench.checkers.calls import violation
 from bench.live.backend import LiveCluster
-from raft_bench.api import Evidence, Finding, Get, SlowDisk, Verdict
+from raft_bench.api import CheckResult, Evidence, Get, SlowDisk, Verdict
 
 
-def served_value_survives(evidence: Evidence) -> Finding:
+def served_value_survives(evidence: Evidence) -> CheckResult:
     """Check that x keeps its value once it was read. Even a plain read of ZooKeeper returns only committed values."""
     reads = [op for op in evidence.history if op.ok and isinstance(op.request, Get) and op.request.key == "x"]
     if (seen := next((read for read in reads if read.value), None)) is None:
-        return Finding("served_value_survives", Verdict.SKIPPED, "no read returned x")
+        return CheckResult("served_value_survives", Verdict.SKIPPED, "no read returned x")
     if reads[-1].value:
-        return Finding("served_value_survives", Verdict.VALID, "x kept its value")
+        return CheckResult("served_value_survives", Verdict.VALID, "x kept its value")
     return violation("served_value_survives", "x was read before the power loss, and is gone", seen, reads[-1])
 
 

@@ -4,7 +4,7 @@ import itertools
 from collections import Counter
 from collections.abc import Iterable, Iterator
 
-from bench.api import Evidence, Finding, Verdict
+from bench.api import CheckResult, Evidence, Verdict
 from bench.checkers.traces.clocks import drift_bounded_until_s
 from bench.checkers.traces.elections import passed_within_drift
 from bench.checkers.traces.leaderships import leaderships
@@ -12,7 +12,7 @@ from bench.core.evidence import TraceRecord
 from faults.phrases import counted
 
 
-def leadership_transfer_is_prompt(evidence: Evidence) -> Finding:
+def leadership_transfer_is_prompt(evidence: Evidence) -> CheckResult:
     """Check that the target of each transfer leads the next term without an election timeout (thesis 3.10).
 
     A pre-vote by the target shows that it waited for a timeout.
@@ -33,13 +33,13 @@ def leadership_transfer_is_prompt(evidence: Evidence) -> Finding:
             continue
         nodes = (node, record["to"])
         terms = (record["term"], record["term"] + 1)
-        return Finding(check, Verdict.INVALID, reason, nodes=nodes, terms=terms)
+        return CheckResult(check, Verdict.INVALID, reason, nodes=nodes, terms=terms)
     if not transfers:
-        return Finding(check, Verdict.UNKNOWN, "no leader handed over, so nothing was checked")
-    return Finding(check, Verdict.VALID, f"{counted(len(transfers), 'transfer')}, and the successor led at once")
+        return CheckResult(check, Verdict.UNKNOWN, "no leader handed over, so nothing was checked")
+    return CheckResult(check, Verdict.VALID, f"{counted(len(transfers), 'transfer')}, and the successor led at once")
 
 
-def no_disruptive_elections(evidence: Evidence) -> Finding:
+def no_disruptive_elections(evidence: Evidence) -> CheckResult:
     """Check that no higher term deposed a leader while its lease was valid (thesis 4.2.3, 9.6).
 
     A valid lease means that a majority follows the leader, so partitioned or removed nodes must not disrupt it. A
@@ -52,13 +52,13 @@ def no_disruptive_elections(evidence: Evidence) -> Finding:
         for end in _step_downs(trace):
             cause = end.get("cause")
             if cause is None:
-                return Finding(check, Verdict.UNKNOWN, f"{node}'s trace does not record why it stepped down")
+                return CheckResult(check, Verdict.UNKNOWN, f"{node}'s trace does not record why it stepped down")
             if cause == "higher term" and end["at_s"] < bounded_s:
                 by = end["by"]
                 term = end["term"]
                 at_s = end["at_s"]
                 reason = f"{by} deposed {node} with term {term} at {at_s:.4f}, while a majority followed it"
-                return Finding(check, Verdict.INVALID, reason, at_s, nodes=(node, by), terms=(term,))
+                return CheckResult(check, Verdict.INVALID, reason, at_s, nodes=(node, by), terms=(term,))
             causes[cause] += 1
     ended = "".join(f", {count} ended by {cause}" for cause, count in sorted(causes.items()))
     elections = len(list(leaderships(evidence)))

@@ -12,7 +12,7 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from bench.api import Cluster, Finding, Rate, Settings, Verdict, WaitTimeoutError
+from bench.api import CheckResult, Cluster, Rate, Settings, Verdict, WaitTimeoutError
 from bench.core.timeline import Signalled
 from bench.core.verdict import combined
 from bench.core.workload import OpGenerator
@@ -111,17 +111,17 @@ class Experiment(NamedTuple):
 class Result(NamedTuple):
     is_green: bool
     """Whether pytest reports that the test has passed."""
-    findings: tuple[Finding, ...]
+    results: tuple[CheckResult, ...]
     effects: set[str]
     """See `System.effects`."""
     has_misbehaved: bool
 
     @property
     def verdict(self) -> Verdict:
-        return combined(self.findings)
+        return combined(self.results)
 
     def __str__(self) -> str:
-        lines = (f"{finding.verdict} {finding.check}: {finding.reason}" for finding in self.findings)
+        lines = (f"{result.verdict} {result.check}: {result.reason}" for result in self.results)
         return "\n".join([f"ground truth: {sorted(self.effects) or 'no effect'}", *lines])
 
 
@@ -148,9 +148,9 @@ def run_experiment(experiment: Experiment, item: pytest.Item, folder: Path) -> R
     truth = run.cluster.backend.system
     (stored,) = finished
     store.remove(stored.folder)
-    errors = [finding for finding in stored.findings if finding.rule in (CRASHED, TIME_LIMIT)]
+    errors = [result for result in stored.results if result.rule in (CRASHED, TIME_LIMIT)]
     assert not errors, "an error of the bench must not count as the detection of a bug"
-    return Result(is_green, stored.findings, truth.effects, truth.has_misbehaved)
+    return Result(is_green, stored.results, truth.effects, truth.has_misbehaved)
 
 
 @contextlib.contextmanager

@@ -10,7 +10,7 @@ from bench.cluster import Cluster
 from bench.core.case import Settings
 from bench.core.evidence import Evidence
 from bench.core.timeline import RecoveryBegan, RecoveryFinished, StallOutcome
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import CheckResult, Verdict
 from bench.report.brief import early_brief
 from bench.report.terminal import explain
 from bench.runs import checking
@@ -78,7 +78,7 @@ FAILURES = pytest.mark.parametrize(
 def test_a_failure_is_explained_once_while_its_test_runs(scenario: Scenario, verdict: str, tmp_path: Path) -> None:
     announced = []
 
-    def announce(folder: Path, evidence: Evidence, found: Finding) -> None:
+    def announce(folder: Path, evidence: Evidence, found: CheckResult) -> None:
         announced.append((evidence.end_s - (found.at_s or 0), early_brief(folder, evidence, found)))
 
     run_with(scenario, tmp_path, announce=announce)
@@ -145,5 +145,7 @@ def test_an_outage_that_is_ignored_or_not_wanted_shortens_no_recovery(fields: di
 
 
 def test_a_short_recovery_is_never_valid(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr(checking, "violations_so_far", lambda *_: [Finding("wrong", Verdict.INVALID, "a false alarm")])
+    monkeypatch.setattr(
+        checking, "violations_so_far", lambda *_: [CheckResult("wrong", Verdict.INVALID, "a false alarm")]
+    )
     assert run_with(lambda _: None, tmp_path).decisive == UNCONFIRMED

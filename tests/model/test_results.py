@@ -28,11 +28,11 @@ from tests.register import (
     TERMS,
     Scenario,
     describe,
-    finding_of,
     panic,
     refuse_until_the_longer_wait,
     restart_all,
     restart_n3,
+    result_of,
     run_register,
     segfault,
     turn_off,
@@ -108,19 +108,19 @@ def test_no_fault_hides_a_crash(scenario: Scenario, reason: str, note: str, tmp_
     assert run.verdict == Verdict.CRASH, explain(run.stored)
     assert run.decisive.reason.startswith(reason)
     assert note in "\n".join(run.decisive.notes + run.decisive.advice)
-    assert finding_of(run, "acknowledged_writes_survive").verdict is Verdict.VALID
+    assert result_of(run, "acknowledged_writes_survive").verdict is Verdict.VALID
 
 
 # OUTAGE
 
 
 def assert_outage(run: Run, rule: str, words: str) -> None:
-    finding = finding_of(run, "service_recovers")
+    result = result_of(run, "service_recovers")
     assert run.verdict == Verdict.OUTAGE, explain(run.stored)
-    assert finding.rule == rule
-    assert finding.nodes == ("n3",)
-    assert words in finding.reason
-    assert finding_of(run, "acknowledged_writes_survive").verdict is Verdict.VALID
+    assert result.rule == rule
+    assert result.nodes == ("n3",)
+    assert words in result.reason
+    assert result_of(run, "acknowledged_writes_survive").verdict is Verdict.VALID
 
 
 def test_a_node_that_serves_only_after_the_longer_wait_is_an_outage(tmp_path: Path) -> None:
@@ -222,8 +222,8 @@ def test_the_history_shows_an_outage_while_a_minority_is_down(
 ) -> None:
     run = run_register(tmp_path, write_without_n3, mode, SHORT_TIMEOUTS + keys)
     assert run.verdict == ("OUTAGE" if verdict == "OUTAGE" else "VALID"), explain(run.stored)
-    assert finding_of(run, "healthy_majority_is_available").verdict == verdict, explain(run.stored)
-    assert finding_of(run, "service_recovers").verdict is Verdict.VALID
+    assert result_of(run, "healthy_majority_is_available").verdict == verdict, explain(run.stored)
+    assert result_of(run, "service_recovers").verdict is Verdict.VALID
     assert run.coverage.waived.total() == bool(keys)
 
 

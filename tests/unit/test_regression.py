@@ -68,9 +68,9 @@ def test_a_seeded_bug_has_its_recorded_violation_and_explanation(file: Path, com
         f"terms={sorted(event.terms)} indexes={sorted(event.entries)}"
         for event in explanation.events
     ]
-    finding = explanation.finding
-    rule = finding.rule or finding.anomaly
-    violated_rule = f"{finding.check} ({rule})" if rule else finding.check
+    result = explanation.result
+    rule = result.rule or result.anomaly
+    violated_rule = f"{result.check} ({rule})" if rule else result.check
     compare("bugs.json", file.stem, {"violation": violated_rule, "events": events})
 
 

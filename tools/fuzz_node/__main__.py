@@ -77,7 +77,7 @@ def main(
             verdict = result
         else:
             case = _shrink(out, result, simulate_all) if shrinks and result.violation else result.case
-            verdict = worst((result.finding.verdict, _explain(out, case, runs)))
+            verdict = worst((result.result.verdict, _explain(out, case, runs)))
     sys.exit((Verdict.UNKNOWN if verdict is Verdict.SKIPPED else verdict).exit_status)
 
 
@@ -98,14 +98,14 @@ def _search(out: Console, results: Iterable[Simulation], limit_s: float) -> Simu
     cpu_s = 0.0
     with showing(out, "searching", limit_s) as progress:
         for result in results:
-            finding = result.finding
+            check_result = result.result
             if result.violation:
-                print_lines(out, f"{finding.verdict:8}found by seed {result.case.seed}")
+                print_lines(out, f"{check_result.verdict:8}found by seed {result.case.seed}")
                 return result
-            if finding.verdict is not Verdict.VALID:
-                print_lines(out, f"{finding.verdict:8}seed {result.case.seed}: {finding.reason}")
+            if check_result.verdict is not Verdict.VALID:
+                print_lines(out, f"{check_result.verdict:8}seed {result.case.seed}: {check_result.reason}")
                 unknown += 1
-            if finding.verdict is Verdict.ERROR:
+            if check_result.verdict is Verdict.ERROR:
                 return result
             cases += 1
             virtual_s += result.virtual_s
@@ -135,7 +135,7 @@ def _shrink(out: Console, failed: Simulation, simulate_all: SimulateAll) -> Case
 
 
 def _explain(out: Console, case: Case, runs: Path) -> Verdict:
-    """Store a run of the case, print its findings with the events that led to them, and return its verdict."""
+    """Store a run of the case, print its results with the events that led to them, and return its verdict."""
     run = record(case, runs)
     print_run(out, run, repeat_command(run.stored))
     return run.verdict

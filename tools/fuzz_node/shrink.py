@@ -53,7 +53,7 @@ def shrink(original: Simulation, simulate_all: SimulateAll) -> Iterator[Shrinkin
 
 def _truncate_at(failed: Simulation) -> Reduce:
     """Return the reduction that ends a schedule one millisecond after the violation."""
-    violation_s = failed.finding.at_s
+    violation_s = failed.result.at_s
     if violation_s is None:
         return lambda case: iter(())
     return partial(truncate_at, end_s=round(violation_s + 0.001, 3))

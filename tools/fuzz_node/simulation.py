@@ -12,7 +12,7 @@ import msgspec
 
 from bench.checkers.traces.transitions import traces_follow_raft
 from bench.core.case import Case
-from bench.core.verdict import Finding, by_precedence, signature
+from bench.core.verdict import CheckResult, by_precedence, signature
 from bench.runs.checking import CRASHED
 from bench.runs.runner import Run, open_run
 from bench.runs.specs import RunSpec, Test, prepare_case
@@ -31,16 +31,16 @@ class Simulation:
     """A case and the result of simulating it."""
 
     case: Case
-    finding: Finding
-    """The finding that explains the verdict."""
+    result: CheckResult
+    """The result that explains the verdict."""
     digest: str = ""
     """A digest of all events."""
     virtual_s: float = 0.0
     cpu_s: float = field(default=0.0, compare=False)
 
     @property
-    def violation(self) -> Finding | None:
-        return self.finding if self.finding.verdict.is_violation else None
+    def violation(self) -> CheckResult | None:
+        return self.result if self.result.verdict.is_violation else None
 
     @property
     def symptom(self) -> str | None:
@@ -60,13 +60,13 @@ def simulate(case: Case) -> Simulation:
     checks = tuple(check for check in spec.checks if check is not traces_follow_raft)
     with open_run(replace(spec, checks=checks), runs=None) as session:
         session.execute(test)
-    for finding in session.findings:
-        if finding.rule == CRASHED:  # No stored run would keep the traceback.
-            raise RuntimeError("\n".join((f"cannot simulate seed {case.seed}:", *finding.details, finding.reason)))
+    for result in session.results:
+        if result.rule == CRASHED:  # No stored run would keep the traceback.
+            raise RuntimeError("\n".join((f"cannot simulate seed {case.seed}:", *result.details, result.reason)))
     cluster = session.simulated_cluster
     return Simulation(
         case,
-        by_precedence(session.findings)[0],
+        by_precedence(session.results)[0],
         digest=cluster.backend.world.run_digest.digest(),
         virtual_s=cluster.now_s,
         cpu_s=time.process_time() - began_s,

@@ -64,7 +64,7 @@ SECTIONS = {
     "Faults": ["Fault", *_subclasses(Fault), "Damage", "Trigger", "FileCall"],
     "Links": ["Link", "LinkProxy", "CLIENT", "Mode", "peer_links", "cuts"],
     "Requests and their results": [*_subclasses(Request), "Freshness", "Operation", "Outcome", "Access"],
-    "Your own checks": ["Evidence", "Finding", "Verdict", "linearizable_as", "ILLEGAL"],
+    "Your own checks": ["Evidence", "CheckResult", "Verdict", "linearizable_as", "ILLEGAL"],
     "Errors": _subclasses(Exception),
 }
 GIVEN = {"Cluster", "Network", "Client", "Process", "RoundContext", "Load", "Fault", *SECTIONS["Errors"]}

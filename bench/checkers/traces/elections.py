@@ -6,13 +6,13 @@ import math
 from bench.checkers.traces.clocks import drift_bounded_until_s
 from bench.checkers.traces.leaderships import leaderships
 from bench.core.evidence import Evidence
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import CheckResult, Verdict
 from faults.phrases import counted
 
 OVERLAP = "any overlap matters: a leader with a lease serves reads by itself, and can miss the other leader's writes"
 
 
-def one_leader_at_a_time(evidence: Evidence) -> Finding:
+def one_leader_at_a_time(evidence: Evidence) -> CheckResult:
     """Check that two nodes never report themselves leader at once, even in different terms."""
     check = "one_leader_at_a_time"
     bounded_s = drift_bounded_until_s(evidence)
@@ -26,7 +26,9 @@ def one_leader_at_a_time(evidence: Evidence) -> Finding:
             reason = f"two leaders at once {_duration(overlap_s)}: {earlier}; {later}"
             nodes = (later.node, earlier.node)
             terms = (later.term, earlier.term)
-            return Finding(check, Verdict.INVALID, reason, later.since_s, nodes=nodes, terms=terms, notes=(OVERLAP,))
+            return CheckResult(
+                check, Verdict.INVALID, reason, later.since_s, nodes=nodes, terms=terms, notes=(OVERLAP,)
+            )
     return passed_within_drift(check, len(periods), f"{counted(len(periods), 'leadership')}, no two at once", bounded_s)
 
 
@@ -36,10 +38,10 @@ def _duration(overlap_s: float) -> str:
     return "for less than 1 ms" if overlap_s < 0.001 else f"for {1000 * overlap_s:.0f} ms"
 
 
-def passed_within_drift(check: str, count: int, reason: str, bounded_s: float) -> Finding:
-    """Return the finding of a check that saw no violation in `count` leaderships before `bounded_s`."""
+def passed_within_drift(check: str, count: int, reason: str, bounded_s: float) -> CheckResult:
+    """Return the result of a check that saw no violation in `count` leaderships before `bounded_s`."""
     if math.isfinite(bounded_s):
-        return Finding(check, Verdict.SKIPPED, f"from {bounded_s:.4f} clocks drifted more than leases tolerate")
+        return CheckResult(check, Verdict.SKIPPED, f"from {bounded_s:.4f} clocks drifted more than leases tolerate")
     if not count:
-        return Finding(check, Verdict.UNKNOWN, "no trace shows a leader, so nothing was checked")
-    return Finding(check, Verdict.VALID, reason)
+        return CheckResult(check, Verdict.UNKNOWN, "no trace shows a leader, so nothing was checked")
+    return CheckResult(check, Verdict.VALID, reason)

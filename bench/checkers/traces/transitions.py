@@ -13,7 +13,7 @@ from bench.checkers.traces.rules import RULES, Rule
 from bench.checkers.traces.state import LEADER, ClusterState, TracedNode, advance
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.timeline import FaultBegan, FileDamaged
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import CheckResult, Verdict
 from bench.text.events import phrase, raw
 from faults.kinds import ClockDrift, DiskLoss
 from faults.phrases import counted
@@ -94,11 +94,11 @@ class TraceChecker:
         self.states.pop(node, None)
 
 
-def traces_follow_raft(evidence: Evidence) -> Finding:
+def traces_follow_raft(evidence: Evidence) -> CheckResult:
     """Check that Raft allows every traced transition (Figures 2 and 4, thesis 4), and report the first violation."""
     for node, trace in evidence.traces.items():
         if trace and trace[0]["event"] != "start":
-            return Finding(CHECK, Verdict.ERROR, f"the trace of {node} does not begin with its start")
+            return CheckResult(CHECK, Verdict.ERROR, f"the trace of {node} does not begin with its start")
     records = in_order(evidence.traces)
     fresh_starts = set(map(id, _starts_after_data_loss(evidence)))
     checker = TraceChecker(_last_record_times(evidence))
@@ -106,16 +106,16 @@ def traces_follow_raft(evidence: Evidence) -> Finding:
         if id(record) in fresh_starts:
             checker.lose_disk(node)
         if violation := checker.check(node, record):
-            return finding_of(violation, tuple(_details(records, position)))
+            return result_of(violation, tuple(_details(records, position)))
     if not any(record.get("role") == LEADER for _, _, record in records):
-        return Finding(CHECK, Verdict.UNKNOWN, "no trace shows a leader, so little was checked")
+        return CheckResult(CHECK, Verdict.UNKNOWN, "no trace shows a leader, so little was checked")
     traced_nodes = [node for node, trace in evidence.traces.items() if trace]
     nodes = counted(len(traced_nodes), "node")
-    return Finding(CHECK, Verdict.VALID, f"{counted(len(records), 'record')} of {nodes} follow Raft")
+    return CheckResult(CHECK, Verdict.VALID, f"{counted(len(records), 'record')} of {nodes} follow Raft")
 
 
-def finding_of(violation: RuleViolation, details: tuple[str, ...]) -> Finding:
-    """Return the finding for a violated rule, with the nodes, terms and indexes that it concerns."""
+def result_of(violation: RuleViolation, details: tuple[str, ...]) -> CheckResult:
+    """Return the result for a violated rule, with the nodes, terms and indexes that it concerns."""
     node = violation.node
     record = violation.record
     rule = violation.rule.name
@@ -123,10 +123,10 @@ def finding_of(violation: RuleViolation, details: tuple[str, ...]) -> Finding:
     if rule in COMPARED_INDEXES:
         indexes += COMPARED_INDEXES[rule](violation.state, record)
     terms = tuple(record[field] for field in ("term", "entry_term") if field in record)
-    finding = Finding(CHECK, Verdict.INVALID, str(violation), record["at_s"], details, rule=rule)
+    result = CheckResult(CHECK, Verdict.INVALID, str(violation), record["at_s"], details, rule=rule)
     members = violation.state.configuration
     electors = sorted(members.voters - {node}) if members and rule == "election_requires_majority" else []
-    return replace(finding, nodes=(node, *electors), terms=terms, indexes=indexes)
+    return replace(result, nodes=(node, *electors), terms=terms, indexes=indexes)
 
 
 def in_order(traces: Mapping[str, tuple[TraceRecord, ...]]) -> list[TimedRecord]:

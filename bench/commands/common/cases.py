@@ -11,7 +11,7 @@ from rich.console import Console
 from bench.commands.common.options import disk_option, system_option, timeout_scale_option
 from bench.commands.common.prerequisites import fetch_programs
 from bench.core.case import Case, Rounds
-from bench.core.verdict import Finding, Visibility, signature
+from bench.core.verdict import CheckResult, Visibility, signature
 from bench.report import terminal
 from bench.report.brief import brief, notable
 from bench.report.console import print_lines, write_report
@@ -26,7 +26,7 @@ from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
 from faults.disk.data_loss import DiskModel
 from faults.errors import UserError
 
-FINDING_FIELDS = ("check", "verdict", "reason", "details", "notes", "waived", "detected_by")
+RESULT_FIELDS = ("check", "verdict", "reason", "details", "notes", "waived", "detected_by")
 """The fields of a finding that the JSON output has."""
 
 round_file_option = click.option(
@@ -102,7 +102,7 @@ def prepare_runner(options: CaseOptions, name: str, round_file: str | None = Non
     return CaseRunner(runs, name, visibility, options.jobs, round_file=file)
 
 
-def print_run(out: Console, run: Run, replay: str = "", only: Finding | None = None) -> None:
+def print_run(out: Console, run: Run, replay: str = "", only: CheckResult | None = None) -> None:
     """Print the findings of a run, or `only` one, on one screen, with the command `replay` if there is one."""
     if not run.stored.report.exists():
         write_report(run.folder)
@@ -118,5 +118,5 @@ def as_json(run: Run) -> dict[str, Any]:
         "digest": run.digest,
         "folder": str(run.folder),
         "repeat_command": terminal.repeat_command(run.stored) if run.folder.exists() else "",
-        "findings": [{name: getattr(finding, name) for name in FINDING_FIELDS} for finding in run.findings],
+        "checks": [{name: getattr(result, name) for name in RESULT_FIELDS} for result in run.results],
     }

@@ -242,7 +242,7 @@ def _print_case(out: Console, search: Search, result: CaseResult, *, verbose: bo
 def _announcement(search: Search, kind: str, after_s: float) -> str:
     """Name a new kind of violation, whose case may still be running."""
     if failure := search.result.failures.get(kind):
-        verdict = failure.finding.verdict
+        verdict = failure.result.verdict
         seed = failure.case.seed
     else:
         verdict = Verdict(search.proven[kind].verdict)
@@ -270,7 +270,7 @@ def _print_result(out: Console, search: Search, seconds: float, *, verbose: bool
 
 def _as_json(search: Search) -> dict[str, object]:
     counting = (failure for failure in search.totals.failed if failure.kind not in search.result.ignored)
-    failed = sorted(counting, key=lambda failure: failure.finding.verdict.rank)
+    failed = sorted(counting, key=lambda failure: failure.result.verdict.rank)
     runs = list({failure.run.folder: failure.run for failure in failed if failure.run}.values())
     document: dict[str, object] = {
         "cases": count(search.done),
@@ -280,7 +280,7 @@ def _as_json(search: Search) -> dict[str, object]:
     }
     result = search.result
     violation = None
-    if runs and failed[0].finding.verdict is result.verdict:
+    if runs and failed[0].result.verdict is result.verdict:
         folder = runs[0].folder
         file = folder / SMALLEST if (folder / SMALLEST).exists() else folder / CASE
         violation = {"seed": failed[0].case.seed, "file": str(file), **as_json(runs[0])}
@@ -296,6 +296,6 @@ def _junit_cases(search: Search) -> Iterator[JunitCase]:
     result = search.result
     for kind in sorted(result.kinds):
         failure = result.failures[kind]
-        yield JunitCase(kind, failure.finding.verdict, failure.run, failure.finding.reason)
+        yield JunitCase(kind, failure.result.verdict, failure.run, failure.result.reason)
     if not result.kinds:
         yield JunitCase("search", result.verdict, message=result.reason)

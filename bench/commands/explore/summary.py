@@ -18,7 +18,7 @@ from rich.console import Console
 
 from bench.checkers.fault_coverage import REAL_PARTITIONS
 from bench.core.coverage import Coverage
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import CheckResult, Verdict
 from bench.report import terminal
 from bench.report.brief import ROWS, brief, height
 from bench.report.console import print_lines
@@ -156,7 +156,7 @@ def summary_as_json(search: Search, seconds: float) -> dict[str, object]:
 
 def _violation_as_json(search: Search, kind: str) -> dict[str, object]:
     failure = search.result.failures[kind]
-    finding = failure.finding
+    finding = failure.result
     return {
         "verdict": finding.verdict,
         "name": kind,
@@ -182,30 +182,30 @@ def _describe_violation(search: Search, kind: str, rows: float) -> list[str]:
         return [*brief(view_of(run.stored), [finding], replay, rows - len(commands)), *commands]
     finding = replace(_with_occurrences(search, kind), details=())
     system = terminal.system_of(run.stored.manifest) if run else ""
-    lines = [*terminal.finding(finding, system=system), *terminal.advice([finding])]
+    lines = [*terminal.result(finding, system=system), *terminal.advice([finding])]
     if run and has_report:
         lines.append(f"report: {terminal.relative_path(run.stored.report)}")
     return [*lines, f"replay: {replay}", *commands]
 
 
-def _with_occurrences(search: Search, kind: str, *, names_round: bool = True) -> Finding:
+def _with_occurrences(search: Search, kind: str, *, names_round: bool = True) -> CheckResult:
     """Return the finding with a note on how often and where it showed. The waivers are left to the totals."""
     failure = search.result.failures[kind]
     cases = count(search.result.failing_seeds[kind])
     where = where_it_reproduced(failure) if names_round else ""
-    notes = list(failure.finding.notes)
+    notes = list(failure.result.notes)
     if cases > 1:
         notes.append(f"{cases} cases showed it, this one in {where}" if where else f"{cases} cases showed it")
     elif where:
         notes.append(f"it reproduced in {where}")
-    return replace(failure.finding, notes=tuple(notes), waived=())
+    return replace(failure.result, notes=tuple(notes), waived=())
 
 
 def _replay_command(search: Search, kind: str) -> str:
     if kind in search.replay_commands:
         return search.replay_commands[kind]
     failure = search.result.failures[kind]
-    if failure.run and failure.finding == failure.run.decisive:  # A run's own case answers only for that finding.
+    if failure.run and failure.result == failure.run.decisive:  # A run's own case answers only for that finding.
         return terminal.repeat_command(failure.run.stored)
     return replay_command(search.result, kind, search.runner.round_file)
 
@@ -216,7 +216,7 @@ def _report_of(failure: CaseResult) -> str:
 
 
 def _cases_by_verdict(search: Search) -> Counter[Verdict]:
-    return Counter(executed.finding.verdict for executed in search.totals.executed if executed.is_decided)
+    return Counter(executed.result.verdict for executed in search.totals.executed if executed.is_decided)
 
 
 def _time_shares(coverage: Coverage) -> dict[str, float]:
@@ -253,7 +253,7 @@ def _totals(search: Search, seconds: float, *, is_whole: bool) -> Iterator[str]:
         operations += f"; {share:.0%} of {writes} verified, by a later read or by a condition"
     has_data = not search.space.system.definition.why_unsupported("workload")
     yield operations if has_data else "the cluster has no data, so only its views and crashes were checked"
-    findings = (finding for executed in search.totals.executed if executed.run for finding in executed.run.findings)
+    findings = (finding for executed in search.totals.executed if executed.run for finding in executed.run.results)
     fallbacks = {finding.reason for finding in findings if finding.check == REAL_PARTITIONS}
     yield from (f"note: {fallback}" for fallback in fallbacks)
     yield from terminal.waivers(dict(coverage.waived.most_common()))
@@ -330,7 +330,7 @@ def print_overview(out: Console, result: SearchResult, round_file: Path | None =
     for kind in result.kinds:
         failure = result.failures[kind]
         seeds = counted(count(result.failing_seeds[kind]), "seed")
-        lines.append(f"  {failure.finding.verdict} {kind}: {seeds}; the smallest case has {failure.case.body.size}")
+        lines.append(f"  {failure.result.verdict} {kind}: {seeds}; the smallest case has {failure.case.body.size}")
         lines.append(f"    {replay_command(result, kind, round_file)}")
     lines += [f"  {line}" for line in result.describe_ignored()]
     print_lines(out, "\n".join(lines))
@@ -339,7 +339,7 @@ def print_overview(out: Console, result: SearchResult, round_file: Path | None =
 def overview_as_json(result: SearchResult) -> dict[str, object]:
     violations = [
         {
-            "check": result.failures[kind].finding.check,
+            "check": result.failures[kind].result.check,
             "name": kind,
             "seeds": result.failing_seeds[kind],
             "file": str(result.case_file(runs_path(), kind)),

@@ -19,7 +19,7 @@ import msgspec
 from flask import Blueprint, Response, render_template, request, send_from_directory
 
 from bench import report
-from bench.core.verdict import Finding
+from bench.core.verdict import CheckResult
 from bench.workloads import WORKLOADS
 
 T = TypeVar("T")
@@ -102,7 +102,7 @@ def cluster_blueprint(
     status: Callable[[], StatusJson],
     picture: Callable[[], str],
     events_after: EventsAfter,
-    violation: Callable[[], Finding | None],
+    violation: Callable[[], CheckResult | None],
 ) -> Blueprint:
     """Return the routes that serve a cluster's data."""
     blueprint = Blueprint("cluster", __name__)

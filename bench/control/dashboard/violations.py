@@ -11,7 +11,7 @@ from pathlib import Path
 import msgspec
 
 from bench import PROGRAM
-from bench.core.verdict import Finding, Verdict, first_violation
+from bench.core.verdict import CheckResult, Verdict, first_violation
 from bench.runs import store
 from bench.runs.checking import LIMIT_S, recheck
 from bench.systems.spec import SystemSpec
@@ -30,9 +30,9 @@ class RunningChecks:
     def __init__(self, folder: Path, system: str) -> None:
         self._folder = folder
         self._system = system
-        self._violation: Finding | None = None
+        self._violation: CheckResult | None = None
 
-    def violation(self) -> Finding | None:
+    def violation(self) -> CheckResult | None:
         """Return the first violation or ERROR so far, if any, or else UNKNOWN if the run cannot be checked."""
         size = store.read(self._folder).evidence_bytes
         if size > MAX_BYTES:
@@ -46,27 +46,27 @@ class RunningChecks:
             return self._violation or self._not_checked(str(error))
         return self._violation
 
-    def _check_in_new_process(self) -> Finding | None:
+    def _check_in_new_process(self) -> CheckResult | None:
         flags = ["-P"] if sys.flags.safe_path else []  # A checkout in the working folder would hide an installation.
         argv = [sys.executable, *flags, "-m", __name__, str(self._folder), self._system]
         done = run_program(argv, env=os.environ, folder=Path.cwd(), timeout_s=LIMIT_S)
         if done.returncode:
             last_line = done.stderr.decode(errors="replace").strip().rpartition("\n")[2]
             raise ChildProcessError(f"the checks exited with status {done.returncode} ({last_line or 'no output'})")
-        finding: Finding | None = msgspec.json.decode(done.stdout.splitlines()[-1], type=Finding | None)
-        return finding
+        result: CheckResult | None = msgspec.json.decode(done.stdout.splitlines()[-1], type=CheckResult | None)
+        return result
 
-    def _not_checked(self, why: str) -> Finding:
+    def _not_checked(self, why: str) -> CheckResult:
         command = f"{PROGRAM} check {self._folder.name}"
-        return Finding("page", Verdict.UNKNOWN, f"this page cannot check the run: {why}; use: {command}")
+        return CheckResult("page", Verdict.UNKNOWN, f"this page cannot check the run: {why}; use: {command}")
 
 
-def _first_failure(folder: Path, system: str) -> Finding | None:
+def _first_failure(folder: Path, system: str) -> CheckResult | None:
     workload = default_workload(SystemSpec.parse(system).definition)
     result = recheck(store.read(folder), workload.all_checks)
     # The outcome of a kept test is an ERROR only because its run has not ended yet.
-    errors = (finding for finding in result.findings.offline if finding.verdict is Verdict.ERROR)
-    return first_violation(result.findings.all) or next(errors, None)
+    errors = (check_result for check_result in result.results.offline if check_result.verdict is Verdict.ERROR)
+    return first_violation(result.results.all) or next(errors, None)
 
 
 if __name__ == "__main__":

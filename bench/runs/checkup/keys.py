@@ -16,7 +16,7 @@ import msgspec
 from bench.core.errors import DidNotStartError, WaitTimeoutError
 from bench.core.operations import Access, Invoke, Outcome, Request, Response
 from bench.core.steps import Send, Step
-from bench.core.verdict import Anomaly, Finding, Verdict
+from bench.core.verdict import Anomaly, CheckResult, Verdict
 from bench.live.backend import LiveCluster
 from bench.runs.checkup.results import StepError
 from bench.systems.config.http import ConfiguredConnection, templates_of
@@ -354,9 +354,9 @@ class KeyProbe:
         """Return the error for a wrong read, with the anomaly that the checks would report for it."""
         is_outdated = wrong.response.result in (None, *self._values)
         anomaly = Anomaly.LOST_OR_STALE if is_outdated else Anomaly.CORRUPT_READ
-        finding = Finding("doctor", Verdict.INVALID, problem, anomaly=anomaly)
+        result = CheckResult("doctor", Verdict.INVALID, problem, anomaly=anomaly)
         lines = [line for exchange in (wrong, *later) for line in exchange.lines]
-        return StepError(problem, advice, lines, wrong.node, finding)
+        return StepError(problem, advice, lines, wrong.node, result)
 
     def _misread(self, problem: str, wrong: Exchange) -> StepError:
         result = wrong.response.result

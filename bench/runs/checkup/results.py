@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from typing import Literal, NamedTuple
 
-from bench.core.verdict import Finding
+from bench.core.verdict import CheckResult
 from faults.errors import UserError
 
 
@@ -16,7 +16,7 @@ class StepResult(NamedTuple):
     """The requests, the responses and a node's last log lines, if the step has failed."""
     advice: str = ""
     """The change that the evidence of a failed step points to, if any."""
-    violation: Finding | None = None
+    violation: CheckResult | None = None
     """The violation that the step has shown. A case of its writes and restarts should repeat it."""
 
 
@@ -29,7 +29,7 @@ class StepError(UserError):
         advice: str = "",
         evidence: Sequence[str] = (),
         node: str = "",
-        violation: Finding | None = None,
+        violation: CheckResult | None = None,
     ) -> None:
         super().__init__(problem)
         self.advice = advice

@@ -13,7 +13,7 @@ from bench.core.operations import Access
 from bench.core.status import NodeStatus, leader_among
 from bench.core.steps import Restart, StartClients, Step, Steps, StopClients, Wait
 from bench.core.timeline import NotFollowed, Record, Remark, select
-from bench.core.verdict import Finding, Verdict, by_precedence, distinct_violations, first_violation, signature
+from bench.core.verdict import CheckResult, Verdict, by_precedence, distinct_violations, first_violation, signature
 from bench.live.backend import LiveCluster
 from bench.live.log import LAST_LINES
 from bench.recovery.phase import RecoveryMode, RecoveryPhase
@@ -47,8 +47,8 @@ class Replay(NamedTuple):
 
     run: Run
     """The last attempt, which stores the case."""
-    reproduced: Finding | None
-    others: list[tuple[Finding, Run]]
+    reproduced: CheckResult | None
+    others: list[tuple[CheckResult, Run]]
     """Each different violation, with an attempt that has shown it instead."""
 
 
@@ -58,7 +58,7 @@ class Checkup(NamedTuple):
     """The stored run, which has the nodes' whole log."""
     notes: list[str]
     """Each system call or kind of write that the nodes used and that escapes some faults, with the consequence."""
-    other: Finding | None
+    other: CheckResult | None
     """A violation that the run's checks have found, if the failed step has shown none. `replay` is then about it."""
     replay: Replay | None
 
@@ -91,7 +91,7 @@ def check_up(
         outcome = session.end_test(failure)
     notes = [f"{record.interface}: {record.effect}" for record in select(cluster.timeline, NotFollowed)]
     replay = None
-    other = None if result.violation else first_violation(session.findings)
+    other = None if result.violation else first_violation(session.results)
     found = result.violation or other
     if failure and steps.executed and found:
         on_progress("repeating that as a case")
@@ -101,7 +101,7 @@ def check_up(
     return Checkup(outcome.verdict is Verdict.VALID, session.folder, notes, other, replay)
 
 
-def _reproduce(case: Case, found: Finding, runs: Path) -> Replay:
+def _reproduce(case: Case, found: CheckResult, runs: Path) -> Replay:
     """Run the case until it reproduces the violation `found`, and store it with that violation and its rate."""
     wanted = kept_violation(found, Coverage())
     run_once = partial(run_case, case, runs=runs, world="live", name=REQUIRED.name, recovery=RecoveryMode.QUICK)
@@ -111,7 +111,7 @@ def _reproduce(case: Case, found: Finding, runs: Path) -> Replay:
     kept = case.kept_for(kept_violation(reproduced or found, last.coverage))
     store.write_atomically(last.folder / store.CASE, with_rate(kept, attempts).to_json())
     misses = attempts[:-1] if reproduced else attempts
-    others = {str(signature(other)): (other, run) for run in misses for other in distinct_violations(run.findings)}
+    others = {str(signature(other)): (other, run) for run in misses for other in distinct_violations(run.results)}
     return Replay(last, reproduced, list(others.values()))
 
 
@@ -358,17 +358,17 @@ class _Steps:
         """Run the recovery phase, which reads every write back, and run all checks. A stall is reported at once."""
         RecoveryPhase(self._backend, self._cluster.injector).run()
         self._backend.links.scan_bypasses()
-        findings = checking.check_all(self._checks, self._backend.evidence())
-        finding = by_precedence(findings)[0]
-        if finding.verdict.exit_status:
-            problem = f"{finding.verdict}: {finding.reason}"
-            evidence = [*finding.notes, *finding.advice, *self._failed_requests()]
-            if finding.verdict is not Verdict.INVALID:
+        results = checking.check_all(self._checks, self._backend.evidence())
+        result = by_precedence(results)[0]
+        if result.verdict.exit_status:
+            problem = f"{result.verdict}: {result.reason}"
+            evidence = [*result.notes, *result.advice, *self._failed_requests()]
+            if result.verdict is not Verdict.INVALID:
                 raise StepError(problem, evidence=evidence)
             advice = (
                 "compare the system config with docs/reference/contract.md; if it is right, this is the system's bug"
             )
-            raise StepError(problem, advice, evidence, violation=finding)
+            raise StepError(problem, advice, evidence, violation=result)
         return "every acknowledged write was read back, and all checks pass"
 
     def _failed_requests(self) -> list[str]:

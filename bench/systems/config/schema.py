@@ -381,7 +381,7 @@ class SystemConfig(_Table, frozen=True, kw_only=True):
     """Set this to `"keep-running"` if a removed node runs on, and can restart and join again with its data. Without
     this key, it may exit."""
     expected: tuple[Expected, ...] = ()
-    """The exits, log lines and outages that are by design, and so are no findings."""
+    """The exits, log lines and outages that are by design, and so are no results."""
     by_design: str = ""
     """Set this to `"nothing-else"` if `expected` is complete. Without this key, a CRASH or an OUTAGE suggests the entry
     that would declare it expected."""

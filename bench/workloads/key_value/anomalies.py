@@ -18,7 +18,7 @@ from bench.checkers.calls import violation
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation
 from bench.core.timeline import Status, Stopped
-from bench.core.verdict import Anomaly, Finding
+from bench.core.verdict import Anomaly, CheckResult
 from bench.text.phrases import short
 from bench.workloads.key_value.histories import Effect, KeyHistory, KeyRead
 from bench.workloads.key_value.requests import MISMATCH, Cas
@@ -35,15 +35,15 @@ def name_wrong_read(
     read: KeyRead,
     missed: Effect | None = None,
     recovery_s: float = math.inf,
-) -> Finding | None:
-    """Return the finding for the read, or None if its anomaly has no name.
+) -> CheckResult | None:
+    """Return the result for the read, or None if its anomaly has no name.
 
     `missed` is a write that the read must reflect. From `recovery_s` on, all faults were healed.
     """
     wrong = _WrongRead(check, history, read)
     if read.value is not None and not wrong.sources:
-        if finding := wrong.as_failed_write():
-            return finding
+        if result := wrong.as_failed_write():
+            return result
         # Another client may have written the value. The read has then still missed the acknowledged write.
         has_other_writer = unrecorded_writes(evidence).first_s < read.operation.completed_s
         if missed is None or not has_other_writer:
@@ -51,8 +51,8 @@ def name_wrong_read(
     overwrite = missed or wrong.overwrite()
     if overwrite is None:
         return wrong.as_non_monotonic_read() or wrong.as_changed_index()
-    if finding := wrong.as_duplicate_write(overwrite):
-        return finding
+    if result := wrong.as_duplicate_write(overwrite):
+        return result
     # A recovery phase restarts stalled nodes. The reads before that say nothing about what they end with.
     stops_s = [stop.at_s for stop in evidence.records(Stopped) if stop.at_s < read.operation.invoked_s]
     miss = _MissedWrite(check, history, read, overwrite, max([recovery_s, *stops_s]))
@@ -83,7 +83,7 @@ class _WrongRead:
             return last
         return None
 
-    def as_failed_write(self) -> Finding | None:
+    def as_failed_write(self) -> CheckResult | None:
         """The value has no source, but a write of it was refused."""
         refused = next((write for write, value in self._history.writes if value == self._read.value), None)
         if refused is None:
@@ -91,8 +91,8 @@ class _WrongRead:
         clause = f", which {refused.node} had refused ({refused.reason})"
         if refused.reason == MISMATCH and self._condition_held(refused):
             clause += " although only its own effect can have broken its condition"
-            return self._finding(Anomaly.DUPLICATE_WRITE, clause, refused)
-        return self._finding(Anomaly.FAILED_WRITE_APPLIED, clause, refused)
+            return self._result(Anomaly.DUPLICATE_WRITE, clause, refused)
+        return self._result(Anomaly.FAILED_WRITE_APPLIED, clause, refused)
 
     def _condition_held(self, write: Operation) -> bool:
         """Return whether the write expected the index of the key's last write, and no write came before its effect."""
@@ -103,11 +103,11 @@ class _WrongRead:
         indexes = [effect.log_index for effect in effects if effect.write.invoked_s < until_s]
         return None not in indexes and max(filter(None, indexes), default=0) == write.request.expected_index
 
-    def as_corrupt_read(self) -> Finding:
+    def as_corrupt_read(self) -> CheckResult:
         """No client has tried to write the value."""
-        return self._finding(Anomaly.CORRUPT_READ, ", which no client wrote")
+        return self._result(Anomaly.CORRUPT_READ, ", which no client wrote")
 
-    def as_duplicate_write(self, overwrite: Effect) -> Finding | None:
+    def as_duplicate_write(self, overwrite: Effect) -> CheckResult | None:
         """The value came back after `overwrite`: at a later index, or for good while its write was still pending."""
         source = self._only_source()
         seen = self._first_seen
@@ -123,9 +123,9 @@ class _WrongRead:
         if not is_repeated:
             return None
         clause = f" again, after {overwrite.write.node} had acknowledged its overwrite"
-        return self._finding(Anomaly.DUPLICATE_WRITE, clause, source.write, seen, overwrite.write)
+        return self._result(Anomaly.DUPLICATE_WRITE, clause, source.write, seen, overwrite.write)
 
-    def as_non_monotonic_read(self) -> Finding | None:
+    def as_non_monotonic_read(self) -> CheckResult | None:
         """The key went back to a value that was read before, or to being absent."""
         is_older_state = self._first_seen is not None or self._read.value is None
         if not is_older_state or not self._earlier:
@@ -134,9 +134,9 @@ class _WrongRead:
         if previous.value == self._read.value:
             return None
         clause = f", after {previous.operation.node} had returned {shown_value(previous.value)}"
-        return self._finding(Anomaly.NON_MONOTONIC_READ, clause, previous.operation)
+        return self._result(Anomaly.NON_MONOTONIC_READ, clause, previous.operation)
 
-    def as_changed_index(self) -> Finding | None:
+    def as_changed_index(self) -> CheckResult | None:
         """The value has another index than the one at which its write was acknowledged."""
         source = self._only_source()
         index = self._op.modify_index
@@ -144,14 +144,14 @@ class _WrongRead:
             return None
         if index < (source.log_index or 0) and self._op.completed_s < source.write.completed_s:
             clause = f" with index {index}, before {source.write.node} acknowledged it with index {source.log_index}"
-            return self._finding(Anomaly.DUPLICATE_WRITE, clause, source.write)
-        return self._finding(Anomaly.CHANGED_INDEX, f" with index {index}, not {source.log_index}", source.write)
+            return self._result(Anomaly.DUPLICATE_WRITE, clause, source.write)
+        return self._result(Anomaly.CHANGED_INDEX, f" with index {index}, not {source.log_index}", source.write)
 
     def _only_source(self) -> Effect | None:
         """Return the write of the value, if the read returned one and no other write may have left it."""
         return self.sources[0] if self._read.value and len(self.sources) == 1 else None
 
-    def _finding(self, anomaly: Anomaly, clause: str, *earlier: Operation) -> Finding:
+    def _result(self, anomaly: Anomaly, clause: str, *earlier: Operation) -> CheckResult:
         """Return a violation that describes the read, continues with `clause`, and also cites `earlier`."""
         op = self._op
         returned = f"{op.node} returned {shown_value(self._read.value)} for {self._history.key} at {op.completed_s:.4f}"
@@ -192,7 +192,7 @@ class _MissedWrite:
             return []
         return sorted(node for node, last in self._last.items() if last.value == self._read.value)
 
-    def as_lost_write(self, evidence: Evidence) -> Finding | None:
+    def as_lost_write(self, evidence: Evidence) -> CheckResult | None:
         """The key ends with the old value, and no node has a newer one."""
         write = self._missed.write
         op = self._read.operation
@@ -213,7 +213,7 @@ class _MissedWrite:
         cited = [write, confirmation, op] if confirmation else [write, op]
         return violation(self._check, reason, *cited).named(anomaly)
 
-    def as_diverged_replicas(self) -> Finding | None:
+    def as_diverged_replicas(self) -> CheckResult | None:
         """The read's node ends with the old value, while other nodes have a newer one."""
         write = self._missed.write
         op = self._read.operation
@@ -224,7 +224,7 @@ class _MissedWrite:
         cited = [write, confirmation, op] if confirmation and confirmation.node == op.node else [write, op]
         return violation(self._check, reason, *cited).named(Anomaly.DIVERGED_REPLICAS)
 
-    def as_stale_read(self) -> Finding:
+    def as_stale_read(self) -> CheckResult:
         """No later read shows that the old value stays."""
         write = self._missed.write
         op = self._read.operation

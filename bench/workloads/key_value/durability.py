@@ -20,7 +20,7 @@ from bench.analysis.periods import fault_periods
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Outcome, Request
 from bench.core.timeline import Commanded, Converged, FaultBegan, RecoveryFinished, RoundEnded
-from bench.core.verdict import Anomaly, Finding, Verdict, by_precedence
+from bench.core.verdict import Anomaly, CheckResult, Verdict, by_precedence
 from bench.workloads.key_value.anomalies import name_wrong_read
 from bench.workloads.key_value.histories import Effect, KeyHistory, KeyRead, Replicas, key_histories
 from bench.workloads.key_value.requests import Cas, Delete, Freshness, Get, GetAll, WriteRequest
@@ -31,32 +31,32 @@ KEYS_PER_READ = 500
 """The most keys that one final read requests."""
 
 
-def acknowledged_writes_survive(evidence: Evidence) -> Finding:
+def acknowledged_writes_survive(evidence: Evidence) -> CheckResult:
     """Check that each fresh read returns the last acknowledged write of its key, or a possibly later one.
 
     Reports UNKNOWN if a key has no fresh read after its last acknowledged write.
     """
     written = [history for history in key_histories(evidence).values() if history.acknowledged]
     if not written:
-        return Finding(CHECK, Verdict.UNKNOWN, "no write was acknowledged, so nothing was checked")
+        return CheckResult(CHECK, Verdict.UNKNOWN, "no write was acknowledged, so nothing was checked")
     wrong = wrong_reads(CHECK, evidence)
-    if lost := next((finding for finding in wrong if finding.anomaly is not Anomaly.STALE_READ), None):
+    if lost := next((result for result in wrong if result.anomaly is not Anomaly.STALE_READ), None):
         return lost
     if wrong:  # `linearizable` reports a stale read.
         return replace(wrong[0], is_secondary=True)
     written = [history for history in written if not _is_overwritten_by_others(history, evidence)]
     if not written:
-        return Finding(CHECK, Verdict.SKIPPED, "other clients have written each key last")
+        return CheckResult(CHECK, Verdict.SKIPPED, "other clients have written each key last")
     replicas = evidence.derive(Replicas)
     readers_of_keys = [_readers(history, replicas) for history in written]
     if unread := readers_of_keys.count(set()):
         reason = f"{unread} of {counted(len(written), 'written key')} not read back after the last acknowledged write"
-        return Finding(CHECK, Verdict.UNKNOWN, f"{reason}, because the final reads did not complete")
+        return CheckResult(CHECK, Verdict.UNKNOWN, f"{reason}, because the final reads did not complete")
     count = sum(len(history.acknowledged) for history in written)
     each = "each" if count == len(written) else f"of {counted(len(written), 'key')}, the last of each"
     readers_of_all = set.intersection(*readers_of_keys)
     nodes = listed(sorted(readers_of_all)) if readers_of_all else "some node"
-    return Finding(CHECK, Verdict.VALID, f"{counted(count, 'acknowledged write')}, {each} read back from {nodes}")
+    return CheckResult(CHECK, Verdict.VALID, f"{counted(count, 'acknowledged write')}, {each} read back from {nodes}")
 
 
 def _is_overwritten_by_others(history: KeyHistory, evidence: Evidence) -> bool:
@@ -123,19 +123,19 @@ def _last_acknowledged_s(evidence: Evidence) -> dict[str, float]:
     return last_s
 
 
-def wrong_reads(check: str, evidence: Evidence) -> list[Finding]:
+def wrong_reads(check: str, evidence: Evidence) -> list[CheckResult]:
     """Return the anomaly of each key's first read that misses an acknowledged write, in the order of time."""
     replicas = evidence.derive(Replicas)
     recovery_s = _recovery_s(evidence)
-    findings = []
+    results = []
     for history in key_histories(evidence).values():
         first_loss = next(_losses(history, _fresh_s(history, replicas)), None)
         if first_loss is None:
             continue
         missed, read = first_loss
-        if finding := name_wrong_read(check, evidence, history, read, missed, recovery_s):
-            findings.append(finding)
-    return by_precedence(findings)
+        if result := name_wrong_read(check, evidence, history, read, missed, recovery_s):
+            results.append(result)
+    return by_precedence(results)
 
 
 def _recovery_s(evidence: Evidence) -> float:

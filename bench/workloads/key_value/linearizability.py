@@ -10,7 +10,7 @@ from bench.checkers.fault_coverage import duplicated_writes
 from bench.checkers.models import Call, Model
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation
-from bench.core.verdict import Anomaly, Finding, Verdict
+from bench.core.verdict import Anomaly, CheckResult, Verdict
 from bench.workloads.key_value.anomalies import name_wrong_read
 from bench.workloads.key_value.durability import wrong_reads
 from bench.workloads.key_value.histories import fresh_reads, key_histories
@@ -28,37 +28,37 @@ MODELS: Mapping[str, Model] = {
 """The models by their name on the command line."""
 
 
-def linearizable(evidence: Evidence) -> Finding:
+def linearizable(evidence: Evidence) -> CheckResult:
     """Check that writes and fresh reads are linearizable, with the writes in log order."""
-    finding = _check_order(evidence)
-    if finding.verdict is not Verdict.INVALID:
-        return finding
+    result = _check_order(evidence)
+    if result.verdict is not Verdict.INVALID:
+        return result
     missed = wrong_reads(CHECK, evidence)
     if not missed:
-        return _with_anomaly(finding, evidence) or replace(finding, is_secondary=True)
+        return _with_anomaly(result, evidence) or replace(result, is_secondary=True)
     stale = [wrong for wrong in missed if wrong.anomaly is Anomaly.STALE_READ]
     # `acknowledged_writes_survive` reports the other anomalies. A replay must still find a stale read beside them.
-    return replace(next(iter(stale), finding), is_secondary=len(stale) < len(missed))
+    return replace(next(iter(stale), result), is_secondary=len(stale) < len(missed))
 
 
-def _with_anomaly(finding: Finding, evidence: Evidence) -> Finding | None:
+def _with_anomaly(result: CheckResult, evidence: Evidence) -> CheckResult | None:
     """Return the violation under the name of its anomaly, if it showed at a read whose anomaly has one.
 
     If it showed at the refusal of a write, a read of that write's value names it.
     """
     histories = key_histories(evidence)
-    for key in finding.objects:
+    for key in result.objects:
         writes = histories[key].writes
-        refused = {value for write, value in writes if value and not write.ok and write.completed_s == finding.at_s}
+        refused = {value for write, value in writes if value and not write.ok and write.completed_s == result.at_s}
         for read in histories[key].reads:
-            if read.operation.completed_s != finding.at_s and read.value not in refused:
+            if read.operation.completed_s != result.at_s and read.value not in refused:
                 continue
             if named := name_wrong_read(CHECK, evidence, histories[key], read):
-                return replace(finding, reason=named.reason, anomaly=named.anomaly)
+                return replace(result, reason=named.reason, anomaly=named.anomaly)
     return None
 
 
-def _check_order(evidence: Evidence) -> Finding:
+def _check_order(evidence: Evidence) -> CheckResult:
     is_fresh = fresh_reads(evidence)
     operations = (op for op in evidence.history if isinstance(op.request, WriteRequest) or is_fresh(op))
     strict_deletes = evidence.guarantees.get("deletes") == "strict"
@@ -71,8 +71,8 @@ def _check_order(evidence: Evidence) -> Finding:
         reason = f"{higher.source.node} acknowledged index {higher.version} at "
         reason += f"{higher.completed_s:.4f}, and {lower.source.node} gave index {lower.version} to a write"
         reason += f" invoked at {lower.invoked_s:.4f}"
-        finding = violation(CHECK, reason, higher.source, lower.source).named(Anomaly.REORDERED_WRITES)
-        return replace(finding, at_s=lower.completed_s)
+        result = violation(CHECK, reason, higher.source, lower.source).named(Anomaly.REORDERED_WRITES)
+        return replace(result, at_s=lower.completed_s)
     return check_calls(CHECK, calls, strict_kv if strict_deletes else kv)
 
 

@@ -19,7 +19,7 @@ from typing import NamedTuple
 from bench.checkers.calls import violation
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation
-from bench.core.verdict import Anomaly, Finding, Verdict, passed
+from bench.core.verdict import Anomaly, CheckResult, Verdict, passed
 from bench.text.phrases import short
 from bench.workloads.key_value.anomalies import name_wrong_read
 from bench.workloads.key_value.histories import KeyHistory, KeyRead, Replicas, key_histories
@@ -50,7 +50,7 @@ class BoundedRead(NamedTuple):
     """`first` and `last` bound the indexes or times at which all keys had their values."""
 
 
-def stale_reads_were_written(evidence: Evidence) -> Finding:
+def stale_reads_were_written(evidence: Evidence) -> CheckResult:
     """Check that each local read returns the value of a write that may have taken effect by then."""
     check = "stale_reads_were_written"
     reads = _stale_reads(evidence)
@@ -75,8 +75,8 @@ def stale_reads_were_written(evidence: Evidence) -> Finding:
         may_recur = not cas.expected_index and None in history.effects  # A deletion restores the index 0.
         if winner.request != cas and not may_recur:
             reason = f"{read.node} returned {cas.key} from a compare-and-set that lost to another"
-            finding = violation(check, reason, write, winner, read).named(Anomaly.DIRTY_READ)
-            return replace(finding, is_secondary=True)
+            result = violation(check, reason, write, winner, read).named(Anomaly.DIRTY_READ)
+            return replace(result, is_secondary=True)
     return passed(check, len(reads), f"{counted(len(reads), 'local read')}, all of written values", "no local read")
 
 
@@ -88,7 +88,7 @@ def _stale_reads(evidence: Evidence) -> list[tuple[KeyHistory, Operation]]:
     return sorted(reads, key=lambda pair: pair[1].completed_s)
 
 
-def _unwritten_value(check: str, key: str, read: Operation, later_writes: Sequence[Operation]) -> Finding:
+def _unwritten_value(check: str, key: str, read: Operation, later_writes: Sequence[Operation]) -> CheckResult:
     why = "no client wrote"
     if later_writes:
         why = f"was not written until {min(write.invoked_s for write in later_writes):.4f}"
@@ -96,12 +96,12 @@ def _unwritten_value(check: str, key: str, read: Operation, later_writes: Sequen
     return violation(check, reason, read).named(Anomaly.UNWRITTEN_VALUE)
 
 
-def reads_never_go_back(evidence: Evidence) -> Finding:
+def reads_never_go_back(evidence: Evidence) -> CheckResult:
     """Check that successive reads from one incarnation of a node never return an older state, if that is claimed."""
     check = "reads_never_go_back"
     claim = evidence.guarantees.get("monotonic_reads", "none")
     if claim == "none":
-        return Finding(check, Verdict.SKIPPED, "the system config does not claim monotonic_reads")
+        return CheckResult(check, Verdict.SKIPPED, "the system config does not claim monotonic_reads")
     reads = list(_bounded_reads(evidence, Get, GetAll))
     if claim == "stale":  # A node may forward a fresh read, whose result then says nothing about its own state.
         reads = [read for read in reads if read.operation.request.access is Access.STALE_READ]
@@ -119,13 +119,13 @@ def reads_never_go_back(evidence: Evidence) -> Finding:
         if former is not None and read.last < former.first:
             reason = f"{read.operation.node} returned a value written {_at(former.first, evidence)}, "
             reason += f"then one last valid {_at(read.last, evidence)}"
-            finding = violation(check, reason, former.operation, read.operation).named(Anomaly.NON_MONOTONIC_READ)
-            return replace(finding, is_secondary=True)
+            result = violation(check, reason, former.operation, read.operation).named(Anomaly.NON_MONOTONIC_READ)
+            return replace(result, is_secondary=True)
     count = sum(read.first > 0 for read in reads)
     return passed(check, count, f"{counted(count, 'read')}, monotonic on each node", f"no read {WITH_BOUND}")
 
 
-def batch_reads_are_atomic(evidence: Evidence) -> Finding:
+def batch_reads_are_atomic(evidence: Evidence) -> CheckResult:
     """Check that each batch read returns values that existed together at one instant."""
     check = "batch_reads_are_atomic"
     reads = list(_bounded_reads(evidence, GetAll))
@@ -135,13 +135,13 @@ def batch_reads_are_atomic(evidence: Evidence) -> Finding:
             older = min(read.spans, key=lambda key: read.spans[key].last)
             reason = f"{read.operation.node} returned {newer} as written {_at(read.first, evidence)}, "
             reason += f"but {older} as last valid {_at(read.last, evidence)}"
-            finding = violation(check, reason, read.operation)
-            return _as_skipped_write(finding, read, older, evidence) or finding.named(Anomaly.FRACTURED_READ)
+            result = violation(check, reason, read.operation)
+            return _as_skipped_write(result, read, older, evidence) or result.named(Anomaly.FRACTURED_READ)
     count = sum(read.first > 0 and len(read.spans) > 1 for read in reads)
     return passed(check, count, f"{counted(count, 'read')} of several keys, all atomic", f"no batch read {WITH_BOUND}")
 
 
-def _as_skipped_write(finding: Finding, read: BoundedRead, key: str, evidence: Evidence) -> Finding | None:
+def _as_skipped_write(result: CheckResult, read: BoundedRead, key: str, evidence: Evidence) -> CheckResult | None:
     """Rename a fractured read if its node lacks a write of the key, and has not just read it at another instant.
 
     The node has then shown a later state before the read began. The replicas differ if another one has that write.
@@ -156,9 +156,9 @@ def _as_skipped_write(finding: Finding, read: BoundedRead, key: str, evidence: E
     nearby = (other for other in stale if other.operation.node != op.node and key in other.spans)
     having = sorted({other.operation.node for other in nearby if other.spans[key].first > read.spans[key].first})
     if not having:
-        return replace(finding.named(Anomaly.FRACTURED_READ), is_secondary=True)  # The write may be lost everywhere.
-    reason = f"{finding.reason}; so it has skipped a write, unlike {listed(having)}"
-    return replace(finding, reason=reason).named(Anomaly.DIVERGED_REPLICAS)
+        return replace(result.named(Anomaly.FRACTURED_READ), is_secondary=True)  # The write may be lost everywhere.
+    reason = f"{result.reason}; so it has skipped a write, unlike {listed(having)}"
+    return replace(result, reason=reason).named(Anomaly.DIVERGED_REPLICAS)
 
 
 def _has_indexes(evidence: Evidence) -> bool:

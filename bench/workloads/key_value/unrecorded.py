@@ -16,7 +16,7 @@ from msgspec.structs import replace
 from bench.analysis.other_clients import unrecorded_writes
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome
-from bench.core.verdict import Check, Finding, Verdict
+from bench.core.verdict import Check, CheckResult, Verdict
 from bench.core.workload import KeyState, WasWritten
 from bench.workloads.key_value.histories import Replicas, fresh_reads, key_histories
 from bench.workloads.key_value.requests import Delete, DeleteAll, Get, GetAll, Item, SetAll, WriteRequest
@@ -38,8 +38,8 @@ def without_foreign_reads(evidence: Evidence) -> Evidence:
     return dataclasses.replace(evidence, history=tuple(history))
 
 
-def keys_of_other_clients(evidence: Evidence) -> list[Finding]:
-    """Return a SKIPPED finding that names the keys which the checks have left to other clients, if there are any."""
+def keys_of_other_clients(evidence: Evidence) -> list[CheckResult]:
+    """Return a SKIPPED result that names the keys which the checks have left to other clients, if there are any."""
     unrecorded = unrecorded_writes(evidence)
     if unrecorded.first_s == math.inf:
         return []
@@ -54,7 +54,7 @@ def keys_of_other_clients(evidence: Evidence) -> list[Finding]:
     if len(keys) > MAX_KEYS_NAMED:
         names += f" and {len(keys) - MAX_KEYS_NAMED} more"
     reason = f"the reads of {names} after a write of an application or another client"
-    return [Finding(keys_of_other_clients.__name__, Verdict.SKIPPED, reason)]
+    return [CheckResult(keys_of_other_clients.__name__, Verdict.SKIPPED, reason)]
 
 
 def _foreign_reads(evidence: Evidence) -> dict[int, set[str]]:
@@ -72,7 +72,7 @@ def _foreign_reads(evidence: Evidence) -> dict[int, set[str]]:
     return foreign
 
 
-def check_certain_part(check: Check, evidence: Evidence, was_written: WasWritten) -> Finding:
+def check_certain_part(check: Check, evidence: Evidence, was_written: WasWritten) -> CheckResult:
     """Run the check without the observations that an unrecorded write can explain."""
     observations = _Observations(evidence, was_written)
     parts = [observations.certain_part(op) for op in evidence.history]

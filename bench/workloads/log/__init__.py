@@ -11,7 +11,7 @@ import itertools
 from random import Random
 
 from bench.core.evidence import Evidence
-from bench.core.verdict import Check, Finding
+from bench.core.verdict import Check, CheckResult
 from bench.core.workload import OpGenerator, WasWritten, Workload
 from bench.workloads.log.final_pass import acknowledged_entries_survive, next_page, unread_entries
 from bench.workloads.log.positions import entries_keep_their_positions, entries_were_appended
@@ -31,10 +31,10 @@ def _generator(client: int, rng: Random) -> OpGenerator:
             yield Append(f"{client}.{count}")
 
 
-def _despite_other_clients(check: Check, evidence: Evidence, _: WasWritten) -> Finding | None:
+def _despite_other_clients(check: Check, evidence: Evidence, _: WasWritten) -> CheckResult | None:
     """Other clients can append any entry, even a copy. That neither removes nor moves one."""
-    finding = check(evidence)
-    return None if finding.rule in ("unsent", "failed", "duplicated") else finding
+    result = check(evidence)
+    return None if result.rule in ("unsent", "failed", "duplicated") else result
 
 
 LOG_WORKLOAD = Workload(

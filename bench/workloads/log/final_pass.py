@@ -10,7 +10,7 @@ from dataclasses import replace
 from bench.checkers.calls import violation
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation
-from bench.core.verdict import Anomaly, Finding, Verdict
+from bench.core.verdict import Anomaly, CheckResult, Verdict
 from bench.text.phrases import short
 from bench.workloads.log.requests import (
     Read,
@@ -100,13 +100,13 @@ def next_page(read: Operation) -> Read | None:
     return Read(next_start(read)) if next_start(read) > start_of(read) else None
 
 
-def acknowledged_entries_survive(evidence: Evidence) -> Finding:
+def acknowledged_entries_survive(evidence: Evidence) -> CheckResult:
     """Check that the final pass returns every acknowledged entry. Reports UNKNOWN if no node has caught up."""
     appends = acknowledged_appends(evidence.history)
     markers = _markers(evidence)
     if not appends:
-        return Finding(CHECK, Verdict.UNKNOWN, "no entry was acknowledged, so nothing was checked")
-    unread = Finding(CHECK, Verdict.UNKNOWN, "the final reads did not reach the end of the log")
+        return CheckResult(CHECK, Verdict.UNKNOWN, "no entry was acknowledged, so nothing was checked")
+    unread = CheckResult(CHECK, Verdict.UNKNOWN, "the final reads did not reach the end of the log")
     if not markers:
         return unread
     final = FinalPass(evidence.history, markers)
@@ -118,10 +118,10 @@ def acknowledged_entries_survive(evidence: Evidence) -> Finding:
     if not caught_up or any(final.missing(node) for node in caught_up):
         return unread
     count = counted(len(appends), "acknowledged entry", "acknowledged entries")
-    return Finding(CHECK, Verdict.VALID, f"{count}, each read back from {listed(caught_up)}")
+    return CheckResult(CHECK, Verdict.VALID, f"{count}, each read back from {listed(caught_up)}")
 
 
-def _loss(lost: Sequence[Operation], marker: Operation, read: Operation) -> Finding:
+def _loss(lost: Sequence[Operation], marker: Operation, read: Operation) -> CheckResult:
     """Return the violation for the earliest of the `lost` appends. `read` is the one that reached the log's end."""
     append = min(lost, key=lambda op: op.completed_s)
     where = "" if position_of(append) is None else f" at position {append.value}"

@@ -14,7 +14,7 @@ from bench.checkers.calls import violation
 from bench.checkers.fault_coverage import duplicated_writes
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome
-from bench.core.verdict import Anomaly, Finding, passed
+from bench.core.verdict import Anomaly, CheckResult, passed
 from bench.text.phrases import short
 from bench.workloads.log.requests import appends_by_value, entries_of, next_start, position_of, start_of, value_of
 from faults.phrases import counted
@@ -57,7 +57,7 @@ def _claims_of(op: Operation) -> list[Claim]:
     return [Claim(op, position, value) for position, value in entries_of(op)]
 
 
-def entries_were_appended(evidence: Evidence) -> Finding:
+def entries_were_appended(evidence: Evidence) -> CheckResult:
     """Check that every entry read comes from an append that had been sent, and had not definitely failed."""
     check = "entries_were_appended"
     appends = appends_by_value(evidence.history)
@@ -77,12 +77,12 @@ def entries_were_appended(evidence: Evidence) -> Finding:
     return passed(check, count, reason, "no entry was read")
 
 
-def entries_keep_their_positions(evidence: Evidence) -> Finding:
+def entries_keep_their_positions(evidence: Evidence) -> CheckResult:
     """Check that each position has one entry, each entry has one position, and clients keep their order."""
     log = _Log(evidence)
     first_of_each = [next(anomalies, None) for anomalies in (log.reversals(), log.conflicts(), log.copies())]
-    if found := [finding for finding in first_of_each if finding is not None]:
-        return min(found, key=lambda finding: finding.at_s or 0.0)
+    if found := [result for result in first_of_each if result is not None]:
+        return min(found, key=lambda result: result.at_s or 0.0)
     if reordering := next(log.reorderings(), None):  # Last, because a lost tail also makes positions go back.
         return reordering
     count = len(log.at)
@@ -106,7 +106,7 @@ class _Log:
                 self.at[claim.position].append(claim)
                 self._places[claim.value].setdefault(claim.position, claim)
 
-    def reversals(self) -> Iterator[Finding]:
+    def reversals(self) -> Iterator[CheckResult]:
         """Yield each entry that a read returned before its start, or not after its previous entry."""
         for read in self._reads:
             least = start_of(read)
@@ -116,7 +116,7 @@ class _Log:
                     yield _anomaly("went back", reason, read)
                 least = position + 1
 
-    def conflicts(self) -> Iterator[Finding]:
+    def conflicts(self) -> Iterator[CheckResult]:
         """Yield each position whose claims disagree."""
         positions = sorted(self.at)
         passed_over: dict[int, list[Claim]] = defaultdict(list)
@@ -131,7 +131,7 @@ class _Log:
             if len({claim.value for claim in claims}) > 1:
                 yield self._conflict(sorted(claims, key=lambda claim: claim.op.completed_s))
 
-    def _conflict(self, claims: Sequence[Claim]) -> Finding:
+    def _conflict(self, claims: Sequence[Claim]) -> CheckResult:
         """Name the anomaly. An acknowledged entry has left the position if no node's last read has it there."""
         last_read = {claim.op.node: claim.value for claim in claims if claim.is_read}
         entries = [claim for claim in claims if claim.value is not None]
@@ -140,12 +140,12 @@ class _Log:
         first = min(gone, key=lambda claim: claim.is_read, default=entries[0])
         other = next(claim for claim in claims if claim.value != first.value)
         if not gone:
-            return self._finding("skipped" if other.value is None else "diverged", first, other, claims)
+            return self._result("skipped" if other.value is None else "diverged", first, other, claims)
         if elsewhere := [claim for claim in self._places[first.value].values() if claim.position != first.position]:
-            return self._finding("moved", first, elsewhere[0], claims)
-        return self._finding("lost", first, other, claims)
+            return self._result("moved", first, elsewhere[0], claims)
+        return self._result("lost", first, other, claims)
 
-    def copies(self) -> Iterator[Finding]:
+    def copies(self) -> Iterator[CheckResult]:
         """Yield each entry that has more positions than appends. An unknown outcome means once or never."""
         for value, places in self._places.items():
             appends = self._appends.get(value or "", [])
@@ -156,9 +156,9 @@ class _Log:
             claims = [claim for position in places for claim in self.at[position]]
             read_at = {claim.position for claim in claims if claim.value == value and claim.is_read}
             is_duplicated = len(read_at) > len(sent) and all(claim.value == value for claim in claims)
-            yield self._finding("duplicated" if is_duplicated else "moved", first, last, claims)
+            yield self._result("duplicated" if is_duplicated else "moved", first, last, claims)
 
-    def reorderings(self) -> Iterator[Finding]:
+    def reorderings(self) -> Iterator[CheckResult]:
         """Yield each entry that precedes one which was acknowledged to its client before it was sent."""
         latest: dict[tuple[int, str], tuple[Operation, Claim]] = {}
         for value, (append, *repeats) in self._appends.items():
@@ -180,7 +180,7 @@ class _Log:
         """Return the first acknowledged append of the claim's value, if any."""
         return next((op for op in self._appends.get(claim.value or "", ()) if op.ok), None)
 
-    def _finding(self, rule: str, first: Claim, second: Claim, claims: Sequence[Claim]) -> Finding:
+    def _result(self, rule: str, first: Claim, second: Claim, claims: Sequence[Claim]) -> CheckResult:
         """Return the violation that two claims show. `claims` has all those about their positions."""
         cited = []
         reason = str(first)
@@ -218,8 +218,8 @@ def _details(claims: Sequence[Claim]) -> tuple[str, ...]:
     return tuple(lines)
 
 
-def _anomaly(rule: str, reason: str, *operations: Operation, check: str = CHECK) -> Finding:
-    finding = replace(violation(check, reason, *operations), rule=rule)
+def _anomaly(rule: str, reason: str, *operations: Operation, check: str = CHECK) -> CheckResult:
+    result = replace(violation(check, reason, *operations), rule=rule)
     if rule in ANOMALIES:
-        return finding.named(ANOMALIES[rule])
-    return replace(finding, reason=f"{rule} entry: {reason}")
+        return result.named(ANOMALIES[rule])
+    return replace(result, reason=f"{rule} entry: {reason}")

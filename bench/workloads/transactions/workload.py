@@ -14,7 +14,7 @@ from bench.checkers.calls import violation
 from bench.checkers.liveness import healed_s
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Outcome, Request, Response
-from bench.core.verdict import Anomaly, Check, Finding, Verdict
+from bench.core.verdict import Anomaly, Check, CheckResult, Verdict
 from bench.core.workload import OpGenerator, WasWritten, Workload
 from bench.workloads.transactions.checker import (
     LEVELS,
@@ -168,20 +168,22 @@ def transactions_in(history: Iterable[Operation]) -> list[Transaction]:
     return transactions
 
 
-def transactions_are_isolated(evidence: Evidence) -> Finding:
+def transactions_are_isolated(evidence: Evidence) -> CheckResult:
     """Check that the transactions show no anomaly that the system's isolation level forbids."""
     check = "transactions_are_isolated"
     isolation = evidence.guarantees.get("isolation")
     if isolation is None:
         advice = f'add isolation = "LEVEL" to the system config, with one of {", ".join(RUN_LEVELS)}'
-        return Finding(check, Verdict.UNKNOWN, f"the system declares no isolation level; {advice}")
+        return CheckResult(check, Verdict.UNKNOWN, f"the system declares no isolation level; {advice}")
     transactions = transactions_in(evidence.history)
     result = check_transactions(transactions, isolation)
     if not result.anomalies:
         steps = (step for transaction in transactions for step in transaction.steps)
         if any(isinstance(step, MicroRead) and step.elements for step in steps):
-            return Finding(check, result.verdict, result.reason)
-        return Finding(check, Verdict.UNKNOWN, "no transaction read an append, so nothing was checked; run for longer")
+            return CheckResult(check, result.verdict, result.reason)
+        return CheckResult(
+            check, Verdict.UNKNOWN, "no transaction read an append, so nothing was checked; run for longer"
+        )
     first = result.anomalies[0]
     involved = [transaction.source for transaction in first.transactions.values()]
     involved.sort(key=lambda op: (op.ok, op.completed_s))
@@ -189,7 +191,7 @@ def transactions_are_isolated(evidence: Evidence) -> Finding:
     return replace(violation(check, result.reason, *involved), details=details, rule=first.name, cycle=first.cycle)
 
 
-def committed_appends_survive(evidence: Evidence) -> Finding:
+def committed_appends_survive(evidence: Evidence) -> CheckResult:
     """Check that every committed append is in a final read. Only strict serializability implies that."""
     check = "committed_appends_survive"
     since_s = healed_s(evidence)  # An earlier recovery phase says nothing about what has survived the restart after it.
@@ -218,14 +220,16 @@ def committed_appends_survive(evidence: Evidence) -> Finding:
         return violation(check, reason, op, last_read[step.key]).named(Anomaly.LOST_WRITE)
     if missing or not appends:
         why = f"{counted(len(missing), 'committed append')} had no final read" if appends else "no append committed"
-        return Finding(check, Verdict.UNKNOWN, f"{why}; let the run reach its recovery phase, after some transactions")
-    return Finding(check, Verdict.VALID, f"the final reads show all of {counted(len(appends), 'committed append')}")
+        return CheckResult(
+            check, Verdict.UNKNOWN, f"{why}; let the run reach its recovery phase, after some transactions"
+        )
+    return CheckResult(check, Verdict.VALID, f"the final reads show all of {counted(len(appends), 'committed append')}")
 
 
-def _despite_other_clients(check: Check, evidence: Evidence, _: WasWritten) -> Finding | None:
+def _despite_other_clients(check: Check, evidence: Evidence, _: WasWritten) -> CheckResult | None:
     """Further appends break no cycle, but other clients can also shorten a list, which looks like a missed append."""
-    finding = check(evidence)
-    return finding if finding.cycle and all(edge.kind != "rw" for edge in finding.cycle) else None
+    result = check(evidence)
+    return result if result.cycle and all(edge.kind != "rw" for edge in result.cycle) else None
 
 
 TRANSACTIONS = Workload(

@@ -111,7 +111,7 @@ def test_its_links_cover_every_port_for_clients(tmp_path: Path) -> None:
             cluster.client_address("n1", "amdin")
 
     run = run_once(body, tmp_path, config=TWO_PORTS)
-    verdicts = {finding.check: finding.verdict for finding in run.findings}
+    verdicts = {result.check: result.verdict for result in run.results}
     assert verdicts["outcome"] == Verdict.VALID, explain(run.stored)
     assert verdicts["faults_hit"] == Verdict.VALID
 
@@ -131,10 +131,10 @@ def test_another_process_that_avoids_a_faulty_link_is_named(port: str, config: s
             talker.stdout.readline()
 
     run = run_once(body, tmp_path, config=config)
-    (finding,) = (finding for finding in run.findings if finding.check == "faults_hit")
-    assert finding.verdict is Verdict.ERROR, explain(run.stored)
-    assert "client->n1 was bypassed" in finding.reason
-    assert "-c import socket" in finding.reason
+    (result,) = (result for result in run.results if result.check == "faults_hit")
+    assert result.verdict is Verdict.ERROR, explain(run.stored)
+    assert "client->n1 was bypassed" in result.reason
+    assert "-c import socket" in result.reason
 
 
 def test_one_short_request_of_the_test_past_its_link_is_an_error(tmp_path: Path) -> None:
@@ -153,9 +153,9 @@ def test_a_refusal_that_the_bench_cannot_count_is_unknown_with_advice(tmp_path: 
             assert not responds(cluster.client_address("n1"))
 
     run = run_once(body, tmp_path, config=TWO_PORTS)
-    (finding,) = (finding for finding in run.findings if finding.check == "faults_hit")
-    assert finding.verdict is Verdict.UNKNOWN
-    assert "connect before the cut" in finding.reason
+    (result,) = (result for result in run.results if result.check == "faults_hit")
+    assert result.verdict is Verdict.UNKNOWN
+    assert "connect before the cut" in result.reason
 
 
 def test_a_subscriber_that_only_receives_past_its_link_is_named(tmp_path: Path) -> None:
@@ -170,5 +170,5 @@ def test_a_subscriber_that_only_receives_past_its_link_is_named(tmp_path: Path) 
             subscriber.kill()
 
     run = run_once(body, tmp_path, config=PUBLISHER)
-    (finding,) = (finding for finding in run.findings if finding.check == "faults_hit")
-    assert "client->n1 was bypassed" in finding.reason
+    (result,) = (result for result in run.results if result.check == "faults_hit")
+    assert "client->n1 was bypassed" in result.reason

@@ -29,8 +29,8 @@ VARIANTS = {round_.family: name for name, round_ in reversed(ROUNDS.items()) if 
 
 
 def assert_valid_also_when_checked_again(run: Run) -> None:
-    if run.verdict is Verdict.SKIPPED and run.findings[0].check in CAPABILITIES:
-        pytest.skip(run.findings[0].reason)
+    if run.verdict is Verdict.SKIPPED and run.results[0].check in CAPABILITIES:
+        pytest.skip(run.results[0].reason)
     assert run.verdict is Verdict.VALID, explain(run.stored)
     assert recheck(run.stored).agrees
 

@@ -17,7 +17,7 @@ from selenium.webdriver.support.wait import WebDriverWait
 from bench.api import Cluster
 from bench.core.case import PlannedRound
 from bench.core.timeline import FaultBegan, FaultEnded, RoundEnded
-from bench.core.verdict import Finding, Verdict, Visibility
+from bench.core.verdict import CheckResult, Verdict, Visibility
 from bench.report.writer import write
 from bench.runs import case_file
 from bench.runs.runner import run_case
@@ -100,8 +100,8 @@ def test_report_of_forty_rounds_opens_on_the_one_that_failed(browser: Chrome, tm
             cluster.timeline.record(FaultEnded(at_s + 0.101, at_s, ("n2",)))
             cluster.timeline.record(RoundEnded(at_s + 1, at_s, PlannedRound("jump")))
 
-    finding = Finding("fresh", Verdict.INVALID, "stale read", 29.8)
-    run = run_test(forty_rounds, tmp_path, world="simulated", checks=(lambda _: finding,))
+    result = CheckResult("fresh", Verdict.INVALID, "stale read", 29.8)
+    run = run_test(forty_rounds, tmp_path, world="simulated", checks=(lambda _: result,))
     write(run.stored)
     browser.get(run.stored.report.as_uri())
     assert "in round 30 of 40, jump" in find(browser, "header").text

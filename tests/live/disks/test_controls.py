@@ -200,7 +200,7 @@ def test_the_corrected_store_passes(name: str, tmp_path: Path) -> None:
     run = run_control(CONTROLS[name], tmp_path, has_bug=False)
     assert run.verdict is Verdict.VALID, explain(run.stored)
     if name == "power loss, appended":
-        assert any("n1 had synced all its data [ext4 model]" in finding.reason for finding in run.findings)
+        assert any("n1 had synced all its data [ext4 model]" in result.reason for result in run.results)
     if name == "power loss, mmap":
         assert "mmap: a full disk does not fail" in explain(run.stored, whole=True).partition("skipped")[2]
 

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.api import CLIENT, Cluster, Finding, Link, Mode, Strand, Verdict, cuts
+from bench.api import CLIENT, CheckResult, Cluster, Link, Mode, Strand, Verdict, cuts
 from bench.checkers.fault_coverage import faults_hit, no_bench_failure
 from bench.core.errors import WaitTimeoutError
 from bench.core.evidence import Evidence
@@ -32,9 +32,9 @@ def run_messengers(scenario: Callable[[Cluster], None], runs: Path, system: str 
     return run_test(scenario, runs, system=system, nodes=2)
 
 
-def finding_of(run: Run, check: str) -> Finding:
-    """Return one check's finding. The run's verdict is never VALID, because these nodes serve no workload."""
-    return next(finding for finding in run.findings if finding.check == check)
+def result_of(run: Run, check: str) -> CheckResult:
+    """Return one check's result. The run's verdict is never VALID, because these nodes serve no workload."""
+    return next(result for result in run.results if result.check == check)
 
 
 @pytest.fixture(scope="module")
@@ -43,8 +43,8 @@ def messengers(tmp_path_factory: pytest.TempPathFactory, toxiproxy: Path) -> Ite
         pytest.skip(reason)
     with unopened(plan(2, system=MESSENGER), tmp_path_factory.mktemp("messengers"), toxiproxy) as live, live:
         yield live
-    finding = no_bench_failure(live.backend.evidence())
-    assert finding.verdict is Verdict.VALID, finding.reason
+    result = no_bench_failure(live.backend.evidence())
+    assert result.verdict is Verdict.VALID, result.reason
 
 
 @pytest.fixture
@@ -55,8 +55,8 @@ def cluster(messengers: Cluster) -> Iterator[Cluster]:
     earlier = len(messengers.timeline)
     yield messengers
     messengers.heal()
-    finding = faults_hit(Evidence((), {}, tuple(messengers.timeline)[earlier:]))
-    assert finding.verdict in (Verdict.VALID, Verdict.SKIPPED), finding.reason
+    result = faults_hit(Evidence((), {}, tuple(messengers.timeline)[earlier:]))
+    assert result.verdict in (Verdict.VALID, Verdict.SKIPPED), result.reason
 
 
 # Between nodes
@@ -172,7 +172,7 @@ connected.send(sys.argv[2].encode())
 
     run = run_messengers(scenario, tmp_path)
     for check in ("outcome", "faults_hit", "no_bench_failure"):
-        assert finding_of(run, check).verdict is Verdict.VALID, explain(run.stored)
+        assert result_of(run, check).verdict is Verdict.VALID, explain(run.stored)
 
 
 def test_a_port_that_the_link_lacks_is_refused_and_nothing_is_cut(cluster: Cluster) -> None:
@@ -194,7 +194,7 @@ def test_bytes_that_cross_a_cut_are_a_failure_of_the_bench(tmp_path: Path) -> No
                 cluster.wait_until(lambda: "leaked" in call(cluster.client_address("n2")), "the word crosses the cut")
 
     run = run_messengers(scenario, tmp_path, f"{MESSENGER}@ttl=255")
-    assert finding_of(run, "no_bench_failure").verdict is Verdict.ERROR, explain(run.stored)
+    assert result_of(run, "no_bench_failure").verdict is Verdict.ERROR, explain(run.stored)
     assert "bytes crossed a cut on a connection n1->n2" in run.decisive.reason
     assert "TTL of 255" in run.decisive.reason
 
@@ -221,7 +221,7 @@ connection.shutdown(socket.{"SHUT_WR" if half_closes else "SHUT_RDWR"})
         raise AssertionError("no response")
 
     run = run_messengers(scenario, tmp_path)
-    assert any(finding.check == "half-close" for finding in run.findings) is half_closes
+    assert any(result.check == "half-close" for result in run.results) is half_closes
     failure = run.decisive
     assert failure.verdict is Verdict.FAILED
     assert any("app half-closed a connection to n1" in note for note in failure.notes) is half_closes
@@ -281,4 +281,4 @@ def test_a_delay_that_an_idle_socket_does_not_meet_has_missed(tmp_path: Path) ->
                 call(cluster.client_address("n2"))
 
     run = run_messengers(scenario, tmp_path)
-    assert "nothing was sent over client->n1 while it was delayed" in finding_of(run, "faults_hit").reason
+    assert "nothing was sent over client->n1 while it was delayed" in result_of(run, "faults_hit").reason

@@ -112,7 +112,7 @@ def run_forwarder(folder: Path, scenario: Scenario, arguments: str = "") -> Run:
 def test_the_link_fault_finds_its_bug(bug: str, scenario: Scenario, tmp_path: Path) -> None:
     run = run_forwarder(tmp_path, scenario, f"--bug {bug}")
     assert run.verdict is Verdict.INVALID, explain(run.stored)
-    assert {it.check for it in run.findings if it.verdict is Verdict.INVALID} & {
+    assert {it.check for it in run.results if it.verdict is Verdict.INVALID} & {
         "linearizable",
         "stale_reads_were_written",
     }
@@ -136,7 +136,7 @@ def test_a_message_fault_finds_its_bug_in_the_simulator(bug: str, fault: Message
     case = case_file.load(known_bugs.BUGS[bug].case_file)
     *others, _ = case.schedule.faults
     without, faulty = (case.with_body(faults=(*others, *it)) for it in ([], [fault]))
-    verdicts = [simulate(it).finding.verdict for it in (faulty, replace(faulty, seeded_bug=None), without)]
+    verdicts = [simulate(it).result.verdict for it in (faulty, replace(faulty, seeded_bug=None), without)]
     assert verdicts == [Verdict.INVALID, Verdict.VALID, Verdict.VALID]
 
 
@@ -165,7 +165,7 @@ def test_a_lost_write_is_invalid_despite_a_bypass(tmp_path: Path) -> None:
 
     run = run_forwarder(tmp_path, lose_a_write, "--udp --bug drops_writes")
     assert run.verdict is Verdict.INVALID, explain(run.stored)
-    assert any("was bypassed" in finding.reason for finding in run.findings)
+    assert any("was bypassed" in result.reason for result in run.results)
 
 
 GOSSIP = """
@@ -212,4 +212,4 @@ def test_a_one_way_cut_drops_the_datagrams_of_a_udp_port(tmp_path: Path) -> None
         ready = "listening"
     """)
     run = run_test(scenario, tmp_path / "runs", system=str(tmp_path), nodes=2)
-    assert {it.verdict for it in run.findings if it.check in ("outcome", "faults_hit")} == {Verdict.VALID}, run.findings
+    assert {it.verdict for it in run.results if it.check in ("outcome", "faults_hit")} == {Verdict.VALID}, run.results

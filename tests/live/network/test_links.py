@@ -15,7 +15,7 @@ from bench.core.case import Plan
 from bench.core.evidence import Evidence
 from bench.core.operations import Join, Outcome
 from bench.core.timeline import Bypassed, FaultEnded, LinksUsed, select
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import CheckResult, Verdict
 from bench.live.backend import LiveCluster
 from bench.live.waiting import wait_until
 from bench.systems.konsul import KonsulSystem
@@ -32,7 +32,7 @@ TRIO = Plan(nodes=("cy", "bo", "ada"), members=("cy", "bo", "ada"))
 PAIR = Plan(nodes=("cy", "bo"), members=("cy", "bo"))
 
 
-def check_coverage(cluster: LiveCluster) -> Finding:
+def check_coverage(cluster: LiveCluster) -> CheckResult:
     return faults_hit(Evidence((), {}, tuple(cluster.timeline)))
 
 
@@ -96,9 +96,9 @@ def test_bypass_of_a_cut_is_reported_and_makes_the_verdict_an_error(bypassing: L
     bo = bypassing.backend.processes["bo"].plan.peer
     bypasses = [record for record in select(bypassing.timeline, Bypassed) if record.link == Link("cy", "bo")]
     assert {record.detail.partition(";")[0] for record in bypasses} == {f"TCP {bo}"}
-    finding = check_coverage(bypassing)
-    assert finding.verdict is Verdict.ERROR
-    assert bypasses[0].detail in finding.reason
+    result = check_coverage(bypassing)
+    assert result.verdict is Verdict.ERROR
+    assert bypasses[0].detail in result.reason
 
 
 @pytest.mark.parametrize("end", ["heal", "kill", "kill the other", "stop", "down"])

@@ -140,9 +140,7 @@ def exits(cluster: LiveCluster) -> list[tuple[str, int | None]]:
 
 def crash_reasons(cluster: LiveCluster) -> list[str]:
     cluster.backend.processes.reap()
-    return [
-        finding.reason for finding in no_node_crashes(cluster.backend.evidence()) if finding.verdict is Verdict.CRASH
-    ]
+    return [result.reason for result in no_node_crashes(cluster.backend.evidence()) if result.verdict is Verdict.CRASH]
 
 
 def test_crash_is_a_violation_even_after_a_restart(cluster: LiveCluster) -> None:
@@ -383,7 +381,7 @@ def test_stolen_port_is_a_bench_failure_not_a_node_crash(cluster: LiveCluster) -
     cluster.restart(victim)
     cluster.wait_until_converged()
     assert crash_reasons(cluster) == []
-    finding = no_bench_failure(Evidence((), {}, tuple(cluster.timeline)))
-    assert finding.verdict == Verdict.ERROR
-    assert f"(pid {os.getpid()})" in finding.reason
-    assert "cannot listen on" in "".join(finding.details)
+    result = no_bench_failure(Evidence((), {}, tuple(cluster.timeline)))
+    assert result.verdict == Verdict.ERROR
+    assert f"(pid {os.getpid()})" in result.reason
+    assert "cannot listen on" in "".join(result.details)

@@ -107,9 +107,9 @@ def test_a_clock_jump_that_misses_a_process_is_unknown(system: str, tmp_path: Pa
     run = run_test(scenario, tmp_path / "runs", system=system, nodes=1)
     if (tmp_path / "unmapped").read_text() != "0":
         pytest.skip("this kernel seals the vDSO")
-    (finding,) = (finding for finding in run.findings if finding.check == "faults_hit")
-    assert finding.verdict == "UNKNOWN"
-    assert "did not reach a process of n1" in finding.reason
+    (result,) = (result for result in run.results if result.check == "faults_hit")
+    assert result.verdict == "UNKNOWN"
+    assert "did not reach a process of n1" in result.reason
 
 
 @pytest.mark.parametrize(("listed", "initial"), [("12", ["1", "2"]), ("132", ["1", "1"])])

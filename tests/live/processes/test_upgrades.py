@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from bench.cluster import Cluster
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import CheckResult, Verdict
 from tests.runs import run_test
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
@@ -24,8 +24,8 @@ RUN_OLD, RUN_BESIDE = f'{PYTHON} old/server.py "$@"', f'{PYTHON} "$(dirname "$0"
 SAME = "the same program, environment and files as before"
 
 
-def upgrade(folder: Path, config: str, versions: tuple[str, str], *, restarts: bool = True) -> Finding:
-    """Upgrade a node, and return the finding on whether the faults hit."""
+def upgrade(folder: Path, config: str, versions: tuple[str, str], *, restarts: bool = True) -> CheckResult:
+    """Upgrade a node, and return the result on whether the faults hit."""
 
     def scenario(cluster: Cluster) -> None:
         cluster.set_version("n1")
@@ -35,7 +35,7 @@ def upgrade(folder: Path, config: str, versions: tuple[str, str], *, restarts: b
     (system := folder / "db.toml").write_text(config)
     names = ",".join(f"{system}@{version}" for version in versions)
     run = run_test(scenario, folder / "runs", system=names, nodes=1)
-    return next(finding for finding in run.findings if finding.check == "faults_hit")
+    return next(result for result in run.results if result.check == "faults_hit")
 
 
 @pytest.fixture
@@ -66,9 +66,9 @@ def test_the_program_behind_a_script_counts(
     for name, script in scripts.items():
         (tmp_path / name).write_text(f"#!/bin/sh\n{script}\n")
         (tmp_path / name).chmod(0o700)
-    finding = upgrade(tmp_path, f'command = "{command} {{client.port}}"', releases)
-    assert finding.verdict is verdict, finding.reason
-    assert (SAME in finding.reason) == (verdict is Verdict.UNKNOWN)
+    result = upgrade(tmp_path, f'command = "{command} {{client.port}}"', releases)
+    assert result.verdict is verdict, result.reason
+    assert (SAME in result.reason) == (verdict is Verdict.UNKNOWN)
 
 
 @pytest.mark.parametrize("is_link", [True, False])
@@ -79,9 +79,9 @@ def test_a_link_or_copy_is_no_new_version(is_link: bool, releases: tuple[str, st
         new.symlink_to(old)
     else:
         new.write_text(old.read_text())
-    finding = upgrade(tmp_path, 'command = "{python} -S {release}/server.py {client.port}"', releases)
-    assert finding.verdict is Verdict.UNKNOWN
-    assert SAME in finding.reason
+    result = upgrade(tmp_path, 'command = "{python} -S {release}/server.py {client.port}"', releases)
+    assert result.verdict is Verdict.UNKNOWN
+    assert SAME in result.reason
 
 
 OPTION = 'command = "{python} -S old/server.py {client.port}"\noptions = { v = "1" }\n'
@@ -89,14 +89,14 @@ OPTION = 'command = "{python} -S old/server.py {client.port}"\noptions = { v = "
 
 @pytest.mark.usefixtures("releases")
 def test_files_follow_the_version(tmp_path: Path) -> None:
-    finding = upgrade(tmp_path, OPTION + 'files = { conf = "format {v}" }', ("v=1", "v=2"))
-    assert finding.verdict is Verdict.VALID, finding.reason
+    result = upgrade(tmp_path, OPTION + 'files = { conf = "format {v}" }', ("v=1", "v=2"))
+    assert result.verdict is Verdict.VALID, result.reason
     assert [file.read_text() for file in (tmp_path / "runs").rglob("conf")] == ["format 2"]
 
 
 @pytest.mark.usefixtures("releases")
 @pytest.mark.parametrize(("restarts", "words"), [(True, SAME), (False, "n1 never changed to")])
 def test_an_option_that_reaches_no_node_is_no_upgrade(restarts: bool, words: str, tmp_path: Path) -> None:
-    finding = upgrade(tmp_path, OPTION, ("v=1", "v=2"), restarts=restarts)
-    assert finding.verdict is Verdict.UNKNOWN
-    assert words in finding.reason
+    result = upgrade(tmp_path, OPTION, ("v=1", "v=2"), restarts=restarts)
+    assert result.verdict is Verdict.UNKNOWN
+    assert words in result.reason

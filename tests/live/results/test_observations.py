@@ -49,7 +49,7 @@ def test_a_crash_heads_the_run_with_the_last_output(scenario: Callable[[Cluster]
     run = run_store(tmp_path, scenario, "{data}")
     assert run.decisive.reason == f"n1 exited with status -{signal.SIGUSR1}", explain(run.stored)
     assert run.decisive.details[0].startswith("last output: ")
-    assert sum(finding.check == "no_node_crashes" for finding in run.findings) == 1
+    assert sum(result.check == "no_node_crashes" for result in run.results) == 1
 
 
 def test_an_exit_is_announced_once_and_a_kill_is_not(tmp_path: Path) -> None:

@@ -37,8 +37,8 @@ from tests.register import (
     Scenario,
     data_folder,
     describe,
-    finding_of,
     panic,
+    result_of,
     run_register,
     turn_on,
 )
@@ -99,7 +99,7 @@ def test_no_disk_fault_hides_a_crash(scenario: Scenario, reason: str, note: str,
     assert run.verdict == Verdict.CRASH, explain(run.stored)
     assert run.decisive.reason.startswith(reason)
     assert note in "\n".join(run.decisive.notes + run.decisive.advice)
-    assert finding_of(run, "acknowledged_writes_survive").verdict is Verdict.VALID
+    assert result_of(run, "acknowledged_writes_survive").verdict is Verdict.VALID
 
 
 def test_a_node_that_crashes_during_a_case_is_restarted_at_once(tmp_path: Path) -> None:
@@ -112,7 +112,7 @@ def test_a_node_that_crashes_during_a_case_is_restarted_at_once(tmp_path: Path) 
         thread.submit(crash_n2)
         run = run_case(case, runs=tmp_path / "runs", world="live")
     assert run.verdict == Verdict.CRASH, explain(run.stored)
-    assert finding_of(run, "outcome").verdict == Verdict.VALID
+    assert result_of(run, "outcome").verdict == Verdict.VALID
     evidence = run.stored.evidence()
     (exited,), (*_, restarted), (recovery,) = (
         evidence.records(Exited),
@@ -149,7 +149,7 @@ def test_an_outage_on_an_overloaded_machine_has_a_note(tmp_path: Path, monkeypat
         cluster.wait_until(lambda: any(select(cluster.timeline, Overloaded)), "the load is recorded", timeout_s=60)
         turn_on(cluster, "n3", "refuses")
 
-    outage = finding_of(run_register(tmp_path, scenario, keys=SHORT_TIMEOUTS), "service_recovers")
+    outage = result_of(run_register(tmp_path, scenario, keys=SHORT_TIMEOUTS), "service_recovers")
     assert "a load average of 20 per core" in " ".join(outage.notes)
 
 

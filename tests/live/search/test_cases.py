@@ -67,7 +67,7 @@ def test_faults_start_in_order_and_all_end(world: str, tmp_path: Path) -> None:
 def test_seeded_bug_in_case_file_is_detected(world: str, tmp_path: Path) -> None:
     """A node that never adopts a higher term cannot follow any leader."""
     run = run_from_file(case_of(length_s=0.5, seeded_bug="stuck_terms").with_timeout_scale(0.2), world, tmp_path)
-    violated = {finding.check: finding.rule for finding in run.findings if finding.verdict.is_violation}
+    violated = {result.check: result.rule for result in run.results if result.verdict.is_violation}
     assert run.verdict == Verdict.OUTAGE, explain(run.stored)
     assert violated.get("service_recovers") == "never"
     assert set(violated) <= {"service_recovers", "healthy_majority_is_available"}, explain(run.stored)

@@ -121,7 +121,7 @@ def test_violation_of_a_lost_worker_counts_although_the_other_worker_passes_its_
         busy.kill()
         (retry,) = (result for batch in batches for result in batch)
 
-    assert retry.finding.verdict is Verdict.VALID
+    assert retry.result.verdict is Verdict.VALID
     assert search.result.verdict is Verdict.CRASH
     case = search.smallest_case("crash (panic: once)")
     assert [planned.name for planned in rounds_of(case).rounds] == ["panics_once"]
@@ -171,7 +171,7 @@ def test_config_reaches_a_worker_by_content_and_the_failing_run_comes_back(
         list(search.run(workers))
     (run,) = store.runs_in(tmp_path / "runs").runs
     worst = search.result.failures[search.result.kinds[0]]
-    assert "panic: at every start" in worst.finding.reason
+    assert "panic: at every start" in worst.result.reason
     assert run.manifest.verdict == "CRASH"
     assert run.manifest.plan.system == str(config)
     assert bool(run.evidence().timeline)

@@ -126,7 +126,7 @@ def test_a_shipped_system_gets_its_expected_verdict(
     require(system)
     run = run_test(scenario, tmp_path, system=system)
     assert run.verdict in getattr(EXPECTATIONS[name], scenario.__name__), explain(run.stored)
-    hidden = {finding.verdict for finding in run.findings} - {run.verdict, Verdict.VALID, Verdict.SKIPPED}
+    hidden = {result.verdict for result in run.results} - {run.verdict, Verdict.VALID, Verdict.SKIPPED}
     assert not hidden, explain(run.stored)
 
 
@@ -192,7 +192,7 @@ def test_a_watch_of_etcd_is_read_as_a_log(tmp_path: Path) -> None:
     require("etcd")
     run = run_test(test_basics.test_kill_leader, tmp_path, system="etcd@workload=log")
     assert run.verdict is Verdict.VALID, explain(run.stored)
-    (survival,) = (finding for finding in run.findings if finding.check == "acknowledged_entries_survive")
+    (survival,) = (result for result in run.results if result.check == "acknowledged_entries_survive")
     assert survival.reason.endswith("each read back from n1, n2 and n3")
 
 

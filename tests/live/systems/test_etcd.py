@@ -56,9 +56,9 @@ def test_a_member_whose_data_differs_is_detected(tmp_path: Path, toxiproxy: Path
         cluster.put("other", "v")
 
     run = run_test(scenario, tmp_path, system=SYSTEM)
-    (finding,) = (finding for finding in run.findings if finding.check == "statuses_are_consistent")
-    assert finding.verdict == Verdict.INVALID, explain(run.stored)
-    assert "n2" in finding.nodes
+    (result,) = (result for result in run.results if result.check == "statuses_are_consistent")
+    assert result.verdict == Verdict.INVALID, explain(run.stored)
+    assert "n2" in result.nodes
 
 
 @pytest.mark.long
@@ -68,7 +68,7 @@ def test_a_one_way_cut_passes_black_box_checks(tmp_path: Path, toxiproxy: Path) 
 
     done = run_test(one_way_cut, tmp_path, system=SYSTEM)
     assert done.verdict is Verdict.VALID, explain(done.stored)
-    verdicts = {finding.check: finding.verdict for finding in done.findings}
+    verdicts = {result.check: result.verdict for result in done.results}
     assert verdicts["linearizable"] == Verdict.VALID
     assert verdicts["traces_follow_raft"] == Verdict.SKIPPED
 

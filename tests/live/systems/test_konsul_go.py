@@ -74,7 +74,7 @@ def test_built_in_scenarios_pass(
 ) -> None:
     done = run_test(scenario, tmp_path, system=konsul)
     assert done.verdict is Verdict.VALID, explain(done.stored)
-    verdicts = {finding.check: finding.verdict for finding in done.findings}
+    verdicts = {result.check: result.verdict for result in done.results}
     assert verdicts["linearizable"] == Verdict.VALID
     assert verdicts["traces_follow_raft"] == Verdict.SKIPPED
 

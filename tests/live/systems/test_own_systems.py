@@ -57,7 +57,7 @@ def executed(system: str, toxiproxy: Path, runs: Path) -> Run:
 
 def test_a_database_that_serves_an_old_value_is_invalid(tmp_path: Path, toxiproxy: Path) -> None:
     done = executed(str(TOYS / "forgetful.toml"), toxiproxy, tmp_path)
-    found = first_violation(done.findings)
+    found = first_violation(done.results)
     assert found is not None, explain(done.stored)
     assert found.check == "linearizable"
     assert found.detected_by == Visibility.BLACK_BOX
@@ -76,7 +76,7 @@ def test_a_case_reads_back_acknowledged_writes(tmp_path: Path, toxiproxy: Path) 
     schedule = Schedule(nodes=("n1", "n2", "n3"), members=("n1", "n2", "n3"), length_s=1, faults=(clients,))
     case = Case(workload="keys", system=system, body=schedule).with_body(retries=False)
     done = run_case(case, runs=tmp_path, world="live")
-    kept = next(finding for finding in done.findings if finding.check == "acknowledged_writes_survive")
+    kept = next(result for result in done.results if result.check == "acknowledged_writes_survive")
     assert kept.verdict is Verdict.VALID, explain(done.stored)
     assert case_file.read(done.folder / "case.json").system == system
 
@@ -346,7 +346,7 @@ def test_a_node_may_exit_after_asking_for_an_operator(
     schedule = Schedule(nodes=("n1", "n2", "n3"), members=("n1", "n2", "n3"), length_s=1, faults=faults)
     case = Case(workload="keys", system=str(tmp_path), body=schedule).with_body(retries=False)
     run = run_case(case, runs=tmp_path / "runs", world="live")
-    (found,) = (found for found in run.findings if found.check == "no_node_crashes")
+    (found,) = (found for found in run.results if found.check == "no_node_crashes")
     assert found.verdict == verdict, explain(run.stored)
     assert len(found.waived) == (verdict is Verdict.VALID)
 

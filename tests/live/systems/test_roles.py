@@ -158,4 +158,4 @@ def test_a_power_loss_needs_data_in_one_role(data: str, verdict: Verdict, tmp_pa
     """
     run = run_test(scenario, tmp_path / "runs", system=describe(tmp_path, config), nodes=1)
     assert run.verdict is verdict, explain(run.stored)
-    assert ("n3 had no file" if verdict is Verdict.VALID else "found no file") in str(run.stored.findings())
+    assert ("n3 had no file" if verdict is Verdict.VALID else "found no file") in str(run.stored.results())

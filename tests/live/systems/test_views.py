@@ -38,7 +38,7 @@ def test_views_that_converge_are_valid_and_the_status_shows_them_meanwhile(tmp_p
     done = run_members(tmp_path, scenario)
 
     assert done.verdict is Verdict.VALID, explain(done.stored)
-    reasons = {finding.check: (finding.verdict, finding.reason) for finding in done.findings}
+    reasons = {result.check: (result.verdict, result.reason) for result in done.results}
     assert reasons["the checks of data"][0] is Verdict.SKIPPED
     assert "agreed on its members and its leader" in reasons["service_recovers"][1]
     assert "served" not in reasons["service_recovers"][1]

@@ -78,9 +78,9 @@ def test_a_case_is_checked_by_its_workload(copy: Path, tmp_path: Path, shared_by
     system = describe(tmp_path, CLIENT % shared_by)
     done = bench(copy, "replay", tmp_path / "case.json", "--world", "live", "--system", system)
     run = store.find(copy / "runs", "last")
-    findings = run.findings()
-    assert findings is not None, done.stderr
-    assert {finding.check: finding.verdict for finding in findings.all}["tally_is_linearizable"] == verdict
+    results = run.results()
+    assert results is not None, done.stderr
+    assert {result.check: result.verdict for result in results.all}["tally_is_linearizable"] == verdict
     # This process lacks the workload, and still reads its history.
     assert {operation.request.function for operation in run.evidence().history} == {"add", "read"}
     assert "add " in (run.folder / "report.html").read_text()

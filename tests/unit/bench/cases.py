@@ -10,13 +10,13 @@ from bench.cluster import Cluster
 from bench.cluster.nemesis import Nemesis
 from bench.core.case import Case, Rounds
 from bench.core.evidence import Evidence
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import CheckResult, Verdict
 from bench.recovery.phase import RecoveryPhase
 from bench.simulated.backend import SimulatedCluster
 from bench.workloads import WORKLOADS
 from tools.fuzz_node.schedules import generate
 
-PASSED = Finding("outcome", Verdict.VALID, "no violation")
+PASSED = CheckResult("outcome", Verdict.VALID, "no violation")
 
 
 def rounds_of(case: Case) -> Rounds:
@@ -33,8 +33,8 @@ def run_with_recovery(cluster: Cluster, case: Case) -> None:
 def assert_recovered(cluster: Cluster) -> None:
     """Assert that no node has crashed and that the recovery phase finished in time. Neither raises an error by itself."""
     evidence = cluster.backend.evidence()
-    for finding in (*no_node_crashes(evidence), service_recovers(evidence)):
-        assert finding.verdict is Verdict.VALID, finding.reason
+    for result in (*no_node_crashes(evidence), service_recovers(evidence)):
+        assert result.verdict is Verdict.VALID, result.reason
 
 
 def under_random_faults(workload: str, *, seed: int) -> Evidence:

@@ -7,7 +7,7 @@ from collections.abc import Iterable
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome, Request, Response, WriteAttempt
 from bench.core.timeline import Record
-from bench.core.verdict import Finding, first_violation
+from bench.core.verdict import CheckResult, first_violation
 from bench.workloads.key_value import CLIENTS
 from bench.workloads.key_value.requests import Freshness, Get, GetAll
 
@@ -43,6 +43,6 @@ def as_evidence(history: Iterable[Operation], timeline: Iterable[Record] = ()) -
     return Evidence(tuple(history), {}, tuple(timeline), guarantees={"deletes": "strict", "monotonic_reads": "all"})
 
 
-def violation_in(evidence: Evidence) -> Finding | None:
+def violation_in(evidence: Evidence) -> CheckResult | None:
     """Return the violation that the key-value checks would report first."""
     return first_violation(check(evidence) for check in CLIENTS)

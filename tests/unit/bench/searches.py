@@ -13,7 +13,7 @@ from click.testing import CliRunner, Result
 
 from bench.commands.main import cli
 from bench.core.case import Case
-from bench.core.verdict import Finding
+from bench.core.verdict import CheckResult
 from bench.runs.runner import Run, run_case
 from bench.search.case_runner import CaseRunner
 from bench.search.pool import WorkerPool
@@ -43,12 +43,12 @@ def bench(runs: Path, command: str) -> Result:
     return CliRunner().invoke(cli, command, env={"BENCH_RUNS": str(runs)})
 
 
-def simulate_clusters(monkeypatch: pytest.MonkeyPatch, finding_of: Callable[[int], Finding] | None = None) -> None:
-    """Replace real processes. `finding_of` gets the seed of each case, and replaces the findings of its run."""
+def simulate_clusters(monkeypatch: pytest.MonkeyPatch, result_of: Callable[[int], CheckResult] | None = None) -> None:
+    """Replace real processes. `result_of` gets the seed of each case, and replaces the findings of its run."""
 
     def run_simulated(case: Case, **options: Any) -> Run:
         run = run_case(case, **options | {"world": "simulated"})
-        return replace(run, findings=(finding_of(case.seed),)) if finding_of else run
+        return replace(run, results=(result_of(case.seed),)) if result_of else run
 
     monkeypatch.setattr("bench.search.case_runner.run_case", run_simulated)
     monkeypatch.setattr(CaseRunner, "workers", lambda _: nullcontext(this_process()))

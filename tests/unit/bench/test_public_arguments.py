@@ -147,7 +147,7 @@ def effect(case: str, value: object) -> str:
             result = call(case, value, cluster)
         except ValueError as error:
             result = error
-        is_data = isinstance(result, msgspec.Struct | api.Finding | Collection | ValueError)
+        is_data = isinstance(result, msgspec.Struct | api.CheckResult | Collection | ValueError)
         return repr((result if is_data else None, cluster.timeline, list(cluster.history)))
 
 

@@ -244,7 +244,7 @@ def test_a_stored_search_cannot_bring_a_system(explore: list[str]) -> None:
 
 def test_a_stored_search_cannot_name_a_folder_to_write_to(explore: list[str]) -> None:
     (file,) = Path("runs").rglob("search.json")
-    run = '{"name":"","folder":"mydb","findings":[],"seconds":0,"digest":null}'
+    run = '{"name":"","folder":"mydb","results":[],"seconds":0,"digest":null}'
     file.write_text(file.read_text().replace('"run":null', f'"run":{run}'))
     result = bench(*explore, "--resume")
     assert result.exit_code == 2

@@ -4,7 +4,7 @@ import hashlib
 import math
 from collections.abc import Sequence
 
-from bench.checkers.traces.transitions import finding_of
+from bench.checkers.traces.transitions import result_of
 from bench.core.errors import ViolationError
 from bench.core.evidence import TraceRecord
 from bench.simulated.clock import DriftingClock
@@ -130,7 +130,7 @@ class Invariants(Observer):
     def traced(self, name: str, record: TraceRecord, at_s: float) -> None:
         breach = self.ledger.traces.check(name, record)
         if breach is not None:
-            raise ViolationError(**vars(finding_of(breach, ())))
+            raise ViolationError(**vars(result_of(breach, ())))
 
     def leased(self, name: str, lease: Leased, at_s: float) -> None:
         self.ledger.servers[name].lease_until_s = math.inf if lease.until_s is None else lease.until_s

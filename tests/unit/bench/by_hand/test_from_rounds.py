@@ -6,7 +6,7 @@ from bench.core.case import Case, PlannedRound, Rounds
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome, Response, Transfer
 from bench.core.timeline import FaultArmed, Killed, Record, RoundEnded, Started, Status, Triggered
-from bench.core.verdict import Anomaly, Finding, Verdict
+from bench.core.verdict import Anomaly, CheckResult, Verdict
 from bench.core.violation import FailureSignature
 from bench.workloads.key_value.requests import Cas, Freshness, Get, Put
 from faults.kinds import Crash, Cut, Pause, PowerLoss, SlowDisk, Trigger
@@ -24,15 +24,15 @@ BEFORE = (
 )
 
 
-def bodies(finding: Finding, *timeline: Record) -> list[list[str]]:
+def bodies(result: CheckResult, *timeline: Record) -> list[list[str]]:
     evidence = Evidence((WRITE, READ), {}, in_order(*BEFORE, *timeline))
-    return [write_steps(steps, 3) for steps in candidate_steps(finding, evidence, CASE)]
+    return [write_steps(steps, 3) for steps in candidate_steps(result, evidence, CASE)]
 
 
 def test_a_stale_read_has_the_faults_of_its_round_and_its_two_requests() -> None:
-    finding = Finding("check", Verdict.INVALID, "", 12.2).citing(WRITE, READ).named(Anomaly.STALE_READ)
+    result = CheckResult("check", Verdict.INVALID, "", 12.2).citing(WRITE, READ).named(Anomaly.STALE_READ)
     new_leader = Status(12.3, "n2", 12.3, "Leader", 2)
-    with_requests, *_ = bodies(finding, *active(Cut(sources=("n1",)), 10, 20), new_leader)
+    with_requests, *_ = bodies(result, *active(Cut(sources=("n1",)), 10, 20), new_leader)
     assert with_requests == [
         "old_leader = cluster.wait_for_leader()",
         "cluster.network.isolate(old_leader)",
@@ -43,10 +43,10 @@ def test_a_stale_read_has_the_faults_of_its_round_and_its_two_requests() -> None
 
 
 def test_a_proof_before_the_first_round_has_its_requests_and_then_two_loads() -> None:
-    finding = Finding("check", Verdict.INVALID, "", 12.2).citing(WRITE, READ).named(Anomaly.STALE_READ)
+    result = CheckResult("check", Verdict.INVALID, "", 12.2).citing(WRITE, READ).named(Anomaly.STALE_READ)
     evidence = Evidence((WRITE, READ), {}, (RoundEnded(40, 20, PlannedRound("later")),))
 
-    with_requests, light, heavy = (write_steps(steps, 3) for steps in candidate_steps(finding, evidence, CASE))
+    with_requests, light, heavy = (write_steps(steps, 3) for steps in candidate_steps(result, evidence, CASE))
 
     assert with_requests[-1] == 'cluster.client("n1").get("x", consistent=True)'
     assert "rate_per_s=10)" in light[0]
@@ -59,7 +59,7 @@ def test_a_triggered_fault_keeps_its_trigger_and_a_write_as_large_as_the_one_tha
     timeline = (FaultArmed(11.98, 7, PowerLoss(("n1",), on=trigger)), Triggered(12.05, "n1", trigger, "sync log"))
     evidence = Evidence((WRITE, large), {}, in_order(*BEFORE, *timeline, *active(PowerLoss(("n1",)), 12.05, 13)))
 
-    first, *_ = candidate_steps(Finding("check", Verdict.CRASH, "", 14), evidence, CASE)
+    first, *_ = candidate_steps(CheckResult("check", Verdict.CRASH, "", 14), evidence, CASE)
 
     assert write_steps(first, 3) == [
         'cluster.put("x", "1")',
@@ -72,10 +72,10 @@ def test_a_triggered_fault_keeps_its_trigger_and_a_write_as_large_as_the_one_tha
 
 
 def test_no_leader_is_awaited_while_all_nodes_are_down() -> None:
-    finding = Finding("check", Verdict.CRASH, "", 12.2).citing(READ)
+    result = CheckResult("check", Verdict.CRASH, "", 12.2).citing(READ)
     kills = [Killed(10.1, node) for node in NODES]
     starts = [Started(10.9, node) for node in NODES]
-    body, *_ = bodies(finding, *active(Crash(NODES), 10, 11), *kills, *starts, Status(10.95, "n1", 10.95, "Leader", 2))
+    body, *_ = bodies(result, *active(Crash(NODES), 10, 11), *kills, *starts, Status(10.95, "n1", 10.95, "Leader", 2))
     while_down = "\n".join(body).split("cluster.kill")[1].split("cluster.restart")[0]
     assert "wait_for_leader" not in while_down
 
@@ -84,15 +84,15 @@ def test_an_operators_request_that_has_failed_is_a_step_without_its_retries() ->
     attempts = [Operation(2, "n1", Transfer("n2"), Response(Outcome.FAILED), at_s, at_s + 0.1) for at_s in (11, 12)]
     evidence = Evidence(tuple(attempts), {}, in_order(*BEFORE))
 
-    (found,) = candidate_steps(Finding("check", Verdict.OUTAGE, "", 23, since_s=13), evidence, CASE)
+    (found,) = candidate_steps(CheckResult("check", Verdict.OUTAGE, "", 23, since_s=13), evidence, CASE)
 
     assert write_steps(found, 3).count("cluster.client(leader).transfer(follower)") == 1
 
 
 def test_an_outage_has_its_faults_under_load_for_long_enough_to_prove_it() -> None:
-    finding = Finding("check", Verdict.OUTAGE, "", 23, since_s=13, signature=FailureSignature("no writes"))
+    result = CheckResult("check", Verdict.OUTAGE, "", 23, since_s=13, signature=FailureSignature("no writes"))
     faults = (*active(Crash("n2"), 10, 11), *active(SlowDisk("n2", 100), 13, 39))
-    assert bodies(finding, *faults) == [
+    assert bodies(result, *faults) == [
         [
             "leader = cluster.wait_for_leader()",
             'cluster.start_clients("register", clients=6, rate=Rate(rate_per_s=10))',

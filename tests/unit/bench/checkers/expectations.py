@@ -9,7 +9,7 @@ import msgspec
 from bench.checkers.logs import LogPatterns
 from bench.core.expected import Expected
 from bench.core.timeline import Logged, Record
-from bench.core.verdict import Finding
+from bench.core.verdict import CheckResult
 from bench.systems.config.schema import SystemConfig
 
 
@@ -17,9 +17,9 @@ def entries(toml: str) -> tuple[Expected, ...]:
     return msgspec.toml.decode(f"command = 'mydb'\n{toml}", type=SystemConfig).expected
 
 
-def suggested(finding: Finding) -> tuple[Expected, ...]:
-    """Return the entries of a system config into which the finding's suggestion was pasted."""
-    return entries(finding.advice[-1].split("add to the system config: ")[1])
+def suggested(result: CheckResult) -> tuple[Expected, ...]:
+    """Return the entries of a system config into which the result's suggestion was pasted."""
+    return entries(result.advice[-1].split("add to the system config: ")[1])
 
 
 def scanned(records: Iterable[Record], expected: tuple[Expected, ...]) -> Iterator[Record]:

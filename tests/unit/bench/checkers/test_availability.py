@@ -47,14 +47,14 @@ def test_a_gap_lasts_while_writes_wait_for_a_result(history: list[Operation], ga
 
 
 @pytest.mark.parametrize(
-    ("served", "failed", "reads", "findings"),
+    ("served", "failed", "reads", "results"),
     [(1, 99, 0, 1), (1, 99, 100, 1), (0, 5, 0, 0), (5, 20, 0, 0), (20, 5000, 0, 0)],
 )
-def test_a_run_needs_enough_successes(served: int, failed: int, reads: int, findings: int) -> None:
+def test_a_run_needs_enough_successes(served: int, failed: int, reads: int, results: int) -> None:
     put, ok, lost = Invoke("put"), Response(Outcome.OK), Response(Outcome.UNKNOWN, "status 500")
     calls = [(put, ok)] * served + [(put, lost)] * failed + [(Invoke("get", access=Access.FRESH_READ), ok)] * reads
     history = tuple(Operation(0, "n1", request, response, 0.0, 1.0) for request, response in calls)
     found = enough_operations_succeed(Evidence(history, {}, ()))
-    assert [(finding.verdict, "1 of 100 writes" in finding.reason) for finding in found] == [
+    assert [(result.verdict, "1 of 100 writes" in result.reason) for result in found] == [
         (Verdict.UNKNOWN, True)
-    ] * findings
+    ] * results

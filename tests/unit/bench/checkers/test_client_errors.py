@@ -5,7 +5,7 @@ import pytest
 from bench.checkers.client_errors import client_errors, unless_client_error
 from bench.core.operations import Operation, Outcome, Response
 from bench.core.timeline import Record, StatusUnreadable
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import CheckResult, Verdict
 from bench.workloads.key_value.requests import Get, Put
 from tests.unit.bench.operations import as_evidence
 
@@ -13,8 +13,8 @@ ERROR = "client.py:7: KeyError: 'value'"
 BROKEN = Response(Outcome.UNKNOWN, ERROR, is_client_error=True)
 REFUSED = Response(Outcome.UNKNOWN, "client.py:6: OSError: no leader")
 SERVED = Response(Outcome.OK)
-OUTAGE = Finding("service_recovers", Verdict.OUTAGE, "n1 serves no read", 30, since_s=20, nodes=("n1",))
-FAILED = Finding("outcome", Verdict.FAILED, "assert read.ok", 30)
+OUTAGE = CheckResult("service_recovers", Verdict.OUTAGE, "n1 serves no read", 30, since_s=20, nodes=("n1",))
+FAILED = CheckResult("outcome", Verdict.FAILED, "assert read.ok", 30)
 
 
 def read(at_s: float, response: Response, node: str = "n1", key: str = "k") -> Operation:
@@ -26,7 +26,7 @@ def write(at_s: float, response: Response) -> Operation:
 
 
 @pytest.mark.parametrize(
-    ("finding", "history", "timeline"),
+    ("check_result", "history", "timeline"),
     [
         (OUTAGE, [read(21, REFUSED), read(29, BROKEN), write(29.5, SERVED)], []),
         (OUTAGE, [write(29, SERVED)], [StatusUnreadable(5, "n1", ERROR)]),
@@ -35,16 +35,16 @@ def write(at_s: float, response: Response) -> Operation:
     ],
 )
 def test_what_an_error_of_the_client_may_explain_is_an_error(
-    finding: Finding, history: list[Operation], timeline: list[Record]
+    check_result: CheckResult, history: list[Operation], timeline: list[Record]
 ) -> None:
-    result = unless_client_error(finding, as_evidence(history, timeline))
+    result = unless_client_error(check_result, as_evidence(history, timeline))
     assert result.verdict is Verdict.ERROR
-    assert result.reason.startswith(finding.reason)
+    assert result.reason.startswith(check_result.reason)
     assert result.reason.endswith(ERROR)
 
 
 @pytest.mark.parametrize(
-    ("finding", "history", "timeline"),
+    ("result", "history", "timeline"),
     [
         pytest.param(OUTAGE, [read(29, REFUSED)], [], id="refusals"),
         pytest.param(OUTAGE, [read(21, BROKEN), read(29, REFUSED)], [], id="one error before the refusals"),
@@ -53,15 +53,15 @@ def test_what_an_error_of_the_client_may_explain_is_an_error(
         pytest.param(OUTAGE, [], [StatusUnreadable(5, "n1", ERROR), StatusUnreadable(6, "n1", "")], id="readable"),
         pytest.param(FAILED, [read(10, BROKEN)], [], id="an error long before"),
         pytest.param(FAILED, [read(28, BROKEN), read(29, SERVED)], [], id="a retry that was served"),
-        pytest.param(Finding("linearizable", Verdict.INVALID, "stale", 30), [read(29, BROKEN)], [], id="a proof"),
+        pytest.param(CheckResult("linearizable", Verdict.INVALID, "stale", 30), [read(29, BROKEN)], [], id="a proof"),
     ],
 )
-def test_other_findings_stay(finding: Finding, history: list[Operation], timeline: list[Record]) -> None:
-    assert unless_client_error(finding, as_evidence(history, timeline)) == finding
+def test_other_results_stay(result: CheckResult, history: list[Operation], timeline: list[Record]) -> None:
+    assert unless_client_error(result, as_evidence(history, timeline)) == result
 
 
 def test_requests_that_end_in_an_error_of_the_client_leave_a_record() -> None:
     assert client_errors(as_evidence([read(1, REFUSED)], [])) == []
-    (finding,) = client_errors(as_evidence([read(1, BROKEN)], []))
-    assert finding.verdict is Verdict.SKIPPED
-    assert ERROR in finding.reason
+    (result,) = client_errors(as_evidence([read(1, BROKEN)], []))
+    assert result.verdict is Verdict.SKIPPED
+    assert ERROR in result.reason

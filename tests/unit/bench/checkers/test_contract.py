@@ -78,8 +78,8 @@ def test_a_store_of_keys_may_use_every_freedom(workload: str) -> None:
         request = Get(key, Freshness.LINEARIZABLE)
         history.append(operation(at_s, request, serve(store, request)))
     evidence = claiming(history)
-    findings = [check(evidence) for check in CLIENTS]
-    assert {finding.verdict for finding in findings} == {Verdict.VALID, Verdict.SKIPPED}, findings
+    results = [check(evidence) for check in CLIENTS]
+    assert {result.verdict for result in results} == {Verdict.VALID, Verdict.SKIPPED}, results
 
 
 @pytest.mark.parametrize(
@@ -87,8 +87,8 @@ def test_a_store_of_keys_may_use_every_freedom(workload: str) -> None:
 )
 def test_a_store_of_another_workload_may_use_its_freedoms(workload: str, store: type) -> None:
     evidence = claiming(run_once(workload, store(Random(0))), isolation="serializable")
-    findings = [check(evidence) for check in WORKLOADS[workload].checks]
-    assert {finding.verdict for finding in findings} - {Verdict.SKIPPED} == {Verdict.VALID}, findings
+    results = [check(evidence) for check in WORKLOADS[workload].checks]
+    assert {result.verdict for result in results} - {Verdict.SKIPPED} == {Verdict.VALID}, results
 
 
 @pytest.mark.parametrize(
@@ -104,8 +104,8 @@ def test_the_same_store_is_invalid_if_it_claims_more(
     workload: str, store: type, claim: dict[str, str], broken: str
 ) -> None:
     evidence = claiming(run_once(workload, store(Random(0))), **claim)
-    findings = [check(evidence) for check in WORKLOADS[workload].checks]
-    assert [finding.check for finding in findings if finding.verdict is Verdict.INVALID] == [broken]
+    results = [check(evidence) for check in WORKLOADS[workload].checks]
+    assert [result.check for result in results if result.verdict is Verdict.INVALID] == [broken]
 
 
 @pytest.mark.parametrize(

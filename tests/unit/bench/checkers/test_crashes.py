@@ -22,14 +22,14 @@ from bench.core.timeline import (
     Started,
     Status,
 )
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import CheckResult, Verdict
 from faults.kinds import Crash, Cut, DamagedFile, DiskLoss, FailedFsync, FullDisk, PowerLoss, Shutdown
 from faults.kinds.mechanisms import Hits
 from tests.unit.bench.checkers.expectations import entries, scanned, suggested
 from tests.unit.bench.records import NODES, active, in_order
 
 
-def check(records: Iterable[Record], expected: tuple[Expected, ...] = ()) -> list[Finding]:
+def check(records: Iterable[Record], expected: tuple[Expected, ...] = ()) -> list[CheckResult]:
     timeline = [*(Started(0, node) for node in NODES), ScenarioEnded(100), *scanned(records, expected)]
     return no_node_crashes(Evidence((), {}, in_order(*timeline), expected=expected))
 
@@ -69,7 +69,7 @@ CRASH_AND_TWIN: dict[str, tuple[list[Record], list[Record]]] = {
 
 @pytest.mark.parametrize("name", CRASH_AND_TWIN)
 def test_the_waivers_separate_a_crash_from_its_twin(name: str) -> None:
-    assert [[finding.verdict for finding in check(records)] for records in CRASH_AND_TWIN[name]] == [
+    assert [[result.verdict for result in check(records)] for records in CRASH_AND_TWIN[name]] == [
         ["CRASH"],
         ["VALID"],
     ]
@@ -87,9 +87,9 @@ def test_a_stall_a_power_loss_or_a_wipe_hides_no_crash(before: list[Record]) -> 
 def test_the_suggested_line_makes_the_crash_expected_and_counted(name: str) -> None:
     records, _ = CRASH_AND_TWIN[name]
     expected = suggested(*check(records))
-    (finding,) = check(records, expected)
-    assert finding.verdict is Verdict.VALID
-    assert [finding.waived.count(f"declared crash: {entry}") for entry in expected] == [1] * len(expected)
+    (result,) = check(records, expected)
+    assert result.verdict is Verdict.VALID
+    assert [result.waived.count(f"declared crash: {entry}") for entry in expected] == [1] * len(expected)
 
 
 @pytest.mark.parametrize(
@@ -120,12 +120,12 @@ def test_a_line_announces_only_a_later_exit_of_its_node(node: str, at_s: float, 
 
 
 def test_a_crash_suggests_no_entry_if_the_system_claims_that_nothing_else_is_by_design() -> None:
-    (finding,) = no_node_crashes(Evidence((), {}, (EXIT,), guarantees={"by_design": "nothing-else"}))
-    assert finding.verdict == Verdict.CRASH
-    assert finding.advice == ()
+    (result,) = no_node_crashes(Evidence((), {}, (EXIT,), guarantees={"by_design": "nothing-else"}))
+    assert result.verdict == Verdict.CRASH
+    assert result.advice == ()
 
 
-def test_each_kind_of_crash_has_one_finding() -> None:
+def test_each_kind_of_crash_has_one_result() -> None:
     exits, segfault = check([EXIT, Exited(30, "n2", 1), Exited(40, "n3", -11)])
     assert exits.reason == "n1 exited with status 1"
     assert exits.notes == ("1 more time, last on n2 at 30.0000",)
@@ -137,19 +137,19 @@ def test_each_kind_of_crash_has_one_finding() -> None:
 def test_damage_covers_an_exit_only_until_the_node_is_back_in_service(server: str, verdict: str) -> None:
     served = Operation(0, server, Invoke("add"), Response(Outcome.OK), 15, 15.1)
     timeline = in_order(*active(DamagedFile("n1"), 1, 2), Started(2, "n1"), EXIT)
-    assert [finding.verdict for finding in no_node_crashes(Evidence((served,), {}, timeline))] == [verdict]
+    assert [result.verdict for result in no_node_crashes(Evidence((served,), {}, timeline))] == [verdict]
 
 
-def test_exits_with_one_status_are_one_finding_only_if_their_exceptions_match() -> None:
+def test_exits_with_one_status_are_one_result_only_if_their_exceptions_match() -> None:
     lines = "java.io.IOException: epoch 16", "java.lang.IllegalStateException: gap", "java.io.IOException: epoch 17"
     found = check(Exited(20, node, 1, line) for node, line in zip(NODES, lines, strict=True))
-    assert [finding.rule for finding in found] == [
+    assert [result.rule for result in found] == [
         "status 1, IOException: epoch",
         "status 1, IllegalStateException: gap",
     ]
 
 
-def test_a_panic_in_two_forms_is_one_finding_although_the_node_is_killed_before_it_exits() -> None:
+def test_a_panic_in_two_forms_is_one_result_although_the_node_is_killed_before_it_exits() -> None:
     first = Logged(19, "n1", '{"level":"panic","msg":"no local ID"}')
     assert len(check([first, Logged(19.1, "n1", "panic: no local ID"), Killed(20, "n1")])) == 1
     assert len(check([first, Logged(50, "n1", "panic: no local ID"), Killed(51, "n1")])) == 2
@@ -182,22 +182,22 @@ def test_a_disk_fault_covers_only_the_panics_of_its_own_time() -> None:
     before = [Logged(16, "n1", "panic: two leaders"), *FULL, PANIC]
     after = [*FULL, Logged(23, "n1", PANIC.line), Logged(27, "n1", "panic: two leaders"), Killed(27.5, "n1")]
     for records in ([*before, EXIT], [*before, Killed(20, "n1")], after):
-        assert [(finding.verdict, finding.rule) for finding in check(records)] == [("CRASH", "panic: two leaders")]
+        assert [(result.verdict, result.rule) for result in check(records)] == [("CRASH", "panic: two leaders")]
 
 
 def test_a_known_panic_hides_no_other_panic_of_its_process() -> None:
     known = [Logged(5, "n2", PANIC.line), Logged(16, "n1", PANIC.line), Killed(20, "n1")]
-    assert RACE.line in [finding.rule for finding in check([*known, RACE])]
+    assert RACE.line in [result.rule for result in check([*known, RACE])]
     again = [Killed(6, "n2"), Logged(19, "n1", "panic: two leaders")]
     assert "logged: panic: two leaders" in check([*known, *again])[0].details
 
 
 def test_a_line_announces_no_exit_of_a_later_process() -> None:
     records = [Logged(19, "n1", "restart me"), EXIT, Started(21, "n1"), Exited(60, "n1", 1)]
-    (finding,) = check(records, entries("expected = [{ exit = 1, log = 'restart me' }]"))
-    assert finding.verdict == "CRASH"
-    assert finding.at_s == 60
-    assert len(finding.waived) == 1
+    (result,) = check(records, entries("expected = [{ exit = 1, log = 'restart me' }]"))
+    assert result.verdict == "CRASH"
+    assert result.at_s == 60
+    assert len(result.waived) == 1
 
 
 @pytest.mark.parametrize(
@@ -208,8 +208,8 @@ def test_a_leave_allows_a_plain_exit_only_if_it_has_taken_effect(
 ) -> None:
     leave = Operation(0, "n2", Leave("n1"), Response(Outcome.UNKNOWN), 10, 11)
     timeline = (Started(0, "n1"), Exited(20, "n1", exit_code), Status(30, "n2", 30, "Leader", 1, voters=voters))
-    (finding,) = no_node_crashes(Evidence((leave,), {}, timeline))
-    assert finding.verdict == verdict
+    (result,) = no_node_crashes(Evidence((leave,), {}, timeline))
+    assert result.verdict == verdict
 
 
 @pytest.mark.parametrize(
@@ -222,11 +222,11 @@ def test_exits_with_different_errors_stay_apart_and_are_expected_one_by_one(form
         Exited(22, "n3", 1, form.format("renewing lease 8").replace("FOLDER", "/runs/b")),
     ]
     lease, entry = check(exits)
-    assert [finding.rule for finding in check(exits, suggested(lease))] == [entry.rule]
+    assert [result.rule for result in check(exits, suggested(lease))] == [entry.rule]
 
 
 @pytest.mark.parametrize(("party", "verdict"), [("n1", "VALID"), ("alice", "CRASH")])
 def test_a_cut_of_an_application_is_not_the_fault_that_an_entry_expects(party: str, verdict: str) -> None:
     records = [ApplicationStarted(0, "alice", "worker"), *active(Cut(sources=(party,)), 1), Exited(2, "n2", 1)]
-    (finding,) = check(records, entries("expected = [{ exit = 1, fault = 'cut' }]"))
-    assert finding.verdict == verdict
+    (result,) = check(records, entries("expected = [{ exit = 1, fault = 'cut' }]"))
+    assert result.verdict == verdict

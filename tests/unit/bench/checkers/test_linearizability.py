@@ -20,7 +20,7 @@ from bench.core.operations import Operation, Outcome, Request, Response
 from bench.core.timeline import (
     Record,
 )
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import CheckResult, Verdict
 from bench.simulated.backend import SimulatedCluster
 from bench.workloads.key_value.linearizability import MODELS, calls_of, kv, linearizable
 from bench.workloads.key_value.log_order import linearizes_in_log_order
@@ -361,7 +361,7 @@ def got(
     return op(at_s, Get(key, by), Response(Outcome.OK, result=value, modify_index=at), **more)
 
 
-def check_run(*operations: Operation, timeline: Iterable[Record] = ()) -> Finding:
+def check_run(*operations: Operation, timeline: Iterable[Record] = ()) -> CheckResult:
     return linearizable(Evidence(operations, {}, tuple(timeline), guarantees={"deletes": "strict"}))
 
 
@@ -542,7 +542,7 @@ def test_long_single_key_history_takes_under_ten_steps_per_call() -> None:
 
 
 def test_stale_read_must_return_an_earlier_write() -> None:
-    def check_stale(*operations: Operation) -> Finding:
+    def check_stale(*operations: Operation) -> CheckResult:
         return stale_reads_were_written(Evidence(operations, {}, ()))
 
     old = Freshness.STALE

@@ -36,7 +36,7 @@ from bench.core.timeline import (
     Started,
     Status,
 )
-from bench.core.verdict import Finding, Verdict, distinct_violations
+from bench.core.verdict import CheckResult, Verdict, distinct_violations
 from bench.core.workload import OpGenerator, Rate
 from bench.runs.checking import check_all
 from bench.simulated.backend import SimulatedCluster
@@ -80,8 +80,8 @@ END_S = 30.0
 OVER = ScenarioEnded(END_S)
 
 
-def availability(evidence: Evidence) -> Finding:
-    """Return the finding for the first kind of outage, or the one that passes."""
+def availability(evidence: Evidence) -> CheckResult:
+    """Return the result for the first kind of outage, or the one that passes."""
     return healthy_majority_is_available(evidence)[0]
 
 
@@ -127,7 +127,7 @@ def check(
     timeline: Iterable[Record] = (),
     traces: Mapping[str, tuple[TraceRecord, ...]] | None = None,
     settings: Settings | None = None,
-) -> Finding:
+) -> CheckResult:
     evidence = evidence_of(up() if traces is None else traces, *timeline, history=history)
     evidence = replace(evidence, settings=settings or Settings())
     return with_notes(availability(evidence), evidence)
@@ -140,11 +140,11 @@ LED = up(n1=leads(1.0, None))
 
 
 def test_leaderless_majority_fails_at_the_deadline() -> None:
-    finding = check()
-    assert finding.verdict == Verdict.OUTAGE
-    assert finding.at_s == 10.0
+    result = check()
+    assert result.verdict == Verdict.OUTAGE
+    assert result.at_s == 10.0
     expected = "n1, n2, n3 were up and connected, but had no leader for 30.0 s from 0.0000"
-    assert finding.reason == expected
+    assert result.reason == expected
 
 
 def test_expired_lease_ends_a_leadership() -> None:
@@ -152,12 +152,12 @@ def test_expired_lease_ends_a_leadership() -> None:
     assert check(traces=up(n1=leads(1.0, 5.0), n2=leads(14.0, 21.0, 3))).verdict is Verdict.VALID
 
 
-def test_valid_finding_reports_the_healthy_time() -> None:
-    finding = check(traces=LED)
-    assert finding.verdict is Verdict.VALID
-    assert finding.reason == "no outage of 10 s in 30.0 s with a healthy majority"
+def test_valid_result_reports_the_healthy_time() -> None:
+    result = check(traces=LED)
+    assert result.verdict is Verdict.VALID
+    assert result.reason == "no outage of 10 s in 30.0 s with a healthy majority"
     served = check(Operation(0, "n1", PUT, OK, 2.0, 2.1), traces=LED)
-    assert served.reason == f"{finding.reason}; writes waited up to 0.10 s"
+    assert served.reason == f"{result.reason}; writes waited up to 0.10 s"
 
 
 def test_deadline_grows_with_the_election_timeout() -> None:
@@ -196,9 +196,9 @@ UNHEALTHY: dict[str, list[Record]] = {
 
 @pytest.mark.parametrize("why", UNHEALTHY)
 def test_faults_on_two_of_three_nodes_leave_liveness_skipped(why: str) -> None:
-    finding = check(timeline=UNHEALTHY[why])
-    assert finding.verdict is Verdict.SKIPPED
-    assert finding.reason == "no majority was healthy for 10 s"
+    result = check(timeline=UNHEALTHY[why])
+    assert result.verdict is Verdict.SKIPPED
+    assert result.reason == "no majority was healthy for 10 s"
 
 
 HEALED: dict[str, list[Record]] = {
@@ -219,8 +219,8 @@ def test_an_exit_does_not_excuse_an_outage_long_before_it() -> None:
 @pytest.mark.parametrize("why", HEALED)
 def test_healed_fault_excuses_nothing(why: str) -> None:
     started = up(n1=[event_at(3.0, "start")])
-    finding = check(timeline=HEALED[why], traces=started)
-    assert finding.verdict is Verdict.OUTAGE
+    result = check(timeline=HEALED[why], traces=started)
+    assert result.verdict is Verdict.OUTAGE
 
 
 FAULTS: list[AnyFault] = [
@@ -247,9 +247,9 @@ def test_only_a_majority_of_each_role_must_serve(paused: list[str], verdict: Ver
 
 
 def test_faulty_minority_excuses_nothing() -> None:
-    finding = check(timeline=[Killed(1.0, "n5"), *active(Cut(links=links("n1->n4")), 1.0)], traces=up(FIVE))
-    assert finding.verdict is Verdict.OUTAGE
-    assert finding.reason.startswith("n1, n2, n3 were up")
+    result = check(timeline=[Killed(1.0, "n5"), *active(Cut(links=links("n1->n4")), 1.0)], traces=up(FIVE))
+    assert result.verdict is Verdict.OUTAGE
+    assert result.reason.startswith("n1, n2, n3 were up")
 
 
 def test_flapping_minority_does_not_reset_the_interval() -> None:
@@ -302,9 +302,9 @@ def test_one_node_with_the_configuration_is_enough() -> None:
     ],
 )
 def test_disk_loss_or_bench_failure_is_a_note(timeline: list[Record], expected: str) -> None:
-    finding = check(timeline=timeline)
-    assert finding.verdict is Verdict.OUTAGE
-    assert expected in "\n".join(finding.notes)
+    result = check(timeline=timeline)
+    assert result.verdict is Verdict.OUTAGE
+    assert expected in "\n".join(result.notes)
 
 
 def test_bypassed_faulty_link_hides_no_outage() -> None:
@@ -314,8 +314,8 @@ def test_bypassed_faulty_link_hides_no_outage() -> None:
 
 def test_time_after_the_scenario_is_ignored() -> None:
     ended = [ScenarioEnded(20.0), Killed(90.0, "n1"), Killed(90.0, "n2")]
-    finding = availability(evidence_of(up(n1=leads(1.0, 20.5)), *ended))
-    assert finding.verdict is Verdict.VALID
+    result = availability(evidence_of(up(n1=leads(1.0, 20.5)), *ended))
+    assert result.verdict is Verdict.VALID
 
 
 # Serving clients
@@ -328,7 +328,7 @@ def requests(
     return [operation(at_s, request, response, node) for node in nodes for at_s in range(since_s, until_s)]
 
 
-def check_history(history: Iterable[Operation], *timeline: Record, expected: tuple[Expected, ...] = ()) -> Finding:
+def check_history(history: Iterable[Operation], *timeline: Record, expected: tuple[Expected, ...] = ()) -> CheckResult:
     """Check a system that has no traces."""
     records = in_order(*(Started(0.0, node) for node in THREE), *timeline, OVER)
     return availability(Evidence(tuple(history), {}, records, expected=expected))
@@ -337,11 +337,11 @@ def check_history(history: Iterable[Operation], *timeline: Record, expected: tup
 @pytest.mark.parametrize(("request_", "name"), [(PUT, "writes"), (FRESH, "fresh reads")])
 def test_history_alone_shows_an_outage_and_its_length(request_: Request, name: str) -> None:
     history = requests(2, 16, LOST, request_) + requests(16, 30, OK, request_)
-    finding = check_history(history)
-    assert finding.verdict == Verdict.OUTAGE
-    assert finding.at_s == 12.0
-    assert len(finding.operations) == 3
-    assert finding.reason.endswith(f"served none of 42 {name} for 14.5 s from 2.0000")
+    result = check_history(history)
+    assert result.verdict == Verdict.OUTAGE
+    assert result.at_s == 12.0
+    assert len(result.operations) == 3
+    assert result.reason.endswith(f"served none of 42 {name} for 14.5 s from 2.0000")
     assert check_history([*history, operation(7.0, request_, OK)]).verdict is Verdict.VALID
 
 
@@ -402,17 +402,17 @@ def test_a_short_client_timeout_hides_no_outage() -> None:
 @pytest.mark.parametrize(("timeout_s", "is_hung"), [(60, False), (1, True)])
 def test_pending_requests_are_unserved_and_a_hung_client_is_a_note(timeout_s: float, is_hung: bool) -> None:
     pending = [Operation(0, op.node, PUT, LOST, op.invoked_s, math.inf) for op in requests()]
-    finding = check(*pending, traces=LED, settings=Settings(client_timeout_s=timeout_s))
-    assert finding.verdict == Verdict.OUTAGE
-    assert ("past its timeout" in "".join(finding.notes)) == is_hung
+    result = check(*pending, traces=LED, settings=Settings(client_timeout_s=timeout_s))
+    assert result.verdict == Verdict.OUTAGE
+    assert ("past its timeout" in "".join(result.notes)) == is_hung
 
 
 def test_the_suggested_line_covers_no_longer_outage_and_no_other_fault() -> None:
     history, pause = requests(2, 14) + requests(14, 30, OK), active(Pause("n3"), 1.0)
     expected = suggested(check_history(history, *pause))
-    finding = check_history(history, *pause, expected=expected)
-    assert finding.verdict == Verdict.SKIPPED
-    assert finding.waived == (f"declared outage: {expected[0]}",)
+    result = check_history(history, *pause, expected=expected)
+    assert result.verdict == Verdict.SKIPPED
+    assert result.waived == (f"declared outage: {expected[0]}",)
     assert check_history(requests(), *pause, expected=expected).verdict is Verdict.OUTAGE
     assert check_history(history, expected=expected).verdict is Verdict.OUTAGE
 
@@ -468,9 +468,9 @@ def test_a_stall_of_the_bench_is_no_outage_and_hides_none_that_outlasts_it() -> 
 
 
 def test_a_stall_of_the_bench_is_listed_as_skipped() -> None:
-    findings = check_all([], evidence_of(LED, BenchStalled(15, 3, 12)))
-    (finding,) = (finding for finding in findings if "stalled for 12.0 s" in finding.reason)
-    assert finding.verdict is Verdict.SKIPPED
+    results = check_all([], evidence_of(LED, BenchStalled(15, 3, 12)))
+    (result,) = (result for result in results if "stalled for 12.0 s" in result.reason)
+    assert result.verdict is Verdict.SKIPPED
 
 
 def test_an_outage_names_the_later_ones() -> None:
@@ -479,30 +479,30 @@ def test_an_outage_names_the_later_ones() -> None:
 
 
 def test_an_outage_that_never_ended_is_not_said_to_have_ended() -> None:
-    finding = check_history(requests(), *active(Pause("n3"), 1, 25))
-    assert finding.notes == ("it had not ended when the run did",)
-    assert not finding.advice
+    result = check_history(requests(), *active(Pause("n3"), 1, 25))
+    assert result.notes == ("it had not ended when the run did",)
+    assert not result.advice
 
 
 @pytest.mark.parametrize("fault", [Pause("alice"), Cut(sources=("alice",))])
 def test_an_outage_is_not_put_down_to_a_fault_of_an_application(fault: Pause | Cut) -> None:
-    finding = check_history(requests(), ApplicationStarted(0, "alice", "worker"), *active(fault, 1))
-    assert not finding.advice, "no design explains an endless outage without a fault"
-    assert "alice" not in f"{finding.reason} {finding.notes}"
+    result = check_history(requests(), ApplicationStarted(0, "alice", "worker"), *active(fault, 1))
+    assert not result.advice, "no design explains an endless outage without a fault"
+    assert "alice" not in f"{result.reason} {result.notes}"
 
 
 def test_an_outage_that_lasts_until_a_heal_gets_no_advice_to_accept_it() -> None:
     history = requests(2, 22) + requests(22, 24, OK)
-    finding = check_history(history, *active(Pause("n3"), 1, 21), *active(FullDisk("n1"), 1, 1.5))
-    assert finding.verdict is Verdict.OUTAGE
-    assert not finding.advice
+    result = check_history(history, *active(Pause("n3"), 1, 21), *active(FullDisk("n1"), 1, 1.5))
+    assert result.verdict is Verdict.OUTAGE
+    assert not result.advice
 
 
 def test_outages_under_different_faults_stay_apart() -> None:
     history = requests(2, 14) + requests(2, 14, request=FRESH) + requests(14, 16, OK) + requests(16)
     faults = *active(Pause("n3"), 1, 14), *active(FullDisk("n3"), 16)
-    findings = check_all([healthy_majority_is_available], evidence_of(LED, *faults, history=tuple(history)))
-    rules = [finding.rule for finding in distinct_violations(findings)]
+    results = check_all([healthy_majority_is_available], evidence_of(LED, *faults, history=tuple(history)))
+    rules = [result.rule for result in distinct_violations(results)]
     assert rules == ["no writes during pause", "no writes during full_disk"]
 
 
@@ -515,19 +515,19 @@ def test_outages_under_different_faults_stay_apart() -> None:
 )
 def test_a_small_latency_only_lengthens_the_deadline(latencies_ms: list[int], until_s: int, verdict: str) -> None:
     delays = [record for ms in latencies_ms for record in active(Delay(links=PAIRS, latency_ms=ms), 1)]
-    finding = check_history(requests(2, until_s) + requests(until_s, 30, OK), *delays)
-    assert finding.verdict == verdict
-    assert ("no response was due for 29.0 s" in "".join(finding.details)) == (verdict == "SKIPPED")
+    result = check_history(requests(2, until_s) + requests(until_s, 30, OK), *delays)
+    assert result.verdict == verdict
+    assert ("no response was due for 29.0 s" in "".join(result.details)) == (verdict == "SKIPPED")
 
 
 @pytest.mark.parametrize(("node", "rule"), [("n1", "the leader's disk hung"), ("n3", "no writes during slow_disk")])
 def test_the_others_must_serve_while_a_disk_hangs(node: str, rule: str) -> None:
     timeline = Status(0.5, "n1", 0.5, "Leader", 1), *active(SlowDisk(node, 18_000), 2, 19)
     stalled = requests(2, 20) + requests(20, 30, OK)
-    finding = check_history(stalled, *timeline)
-    assert finding.verdict == Verdict.OUTAGE
-    assert finding.rule == rule
-    assert check_history(stalled, *timeline, expected=suggested(finding)).verdict is Verdict.SKIPPED
+    result = check_history(stalled, *timeline)
+    assert result.verdict == Verdict.OUTAGE
+    assert result.rule == rule
+    assert check_history(stalled, *timeline, expected=suggested(result)).verdict is Verdict.SKIPPED
     assert check_history(stalled + requests(5, 20, OK, nodes=["n2"]), *timeline).verdict is Verdict.VALID
 
 
@@ -585,7 +585,7 @@ def hang_disk(cluster: SimulatedCluster, leader: str) -> None:
 # Recovery phase
 
 
-def check_recovery(outcome: StallOutcome | None, expected: tuple[Expected, ...] = ()) -> Finding:
+def check_recovery(outcome: StallOutcome | None, expected: tuple[Expected, ...] = ()) -> CheckResult:
     ended = RecoveryFinished(51.0, 10.0, Stall(30.0, "n2 did not respond") if outcome else None, outcome)
     timeline = (*active(Pause("n2"), 8, 10), ended)
     return service_recovers(Evidence(tuple(requests()), {}, timeline, expected=expected))
@@ -617,10 +617,10 @@ def test_a_missed_deadline_is_an_outage_only_with_requests_or_a_node_that_is_dow
         (StallOutcome.RESTART_DID_NOT_HELP, "not back"),
     ],
 )
-def test_the_step_that_helped_is_the_finding_and_can_be_expected(outcome: StallOutcome, reason: str) -> None:
-    finding = check_recovery(outcome)
-    assert finding.verdict == Verdict.OUTAGE
-    assert finding.reason[: len(reason)] == reason
+def test_the_step_that_helped_is_the_result_and_can_be_expected(outcome: StallOutcome, reason: str) -> None:
+    result = check_recovery(outcome)
+    assert result.verdict == Verdict.OUTAGE
+    assert result.reason[: len(reason)] == reason
     declared = check_recovery(outcome, (Expected(outage="any", fault="pause"),))
     assert declared.verdict.exit_status == 0
     assert len(declared.waived) == 1
@@ -654,7 +654,7 @@ def fresh_reads() -> OpGenerator:
         yield FRESH
 
 
-def check_core(core: type[Raft], disturb: Callable[[SimulatedCluster, str], None] = lambda *_: None) -> Finding:
+def check_core(core: type[Raft], disturb: Callable[[SimulatedCluster, str], None] = lambda *_: None) -> CheckResult:
     """Disturb the leader of a cluster with this core, run clients for 15 s, and check liveness."""
     cluster = SimulatedCluster(plan(3, seed=1, profile="low-latency"), observer=Observer(), parts=Parts(raft=core))
     with cluster:
@@ -688,9 +688,9 @@ VIOLATION = {
 @pytest.mark.parametrize("how", VIOLATION)
 def test_liveness_bug_is_detected_and_correct_node_passes(how: str) -> None:
     core, disturb, expected = VIOLATION[how]
-    finding = check_core(core, disturb)
-    assert finding.verdict is Verdict.OUTAGE
-    assert expected in finding.reason
+    result = check_core(core, disturb)
+    assert result.verdict is Verdict.OUTAGE
+    assert expected in result.reason
     correct = check_core(Raft, disturb)
     assert correct.verdict is Verdict.VALID
     assert correct.reason.startswith("no outage of")
@@ -717,7 +717,7 @@ def test_correct_nodes_pass_under_random_faults(seed: int) -> None:
     assert check_case(seed).verdict in (Verdict.VALID, Verdict.SKIPPED)
 
 
-def check_case(seed: int, seeded_bug: str | None = None) -> Finding:
+def check_case(seed: int, seeded_bug: str | None = None) -> CheckResult:
     case = case_of(seed, 5, seeded_bug, length_s=30.0)
     cluster = SimulatedCluster(case.plan, observer=Observer())
     with contextlib.suppress(ViolationError), cluster.backend.opened():

@@ -1,4 +1,4 @@
-"""Other events become notes on a finding, and never change its verdict."""
+"""Other events become notes on a result, and never change its verdict."""
 
 from __future__ import annotations
 
@@ -26,7 +26,7 @@ from bench.core.timeline import (
     Record,
     RoundEnded,
 )
-from bench.core.verdict import Check, Cited, Finding, Verdict
+from bench.core.verdict import Check, CheckResult, Cited, Verdict
 from bench.runs.checking import check_all
 from bench.workloads.key_value.durability import acknowledged_writes_survive
 from bench.workloads.key_value.requests import Freshness, Get, Put
@@ -50,10 +50,10 @@ STALL = BenchFailed(10.0, "Toxiproxy was restarted")
 
 
 def notes(verdict: Verdict, *timeline: Record, reason: str = "it failed") -> str:
-    """Return the notes on a finding about n1 at 20 s."""
-    finding = Finding("check", verdict, reason, 20.0, nodes=("n1",))
-    noted = with_notes(finding, Evidence((), {}, in_order(*timeline)))
-    assert replace(noted, notes=()) == finding
+    """Return the notes on a result about n1 at 20 s."""
+    result = CheckResult("check", verdict, reason, 20.0, nodes=("n1",))
+    noted = with_notes(result, Evidence((), {}, in_order(*timeline)))
+    assert replace(noted, notes=()) == result
     return "; ".join(noted.notes)
 
 
@@ -90,16 +90,16 @@ def test_a_high_load_is_a_note_on_an_outage_of_that_time() -> None:
 
 def test_the_suggested_entry_names_a_fault_that_has_just_ended_rather_than_the_cut_after_it() -> None:
     timeline = in_order(*active(FullDisk("n1"), 8, 9), *active(Cut(links=links("n2->n3")), 9))
-    outage = Outage(Finding("check", Verdict.OUTAGE, "no writes", 20.0, since_s=10.0, nodes=("n1", "n2")), 15.0)
-    found = first_unwaived([outage], Evidence((), {}, timeline), Finding("check", Verdict.VALID, ""))
+    outage = Outage(CheckResult("check", Verdict.OUTAGE, "no writes", 20.0, since_s=10.0, nodes=("n1", "n2")), 15.0)
+    found = first_unwaived([outage], Evidence((), {}, timeline), CheckResult("check", Verdict.VALID, ""))
     assert 'fault = "full_disk"' in found.advice[-1]
 
 
 def test_the_suggested_entry_names_the_active_cut_rather_than_a_fault_of_the_previous_round() -> None:
     faults = *active(FullDisk("n1"), 7, 8), *active(Cut(links=links("n2->n3")), 9)
     timeline = in_order(*faults, RoundEnded(30.0, 8.5, PlannedRound("longer_log")))
-    outage = Outage(Finding("check", Verdict.OUTAGE, "no writes", 20.0, since_s=10.0, nodes=("n1", "n2")), 15.0)
-    found = first_unwaived([outage], Evidence((), {}, timeline), Finding("check", Verdict.VALID, ""))
+    outage = Outage(CheckResult("check", Verdict.OUTAGE, "no writes", 20.0, since_s=10.0, nodes=("n1", "n2")), 15.0)
+    found = first_unwaived([outage], Evidence((), {}, timeline), CheckResult("check", Verdict.VALID, ""))
     assert 'fault = "cut"' in found.advice[-1]
 
 
@@ -148,7 +148,7 @@ def test_a_strand_for_ever_is_noted_until_its_link_is_reset() -> None:
 
 def test_a_write_that_is_missed_much_later_has_the_faults_of_its_own_time() -> None:
     pauses = in_order(*active(Pause("n1"), 1, 3), *active(Pause("n2"), 18, 19))
-    lost = Finding("check", Verdict.INVALID, "lost write", 20.0, operations=(Cited(0, 2.0), Cited(1, 20.0)))
+    lost = CheckResult("check", Verdict.INVALID, "lost write", 20.0, operations=(Cited(0, 2.0), Cited(1, 20.0)))
     notes = with_notes(lost, Evidence((), {}, pauses)).notes
     assert "when the request was sent at 2.0000: since 1.0000 n1 is paused" in notes
 
@@ -163,20 +163,20 @@ def test_an_interrupted_system_call_is_a_note() -> None:
 
 def test_proxy_restart_is_reported_with_time_and_cause() -> None:
     record = BenchFailed(3.5, "Toxiproxy does not respond")
-    finding = no_bench_failure(Evidence((), {}, (record,)))
-    assert finding.verdict is Verdict.ERROR
-    assert "at 3.5000" in finding.reason
-    assert "Toxiproxy does not respond" in finding.reason
+    result = no_bench_failure(Evidence((), {}, (record,)))
+    assert result.verdict is Verdict.ERROR
+    assert "at 3.5000" in result.reason
+    assert "Toxiproxy does not respond" in result.reason
     assert no_bench_failure(Evidence((), {}, ())).verdict is Verdict.VALID
 
 
 def test_taken_port_is_reported_with_program_and_node_output() -> None:
     taken = PortTaken(3.5, "n1", "127.0.0.1:7001", "nginx (pid 7)")
     died = Exited(4.0, "n1", 2, "address already in use")
-    finding = no_bench_failure(Evidence((), {}, (taken, died)))
-    assert finding.verdict is Verdict.ERROR
-    assert "n1 started at 3.5000, but its port 127.0.0.1:7001 was in use by nginx (pid 7)" in finding.reason
-    assert finding.details == ("address already in use",)
+    result = no_bench_failure(Evidence((), {}, (taken, died)))
+    assert result.verdict is Verdict.ERROR
+    assert "n1 started at 3.5000, but its port 127.0.0.1:7001 was in use by nginx (pid 7)" in result.reason
+    assert result.details == ("address already in use",)
 
 
 @pytest.mark.parametrize(
@@ -223,6 +223,6 @@ CHECKS: tuple[Check, ...] = (one_leader_at_a_time, acknowledged_writes_survive)
 @pytest.mark.parametrize("check", CHECKS)
 @pytest.mark.parametrize("loss", [DiskLoss("n3"), DiskLoss("n3", older=True), DiskLoss("n3", without="log")])
 def test_a_violation_after_a_disk_loss_stays_invalid(check: Check, loss: DiskLoss) -> None:
-    (finding,) = check_all([check], Evidence(HISTORY, TRACES, tuple(active(loss, 3, 3))))
-    assert finding.verdict is Verdict.INVALID
-    assert any(f"at 3.0000 n3 was {loss.state}" in note for note in finding.notes)
+    (result,) = check_all([check], Evidence(HISTORY, TRACES, tuple(active(loss, 3, 3))))
+    assert result.verdict is Verdict.INVALID
+    assert any(f"at 3.0000 n3 was {loss.state}" in note for note in result.notes)

@@ -66,9 +66,9 @@ def test_two_leaders_in_one_term_are_detected() -> None:
 )
 def test_a_deposed_leader_may_report_the_new_term_before_its_new_role(between: tuple[Record], expected: str) -> None:
     timeline = (status(1, "n1", "Leader"), *between, status(3, "n2", "Leader", 3), status(4, "n1", "Leader", 3))
-    finding = statuses_are_consistent(Evidence((), {}, timeline))
-    assert finding.verdict == expected
-    assert "in term 3 n2 and n1 both reported being leader" in finding.reason
+    result = statuses_are_consistent(Evidence((), {}, timeline))
+    assert result.verdict == expected
+    assert "in term 3 n2 and n1 both reported being leader" in result.reason
 
 
 def test_term_must_not_decrease_across_a_restart() -> None:
@@ -173,9 +173,9 @@ def test_endless_lease_is_detected_from_statuses() -> None:
 
 
 def test_correct_nodes_pass() -> None:
-    finding = statuses_are_consistent(simulate(0, Raft))
-    assert finding.verdict is Verdict.VALID
-    assert "digests compared" in finding.reason
+    result = statuses_are_consistent(simulate(0, Raft))
+    assert result.verdict is Verdict.VALID
+    assert "digests compared" in result.reason
 
 
 def simulate(seed: int, core: type[Raft]) -> Evidence:

@@ -1,4 +1,4 @@
-"""A finding says what the node that served it had just done, and leaves out faults that cannot have touched it."""
+"""A result says what the node that served it had just done, and leaves out faults that cannot have touched it."""
 
 import pytest
 
@@ -7,7 +7,7 @@ from bench.core.case import PlannedRound
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome, Response
 from bench.core.timeline import Record, RoundEnded, Started, Status, Triggered
-from bench.core.verdict import Anomaly, Finding, Verdict
+from bench.core.verdict import Anomaly, CheckResult, Verdict
 from bench.report.causes import black_box_causes
 from bench.workloads.key_value.requests import Freshness, Get, Put
 from faults.kinds import AnyFault, ClockJump, Crash, Cut, FailedFsync, FullDisk, Pause, PowerLoss, Trigger
@@ -31,8 +31,8 @@ N3_LEADS = (*FIRST_TERM, status(19.9, "n3", "Leader", 3))
 N3_ISOLATED = (*(Started(0, node) for node in NODES), *active(Cut(sources=("n3",)), 17))
 
 
-def proof(anomaly: Anomaly, at_s: float = 20.0) -> Finding:
-    return Finding("check", Verdict.INVALID, "it failed", at_s).citing(WRITE, READ).named(anomaly)
+def proof(anomaly: Anomaly, at_s: float = 20.0) -> CheckResult:
+    return CheckResult("check", Verdict.INVALID, "it failed", at_s).citing(WRITE, READ).named(anomaly)
 
 
 def notes(anomaly: Anomaly, *timeline: Record) -> tuple[str, ...]:
@@ -92,15 +92,15 @@ def test_a_fault_that_can_have_touched_it_stays(anomaly: Anomaly, timeline: tupl
     assert note in "; ".join(notes(anomaly, *timeline))
 
 
-@pytest.mark.parametrize("finding", [proof(Anomaly.STALE_READ), Finding("", Verdict.CRASH, "", 20, nodes=("n3",))])
-def test_an_isolation_is_named_with_all_its_links(finding: Finding) -> None:
+@pytest.mark.parametrize("result", [proof(Anomaly.STALE_READ), CheckResult("", Verdict.CRASH, "", 20, nodes=("n3",))])
+def test_an_isolation_is_named_with_all_its_links(result: CheckResult) -> None:
     isolation = active(Cut(links=links("n2->n1", "n2->n3")), 19)
     evidence = Evidence((WRITE, READ), {}, in_order(*N3_LEADS, *isolation))
-    assert "n1" in with_notes(finding, evidence).notes[-1]
+    assert "n1" in with_notes(result, evidence).notes[-1]
 
 
 def test_an_outage_leaves_out_a_fault_after_which_its_node_served_if_another_came_later() -> None:
-    outage = Finding("check", Verdict.OUTAGE, "no writes", 31.0, since_s=21.0, nodes=("n3",))
+    outage = CheckResult("check", Verdict.OUTAGE, "no writes", 31.0, since_s=21.0, nodes=("n3",))
     cut = active(Cut(links=links("n1->n3")), 17, 18)
 
     def notes_on_outage(*timeline: Record) -> str:
@@ -126,7 +126,7 @@ def test_a_loss_names_every_earlier_fault_of_its_nodes_disks() -> None:
         (Anomaly.LOST_WRITE, (*BYSTANDERS[-1:], *active(PowerLoss(("n1",)), 18.5, 19)), "lost write after power_loss"),
     ],
 )
-def test_a_finding_is_named_by_its_signature(anomaly: Anomaly, timeline: tuple[Record, ...], name: str) -> None:
+def test_a_result_is_named_by_its_signature(anomaly: Anomaly, timeline: tuple[Record, ...], name: str) -> None:
     assert str(with_notes(proof(anomaly), Evidence((WRITE, READ), {}, in_order(*timeline))).signature) == name
 
 
@@ -140,7 +140,7 @@ def test_a_finding_is_named_by_its_signature(anomaly: Anomaly, timeline: tuple[R
     ],
 )
 def test_an_outage_is_named_after_its_rounds_own_fault(fault: AnyFault, needs: tuple[str, ...], cause: str) -> None:
-    outage = Finding("no writes", Verdict.OUTAGE, "", 31.0, since_s=21.0, nodes=("n3",))
+    outage = CheckResult("no writes", Verdict.OUTAGE, "", 31.0, since_s=21.0, nodes=("n3",))
     probe = active(Cut(sources=("n2",)), 20.5)
     timeline = in_order(*active(fault, 17, 18), *probe, RoundEnded(32, 16, PlannedRound("round"), needs=needs))
     assert str(with_notes(outage, Evidence((READ,), {}, timeline)).signature) == f"no writes after {cause}"
@@ -148,7 +148,7 @@ def test_an_outage_is_named_after_its_rounds_own_fault(fault: AnyFault, needs: t
 
 def test_a_later_proof_that_shows_a_mechanism_is_a_note_on_the_first() -> None:
     proofs = [proof(Anomaly.REORDERED_WRITES, 22), proof(Anomaly.LOST_WRITE), proof(Anomaly.STALE_READ, 21)]
-    assert [finding.notes for finding in with_clues(proofs)] == [
+    assert [result.notes for result in with_clues(proofs)] == [
         (),
         ("a second finding: writes out of order: it failed",),
         (),

@@ -7,7 +7,7 @@ import pytest
 from bench.core.evidence import Evidence
 from bench.core.operations import Invoke, Operation, Outcome, Response
 from bench.core.timeline import KeysShared, Record, RequestEffect, UnrecordedRequest, UnrecordedResponse
-from bench.core.verdict import Finding, Verdict, by_precedence
+from bench.core.verdict import CheckResult, Verdict, by_precedence
 from bench.core.workload import Rate
 from bench.runs.checking import check_all
 from bench.simulated.backend import SimulatedCluster
@@ -41,9 +41,9 @@ def read_with_index(at_s: float, value: str, index: int) -> Operation:
     return at(at_s, Get("k", Freshness.LINEARIZABLE), response, node="n2")
 
 
-def worst_finding(history: list[Operation], timeline: list[Record]) -> Finding:
-    findings = check_all(CLIENTS[::-1], as_evidence(history, timeline))
-    return by_precedence(findings)[0]
+def worst_result(history: list[Operation], timeline: list[Record]) -> CheckResult:
+    results = check_all(CLIENTS[::-1], as_evidence(history, timeline))
+    return by_precedence(results)[0]
 
 
 @pytest.mark.parametrize(
@@ -60,10 +60,10 @@ def worst_finding(history: list[Operation], timeline: list[Record]) -> Finding:
     ],
 )
 def test_a_violation_that_they_could_explain_is_an_error(last: Operation, timeline: list[Record]) -> None:
-    assert worst_finding([OLD, NEW, last], []).verdict is Verdict.INVALID
-    finding = worst_finding([OLD, NEW, last], timeline)
-    assert finding.verdict is Verdict.ERROR
-    assert "cluster.share_keys(" in finding.reason
+    assert worst_result([OLD, NEW, last], []).verdict is Verdict.INVALID
+    result = worst_result([OLD, NEW, last], timeline)
+    assert result.verdict is Verdict.ERROR
+    assert "cluster.share_keys(" in result.reason
 
 
 @pytest.mark.parametrize(
@@ -77,9 +77,9 @@ def test_a_violation_that_they_could_explain_is_an_error(last: Operation, timeli
     ],
 )
 def test_a_key_that_they_have_written_is_skipped(timeline: list[Record]) -> None:
-    findings = check_all(CLIENTS, Evidence((OLD, NEW, fresh_read(30, None)), {}, tuple(timeline)))
-    assert {finding.verdict for finding in findings} <= {Verdict.VALID, Verdict.SKIPPED}
-    assert "'k'" in next(finding.reason for finding in findings if finding.check == "keys_of_other_clients")
+    results = check_all(CLIENTS, Evidence((OLD, NEW, fresh_read(30, None)), {}, tuple(timeline)))
+    assert {result.verdict for result in results} <= {Verdict.VALID, Verdict.SKIPPED}
+    assert "'k'" in next(result.reason for result in results if result.check == "keys_of_other_clients")
 
 
 @pytest.mark.parametrize(
@@ -93,19 +93,19 @@ def test_a_key_that_they_have_written_is_skipped(timeline: list[Record]) -> None
     ],
 )
 def test_writes_that_cannot_reach_the_key_cast_no_doubt(timeline: list[Record]) -> None:
-    assert worst_finding([OLD, NEW, fresh_read(30, "old")], timeline).verdict is Verdict.INVALID
+    assert worst_result([OLD, NEW, fresh_read(30, "old")], timeline).verdict is Verdict.INVALID
 
 
 def test_the_doubt_begins_with_what_was_seen() -> None:
     history = [OLD, NEW, fresh_read(30, "old")]
-    assert worst_finding(history, other_client(25)).reason.startswith(worst_finding(history, []).reason)
+    assert worst_result(history, other_client(25)).reason.startswith(worst_result(history, []).reason)
 
 
 def test_a_call_that_no_workload_knows_may_write_anything() -> None:
     increment = at(25, Invoke("incr", ("k",)), Response(Outcome.OK, result=1))
-    finding = worst_finding([OLD, NEW, increment, fresh_read(30, "1")], [])
-    assert finding.verdict is Verdict.ERROR
-    assert "such as incr" in finding.reason
+    result = worst_result([OLD, NEW, increment, fresh_read(30, "1")], [])
+    assert result.verdict is Verdict.ERROR
+    assert "such as incr" in result.reason
 
 
 @pytest.mark.parametrize(("key", "verdict"), [("k", Verdict.SKIPPED), ("other", Verdict.INVALID)])
@@ -125,9 +125,9 @@ def test_an_eventual_store_leaves_them_only_their_keys(key: str, verdict: Verdic
     ],
 )
 def test_a_violation_that_they_cannot_explain_stays(reads: list[Operation], other_s: float) -> None:
-    finding = worst_finding([OLD, NEW, *reads], other_client(other_s))
-    assert finding.verdict is Verdict.INVALID
-    assert "stale read: " in finding.reason
+    result = worst_result([OLD, NEW, *reads], other_client(other_s))
+    assert result.verdict is Verdict.INVALID
+    assert "stale read: " in result.reason
 
 
 def read_of_their_key(at_s: float) -> Operation:
@@ -141,11 +141,11 @@ def read_of_both_keys(at_s: float, ours: str) -> Operation:
 @pytest.mark.parametrize("read", [read_of_their_key(30), read_of_both_keys(30, "new")])
 def test_a_key_that_only_they_write_is_left_out_with_a_record(read: Operation) -> None:
     evidence = Evidence((OLD, NEW, read, fresh_read(35, "new")), {}, tuple(other_client(5)))
-    findings = {finding.check: finding for finding in check_all(CLIENTS, evidence)}
-    assert {findings[check.__name__].verdict for check in CLIENTS} <= {Verdict.VALID, Verdict.SKIPPED}
-    assert findings["linearizable"].verdict is Verdict.VALID
-    assert findings["keys_of_other_clients"].verdict is Verdict.SKIPPED
-    assert "reads of 'counter'" in findings["keys_of_other_clients"].reason
+    results = {result.check: result for result in check_all(CLIENTS, evidence)}
+    assert {results[check.__name__].verdict for check in CLIENTS} <= {Verdict.VALID, Verdict.SKIPPED}
+    assert results["linearizable"].verdict is Verdict.VALID
+    assert results["keys_of_other_clients"].verdict is Verdict.SKIPPED
+    assert "reads of 'counter'" in results["keys_of_other_clients"].reason
 
 
 @pytest.mark.parametrize(
@@ -156,13 +156,13 @@ def test_a_key_that_only_they_write_is_left_out_with_a_record(read: Operation) -
     ],
 )
 def test_a_key_that_only_they_write_hides_no_violation(reads: list[Operation], other_s: float) -> None:
-    assert worst_finding([OLD, NEW, *reads], other_client(other_s)).verdict is Verdict.INVALID
+    assert worst_result([OLD, NEW, *reads], other_client(other_s)).verdict is Verdict.INVALID
 
 
 def test_a_batch_read_is_still_checked_for_the_keys_of_the_bench() -> None:
     evidence = Evidence((OLD, NEW, read_of_both_keys(30, "theirs")), {}, tuple(other_client(25)))
-    findings = check_all(CLIENTS, evidence)
-    assert any(finding.verdict is Verdict.ERROR for finding in findings)
+    results = check_all(CLIENTS, evidence)
+    assert any(result.verdict is Verdict.ERROR for result in results)
 
 
 def test_their_deletion_explains_no_value_in_an_eventual_store() -> None:
@@ -175,8 +175,8 @@ def test_their_deletion_explains_no_value_in_an_eventual_store() -> None:
 def test_they_can_add_an_entry_to_a_log_but_not_replace_one(position: int, verdict: Verdict) -> None:
     append = at(10, Append("ours"), Append("ours").response_to(1, ()))
     read = at(20, Read(position), Read(position).response_to([(position, "theirs")], ()))
-    findings = check_all(LOG_WORKLOAD.checks, Evidence((append, read), {}, tuple(other_client(15))))
-    assert by_precedence(findings)[0].verdict is verdict
+    results = check_all(LOG_WORKLOAD.checks, Evidence((append, read), {}, tuple(other_client(15))))
+    assert by_precedence(results)[0].verdict is verdict
 
 
 @pytest.mark.parametrize("workload", ["mixed", "register", "batches", "append"])
@@ -202,6 +202,6 @@ def test_a_correct_cluster_is_not_invalid_if_one_of_its_clients_goes_unrecorded(
             timeline.append(UnrecordedResponse(op.completed_s, number))
     history = tuple(op for op in evidence.history if op.client != 0)
 
-    findings = check_all(CLIENTS, replace(evidence, history=history, timeline=tuple(timeline)))
+    results = check_all(CLIENTS, replace(evidence, history=history, timeline=tuple(timeline)))
 
-    assert by_precedence(findings)[0].verdict is (Verdict.VALID if is_decoded else Verdict.ERROR)
+    assert by_precedence(results)[0].verdict is (Verdict.VALID if is_decoded else Verdict.ERROR)

@@ -16,7 +16,7 @@ from bench.core.timeline import (
     View,
     ViewsPolled,
 )
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import CheckResult, Verdict
 from bench.recovery.checklist import recovery_checks_pass
 from faults.kinds import Cut, Pause
 from tests.unit.bench.records import NODES, active, in_order, links
@@ -62,7 +62,7 @@ def test_a_disagreement_begins_anew_after_an_agreement() -> None:
 def verdicts(*records: Record, has_workload: bool = False) -> list[Verdict]:
     start = [*(Started(0, node) for node in NODES), Ready(0, 0, has_workload)]
     evidence = Evidence((), {}, in_order(*start, ViewsPolled(5, 5, SPLIT), *records, ScenarioEnded(60)))
-    return [finding.verdict for finding in views_converge(evidence)]
+    return [result.verdict for result in views_converge(evidence)]
 
 
 @pytest.mark.parametrize(("agreed_s", "expected"), [(24, []), (26, [Verdict.OUTAGE])])
@@ -83,7 +83,7 @@ def test_an_idle_store_need_not_agree() -> None:
     assert verdicts(has_workload=True) == [Verdict.SKIPPED]
 
 
-def recovery_without_data(fault: Cut | Pause, polls: dict[int, tuple[View, ...]]) -> Finding:
+def recovery_without_data(fault: Cut | Pause, polls: dict[int, tuple[View, ...]]) -> CheckResult:
     """Check a recovery phase that begins at 3 s, after the fault. `polls` has the views by time."""
     start = [*(Started(0, node) for node in NODES), *active(fault, 0.5, 3)]
     began = RecoveryBegan(3, "keys", 0, lacks=("workload", "leader"))
@@ -104,10 +104,10 @@ def test_without_data_the_views_must_agree_for_a_period(polls: dict[int, tuple[V
 
 
 def test_lists_that_never_changed_during_a_partition_are_skipped() -> None:
-    finding = recovery_without_data(Cut(sources=("n3",)), {2: WHOLE, 4: WHOLE, 9: WHOLE})
+    result = recovery_without_data(Cut(sources=("n3",)), {2: WHOLE, 4: WHOLE, 9: WHOLE})
 
-    assert finding.verdict is Verdict.UNKNOWN
-    assert "never changed" in finding.reason
+    assert result.verdict is Verdict.UNKNOWN
+    assert "never changed" in result.reason
 
 
 @pytest.mark.parametrize(("cut", "during"), [(Cut(sources=("n3",)), SPLIT), (Cut(links=links("n1->n3")), WHOLE)])

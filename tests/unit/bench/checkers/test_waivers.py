@@ -31,7 +31,7 @@ from bench.core.timeline import (
     UnrecordedResponse,
     value_digest,
 )
-from bench.core.verdict import Finding, Verdict, combined, count_waivers
+from bench.core.verdict import CheckResult, Verdict, combined, count_waivers
 from bench.runs.checking import check_all, run_unguarded
 from bench.workloads.key_value import CLIENTS
 from bench.workloads.key_value.requests import MISMATCH, Cas, Freshness, Get, Put
@@ -264,7 +264,7 @@ NEAR_MISSES = {
 }
 
 
-def check(evidence: Evidence) -> tuple[Finding, ...]:
+def check(evidence: Evidence) -> tuple[CheckResult, ...]:
     return check_all([no_node_crashes, service_recovers, *CLIENTS], evidence, run_unguarded)
 
 
@@ -274,18 +274,18 @@ def waiver_of(line: str) -> str:
 
 @pytest.mark.parametrize("name", APPLIES)
 def test_the_waiver_covers_the_symptom_and_is_listed(name: str) -> None:
-    findings = check(APPLIES[name])
+    results = check(APPLIES[name])
 
-    assert not combined(findings).is_failure, findings
-    assert set(map(waiver_of, count_waivers(findings))) == {waiver_of(name)}
+    assert not combined(results).is_failure, results
+    assert set(map(waiver_of, count_waivers(results))) == {waiver_of(name)}
 
 
 @pytest.mark.parametrize("name", NEAR_MISSES)
 def test_a_near_miss_fails_the_run(name: str) -> None:
-    findings = check(NEAR_MISSES[name])
+    results = check(NEAR_MISSES[name])
 
-    assert not count_waivers(findings)
-    assert combined(findings).is_failure
+    assert not count_waivers(results)
+    assert combined(results).is_failure
 
 
 @pytest.mark.parametrize(

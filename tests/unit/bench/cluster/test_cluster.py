@@ -135,7 +135,7 @@ def test_clock_rate_is_restored_after_drift() -> None:
 
 def test_violation_error_survives_pickling() -> None:
     restored = pickle.loads(pickle.dumps(ViolationError("logs_match", "n1 and n2 differ")))
-    assert restored.finding.check == "logs_match"
+    assert restored.result.check == "logs_match"
     assert str(restored) == "logs_match: n1 and n2 differ"
 
 

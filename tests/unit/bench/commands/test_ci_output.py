@@ -13,7 +13,7 @@ from click.testing import CliRunner
 
 from bench.commands.explore.junit import JunitCase, writing_junit
 from bench.commands.main import cli
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import CheckResult, Verdict
 from tests.unit.bench.searches import FAILING_SEARCH, SHORT_SEARCH, simulate_clusters
 from tools.fuzz_node.cases import case_of
 
@@ -32,7 +32,7 @@ def test_replay_prints_its_run_as_json(tmp_path: Path, monkeypatch: pytest.Monke
     assert result.exit_code == 1
     assert document["verdict"] == "INVALID"
     assert document["digest"] in CliRunner().invoke(cli, ["replay", str(file)]).output
-    assert [item["verdict"] for item in document["findings"] if item["check"] == "traces_follow_raft"]
+    assert [item["verdict"] for item in document["checks"] if item["check"] == "traces_follow_raft"]
 
 
 def test_junit_counts_each_verdict(tmp_path: Path) -> None:
@@ -99,7 +99,7 @@ def test_junit_agrees_with_the_exit_status(
     monkeypatch.chdir(tmp_path)
     simulate_clusters(monkeypatch)
     if types == ["UNKNOWN"]:
-        simulate_clusters(monkeypatch, lambda _: Finding("outcome", Verdict.UNKNOWN, "too slow"))
+        simulate_clusters(monkeypatch, lambda _: CheckResult("outcome", Verdict.UNKNOWN, "too slow"))
     result = CliRunner().invoke(cli, f"{command} --junit junit.xml", env={"BENCH_RUNS": str(tmp_path)})
     (case,) = ET.parse("junit.xml").iter("testcase")
     assert result.exit_code == status

@@ -17,12 +17,12 @@ from bench.core.case import Case
 from bench.core.evidence import Evidence
 from bench.core.steps import Steps, Wait
 from bench.core.timeline import Killed
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import CheckResult, Verdict
 from bench.core.violation import FailureSignature, KeptViolation
 from bench.runs import store
 from bench.runs.check_table import BUILT_IN_CHECKS, CheckRow
 from bench.runs.manifest import Manifest, RunKind
-from bench.runs.store import Findings
+from bench.runs.store import CheckResults
 from bench.scenarios import test_basics
 from tests.plans import plan
 from tests.runs import run_test
@@ -189,8 +189,8 @@ def test_check_agrees_with_stored_verdict(changes: dict[str, Any], verdict: Verd
 def test_check_shows_original_finding_when_it_differs(runs: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     """This happens when a check was fixed after the run."""
 
-    def fixed(_: Evidence) -> Finding:
-        return Finding("traces_follow_raft", Verdict.INVALID, "they do not")
+    def fixed(_: Evidence) -> CheckResult:
+        return CheckResult("traces_follow_raft", Verdict.INVALID, "they do not")
 
     stored_run(runs)
     monkeypatch.setitem(BUILT_IN_CHECKS, "traces_follow_raft", CheckRow(fixed))
@@ -240,7 +240,7 @@ def test_check_uses_partial_evidence_of_aborted_run(runs: Path) -> None:
 def test_check_works_on_run_without_verdict(runs: Path) -> None:
     with start_up_run(runs) as recording:
         recording.trace("n1", [{"event": "role", "at_s": 1.0, "term": 1, "role": "Leader"}])
-        recording.finish(Findings())
+        recording.finish(CheckResults())
     result = bench("check", "last")
     assert "UNKNOWN one_leader_at_a_time: no trace shows a leader" in result.output
     assert result.output.splitlines()[-1] == "ERROR, checked only now"
@@ -262,7 +262,7 @@ def test_check_without_a_running_cluster_names_the_run_that_it_checks(runs: Path
 
 
 def test_a_check_of_a_test_is_unknown_when_the_run_is_checked_again(runs: Path) -> None:
-    stored_run(runs, checks=[lambda _: Finding("mine", Verdict.VALID, "")])
+    stored_run(runs, checks=[lambda _: CheckResult("mine", Verdict.VALID, "")])
     result = bench("check", "last")
     assert result.exit_code == 2
     assert "run its test again" in result.output

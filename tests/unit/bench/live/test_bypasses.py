@@ -116,17 +116,17 @@ BYPASSED = Bypassed(2, Link("cy", "bo"), "TCP 127.0.0.1:7302")
     "timeline", [(CUT, BYPASSED, HEAL), (BYPASSED, CUT, HEAL), (CUT, HEAL, BYPASSED), (CUT, BYPASSED)]
 )
 def test_bypass_makes_fault_coverage_an_error_and_is_named(timeline: tuple[Record, ...], check: Check) -> None:
-    finding = check(Evidence((), {}, timeline))
-    assert finding.verdict is Verdict.ERROR
-    assert "cy->bo was bypassed through TCP 127.0.0.1:7302" in finding.reason
+    result = check(Evidence((), {}, timeline))
+    assert result.verdict is Verdict.ERROR
+    assert "cy->bo was bypassed through TCP 127.0.0.1:7302" in result.reason
     assert check(Evidence((), {}, (CUT, HEAL))).verdict is Verdict.VALID
     assert check(Evidence((), {}, (BYPASSED,))).verdict is Verdict.SKIPPED, "nothing was to be cut"
 
 
-def test_finding_prefers_the_bypass_of_a_faulty_link() -> None:
+def test_result_prefers_the_bypass_of_a_faulty_link() -> None:
     other = Bypassed(3, Link("ada", "bo"), "UDP 127.0.0.1:7302")
-    finding = faults_hit(Evidence((), {}, (CUT, BYPASSED, other, HEAL)))
-    assert "ada->bo was bypassed through UDP 127.0.0.1:7302" in finding.reason
+    result = faults_hit(Evidence((), {}, (CUT, BYPASSED, other, HEAL)))
+    assert "ada->bo was bypassed through UDP 127.0.0.1:7302" in result.reason
 
 
 @pytest.mark.parametrize(
@@ -140,8 +140,8 @@ def test_bypass_is_a_note_on_a_failure(error: Exception, verdict: Verdict, tmp_p
             raise error
 
     run = run_test(scenario, tmp_path, world="simulated")
-    assert run.findings[0].verdict is verdict
-    assert any("n1->n2 was bypassed" in note for note in run.findings[0].notes)
+    assert run.results[0].verdict is verdict
+    assert any("n1->n2 was bypassed" in note for note in run.results[0].notes)
 
 
 def test_heal_reports_bypassed_links_and_affected_traffic(

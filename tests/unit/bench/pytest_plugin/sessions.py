@@ -10,11 +10,11 @@ from bench.core.timeline import BenchFailed
 from bench.workloads.key_value import CLIENTS
 
 def undecided(evidence):
-    return Finding("undecided", Verdict.UNKNOWN, "too few reads")
+    return CheckResult("undecided", Verdict.UNKNOWN, "too few reads")
 
 def no_bad_key(evidence):
     bad = any(getattr(op.request, "key", "") == "bad" for op in evidence.history)
-    return Finding("no_bad_key", Verdict.INVALID if bad else Verdict.VALID, "a | key is bad")
+    return CheckResult("no_bad_key", Verdict.INVALID if bad else Verdict.VALID, "a | key is bad")
 
 pytestmark = pytest.mark.cluster(checks=[*CLIENTS, no_bad_key])
 """

@@ -45,7 +45,7 @@ def test_outcomes(pytester: pytest.Pytester, marker: str, body: str, outcome: st
 @pytest.mark.parametrize("verdict", ["INVALID", "CRASH", "OUTAGE", "FAILED", "ERROR"])
 def test_each_failing_verdict_fails_the_test_and_keeps_its_run(pytester: pytest.Pytester, verdict: str) -> None:
     tests = f"""
-def mine(evidence): return Finding("mine", Verdict.{verdict}, "it broke")
+def mine(evidence): return CheckResult("mine", Verdict.{verdict}, "it broke")
 @pytest.mark.cluster(1, checks=[mine])
 def test_it(cluster): pass
 """

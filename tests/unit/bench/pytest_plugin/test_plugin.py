@@ -349,7 +349,7 @@ def test_bug(run_rounds):
 def test_a_failed_assertion_is_listed_below_a_worse_violation(pytester: pytest.Pytester) -> None:
     tests = """
 def late(evidence):
-    return Finding("late", Verdict.INVALID, "the recovery phase lost a write", at_s=evidence.end_s + 1)
+    return CheckResult("late", Verdict.INVALID, "the recovery phase lost a write", at_s=evidence.end_s + 1)
 
 @pytest.mark.cluster(checks=[late])
 def test_it(cluster):

@@ -26,7 +26,7 @@ PARTS: dict[str, Selector] = {
     "n3 ": lambda op: op.node == "n3" and op.request.access is not Access.WRITE,
     "no new write": lambda op: op.request.access is Access.WRITE and op.request.objects != ("x",),
 }
-"""Some of the recovery phase's operations, by the words of the finding that misses them."""
+"""Some of the recovery phase's operations, by the words of the result that misses them."""
 
 
 @pytest.fixture(scope="module")
@@ -38,10 +38,10 @@ def evidence() -> Evidence:
 
 
 def test_a_whole_recovery_is_valid_and_lists_what_it_did_not_test(evidence: Evidence) -> None:
-    finding, restart, functions = recovery_checks_pass(evidence)
+    result, restart, functions = recovery_checks_pass(evidence)
 
-    assert finding.verdict is Verdict.VALID
-    assert re.fullmatch(r"\d+ met and \d+ skipped, with the members n1, n2, n3", finding.reason)
+    assert result.verdict is Verdict.VALID
+    assert re.fullmatch(r"\d+ met and \d+ skipped, with the members n1, n2, n3", result.reason)
     assert restart.verdict is functions.verdict is Verdict.SKIPPED
     assert "restart of all nodes" in restart.check
     assert "cas" in functions.reason
@@ -51,20 +51,20 @@ def test_a_whole_recovery_is_valid_and_lists_what_it_did_not_test(evidence: Evid
 def test_a_row_that_was_inconclusive_is_an_error(evidence: Evidence, words: str) -> None:
     history = tuple(op for op in evidence.history if not PARTS[words](op))
 
-    finding, *_ = recovery_checks_pass(replace(evidence, history=history))
+    result, *_ = recovery_checks_pass(replace(evidence, history=history))
 
-    assert finding.verdict is Verdict.ERROR
-    assert words in finding.reason
+    assert result.verdict is Verdict.ERROR
+    assert words in result.reason
 
 
 @pytest.mark.parametrize("words", PARTS)
 def test_a_row_that_was_refused_is_an_outage(evidence: Evidence, words: str) -> None:
     history = (msgspec.structs.replace(op, response=REFUSED) if PARTS[words](op) else op for op in evidence.history)
 
-    finding, *_ = recovery_checks_pass(replace(evidence, history=tuple(history), guarantees={"served_by": "all"}))
+    result, *_ = recovery_checks_pass(replace(evidence, history=tuple(history), guarantees={"served_by": "all"}))
 
-    assert finding.verdict is Verdict.OUTAGE
-    assert words in finding.reason
+    assert result.verdict is Verdict.OUTAGE
+    assert words in result.reason
 
 
 @pytest.mark.parametrize(
@@ -72,19 +72,19 @@ def test_a_row_that_was_refused_is_an_outage(evidence: Evidence, words: str) -> 
     [(RoundsPlanned(0, 0), "not restarted with all other nodes"), (DigestFailed(0, "n2", "KeyError"), "KeyError")],
 )
 def test_a_skipped_step_is_an_error(evidence: Evidence, record: Record, words: str) -> None:
-    finding, *_ = recovery_checks_pass(replace(evidence, timeline=(record, *evidence.timeline)))
+    result, *_ = recovery_checks_pass(replace(evidence, timeline=(record, *evidence.timeline)))
 
-    assert finding.verdict is Verdict.ERROR
-    assert words in finding.reason
+    assert result.verdict is Verdict.ERROR
+    assert words in result.reason
 
 
 def test_a_client_function_that_never_succeeds_is_an_error(evidence: Evidence) -> None:
     broken = Operation(0, "n1", Cas("x", "2", 1), Response(Outcome.UNKNOWN, "TypeError"), 0, 0)
 
-    finding, *_ = recovery_checks_pass(replace(evidence, history=(broken, broken, broken, *evidence.history)))
+    result, *_ = recovery_checks_pass(replace(evidence, history=(broken, broken, broken, *evidence.history)))
 
-    assert finding.verdict is Verdict.ERROR
-    assert "cas never succeeded in 3 calls (TypeError)" in finding.reason
+    assert result.verdict is Verdict.ERROR
+    assert "cas never succeeded in 3 calls (TypeError)" in result.reason
 
 
 def test_new_responses_extend_the_deadline_and_repeated_ones_do_not() -> None:
@@ -111,10 +111,10 @@ def test_a_bare_majority_that_cannot_write_names_the_paused_node() -> None:
     records = [record for record in evidence.timeline if not isinstance(record, Converged)]
     timeline = (BareMajority(at_s, at_s, (leader, follower)), *records)
 
-    finding, *_ = recovery_checks_pass(replace(evidence, history=(*evidence.history, refused), timeline=timeline))
+    result, *_ = recovery_checks_pass(replace(evidence, history=(*evidence.history, refused), timeline=timeline))
 
     running = " and ".join(sorted([leader, follower]))
-    assert f"with {paused} paused by the bench, {running} acknowledged no write" in finding.reason
+    assert f"with {paused} paused by the bench, {running} acknowledged no write" in result.reason
 
 
 def test_a_write_that_would_take_a_pause_is_skipped_if_pauses_are_left_out() -> None:

@@ -10,7 +10,7 @@ from bench.analysis.periods import active_faults
 from bench.checkers.notes import with_notes
 from bench.core.evidence import Evidence
 from bench.core.timeline import ApplicationStarted, ApplicationStopped, ScenarioEnded, Started, Status
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import CheckResult, Verdict
 from bench.report.brief import events
 from bench.report.causes import black_box_causes, select_causes
 from bench.report.chart import chart_of
@@ -39,7 +39,7 @@ TIMELINE = in_order(
     ScenarioEnded(6),
 )
 EVIDENCE = Evidence((), {}, TIMELINE)
-FAILED = Finding("test", Verdict.FAILED, "assert 2 == 1", 5)
+FAILED = CheckResult("test", Verdict.FAILED, "assert 2 == 1", 5)
 
 
 def test_an_application_has_a_lane_with_its_states_and_faults() -> None:
@@ -85,7 +85,7 @@ def test_a_failed_test_shows_the_active_faults_and_the_leader_change_however_old
         Status(6, "n2", 6, "Leader", terms[1]),
         *active(Pause("worker"), 57, 58),
     )
-    failed = Finding("test", Verdict.FAILED, "timed out", 60)
+    failed = CheckResult("test", Verdict.FAILED, "timed out", 60)
 
     heading, *lines = events(black_box_causes(failed, Evidence((), {}, timeline), 60), rows=1)
 
@@ -104,7 +104,7 @@ def test_a_killed_application_is_an_active_fault() -> None:
 
 @pytest.mark.parametrize("verdict", [Verdict.FAILED, Verdict.CRASH, Verdict.OUTAGE])
 def test_only_a_failed_test_gets_notes_on_the_faults_of_an_application(verdict: Verdict) -> None:
-    notes = with_notes(Finding("test", verdict, "", 2.7, nodes=("n1",)), EVIDENCE).notes
+    notes = with_notes(CheckResult("test", verdict, "", 2.7, nodes=("n1",)), EVIDENCE).notes
     assert any("worker" in note for note in notes) == (verdict is Verdict.FAILED)
 
 

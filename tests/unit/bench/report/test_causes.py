@@ -17,7 +17,7 @@ from bench.core.timeline import (
     ScenarioFailed,
     StateDigest,
 )
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import CheckResult, Verdict
 from bench.report.causes import Explanation, black_box_causes, select_causes
 from bench.text.events import Event, EventKind, of_faults, of_states, of_traces
 from faults.kinds import (
@@ -48,20 +48,20 @@ def cut(since_s: float, until_s: float = math.inf, names: Iterable[str] = ("n1->
     return active(Cut(links=links(*names)), since_s, until_s)
 
 
-def violation(**fields: Any) -> Finding:
-    return Finding("a_property", Verdict.INVALID, "a reason", 9.0, **fields)
+def violation(**fields: Any) -> CheckResult:
+    return CheckResult("a_property", Verdict.INVALID, "a reason", 9.0, **fields)
 
 
-def explain(events: Iterable[Event], finding: Finding, *timeline: Record) -> Explanation:
-    return select_causes(finding, Evidence((), {}, timeline), events, 9.0)
+def explain(events: Iterable[Event], result: CheckResult, *timeline: Record) -> Explanation:
+    return select_causes(result, Evidence((), {}, timeline), events, 9.0)
 
 
 def lines_of(
-    finding: Finding, *timeline: Record, also: Iterable[Event] = (), **traces: tuple[TraceRecord, ...]
+    result: CheckResult, *timeline: Record, also: Iterable[Event] = (), **traces: tuple[TraceRecord, ...]
 ) -> list[str]:
     """Return the lines of the explanation, without times and without the violation."""
     events = [*of_traces(traces), *also]
-    *lines, last = explain(events, finding, *timeline).lines(200)
+    *lines, last = explain(events, result, *timeline).lines(200)
     assert last.endswith("VIOLATION: a reason")
     return [line.split(maxsplit=1)[1] for line in lines]
 
@@ -228,12 +228,12 @@ def test_no_link_recovers_at_the_end_of_a_reset_or_of_a_strand_for_ever() -> Non
     assert events == ["n1 had silent connections to n2", "n1 lost the connections to n2"]
 
 
-def test_rewording_a_finding_leaves_the_events_of_its_explanation_unchanged() -> None:
+def test_rewording_a_result_leaves_the_events_of_its_explanation_unchanged() -> None:
     trace = tuple(record for term in range(2, 8) for record in (voted(term, "n1", term), led(term, term)))
     events = [*of_traces({"n1": trace}), Event(8.0, ("n2",), "appended entry 7", EventKind.COMMIT, (7,), (7,))]
-    finding = violation(terms=(3,))
-    reworded = replace(finding, reason="n2 read entry 7 in term 6 at 5.0", details=("n1 in term 5",))
-    before, after = (explain(events, variant).events[:-1] for variant in (finding, reworded))
+    result = violation(terms=(3,))
+    reworded = replace(result, reason="n2 read entry 7 in term 6 at 5.0", details=("n1 in term 5",))
+    before, after = (explain(events, variant).events[:-1] for variant in (result, reworded))
     assert before == after
     assert [event.terms for event in after] == [(2,), (3,)]
 
@@ -252,6 +252,6 @@ def test_the_recent_requests_of_operators_are_among_the_events() -> None:
     outcomes = {1: Outcome.OK, 27: Outcome.FAILED, 28: Outcome.FAILED, 29: Outcome.OK, 31: Outcome.OK}
     history = [Operation(0, "n1", Leave("n3"), Response(outcome), at_s, at_s) for at_s, outcome in outcomes.items()]
     evidence = Evidence(tuple(history), {}, ())
-    crash = Finding("check", Verdict.CRASH, "n1 exited", 30, nodes=("n1",))
+    crash = CheckResult("check", Verdict.CRASH, "n1 exited", 30, nodes=("n1",))
     for explanation in (black_box_causes(crash, evidence, 30), select_causes(crash, evidence, (), 30)):
         assert [event.at_s for event in explanation.events if event.kind is EventKind.OPERATOR] == [27, 29]

@@ -23,7 +23,7 @@ from bench.core.timeline import (
     Status,
     VersionSet,
 )
-from bench.core.verdict import Cited, Finding, Verdict
+from bench.core.verdict import CheckResult, Cited, Verdict
 from bench.report.chart import MAX_OPERATIONS, chart_of
 from bench.report.drawing import svg as drawn
 from bench.report.drawing import ticks
@@ -60,10 +60,10 @@ def busy(client: int, at_s: float, response: Response = OK, *, last_took_s: floa
 def chart(
     *timeline: Record,
     history: tuple[Operation, ...] = (),
-    findings: tuple[Finding, ...] = (),
+    results: tuple[CheckResult, ...] = (),
     **traces: tuple[TraceRecord, ...],
 ) -> Chart:
-    return chart_of(Evidence(history, traces, timeline), ["n1", "n2"], findings)
+    return chart_of(Evidence(history, traces, timeline), ["n1", "n2"], results)
 
 
 def lanes(result: Chart, group: Group) -> dict[str, Lane]:
@@ -160,8 +160,8 @@ def test_an_exit_looks_different_from_a_kill() -> None:
 def test_cited_operations_get_own_lanes_with_notes() -> None:
     write, read = put(1.0), Operation(3, "n2", Get("k"), Response(Outcome.OK, result=None), 2.0, 2.01)
     cited = Cited(write.client, 1.0), Cited(read.client, 2.0, "it could have returned 'v'")
-    violation = Finding("linearizable", Verdict.INVALID, "it cannot be linearized", 2.01, operations=cited)
-    result = chart(ScenarioEnded(9.0), history=(write, read, *busy(4, 3.0)), findings=(violation,))
+    violation = CheckResult("linearizable", Verdict.INVALID, "it cannot be linearized", 2.01, operations=cited)
+    result = chart(ScenarioEnded(9.0), history=(write, read, *busy(4, 3.0)), results=(violation,))
     shown = [lane.spans[0].label for lane in result.lanes if lane.group is Group.EVIDENCE]
     assert shown == ["to n1: put k = v: ok", "to n2: get k: ok, no value", "it could have returned 'v'"]
     assert list(lanes(result, Group.CLIENTS)) == ["client 4"]
@@ -180,8 +180,8 @@ def test_scenario_operations_get_labelled_lanes() -> None:
 
 def test_large_run_keeps_detail_near_violation() -> None:
     history = tuple(put(index / 100, took_s=0.001) for index in range(4 * MAX_OPERATIONS))
-    violation = Finding("state_machine_safety", Verdict.INVALID, "they do not", 30.0)
-    result = chart(history=history, findings=(violation,))
+    violation = CheckResult("state_machine_safety", Verdict.INVALID, "they do not", 30.0)
+    result = chart(history=history, results=(violation,))
     spans = lanes(result, Group.CLIENTS)["client 0"].spans
     single = [span.from_s for span in spans if "many" not in span.kind]
     assert len(single) == MAX_OPERATIONS
@@ -191,7 +191,7 @@ def test_large_run_keeps_detail_near_violation() -> None:
 
 
 def test_violation_window_is_the_decisive_period() -> None:
-    violation = Finding("service_recovers", Verdict.OUTAGE, "they do not", 50.0)
+    violation = CheckResult("service_recovers", Verdict.OUTAGE, "they do not", 50.0)
     result = chart_of(Evidence((), {}, (ScenarioEnded(60.0),)), ["n1"], (violation,), final_burst_s=(5.0, 5.01))
     assert result.violation_window is not None
     assert 4.9 < result.violation_window[0] < 5.0 < 5.01 < result.violation_window[1] < 5.1
@@ -202,8 +202,8 @@ def test_aggregated_operations_are_counted() -> None:
     quiet = [
         put(10 + index / 100, responses[index >= MAX_OPERATIONS], took_s=0.001) for index in range(2 * MAX_OPERATIONS)
     ]
-    violation = Finding("state_machine_safety", Verdict.INVALID, "they do not", 0.0)
-    result = chart(history=(*quiet,), findings=(violation,))
+    violation = CheckResult("state_machine_safety", Verdict.INVALID, "they do not", 0.0)
+    result = chart(history=(*quiet,), results=(violation,))
     (summed,) = [span for span in lanes(result, Group.CLIENTS)["client 0"].spans if "many" in span.kind]
     assert summed.kind == "unknown many"
     assert summed.text == f"{MAX_OPERATIONS} operations: 1500 unknown (timeout)"
@@ -310,15 +310,15 @@ def test_the_axis_skips_a_long_time_in_which_nothing_succeeds(middle: Response, 
 
 def test_rounds_are_numbered_and_an_outage_marks_the_one_in_which_it_began() -> None:
     rounds = [RoundEnded(at_s + 1, at_s, PlannedRound(name)) for at_s, name in enumerate("abc")]
-    result = chart(*rounds, findings=(Finding("service_recovers", Verdict.OUTAGE, "no writes", 2.9, since_s=1.8),))
+    result = chart(*rounds, results=(CheckResult("service_recovers", Verdict.OUTAGE, "no writes", 2.9, since_s=1.8),))
     shown = [(span.label, span.kind) for span in lanes(result, Group.ROUNDS)[""].spans]
     assert shown == [("1: a", "round"), ("2: b", "round suspect"), ("3: c", "round")]
 
 
 def test_the_cited_operations_and_the_latest_fault_are_next_to_the_nodes() -> None:
-    violation = Finding("linearizable", Verdict.INVALID, "stale read", 5.0, operations=(Cited(0, 4.5),))
+    violation = CheckResult("linearizable", Verdict.INVALID, "stale read", 5.0, operations=(Cited(0, 4.5),))
     faults = *active(Cut(links=links("n1->n2")), 1.0, 2.0), *active(Pause("n2"), 3.0, 4.0)
-    result = chart(*faults, history=(put(4.5),), findings=(violation,))
+    result = chart(*faults, history=(put(4.5),), results=(violation,))
     assert [lane.name for lane in result.lanes if lane.name] == ["n1", "n2", "client 0", "pause", "cut"]
 
 

@@ -3,7 +3,7 @@
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome, Response
 from bench.core.timeline import Killed, LinksUsed, Record
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import CheckResult, Verdict
 from bench.report.link_lanes import link_clues, link_lanes
 from bench.workloads.key_value.requests import Put
 from faults.kinds import Cut, PowerLoss
@@ -11,7 +11,7 @@ from faults.links import Activity, Link
 from tests.unit.bench.records import active, in_order, links
 
 LINK = Link("n1", "n2")
-OUTAGE = Finding("check", Verdict.OUTAGE, "no writes", at_s=20.0, since_s=10.0)
+OUTAGE = CheckResult("check", Verdict.OUTAGE, "no writes", at_s=20.0, since_s=10.0)
 
 
 def used(second: int, sent_bytes: int = 0, opened: int = 0, closed: int = 0, unseen: int = 0) -> LinksUsed:

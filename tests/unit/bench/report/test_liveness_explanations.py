@@ -8,7 +8,7 @@ from bench.core.timeline import (
     Killed,
     Started,
 )
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import CheckResult, Verdict
 from bench.report.causes import select_causes
 from bench.text.events import Event, EventKind, of_traces
 from bench.workloads.key_value.requests import Freshness, Get
@@ -33,8 +33,8 @@ def became(at_s: float, role: str, term: int) -> TraceRecord:
 
 
 def explained(evidence: Evidence, since_s: float = 0.0) -> tuple[Event, ...]:
-    finding = Finding("liveness", Verdict.INVALID, "no progress", since_s=since_s)
-    return select_causes(finding, evidence, of_traces(evidence.traces), 21.0).events
+    result = CheckResult("liveness", Verdict.INVALID, "no progress", since_s=since_s)
+    return select_causes(result, evidence, of_traces(evidence.traces), 21.0).events
 
 
 def summaries(evidence: Evidence) -> list[str]:
@@ -83,7 +83,7 @@ def test_node_killed_at_end_of_period_counts_as_up() -> None:
     assert summaries(evidence) == ["n1 had been Leader in term 2 for 19.0 s and committed nothing"]
 
 
-def test_period_starts_at_the_findings_since_s() -> None:
+def test_period_starts_at_the_results_since_s() -> None:
     evidence = Evidence((), {"n1": (became(0.5, "Leader", 2),)}, (CUT,))
     events = explained(evidence, 18.5)
     assert [str(event) for event in events if event.kind is EventKind.SUMMARY] == [

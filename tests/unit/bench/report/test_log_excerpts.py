@@ -1,16 +1,16 @@
-"""The lines of a log that a finding shows."""
+"""The lines of a log that a result shows."""
 
 import pytest
 
 from bench.core.case import PlannedRound
 from bench.core.evidence import Evidence, LogLine
 from bench.core.timeline import Record, RoundEnded, ScenarioEnded, Started
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import CheckResult, Verdict
 from bench.report.log_excerpts import node_excerpt
 from faults.kinds import FailedFsync, Pause
 from tests.unit.bench.records import NODES, active, in_order
 
-OUTAGE = Finding("check", Verdict.OUTAGE, "", 50, nodes=("n1",), since_s=40)
+OUTAGE = CheckResult("check", Verdict.OUTAGE, "", 50, nodes=("n1",), since_s=40)
 FAULTS = (*active(FailedFsync("n3"), 10, 11), *active(Pause("n2"), 40))
 CAUSE = LogLine("n3", 10.5, "ERROR could not append")
 
@@ -19,16 +19,16 @@ def evidence(*records: Record) -> Evidence:
     return Evidence((), {}, in_order(*(Started(0, node) for node in NODES), *FAULTS, *records))
 
 
-def shown(log: list[LogLine], *records: Record, finding: Finding | None = OUTAGE, most: int = 0) -> list[str]:
-    sections = node_excerpt(log, evidence(*records), finding, most).sections
+def shown(log: list[LogLine], *records: Record, result: CheckResult | None = OUTAGE, most: int = 0) -> list[str]:
+    sections = node_excerpt(log, evidence(*records), result, most).sections
     return [line.split(maxsplit=1)[1] for lines in sections.values() for line in lines]
 
 
 def test_a_crash_shows_the_panic_with_its_stack() -> None:
     panic = r'{"level":"panic","ts":"12:00","msg":"out of range","stacktrace":"raft.commitTo\n\tlog.go:326"}'
     log = [LogLine("n1", 1, panic), LogLine("n1", 3, "starting again")]
-    crash = Finding("check", Verdict.CRASH, "", 1.5, nodes=("n1",))
-    assert shown(log, Started(2, "n1"), finding=crash) == ["panic: out of range", "raft.commitTo", "log.go:326"]
+    crash = CheckResult("check", Verdict.CRASH, "", 1.5, nodes=("n1",))
+    assert shown(log, Started(2, "n1"), result=crash) == ["panic: out of range", "raft.commitTo", "log.go:326"]
 
 
 @pytest.mark.parametrize(
@@ -63,4 +63,4 @@ def test_an_unfinished_round_repeats_only_the_errors_of_earlier_ones() -> None:
 
 
 def test_the_log_ends_before_the_final_kills() -> None:
-    assert shown([LogLine("n1", 60.01, "lost the connection")], ScenarioEnded(60), finding=None) == []
+    assert shown([LogLine("n1", 60.01, "lost the connection")], ScenarioEnded(60), result=None) == []

@@ -20,7 +20,7 @@ from bench.core.case import Case
 from bench.core.timeline import (
     Killed,
 )
-from bench.core.verdict import Edge, Finding, Verdict
+from bench.core.verdict import CheckResult, Edge, Verdict
 from bench.report.page import describe_check
 from bench.report.writer import try_write_report, write
 from bench.runs import case_file, store
@@ -59,7 +59,7 @@ def page_of(folder: Path) -> str:
 
 
 def test_show_begins_with_the_failure_and_omits_checks_that_did_not_apply(runs: Path) -> None:
-    run = run_three_nodes(runs, checks=(lambda _: Finding("fresh", Verdict.INVALID, "stale read", 1),))
+    run = run_three_nodes(runs, checks=(lambda _: CheckResult("fresh", Verdict.INVALID, "stale read", 1),))
     output = bench("show", run.folder).output
     assert "stale read" in output.splitlines()[1]
     assert "no fault was injected" not in output + page_of(run.folder)
@@ -85,8 +85,8 @@ def test_report_describes_explains_and_reproduces_violation(
 
 
 def test_one_event_gives_one_headline_and_other_checks_are_folded(runs: Path) -> None:
-    first = Finding("fresh", Verdict.INVALID, "stale read; at n2", 0.1, details=("the read",), notes=("a pause",))
-    second = Finding("ordered", Verdict.INVALID, "no legal order", 0.2)
+    first = CheckResult("fresh", Verdict.INVALID, "stale read; at n2", 0.1, details=("the read",), notes=("a pause",))
+    second = CheckResult("ordered", Verdict.INVALID, "no legal order", 0.2)
     page = page_of(run_three_nodes(runs, checks=(lambda _: second, lambda _: first)).folder)
     shown, folded = page.split('<details id="checks">')
     assert re.search("<b>konsul</b>.*<h1>.*stale read; at n2.*</h1>.*the read.*a pause.*<svg", shown, re.DOTALL)
@@ -95,7 +95,7 @@ def test_one_event_gives_one_headline_and_other_checks_are_folded(runs: Path) ->
         assert text not in shown
 
 
-def test_finding_lists_faults_active_at_its_time(runs: Path) -> None:
+def test_result_lists_faults_active_at_its_time(runs: Path) -> None:
     def broken_while_cut(cluster: Cluster) -> None:
         with cluster.network.isolated("n1"):
             cluster.backend.pass_time(cluster.now_s + 1)
@@ -109,7 +109,7 @@ def test_finding_lists_faults_active_at_its_time(runs: Path) -> None:
 
 def test_a_cycle_is_drawn_with_a_sentence_per_edge(runs: Path) -> None:
     cycle = (Edge("T1", "T2", "wr", "T2 saw <b>"), Edge("T2", "T1", "rw", "T2 missed 1"))
-    run = run_three_nodes(runs, checks=(lambda _: Finding("isolated", Verdict.INVALID, "G-single", cycle=cycle),))
+    run = run_three_nodes(runs, checks=(lambda _: CheckResult("isolated", Verdict.INVALID, "G-single", cycle=cycle),))
     (drawing,) = re.findall('<svg class="cycle".*?</svg>', (run.folder / "report.html").read_text(), re.DOTALL)
     assert re.findall(r">\s*([^<\s][^<]*)<", drawing) == ["T1", "wr", "T2 saw &lt;b&gt;", "T2", "rw", "T2 missed 1"]
 

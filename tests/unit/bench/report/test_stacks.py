@@ -1,12 +1,12 @@
-"""A finding shows the stacks from its own time that a healthy node does not have."""
+"""A result shows the stacks from its own time that a healthy node does not have."""
 
 from bench.core.evidence import Evidence
 from bench.core.timeline import Occasion, Stack, StacksDumped
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import CheckResult, Verdict
 from bench.report.stacks import stuck_nodes
 from bench.systems.stacks.threads import Frame, Thread, counted_stacks, from_text
 
-OUTAGE = Finding("available", Verdict.OUTAGE, "no writes", 30, since_s=20)
+OUTAGE = CheckResult("available", Verdict.OUTAGE, "no writes", 30, since_s=20)
 IDLE = Stack(("serve (main.go:9)",), "net.Accept", 1)
 WAITING = Stack(("put (kv.go:5)", "handle (http.go:7)"), "sync.Lock", 40)
 HEALTHY = StacksDumped(1, "n1", Occasion.HEALTH, (IDLE,), "healthy.txt")
@@ -16,8 +16,8 @@ def stuck(at_s: float, node: str, *stacks: Stack, occasion: Occasion = Occasion.
     return StacksDumped(at_s, node, occasion, stacks, "stuck.txt")
 
 
-def lines(finding: Finding, *dumps: StacksDumped) -> list[str]:
-    sections = stuck_nodes([finding], Evidence((), {}, (HEALTHY, *dumps)))
+def lines(result: CheckResult, *dumps: StacksDumped) -> list[str]:
+    sections = stuck_nodes([result], Evidence((), {}, (HEALTHY, *dumps)))
     return [line.strip() for section in sections.values() for line in section]
 
 
@@ -56,7 +56,7 @@ def test_the_stacks_of_another_outage_are_not_shown() -> None:
 
 
 def test_a_stop_that_hung_has_the_stacks_of_its_node() -> None:
-    hang = Finding("no_node_crashes", Verdict.CRASH, "n2 hung", 30, nodes=("n2",))
+    hang = CheckResult("no_node_crashes", Verdict.CRASH, "n2 hung", 30, nodes=("n2",))
     assert lines(hang, stuck(29.9, "n2", WAITING, occasion=Occasion.STOP))[0].startswith("40 on n2: put")
 
 

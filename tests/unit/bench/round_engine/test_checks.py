@@ -53,7 +53,7 @@ def test_a_new_outage_is_reported_before_its_round_has_ended_and_gets_a_short_re
     run_stuck: Callable[..., tuple[Run, SearchContext]],
 ) -> None:
     run, search = run_stuck()
-    assert [event.finding or event.activity for event in search.events[:3]] == ["longer_log", NAME, "longer_log"]
+    assert [event.result or event.activity for event in search.events[:3]] == ["longer_log", NAME, "longer_log"]
     assert str(run.decisive.signature) == NAME
     assert outcomes(run) == [StallOutcome.CUT_SHORT]
     assert search.executions()["longer_log"] == (1, 0.0), "the wait for the outage is not the round's time"
@@ -63,7 +63,7 @@ def test_a_known_outage_is_not_reported(run_stuck: Callable[..., tuple[Run, Sear
     run, search = run_stuck(found=frozenset({NAME}))
     assert run.verdict == Verdict.OUTAGE
     assert outcomes(run) == [StallOutcome.CUT_SHORT]
-    assert not any(event.finding for event in search.events)
+    assert not any(event.result for event in search.events)
 
 
 def test_an_outage_that_is_ignored_ends_its_case_at_once(
@@ -81,7 +81,7 @@ def test_a_panic_is_reported_during_a_long_wait_only_if_its_process_has_ended(pr
     name = f"panic[{process}]"
     run_once(search, tmp_path, name)
     expected = [name, CRASH, name] if process == "ends" else [name, name]
-    assert [event.finding or event.activity for event in search.events[: len(expected)]] == expected
+    assert [event.result or event.activity for event in search.events[: len(expected)]] == expected
 
 
 def test_a_search_that_is_overdue_awaits_a_round_with_an_uncertain_violation(tmp_path: Path) -> None:
@@ -113,7 +113,7 @@ def test_an_invalid_is_reported_before_the_recovery_of_its_case(tmp_path: Path) 
     assert run.verdict == Verdict.INVALID
     assert proof.verdict == Verdict.INVALID
     assert recovery.activity == "the recovery phase"
-    assert proof.finding
+    assert proof.result
 
 
 @pytest.mark.parametrize(("ignored", "is_known"), [((), True), (("lost write after cut",), False)])
@@ -141,7 +141,7 @@ def test_a_transfer_that_never_succeeds_in_an_idle_cluster_is_an_outage(
 
     monkeypatch.setattr(Raft, "transfer_leadership", refuse_at_first)
     run = run_once(SearchContext(as_listed), tmp_path, "leadership_transfer[healthy]")
-    violations = [str(finding.signature) for finding in run.findings if finding.verdict.is_violation]
+    violations = [str(result.signature) for result in run.results if result.verdict.is_violation]
     assert violations == (["no transfer in an idle cluster"] if refusals > 4 else [])
 
 
@@ -149,7 +149,7 @@ def test_a_follower_may_refuse_an_operators_request_for_ever(tmp_path: Path) -> 
     run = run_case(case_of("refused"), runs=tmp_path, world="simulated", round_file=write_rounds(tmp_path))
     assert run.coverage.reached
     assert run.verdict is Verdict.VALID
-    skipped = [finding.reason for finding in run.findings if finding.verdict is Verdict.SKIPPED]
+    skipped = [result.reason for result in run.results if result.verdict is Verdict.SKIPPED]
     assert "the requests to leave went only to followers, which may refuse them" in skipped
 
 
@@ -158,7 +158,7 @@ def test_an_invalid_that_may_turn_out_to_be_ignored_is_not_reported_early(tmp_pa
     case = case_of(FAILING, seeded_bug="ack_on_append")
     run = run_case(case, runs=tmp_path, world="simulated", visibility=Visibility.BLACK_BOX, search=search)
     assert run.verdict is Verdict.INVALID
-    assert not any(event.finding for event in search.events)
+    assert not any(event.result for event in search.events)
 
 
 @pytest.mark.parametrize("is_alone", [False, True])

@@ -112,9 +112,9 @@ def test_its_failed_assertion_fails_the_run_and_names_the_round(tmp_path: Path) 
 )
 def test_its_error_is_the_only_complaint(name: str, verdict: Verdict, words: str, tmp_path: Path) -> None:
     run = run_once(tmp_path, "power_loss", name, "power_loss")
-    (finding,) = (finding for finding in run.findings if finding.verdict.exit_status)
-    assert finding.verdict is verdict
-    assert words in finding.reason
+    (result,) = (result for result in run.results if result.verdict.exit_status)
+    assert result.verdict is verdict
+    assert words in result.reason
 
 
 def test_each_of_its_faults_must_hit(tmp_path: Path) -> None:

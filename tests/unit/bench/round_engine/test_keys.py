@@ -108,6 +108,6 @@ def test_writers_create_if_absent_and_replace_and_delete_on_a_condition() -> Non
 def test_a_conditional_write_that_is_executed_twice_is_called_that() -> None:
     writes = [op.request for op in run_once(("cas",)).history if isinstance(op.request, WriteRequest)]
     number = next(number for number, write in enumerate(writes, 1) if isinstance(write, Cas) and write.expected_index)
-    finding = violation_in(run_once(("cas",), repeats=number))
-    assert finding is not None
-    assert finding.anomaly is Anomaly.DUPLICATE_WRITE
+    result = violation_in(run_once(("cas",), repeats=number))
+    assert result is not None
+    assert result.anomaly is Anomaly.DUPLICATE_WRITE

@@ -155,8 +155,8 @@ def test_what_is_skipped_after_a_proof_is_skipped(later: tuple[str, ...], tmp_pa
     run = simulate(case_of(FAILING, *later, seeded_bug="ack_on_append"), tmp_path)
 
     assert run.verdict is Verdict.INVALID
-    assert any("an INVALID has ended the run before that restart" in it.reason for it in run.findings)
-    assert [it.reason for it in run.findings if it.check == "recovery_checks_pass" and it.verdict == "UNKNOWN"] == []
+    assert any("an INVALID has ended the run before that restart" in it.reason for it in run.results)
+    assert [it.reason for it in run.results if it.check == "recovery_checks_pass" and it.verdict == "UNKNOWN"] == []
 
 
 @pytest.mark.parametrize("name", long_except(["conflicting_tails"], ROUNDS))

@@ -79,4 +79,4 @@ def test_a_leader_whose_disk_hangs_must_give_way_within_the_deadline(
     monkeypatch.setattr(Server, "during_fsync", keep_office)
     run = run_once("slow_disk[leader]", Control(None), 0, tmp_path)
     assert run.coverage.hit["slow_disk"] == 2
-    assert [finding.rule for finding in run.findings if finding.verdict.exit_status] == rules
+    assert [result.rule for result in run.results if result.verdict.exit_status] == rules

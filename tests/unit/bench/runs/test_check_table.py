@@ -6,15 +6,15 @@ from bench.checkers.fault_coverage import some_fault_hit
 from bench.core.case import PlannedRound
 from bench.core.evidence import Evidence
 from bench.core.timeline import BenchStalled, Exited, HalfClosed, NoPacketDrops, NotFollowed, Record, RoundEnded
-from bench.core.verdict import Check, Finding, Verdict, Visibility
+from bench.core.verdict import Check, CheckResult, Verdict, Visibility
 from bench.runs.check_table import BUILT_IN_CHECKS, table
 from bench.runs.checking import check_all, checks_of_run, find, name_of
 from bench.workloads import WORKLOADS
 from faults.links import Link
 
 
-def mine(evidence: Evidence) -> Finding:
-    return Finding("mine", Verdict.VALID, "it holds")
+def mine(evidence: Evidence) -> CheckResult:
+    return CheckResult("mine", Verdict.VALID, "it holds")
 
 
 def selected(visibility: Visibility, *own: Check) -> list[str]:
@@ -45,10 +45,10 @@ def test_each_built_in_check_is_found_by_a_name_of_its_own() -> None:
             assert find(name_of(row.check)) is row.check
 
 
-def test_a_built_in_check_may_have_several_findings_and_what_was_skipped_follows() -> None:
+def test_a_built_in_check_may_have_several_results_and_what_was_skipped_follows() -> None:
     timeline = (NoPacketDrops(0, "no permission"), Exited(1, "n1", 1), Exited(2, "n2", -11))
-    findings = check_all([BUILT_IN_CHECKS["no_node_crashes"].check], Evidence((), {}, timeline))
-    assert [finding.verdict for finding in findings] == [Verdict.CRASH, Verdict.CRASH, Verdict.SKIPPED]
+    results = check_all([BUILT_IN_CHECKS["no_node_crashes"].check], Evidence((), {}, timeline))
+    assert [result.verdict for result in results] == [Verdict.CRASH, Verdict.CRASH, Verdict.SKIPPED]
 
 
 @pytest.mark.parametrize(
@@ -61,10 +61,10 @@ def test_a_built_in_check_may_have_several_findings_and_what_was_skipped_follows
     ],
 )
 def test_whatever_limits_a_run_is_listed_as_skipped(record: Record, name: str) -> None:
-    findings = check_all([], Evidence((), {}, (record,)))
-    assert {finding.check: finding.verdict for finding in findings} == {name: Verdict.SKIPPED}
+    results = check_all([], Evidence((), {}, (record,)))
+    assert {result.check: result.verdict for result in results} == {name: Verdict.SKIPPED}
 
 
-def test_a_users_check_that_returns_no_finding_is_an_error() -> None:
-    (finding,) = check_all([lambda _: []], Evidence((), {}, ()))
-    assert finding.verdict is Verdict.ERROR
+def test_a_users_check_that_returns_no_result_is_an_error() -> None:
+    (result,) = check_all([lambda _: []], Evidence((), {}, ()))
+    assert result.verdict is Verdict.ERROR

@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.api import Cluster, Evidence, Finding, UserError, Verdict, WaitTimeoutError, cuts
+from bench.api import CheckResult, Cluster, Evidence, UserError, Verdict, WaitTimeoutError, cuts
 from bench.core.errors import (
     ClusterStoppedError,
     DidNotStartError,
@@ -87,9 +87,9 @@ def verdict_with(
         cluster.put("x", "1")
         reach("test")
 
-    def check(_: Evidence) -> Finding:
+    def check(_: Evidence) -> CheckResult:
         reach("check")
-        return Finding("check", Verdict.VALID, "it holds")
+        return CheckResult("check", Verdict.VALID, "it holds")
 
     monkeypatch.setattr(simulated, "SimulatedBackend", FailingBackend)
     with suppress(KeyboardInterrupt, OSError):

@@ -10,7 +10,7 @@ from bench.core.case import Case, PlannedRound, Rounds
 from bench.core.coverage import Coverage, RoundResult
 from bench.core.steps import Inject, Steps
 from bench.core.timeline import RoundEnded
-from bench.core.verdict import Finding, Verdict, distinct_violations
+from bench.core.verdict import CheckResult, Verdict, distinct_violations
 from bench.core.violation import FailureSignature, KeptViolation, Precondition
 from bench.round_engine.runner import STOPPED_AT_VIOLATION
 from bench.runs import case_file
@@ -19,10 +19,10 @@ from bench.runs.runner import Run
 from bench.runs.specs import LEFT_OUT
 from faults.kinds import Pause
 
-STUCK = Finding("check", Verdict.OUTAGE, "", 0.5, signature=FailureSignature("no writes", faults=("pause", "cut")))
+STUCK = CheckResult("check", Verdict.OUTAGE, "", 0.5, signature=FailureSignature("no writes", faults=("pause", "cut")))
 STUCK_EARLIER = replace(STUCK, signature=FailureSignature("no writes", faults=("cut",)))
-LOST = Finding("check", Verdict.INVALID, "", signature=FailureSignature("lost write"))
-CRASHED = Finding("check", Verdict.CRASH, "", signature=FailureSignature("crash"))
+LOST = CheckResult("check", Verdict.INVALID, "", signature=FailureSignature("lost write"))
+CRASHED = CheckResult("check", Verdict.CRASH, "", signature=FailureSignature("crash"))
 KEPT_LOSS = KeptViolation(
     verdict="INVALID", signature=FailureSignature("lost write", faults=("pause",)), reproduced=6, attempts=6
 )
@@ -32,11 +32,11 @@ KEPT = KeptViolation(
 CASE = Case(body=Rounds(rounds=(PlannedRound("r"),)))
 
 
-def run(*findings: Finding, missed: str = "", is_seen: bool = True, passes: int = 1) -> Run:
+def run(*results: CheckResult, missed: str = "", is_seen: bool = True, passes: int = 1) -> Run:
     observations = (("a node lags", is_seen),)
     rounds = tuple(RoundEnded(at_s + 1, at_s, PlannedRound("r"), missed, (), observations) for at_s in range(passes))
     coverage = Coverage(rounds=rounds, results=tuple(map(RoundResult, rounds)))
-    return Run("attempt", Path(), (Finding("outcome", Verdict.VALID, ""), *findings), 0, None, coverage)
+    return Run("attempt", Path(), (CheckResult("outcome", Verdict.VALID, ""), *results), 0, None, coverage)
 
 
 def replayed(runs: Iterable[Run], kept: KeptViolation = KEPT, *ignored: str) -> Recurrence:
@@ -63,9 +63,9 @@ def test_a_rarer_violation_needs_more_attempts(shown: int, attempts: int, needed
         ([*[run(is_seen=False)] * 3, run()] * 9, Answer.FIXED, 8, 0),
         ([run(is_seen=False)] * 9, Answer.INCONCLUSIVE, 4, SKIP),
         ([run(STUCK_EARLIER, missed="it timed out")] * 9, Answer.INCONCLUSIVE, 4, SKIP),
-        ([run(Finding("final reads", Verdict.UNKNOWN, ""))] * 9, Answer.INCONCLUSIVE, 4, SKIP),
-        ([run(Finding("without pause", Verdict.SKIPPED, "", rule=LEFT_OUT))] * 9, Answer.INCONCLUSIVE, 4, SKIP),
-        ([run(Finding("faults_hit", Verdict.ERROR, "")), *[run()] * 9], Answer.FIXED, 3, SKIP),
+        ([run(CheckResult("final reads", Verdict.UNKNOWN, ""))] * 9, Answer.INCONCLUSIVE, 4, SKIP),
+        ([run(CheckResult("without pause", Verdict.SKIPPED, "", rule=LEFT_OUT))] * 9, Answer.INCONCLUSIVE, 4, SKIP),
+        ([run(CheckResult("faults_hit", Verdict.ERROR, "")), *[run()] * 9], Answer.FIXED, 3, SKIP),
         ([run(LOST)] * 9, Answer.INCONCLUSIVE, 4, SKIP),
         ([run(STUCK_EARLIER)] * 9, Answer.INCONCLUSIVE, 4, SKIP),
         ([run(CRASHED)] * 9, Answer.INCONCLUSIVE, 4, SKIP),
@@ -145,10 +145,12 @@ def test_without_a_rate_nothing_is_called_fixed() -> None:
 
 
 def test_a_proof_that_is_ignored_hides_no_other() -> None:
-    stale = Finding("check", Verdict.INVALID, "", 0.1, signature=FailureSignature("stale read", "on a connected node"))
-    findings = [stale, LOST, STUCK, STUCK_EARLIER]
-    assert distinct_violations(findings) == [stale, STUCK, STUCK_EARLIER]
-    assert distinct_violations(findings, ["stale read on a connected node"]) == findings
+    stale = CheckResult(
+        "check", Verdict.INVALID, "", 0.1, signature=FailureSignature("stale read", "on a connected node")
+    )
+    results = [stale, LOST, STUCK, STUCK_EARLIER]
+    assert distinct_violations(results) == [stale, STUCK, STUCK_EARLIER]
+    assert distinct_violations(results, ["stale read on a connected node"]) == results
 
 
 def test_a_case_keeps_its_rate_and_only_the_repetitions_that_it_needs() -> None:

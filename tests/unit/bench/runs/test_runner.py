@@ -24,7 +24,7 @@ from bench.core.errors import DidNotStartError, ViolationError
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Outcome
 from bench.core.schedule import AnyAction, Clients, Schedule
-from bench.core.verdict import Check, Finding, Verdict, Visibility
+from bench.core.verdict import Check, CheckResult, Verdict, Visibility
 from bench.report.page import page
 from bench.report.run_view import view_of
 from bench.report.terminal import explain
@@ -100,15 +100,15 @@ def test_explored_case_replays_identically(tmp_path: Path) -> None:
     explored = simulate(case_file.load(BUGS["vote_twice"].case_file))
     assert explored.violation
     result = record(explored.case, tmp_path)
-    assert result.verdict == explored.finding.verdict
+    assert result.verdict == explored.result.verdict
     assert result.digest == explored.digest
-    findings = [(item.check, item.verdict, item.reason, item.at_s) for item in result.findings]
+    results = [(item.check, item.verdict, item.reason, item.at_s) for item in result.results]
     assert (
-        explored.finding.check,
-        explored.finding.verdict,
-        explored.finding.reason,
-        explored.finding.at_s,
-    ) in findings
+        explored.result.check,
+        explored.result.verdict,
+        explored.result.reason,
+        explored.result.at_s,
+    ) in results
     stored = store.read(result.folder)
     assert stored.case() == explored.case
     assert recheck(stored).agrees
@@ -163,7 +163,7 @@ def test_case_with_unsupported_workload_is_skipped(
     monkeypatch.setitem(NOT_SIMULATED, "deduplication", "it writes once")
     result = run_case(variant, runs=tmp_path, world="simulated")
     assert result.verdict == Verdict.SKIPPED
-    assert [finding.check for finding in result.findings] == skipped
+    assert [check_result.check for check_result in result.results] == skipped
 
 
 def test_omitted_faults_are_listed_and_a_case_without_any_is_unknown(
@@ -171,7 +171,7 @@ def test_omitted_faults_are_listed_and_a_case_without_any_is_unknown(
 ) -> None:
     monkeypatch.setitem(NOT_SIMULATED, "message_faults", "no message_faults here")
     result = run_case(NOISY, runs=tmp_path, world="simulated")
-    (left_out,) = [finding for finding in result.findings if finding.rule == LEFT_OUT]
+    (left_out,) = [check_result for check_result in result.results if check_result.rule == LEFT_OUT]
     assert result.verdict == Verdict.UNKNOWN
     assert "every fault was left out" in result.decisive.reason
     assert left_out.reason == "no message_faults here"
@@ -207,7 +207,7 @@ def test_full_bench_disk_aborts_without_verdict(tmp_path: Path, monkeypatch: pyt
 def test_a_seeded_bug_is_never_left_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(NOT_SIMULATED, "seeded_bugs", "no seeded bugs here")
     result = run_case(case(seeded_bug="vote_twice"), runs=tmp_path, world="simulated")
-    assert result.findings == (Finding("seeded_bugs", Verdict.SKIPPED, "no seeded bugs here"),)
+    assert result.results == (CheckResult("seeded_bugs", Verdict.SKIPPED, "no seeded bugs here"),)
 
 
 # Scenario outcomes
@@ -249,9 +249,9 @@ def test_failed_scenario_is_stored_and_checked(
 ) -> None:
     result = run(scenario, tmp_path, limit_s=0.2 if scenario is endless else 60.0)
     assert result.verdict == verdict
-    assert result.findings[0].check == check
-    assert result.findings[0].verdict == verdict
-    assert {finding.check for finding in result.findings} > {"one_leader_at_a_time", "faults_hit"}
+    assert result.results[0].check == check
+    assert result.results[0].verdict == verdict
+    assert {check_result.check for check_result in result.results} > {"one_leader_at_a_time", "faults_hit"}
     stored = store.read(result.folder)
     assert stored.state == RunState.ENDED
     assert recheck(stored).agrees
@@ -268,7 +268,7 @@ def times_out(cluster: Cluster) -> None:
 
 def test_client_timeout_follows_settings(tmp_path: Path) -> None:
     result = run(times_out, tmp_path, settings=Settings(client_timeout_s=40.0))
-    assert result.findings[0].verdict is Verdict.VALID, result.findings[0].reason
+    assert result.results[0].verdict is Verdict.VALID, result.results[0].reason
 
 
 def test_waiting_in_vain_for_a_fault_to_hit_is_an_error(tmp_path: Path) -> None:
@@ -318,9 +318,9 @@ def test_interrupted_run_is_stored_as_an_error(tmp_path: Path) -> None:
     with pytest.raises(KeyboardInterrupt):
         run(interrupted, tmp_path)
     (stored,) = store.runs_in(tmp_path).runs
-    findings = stored.findings()
-    assert findings is not None
-    assert findings.online == (Finding("outcome", Verdict.ERROR, "interrupted"),)
+    results = stored.results()
+    assert results is not None
+    assert results.online == (CheckResult("outcome", Verdict.ERROR, "interrupted"),)
     assert stored.manifest.verdict == Verdict.ERROR
     assert recheck(stored).agrees
 
@@ -328,8 +328,8 @@ def test_interrupted_run_is_stored_as_an_error(tmp_path: Path) -> None:
 def test_on_failure_sees_a_running_cluster(tmp_path: Path) -> None:
     seen: list[str] = []
 
-    def look(cluster: Cluster, finding: Finding) -> None:
-        seen.append(f"{cluster.wait_for_leader()} {finding.verdict}")
+    def look(cluster: Cluster, result: CheckResult) -> None:
+        seen.append(f"{cluster.wait_for_leader()} {result.verdict}")
 
     for body in (failed, test_basics.test_three_nodes):
         run_test(body, tmp_path, world="simulated", on_failure=look)
@@ -341,9 +341,9 @@ def test_on_failure_is_called_for_violations(tmp_path: Path) -> None:
     def breaks(_: Cluster) -> None:
         raise ViolationError("no_node_crashes", "n1 has stopped by itself")
 
-    seen: list[Finding] = []
-    run_test(breaks, tmp_path, world="simulated", on_failure=lambda _, finding: seen.append(finding))
-    assert [(finding.check, finding.verdict) for finding in seen] == [("no_node_crashes", Verdict.INVALID)]
+    seen: list[CheckResult] = []
+    run_test(breaks, tmp_path, world="simulated", on_failure=lambda _, result: seen.append(result))
+    assert [(result.check, result.verdict) for result in seen] == [("no_node_crashes", Verdict.INVALID)]
 
 
 class FailsToOpen(SimulatedBackend):
@@ -372,8 +372,8 @@ def test_bench_bug_is_an_error_with_traceback(tmp_path: Path, monkeypatch: pytes
     monkeypatch.setattr(Nemesis, "run", None)
     result = run_case(case(), runs=tmp_path, world="simulated")
     assert result.verdict == Verdict.ERROR
-    assert result.findings[0].reason == "TypeError: 'NoneType' object is not callable"
-    assert any("runner.py" in line for line in result.findings[0].details)
+    assert result.results[0].reason == "TypeError: 'NoneType' object is not callable"
+    assert any("runner.py" in line for line in result.results[0].details)
 
 
 @pytest.mark.parametrize(
@@ -392,7 +392,7 @@ def test_failure_to_start_is_an_error(
     monkeypatch.setattr(simulated, "SimulatedBackend", kind)
     result = run_test(test_basics.test_three_nodes, tmp_path, world="simulated")
     assert result.verdict is Verdict.ERROR
-    assert message in result.findings[0].reason
+    assert message in result.results[0].reason
     assert recheck(store.read(result.folder)).agrees
 
 
@@ -413,19 +413,19 @@ def test_stop_timeout_does_not_hide_a_failure(tmp_path: Path, monkeypatch: pytes
 # Checks
 
 
-def raises(_: Evidence) -> Finding:
+def raises(_: Evidence) -> CheckResult:
     raise ValueError("no idea")
 
 
-def exiting_check(_: Evidence) -> Finding:
+def exiting_check(_: Evidence) -> CheckResult:
     sys.exit(0)
 
 
-def returns_none(_: Evidence) -> Finding:
+def returns_none(_: Evidence) -> CheckResult:
     return None  # type: ignore[return-value]
 
 
-def hangs(_: Evidence) -> Finding:
+def hangs(_: Evidence) -> CheckResult:
     while True:
         pass
 
@@ -441,17 +441,17 @@ def hangs(_: Evidence) -> Finding:
 )
 def test_broken_check_is_an_error(check: Check, message: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(checking, "LIMIT_S", 0.2)
-    passed = Finding("next", Verdict.VALID, "")
-    finding, following = checking.check_all([check, lambda _: passed], Evidence((), {}, ()))
+    passed = CheckResult("next", Verdict.VALID, "")
+    result, following = checking.check_all([check, lambda _: passed], Evidence((), {}, ()))
     assert following == passed
-    assert finding.check == check.__name__
-    assert finding.verdict == Verdict.ERROR
-    assert message in finding.reason
+    assert result.check == check.__name__
+    assert result.verdict == Verdict.ERROR
+    assert message in result.reason
 
 
 def test_user_check_does_not_shadow_builtin() -> None:
-    def traces_follow_raft(evidence: Evidence) -> Finding:
-        return Finding("traces_follow_raft", Verdict.VALID, "as far as anybody knows")
+    def traces_follow_raft(evidence: Evidence) -> CheckResult:
+        return CheckResult("traces_follow_raft", Verdict.VALID, "as far as anybody knows")
 
     name = checking.name_of(traces_follow_raft)
     assert checking.find(name) is None
@@ -472,7 +472,7 @@ def test_violation_cites_writes_at_its_indexes(tmp_path: Path) -> None:
         raise ViolationError("committed_stays", "it does not", indexes=(written.modify_index,))
 
     result = run_test(breaks, tmp_path, world="simulated")
-    (violation,) = [finding for finding in result.findings if finding.check == "committed_stays"]
+    (violation,) = [check_result for check_result in result.results if check_result.check == "committed_stays"]
     assert [detail.split()[0] for detail in violation.details] == ["acknowledged:"]
     assert "put price = 10: ok, at index" in violation.details[0]
 
@@ -482,7 +482,7 @@ def test_violation_reports_its_visibility(tmp_path: Path) -> None:
     by_seeded_bug = {"count_own_vote_twice": Visibility.TRACES, "stuck_terms": Visibility.BLACK_BOX}
     for seeded_bug, detected_by in by_seeded_bug.items():
         result = run_case(case_of(0, 5, seeded_bug), runs=tmp_path, world="simulated")
-        assert detected_by in {item.detected_by for item in result.findings if item.verdict.is_violation}
+        assert detected_by in {item.detected_by for item in result.results if item.verdict.is_violation}
         is_shown = f"detected by {detected_by.description}" in explain(result.stored)
         assert is_shown == (result.verdict is Verdict.INVALID)
 
@@ -490,9 +490,9 @@ def test_violation_reports_its_visibility(tmp_path: Path) -> None:
 # A scenario's own failure
 
 
-def no_writes(evidence: Evidence) -> Finding:
+def no_writes(evidence: Evidence) -> CheckResult:
     write = next(op for op in evidence.history if op.ok and op.request.access is Access.WRITE)
-    return Finding("no_writes", Verdict.INVALID, "a write succeeded", at_s=write.completed_s)
+    return CheckResult("no_writes", Verdict.INVALID, "a write succeeded", at_s=write.completed_s)
 
 
 def waiting_in_vain(before: Callable[[Cluster], object]) -> Callable[[Cluster], None]:

@@ -13,18 +13,18 @@ from bench.core.evidence import TraceRecord
 from bench.core.history import Completed, History, Invoked
 from bench.core.operations import Invoke, Outcome, Response
 from bench.core.timeline import Killed, Started
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import CheckResult, Verdict
 from bench.live.waiting import wait_until
 from bench.runs import store
-from bench.runs.store import Findings, Recording, RunState, StoredRun
+from bench.runs.store import CheckResults, Recording, RunState, StoredRun
 from bench.workloads.key_value.requests import Get, Put
 from faults.errors import UserError
 from tests import forked
 from tests.unit.bench.runs.recordings import CASE, new
 
-FINDINGS = Findings(
-    online=(Finding("outcome", Verdict.VALID, "it was run"),),
-    offline=(Finding("state_machine_safety", Verdict.INVALID, "they do not"),),
+RESULTS = CheckResults(
+    online=(CheckResult("outcome", Verdict.VALID, "it was run"),),
+    offline=(CheckResult("state_machine_safety", Verdict.INVALID, "they do not"),),
 )
 START: TraceRecord = {"event": "start", "at_s": 0.5, "term": 0, "node": "n1"}
 LED: TraceRecord = {"event": "role", "at_s": 1.5, "term": 1, "role": "Leader"}
@@ -46,13 +46,13 @@ def unfinished_run(runs: Path, world: str = "simulated") -> Recording:
 
 def finished_run(runs: Path) -> Path:
     with unfinished_run(runs) as recording:
-        recording.finish(FINDINGS, digest="00ff")
+        recording.finish(RESULTS, digest="00ff")
     return recording.folder
 
 
 def read_all(folder: Path) -> tuple[object, ...]:
     run = store.read(folder)
-    return run.evidence(), run.findings(), run.case()
+    return run.evidence(), run.results(), run.case()
 
 
 def edit(file: Path, change: Callable[[list[bytes]], list[bytes]]) -> None:
@@ -71,7 +71,7 @@ def test_recording_round_trips(tmp_path: Path) -> None:
     assert read.completed_s == math.inf
     assert evidence.timeline == (Killed(1.0, "n2"), Started(1.5, "n2"))
     assert evidence.traces == {"n1": (START, LED)}
-    assert run.findings() == FINDINGS
+    assert run.results() == RESULTS
     assert run.case() == CASE
     assert run.manifest.plan == CASE.plan
     assert run.manifest.verdict == Verdict.INVALID
@@ -83,7 +83,7 @@ def test_recording_round_trips(tmp_path: Path) -> None:
 def test_evidence_is_equal_before_and_after_finish(tmp_path: Path) -> None:
     with unfinished_run(tmp_path) as recording:
         before = recording.evidence()
-        recording.finish(FINDINGS)
+        recording.finish(RESULTS)
     assert store.read(recording.folder).evidence() == before
 
 
@@ -96,7 +96,7 @@ def test_events_after_stop_recording_are_excluded(tmp_path: Path) -> None:
         for file, more in {recording.trace_file("n1"): "{}\n", recording.log: "fourth\n"}.items():
             with file.open("a") as stream:
                 stream.write(more)
-        recording.finish(FINDINGS)
+        recording.finish(RESULTS)
     run = store.read(recording.folder)
     assert run.evidence() == before
     assert [*run.log_lines()][-2:] == ["second", "third"]
@@ -214,7 +214,7 @@ def killed_bench(runs: Path) -> tuple[StoredRun, StoredRun]:
 def test_killed_bench_loses_at_most_one_line(tmp_path: Path) -> None:
     _, run = killed_bench(tmp_path)
     assert run.state is RunState.ABORTED
-    assert run.findings() is None
+    assert run.results() is None
     assert run.manifest.verdict is None
     evidence = run.evidence()
     assert [operation.request for operation in evidence.history] == [
@@ -260,7 +260,7 @@ def test_torn_line_at_end_of_incarnation_is_skipped(torn: bytes, tmp_path: Path)
     with unfinished_run(tmp_path) as recording:
         first, second = recording.trace_file("n1").read_bytes().splitlines(keepends=True)
         recording.trace_file("n1").write_bytes(first + second + torn + b"\n" + first + torn)
-        recording.finish(FINDINGS)
+        recording.finish(RESULTS)
     assert store.read(recording.folder).evidence().traces["n1"] == (START, LED, START)
 
 
@@ -374,7 +374,7 @@ def test_pruning_follows_no_symlinks(tmp_path: Path) -> None:
     run = finished_run(runs)
     (run / "nodes" / "linked").symlink_to(outside)
     assert [gone.folder for gone, _ in store.prune(runs, 0)] == [run]
-    assert store.read(outside).findings() == FINDINGS
+    assert store.read(outside).results() == RESULTS
 
 
 def test_short_write_raises_enospc(tmp_path: Path) -> None:

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.api import Evidence, Finding
+from bench.api import CheckResult, Evidence
 from bench.commands.common.errors import reporting_errors
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
@@ -81,7 +81,7 @@ def test_misbehaving_scenario_ends_with_a_verdict(name: str, tmp_path: Path) -> 
     run = run_body(body, tmp_path, LIMIT_S if text == ENDLESS else None)
     assert run.stored.manifest.verdict is verdict
     assert text in explain(run.stored)
-    assert run.findings[0].reason.startswith(f"my_scenarios.py:{LINE} "), "the user's own line"
+    assert run.results[0].reason.startswith(f"my_scenarios.py:{LINE} "), "the user's own line"
     assert run.stored.evidence().traces.keys() == {"n1", "n2", "n3"}
     assert own_threads() == threads
 
@@ -153,7 +153,7 @@ def test_scenario_leftovers_end_with_the_cluster(leaves: str, tmp_path: Path) ->
 
 
 def test_check_that_raises_base_exception_is_an_error(tmp_path: Path) -> None:
-    def cancelled(_: Evidence) -> Finding:
+    def cancelled(_: Evidence) -> CheckResult:
         raise asyncio.CancelledError
 
     run = run_test(lambda cluster: cluster.wait_for_leader(), tmp_path, world="simulated", checks=[cancelled])

@@ -90,7 +90,7 @@ def test_scenario_cannot_suppress_a_violation(tmp_path: Path, monkeypatch: pytes
 
     monkeypatch.setattr("bench.simulated.world.Observer", ForbidCommands)
     finished = run_test(scenario, tmp_path, world="simulated")
-    assert finished.findings[0].check == "nobody_performs_anything"
+    assert finished.results[0].check == "nobody_performs_anything"
 
 
 @pytest.mark.parametrize("seed", range(5))
@@ -104,7 +104,7 @@ def test_frozen_leader_clock_leaves_the_lease_skipped(seed: int, tmp_path: Path)
     case = Case(seed=seed, body=Schedule(nodes=nodes, members=nodes, length_s=8, faults=faults))
     finished = run_case(case, runs=tmp_path, world="simulated")
     assert finished.verdict is Verdict.VALID, explain(finished.stored)
-    assert [finding.check for finding in finished.findings if "clocks drifted" in finding.reason] == [
+    assert [result.check for result in finished.results if "clocks drifted" in result.reason] == [
         "one_leader_at_a_time"
     ]
 

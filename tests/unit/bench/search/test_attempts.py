@@ -13,7 +13,7 @@ from xml.etree import ElementTree
 import pytest
 
 from bench.commands.explore.summary import summary_text
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import CheckResult, Verdict
 from bench.core.violation import FailureSignature
 from bench.rounds import ROUNDS
 from bench.search.case_result import CaseResult
@@ -27,10 +27,10 @@ from faults.errors import UserError
 from tests.unit.bench.cases import PASSED
 from tests.unit.bench.searches import SHORT_SEARCH, bench, simulate_clusters
 
-STALE = Finding("linearizable", Verdict.INVALID, "an old value", signature=FailureSignature("stale read"))
+STALE = CheckResult("linearizable", Verdict.INVALID, "an old value", signature=FailureSignature("stale read"))
 LOST = replace(STALE, signature=FailureSignature("lost write"))
-OUTAGE = Finding("service_recovers", Verdict.OUTAGE, "no write succeeded", signature=FailureSignature("no writes"))
-UNDECIDED = Finding("linearizable", Verdict.ERROR, "the check did not end")
+OUTAGE = CheckResult("service_recovers", Verdict.OUTAGE, "no write succeeded", signature=FailureSignature("no writes"))
+UNDECIDED = CheckResult("linearizable", Verdict.ERROR, "the check did not end")
 PROVEN = CaseEvent(0, "the checks", Verdict.INVALID, 0.0, violation=STALE, attempt="first")
 SUSPECTED = CaseEvent(0, "the recovery phase", Verdict.OUTAGE, attempt="first")
 
@@ -48,8 +48,8 @@ def pool(event: CaseEvent, result: CaseResult | None = None) -> WorkerPool:
     return WorkerPool(cast("Executor", SimpleNamespace(submit=lambda *_: future)), lambda _: 1, [event])
 
 
-def run_once(search: Search, event: CaseEvent, attempt: str, finding: Finding) -> None:
-    list(search.run(pool(event, CaseResult(search.space.case_of(0), finding, attempt=attempt))))
+def run_once(search: Search, event: CaseEvent, attempt: str, result: CheckResult) -> None:
+    list(search.run(pool(event, CaseResult(search.space.case_of(0), result, attempt=attempt))))
 
 
 @pytest.fixture(autouse=True)
@@ -58,7 +58,7 @@ def no_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 @pytest.mark.parametrize(
-    ("attempt", "finding", "kinds"),
+    ("attempt", "result", "kinds"),
     [
         ("retry", PASSED, ["stale read"]),
         ("retry", LOST, ["lost write", "stale read"]),
@@ -68,9 +68,9 @@ def no_waiting(monkeypatch: pytest.MonkeyPatch) -> None:
     ],
 )
 def test_only_an_equally_severe_result_of_its_attempt_replaces_a_violation(
-    search: Search, attempt: str, finding: Finding, kinds: list[str]
+    search: Search, attempt: str, result: CheckResult, kinds: list[str]
 ) -> None:
-    run_once(search, PROVEN, attempt, finding)
+    run_once(search, PROVEN, attempt, result)
     assert search.result.kinds == kinds
 
 

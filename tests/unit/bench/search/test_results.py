@@ -8,7 +8,7 @@ import pytest
 from msgspec.structs import replace
 
 from bench.core.case import Case
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import CheckResult, Verdict
 from bench.rounds import ROUNDS
 from bench.runs import case_file
 from bench.runs.runner import run_case
@@ -28,7 +28,7 @@ def search_with(monkeypatch: pytest.MonkeyPatch, runs: Path, results: str) -> Se
 
     def run(runner: CaseRunner, case: Case) -> CaseResult:
         verdict, _, rule = results.split()[case.seed].partition(":")
-        return CaseResult(case, Finding(verdict.lower(), Verdict(verdict), "", rule=rule))
+        return CaseResult(case, CheckResult(verdict.lower(), Verdict(verdict), "", rule=rule))
 
     monkeypatch.setattr(CaseRunner, "run", run)
     space = SearchSpace().with_rounds([ROUNDS["contention"]])
@@ -74,6 +74,6 @@ def test_a_search_has_one_entry_for_each_kind(monkeypatch: pytest.MonkeyPatch, t
 def test_a_deaf_leader_is_an_outage_with_any_client_timeout(timeout_s: float, tmp_path: Path) -> None:
     case = case_file.load(BUGS["deaf_leader"].case_file)
     case = replace(case, settings=replace(case.settings, client_timeout_s=timeout_s))
-    assert simulate(case).finding.verdict is Verdict.OUTAGE
+    assert simulate(case).result.verdict is Verdict.OUTAGE
     assert run_case(case, runs=tmp_path, world="simulated").verdict is Verdict.OUTAGE
-    assert simulate(replace(case, seeded_bug=None)).finding.verdict is Verdict.VALID
+    assert simulate(replace(case, seeded_bug=None)).result.verdict is Verdict.VALID

@@ -15,7 +15,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import CheckResult, Verdict
 from bench.live.waiting import wait_until
 from bench.search.case_runner import CaseRunner
 from bench.search.cases import SearchSpace
@@ -63,7 +63,7 @@ def test_ranges_behave_like_sets(first: set[int], second: set[int]) -> None:
 
 @pytest.mark.parametrize("options", ["", "--keep-going"])
 def test_interrupted_search_resumes(tmp_path: Path, options: str) -> None:
-    def interrupt_at_second_seed(seed: int) -> Finding:
+    def interrupt_at_second_seed(seed: int) -> CheckResult:
         if seed == 1:
             raise KeyboardInterrupt
         return PASSED
@@ -102,8 +102,8 @@ def test_killed_search_resumes(tmp_path: Path, number: int) -> None:
 
 @pytest.mark.parametrize("options", ["", "--keep-going"])
 def test_repeated_command_starts_anew(tmp_path: Path, options: str) -> None:
-    def fail(seed: int) -> Finding:
-        return Finding("since_repaired", Verdict.INVALID, "")
+    def fail(seed: int) -> CheckResult:
+        return CheckResult("since_repaired", Verdict.INVALID, "")
 
     command = f"{EXPLORE} --seeds 2 {options}"
     with pytest.MonkeyPatch.context() as patch:
@@ -156,8 +156,8 @@ def test_search_that_ran_nothing_does_not_pass_on_other_seeds(tmp_path: Path, mo
 
 
 def test_seed_without_a_verdict_is_not_done_and_runs_again(tmp_path: Path) -> None:
-    def starve_odd_seeds(seed: int) -> Finding:
-        return Finding("outcome", Verdict.UNKNOWN if seed % 2 else Verdict.VALID, "")
+    def starve_odd_seeds(seed: int) -> CheckResult:
+        return CheckResult("outcome", Verdict.UNKNOWN if seed % 2 else Verdict.VALID, "")
 
     command = f"{EXPLORE} --seeds 3 --keep-going"
     with pytest.MonkeyPatch.context() as patch:
@@ -176,7 +176,7 @@ def test_seed_without_a_verdict_is_not_done_and_runs_again(tmp_path: Path) -> No
 def test_an_error_still_counts_after_its_seed_has_passed(tmp_path: Path) -> None:
     command = f"{EXPLORE} --seeds 1"
     with pytest.MonkeyPatch.context() as patch:
-        simulate_clusters(patch, lambda _: Finding("outcome", Verdict.ERROR, "a key is gone"))
+        simulate_clusters(patch, lambda _: CheckResult("outcome", Verdict.ERROR, "a key is gone"))
         bench(tmp_path, command)
     resumed = output(tmp_path, f"{command} --resume")
     assert resumed["search"]["done"] == [[0, 0]]

@@ -14,7 +14,7 @@ from bench.core.case import Case, LoadSize, PlannedRound, Rounds
 from bench.core.coverage import Coverage
 from bench.core.steps import Steps
 from bench.core.timeline import RoundEnded
-from bench.core.verdict import Anomaly, Finding, Verdict
+from bench.core.verdict import Anomaly, CheckResult, Verdict
 from bench.core.violation import FailureSignature
 from bench.runs.runner import Run
 from bench.search.case_result import CaseResult
@@ -27,10 +27,10 @@ from tests.unit.bench.searches import this_process
 
 PLANNED = tuple(map(PlannedRound, "abcdef"))
 CASE = Case(body=Rounds(rounds=PLANNED))
-LOST_WRITE = Finding(
+LOST_WRITE = CheckResult(
     "lost_write", Verdict.INVALID, "", signature=FailureSignature("lost write", faults=("full_disk", "cut"))
 )
-OTHER_BUG = Finding("other", Verdict.CRASH, "")
+OTHER_BUG = CheckResult("other", Verdict.CRASH, "")
 Fails = Callable[[Case], bool]
 Shrink = Callable[[Case, Fails], ShrinkProgress]
 
@@ -49,8 +49,8 @@ def scripted(fails: Fails, folder: Path) -> CaseRunner:
                 for number, planned in enumerate(case.body.entries)
                 if isinstance(planned, PlannedRound)
             )
-            findings = (OTHER_BUG, LOST_WRITE) if fails(case) else (OTHER_BUG,)
-            return Run("attempt", folder, findings, 0, None, coverage=Coverage(rounds=executed))
+            results = (OTHER_BUG, LOST_WRITE) if fails(case) else (OTHER_BUG,)
+            return Run("attempt", folder, results, 0, None, coverage=Coverage(rounds=executed))
 
     return Scripted()
 
@@ -137,42 +137,42 @@ def test_a_case_that_does_not_recur_as_found_is_run_more_often(tmp_path: Path) -
     case = Case(body=Rounds(rounds=PLANNED[:1]))
     runner = scripted(lambda case: rounds_of(case).repeat > 1, tmp_path)
     kept = case.kept_for(CaseResult(case, LOST_WRITE).wanted)
-    assert [result.finding.verdict for result in runner.reproduce(kept)] == ["CRASH", "CRASH", "INVALID"]
+    assert [result.result.verdict for result in runner.reproduce(kept)] == ["CRASH", "CRASH", "INVALID"]
 
 
-def finding(verdict: Verdict, symptom: str, place: str = "", *faults: str) -> Finding:
+def check_result(verdict: Verdict, symptom: str, place: str = "", *faults: str) -> CheckResult:
     anomaly = Anomaly(symptom) if verdict is Verdict.INVALID else None
-    return Finding("check", verdict, "", anomaly=anomaly, signature=FailureSignature(symptom, place, faults))
+    return CheckResult("check", verdict, "", anomaly=anomaly, signature=FailureSignature(symptom, place, faults))
 
 
-LOST = finding(Verdict.INVALID, Anomaly.LOST_WRITE, "", "power_loss")
-STALE = finding(Verdict.INVALID, Anomaly.STALE_READ, "on a connected node")
-STUCK = finding(Verdict.OUTAGE, "no writes", "", "pause", "cut")
+LOST = check_result(Verdict.INVALID, Anomaly.LOST_WRITE, "", "power_loss")
+STALE = check_result(Verdict.INVALID, Anomaly.STALE_READ, "on a connected node")
+STUCK = check_result(Verdict.OUTAGE, "no writes", "", "pause", "cut")
 
 
 @pytest.mark.parametrize(
     ("found", "shrunk", "repeats"),
     [
         (LOST, replace(LOST, check="another"), True),
-        (LOST, finding(Verdict.INVALID, Anomaly.LOST_WRITE, "", "crash"), False),
+        (LOST, check_result(Verdict.INVALID, Anomaly.LOST_WRITE, "", "crash"), False),
         (LOST, STALE, False),
-        (LOST, finding(Verdict.INVALID, Anomaly.LOST_OR_STALE), False),
-        (finding(Verdict.INVALID, Anomaly.LOST_OR_STALE), LOST, True),
-        (STALE, finding(Verdict.INVALID, Anomaly.STALE_READ, "on an isolated node"), False),
+        (LOST, check_result(Verdict.INVALID, Anomaly.LOST_OR_STALE), False),
+        (check_result(Verdict.INVALID, Anomaly.LOST_OR_STALE), LOST, True),
+        (STALE, check_result(Verdict.INVALID, Anomaly.STALE_READ, "on an isolated node"), False),
         (STALE, STUCK, False),
-        (STUCK, finding(Verdict.OUTAGE, "no writes", "", "cut"), False),
-        (STUCK, finding(Verdict.OUTAGE, "no writes", "", "pause"), True),
-        (STUCK, finding(Verdict.OUTAGE, "no writes", "", "full_disk"), False),
-        (STUCK, finding(Verdict.OUTAGE, "no leader", "", "pause"), False),
+        (STUCK, check_result(Verdict.OUTAGE, "no writes", "", "cut"), False),
+        (STUCK, check_result(Verdict.OUTAGE, "no writes", "", "pause"), True),
+        (STUCK, check_result(Verdict.OUTAGE, "no writes", "", "full_disk"), False),
+        (STUCK, check_result(Verdict.OUTAGE, "no leader", "", "pause"), False),
     ],
 )
-def test_shrinking_keeps_to_its_finding(found: Finding, shrunk: Finding, repeats: bool) -> None:
+def test_shrinking_keeps_to_its_finding(found: CheckResult, shrunk: CheckResult, repeats: bool) -> None:
     result = CaseResult.of(CASE, Run("attempt", Path(), (shrunk,), 0, None))
     assert bool(result.find_repeat_of(CaseResult(CASE, found).wanted)) == repeats
 
 
 def test_shrinking_prefers_the_name_of_its_finding_and_never_turns_to_one_that_is_ignored() -> None:
-    known = finding(Verdict.INVALID, Anomaly.LOST_WRITE, "", "crash")
+    known = check_result(Verdict.INVALID, Anomaly.LOST_WRITE, "", "crash")
     both = CaseResult.of(CASE, Run("attempt", Path(), (known, LOST), 0, None))
     repeat = both.find_repeat_of(CaseResult(CASE, LOST).wanted)
     assert repeat is not None

@@ -18,7 +18,7 @@ from bench.commands.explore.summary import summary_text, write_summary_page
 from bench.core.case import Case, PlannedRound, Rounds
 from bench.core.coverage import Coverage, RoundResult
 from bench.core.timeline import RoundEnded
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import CheckResult, Verdict
 from bench.rounds import ROUNDS
 from bench.rounds.observations import GETS_SNAPSHOT
 from bench.runs.runner import Run
@@ -57,13 +57,13 @@ def search(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Search:
     )
 
 
-def run_once(search: Search, cases: list[list[Finding] | None], coverage: Coverage = COVERAGE) -> str:
+def run_once(search: Search, cases: list[list[CheckResult] | None], coverage: Coverage = COVERAGE) -> str:
     """Run cases at once that end with these findings, and return the summary. A case without findings never ends."""
 
     def submit(_: object, code: str, seed: int, *arguments: object) -> Future[CaseResult]:
         future = Future[CaseResult]()
-        if findings := cases[seed]:
-            run = Run("case", search.runner.runs / str(seed), tuple(findings), 1, None, coverage)
+        if results := cases[seed]:
+            run = Run("case", search.runner.runs / str(seed), tuple(results), 1, None, coverage)
             future.set_result(CaseResult.of(search.space.case_of(seed), run))
         return future
 
@@ -95,7 +95,7 @@ def test_the_last_round_is_not_blamed_for_the_recovery_or_for_other_rounds(
     search: Search, first: str, at_s: float, where: str, credited: list[str]
 ) -> None:
     coverage = Coverage(rounds=(RoundEnded(2, 0, PlannedRound(first)), RoundEnded(5, 2, PlannedRound(ROUND))))
-    run_once(search, [[Finding("check", Verdict.CRASH, "n2 exited", at_s)]], coverage)
+    run_once(search, [[CheckResult("check", Verdict.CRASH, "n2 exited", at_s)]], coverage)
     assert where_it_reproduced(search.result.failures["check"]) == where
     assert [row.round for row in round_rows(search) if row.found] == credited
 
@@ -139,7 +139,7 @@ def test_the_missing_faults_of_messages_are_listed_as_skipped(peers: str, tmp_pa
 
 
 def test_an_unknown_case_at_the_time_limit_is_counted_with_its_rounds(search: Search) -> None:
-    summary = run_once(search, [[PASSED], [Finding("outcome", Verdict.UNKNOWN, "n3 is stuck")]])
+    summary = run_once(search, [[PASSED], [CheckResult("outcome", Verdict.UNKNOWN, "n3 is stuck")]])
     assert "2 cases (1 passed, 1 without a verdict)" in summary
     assert "n3 is stuck" in summary
     assert round_rows(search)[0].executed == 4
@@ -147,14 +147,14 @@ def test_an_unknown_case_at_the_time_limit_is_counted_with_its_rounds(search: Se
 
 
 def test_a_case_in_flight_at_an_invalid_is_counted_as_interrupted(search: Search) -> None:
-    summary = run_once(search, [None, [Finding("outcome", Verdict.INVALID, "")]])
+    summary = run_once(search, [None, [CheckResult("outcome", Verdict.INVALID, "")]])
     assert "2 cases (1 failed, 1 interrupted)" in summary
     assert "interrupted cases are not counted" in summary
 
 
 def test_a_check_that_only_some_cases_skip_is_counted(search: Search) -> None:
-    met = Finding("recovery_check", Verdict.VALID, "all nodes restarted")
-    skipped = Finding("recovery_check", Verdict.SKIPPED, "no restart")
+    met = CheckResult("recovery_check", Verdict.VALID, "all nodes restarted")
+    skipped = CheckResult("recovery_check", Verdict.SKIPPED, "no restart")
     run_once(search, [[met], [PASSED, skipped, skipped], [met]])
     assert skip_reasons(search)["recovery_check"] == "no restart (in 1 of 3 cases)"
     assert PASSED.check not in skip_reasons(search)
@@ -206,7 +206,7 @@ def test_a_search_that_is_interrupted_after_a_violation_says_so_and_is_not_valid
 def test_the_result_names_a_violation_whose_case_another_invalid_has_interrupted(search: Search) -> None:
     search.result.violated = ((1, 1),)
     assert "seed 1 had a violation" in run_once(
-        search, [[Finding("linearizable", Verdict.INVALID, "a lost write")], None]
+        search, [[CheckResult("linearizable", Verdict.INVALID, "a lost write")], None]
     )
 
 
@@ -229,7 +229,7 @@ def test_the_first_line_has_one_verdict_and_its_reason(search: Search) -> None:
 
 @pytest.mark.parametrize(("passing", "first"), [(0, 'remove the cause of "no verdict"'), (5, "go on with --resume")])
 def test_the_cause_of_many_missing_verdicts_is_the_first_advice(search: Search, passing: int, first: str) -> None:
-    bypassed = [Finding("faults_hit", Verdict.ERROR, "n3->n2 was bypassed")]
+    bypassed = [CheckResult("faults_hit", Verdict.ERROR, "n3->n2 was bypassed")]
     assert f"1. {first}" in run_once(search, [bypassed, *[[PASSED]] * passing])
 
 
@@ -271,14 +271,14 @@ class FirstRoundFails(CaseRunner):
         assert isinstance(case.body, Rounds)
         order = self.search.order(case.body, case.seed, lambda: True, self.search.executions)
         planned = next(planned for planned in order if ROUNDS[planned.name].place == "any")
-        finding = PASSED
+        result = PASSED
         if case.seed == 0:
             planned = PlannedRound("power_loss", 0)
-            finding = Finding("liveness", Verdict.OUTAGE, "no writes", at_s=3, since_s=1)
+            result = CheckResult("liveness", Verdict.OUTAGE, "no writes", at_s=3, since_s=1)
         self.search.report(CaseEvent(case.seed, planned.name))
         self.search.report(CaseEvent(case.seed, planned.name, seconds=4))
         coverage = Coverage(rounds=(RoundEnded(4, 0, planned, points=self.points),))
-        return CaseResult.of(case, Run("case", self.runs, (finding,), 4, None, coverage))
+        return CaseResult.of(case, Run("case", self.runs, (result,), 4, None, coverage))
 
 
 class OneCrashPointFails(FirstRoundFails):
@@ -300,7 +300,7 @@ def test_a_round_that_gave_a_finding_rests_and_then_runs_again(
 
 def test_caveats_stay_on_the_screen_and_only_verbose_lists_rounds_and_skips(search: Search) -> None:
     coverage = replace(COVERAGE, writes=10, verified_writes=4)
-    summary = run_once(search, [[PASSED], [Finding("outcome", Verdict.UNKNOWN, "n3 is stuck")]], coverage)
+    summary = run_once(search, [[PASSED], [CheckResult("outcome", Verdict.UNKNOWN, "n3 is stuck")]], coverage)
     whole = summary_text(search, seconds=1, verbose=True)
     for caveat in ("40% of 20 writes verified", "n3 is stuck"):
         assert caveat in summary
@@ -310,5 +310,5 @@ def test_caveats_stay_on_the_screen_and_only_verbose_lists_rounds_and_skips(sear
 
 
 def test_a_search_without_real_partitions_says_so_on_the_screen(search: Search) -> None:
-    findings = [PASSED, Finding(REAL_PARTITIONS, Verdict.SKIPPED, "cuts drop no packets")]
-    assert run_once(search, [findings, findings]).count("note: cuts drop no packets") == 1
+    results = [PASSED, CheckResult(REAL_PARTITIONS, Verdict.SKIPPED, "cuts drop no packets")]
+    assert run_once(search, [results, results]).count("note: cuts drop no packets") == 1

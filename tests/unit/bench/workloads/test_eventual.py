@@ -30,8 +30,8 @@ def reads(at_s: float, *values: str | None) -> list[Operation]:
 
 
 def problems(history: list[Operation], verdict: Verdict) -> dict[str, str]:
-    findings = [check(as_evidence(history, STARTS)) for check in EVENTUAL.all_checks]
-    return {finding.check: finding.reason for finding in findings if finding.verdict is verdict}
+    results = [check(as_evidence(history, STARTS)) for check in EVENTUAL.all_checks]
+    return {result.check: result.reason for result in results if result.verdict is verdict}
 
 
 @pytest.mark.parametrize(

@@ -61,9 +61,9 @@ DRAINED = (got(10, None), got(30, None))
     ],
 )
 def test_an_acknowledged_message_must_be_dequeued(history: list[Operation], verdict: str, text: str) -> None:
-    finding = no_message_is_lost(replace(as_evidence(history), guarantees={"delivery": "at-most-once"}))
-    assert finding.verdict == verdict, finding.reason
-    assert text in finding.reason
+    result = no_message_is_lost(replace(as_evidence(history), guarantees={"delivery": "at-most-once"}))
+    assert result.verdict == verdict, result.reason
+    assert text in result.reason
 
 
 @pytest.mark.parametrize(
@@ -77,9 +77,9 @@ def test_an_acknowledged_message_must_be_dequeued(history: list[Operation], verd
     ],
 )
 def test_a_dequeued_message_must_have_been_enqueued(enqueue: Operation, verdict: str, text: str) -> None:
-    finding = no_message_is_unexpected(as_evidence([enqueue, got(2, "a")]))
-    assert finding.verdict == verdict, finding.reason
-    assert text in finding.reason
+    result = no_message_is_unexpected(as_evidence([enqueue, got(2, "a")]))
+    assert result.verdict == verdict, result.reason
+    assert text in result.reason
 
 
 @pytest.mark.parametrize(
@@ -96,9 +96,9 @@ def test_only_at_least_once_allows_duplicates(
     guarantees: dict[str, str], between: Operation, verdict: str, text: str
 ) -> None:
     evidence = replace(as_evidence([sent(1, "a"), between, got(4, "a")]), guarantees=guarantees)
-    finding = no_message_is_duplicated(evidence)
-    assert finding.verdict == verdict, finding.reason
-    assert text in finding.reason
+    result = no_message_is_duplicated(evidence)
+    assert result.verdict == verdict, result.reason
+    assert text in result.reason
 
 
 def test_a_message_that_was_enqueued_again_may_be_delivered_again() -> None:
@@ -118,8 +118,8 @@ def test_a_node_is_read_until_it_has_delivered_and_is_empty_and_no_message_is_mi
     [(["linearizable"], ["INVALID", "SKIPPED", "UNKNOWN"]), (["no_message_is_lost"], []), ([], [])],
 )
 def test_a_queue_beside_the_default_workload_is_checked_too(checks: list[str], verdicts: list[str]) -> None:
-    findings = check_all([BUILT_IN_CHECKS[name].check for name in checks], as_evidence([got(1, "junk")]))
-    assert [finding.verdict for finding in findings if finding.check not in checks] == verdicts
+    results = check_all([BUILT_IN_CHECKS[name].check for name in checks], as_evidence([got(1, "junk")]))
+    assert [result.verdict for result in results if result.check not in checks] == verdicts
 
 
 def test_a_client_sends_no_dequeue_during_an_outage() -> None:
@@ -164,9 +164,9 @@ def confirmed(at_s: float, value: str, response: Response = OK) -> Operation:
 )
 def test_an_unconfirmed_message_must_come_again(steps: list[Operation], verdict: str, text: str) -> None:
     redelivery = [sent(4, "b"), taken(5, "b"), taken(6, "b"), confirmed(7, "b")]
-    finding = no_message_is_lost(as_evidence([sent(1, "a"), *steps, *redelivery, taken(10, None), taken(30, None)]))
-    assert finding.verdict == verdict, finding.reason
-    assert text in finding.reason
+    result = no_message_is_lost(as_evidence([sent(1, "a"), *steps, *redelivery, taken(10, None), taken(30, None)]))
+    assert result.verdict == verdict, result.reason
+    assert text in result.reason
 
 
 @pytest.mark.parametrize(

@@ -16,7 +16,7 @@ from click import testing
 
 from bench.core.case import Case, PlannedRound, Rounds
 from bench.core.schedule import Schedule
-from bench.core.verdict import Finding, Verdict, Visibility
+from bench.core.verdict import CheckResult, Verdict, Visibility
 from bench.runs import case_file
 from bench.runs.runner import run_case
 from bench.scenarios.known_bugs import BUGS
@@ -74,7 +74,7 @@ def test_correct_node_passes_random_schedules(nodes: str) -> None:
 )
 def test_seeded_bug_is_detected_by_expected_check(seeded_bug: str, invariant: str) -> None:
     violation = first_failure(range(8), seeded_bug)
-    assert violation.finding.check == invariant
+    assert violation.result.check == invariant
 
 
 def test_empty_restore_is_detected_despite_matching_log_digest(
@@ -88,7 +88,7 @@ def test_empty_restore_is_detected_despite_matching_log_digest(
 
     monkeypatch.setattr(StateMachine, "restore", forget)
     violation = first_failure(range(8))
-    assert violation.finding.check == "state_machines_agree"
+    assert violation.result.check == "state_machines_agree"
 
 
 def test_missing_deduplication_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -99,7 +99,7 @@ def test_missing_deduplication_is_detected(monkeypatch: pytest.MonkeyPatch) -> N
 
     monkeypatch.setattr(KeyValueStore, "apply", ignore_sessions)
     violation = first_failure(range(24))
-    assert violation.finding.check == "writes_take_effect_once"
+    assert violation.result.check == "writes_take_effect_once"
 
 
 @pytest.mark.long
@@ -115,7 +115,7 @@ def test_reapplying_a_superseded_write_is_detected(monkeypatch: pytest.MonkeyPat
 
     monkeypatch.setattr(KeyValueStore, "apply", forget_order)
     violation = first_failure(range(40))
-    assert violation.finding.check == "writes_take_effect_once"
+    assert violation.result.check == "writes_take_effect_once"
 
 
 def test_snapshot_without_sessions_is_detected(monkeypatch: pytest.MonkeyPatch) -> None:
@@ -123,7 +123,7 @@ def test_snapshot_without_sessions_is_detected(monkeypatch: pytest.MonkeyPatch) 
     no_sessions: dict[str, Session] = {}
     monkeypatch.setattr(KeyValueStore, "sessions", lambda store: no_sessions.items())
     violation = first_failure(range(60))
-    assert violation.finding.check in ("commands_are_deterministic", "writes_take_effect_once")
+    assert violation.result.check in ("commands_are_deterministic", "writes_take_effect_once")
 
 
 def as_node_code(function: Callable[..., Any]) -> FunctionType:
@@ -155,8 +155,8 @@ def test_crash_finding_includes_exception_message(
     monkeypatch.setattr(KeyValueStore, "apply", as_node_code(die))
     violation = first_failure(range(1))
     died = f"{type(error).__name__} in die, line {die.__code__.co_firstlineno + 1}{suffix}"
-    node, _, message = violation.finding.reason.partition(" crashed: ")
-    assert violation.finding.check == "no_node_crashes"
+    node, _, message = violation.result.reason.partition(" crashed: ")
+    assert violation.result.check == "no_node_crashes"
     assert message == died
     assert node in violation.case.schedule.nodes
 
@@ -248,14 +248,14 @@ def test_a_search_is_unknown_if_more_than_a_quarter_of_its_cases_are(
 ) -> None:
     def run(case: Case) -> Simulation:
         verdict = Verdict.UNKNOWN if case.seed < unknown else Verdict.VALID
-        return Simulation(case, Finding("some_fault_hit", verdict, ""), cpu_s=1)
+        return Simulation(case, CheckResult("some_fault_hit", verdict, ""), cpu_s=1)
 
     monkeypatch.setattr("tools.fuzz_node.simulation.simulate", run)
     assert fuzz(["--seeds", "4"]).exit_code == status
 
 
 def test_a_failure_counts_even_if_its_stored_run_passes(monkeypatch: pytest.MonkeyPatch) -> None:
-    timeout = Finding("outcome", Verdict.ERROR, "the test did not finish")
+    timeout = CheckResult("outcome", Verdict.ERROR, "the test did not finish")
     monkeypatch.setattr("tools.fuzz_node.simulation.simulate", lambda case: Simulation(case, timeout))
     result = fuzz(["--nodes", "3"])
     assert result.exit_code == 2
@@ -357,13 +357,13 @@ def test_black_box_client_checks_detect_stale_reads(tmp_path: Path) -> None:
 @pytest.mark.usefixtures("stale_reads")
 def test_white_box_invariants_detect_stale_reads() -> None:
     violation = first_failure(range(40))
-    assert violation.finding.check in ("reads_are_not_stale", "lease_reads_end_with_the_lease")
+    assert violation.result.check in ("reads_are_not_stale", "lease_reads_end_with_the_lease")
 
 
 def test_black_box_checks_do_not_use_invariants(tmp_path: Path) -> None:
     """A candidacy without a pre-vote majority is invisible from outside, but two leaders show in the statuses."""
     white_box = first_failure(range(2), seeded_bug="count_own_vote_twice")
-    assert white_box.finding.check == "pre_vote_precedes_election"
+    assert white_box.result.check == "pre_vote_precedes_election"
     assert first_failed_black_box_check(range(5, 15), tmp_path, "count_own_vote_twice") == "statuses_are_consistent"
 
 

@@ -11,7 +11,7 @@ import pytest
 from bench.core.case import Case, NodeSettings, Settings
 from bench.core.operations import Leave, Transfer
 from bench.core.schedule import Admin, Clients, Schedule
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import CheckResult, Verdict
 from bench.workloads import WORKLOADS
 from faults.kinds import Crash, Cut, MessageFaults, Pause
 from tests.unit.bench.cases import PASSED
@@ -45,7 +45,7 @@ LARGE = Case(
 
 
 def violation_of(case: Case, check: str = "property", at_s: float | None = None) -> Simulation:
-    return Simulation(case, Finding(check, Verdict.INVALID, "it is broken", at_s))
+    return Simulation(case, CheckResult(check, Verdict.INVALID, "it is broken", at_s))
 
 
 def fake_attempts(fails: Callable[[Case], bool]) -> SimulateAll:
@@ -95,7 +95,7 @@ def test_result_has_no_removable_fault_node_or_client() -> None:
 @pytest.mark.parametrize("other", [{"check": "another property"}, {"rule": "another kind"}])
 def test_one_bug_never_turns_into_another(other: dict[str, Any]) -> None:
     def another(cases: Iterable[Case]) -> Iterator[Simulation]:
-        return (Simulation(case, replace(violation_of(case).finding, **other)) for case in cases)
+        return (Simulation(case, replace(violation_of(case).result, **other)) for case in cases)
 
     *_, last = shrink(violation_of(LARGE), another)
     assert last.case == LARGE

@@ -15,7 +15,7 @@ from bench.core.timeline import (
     Killed,
     Record,
 )
-from bench.core.verdict import Finding, Verdict, combined, worst
+from bench.core.verdict import CheckResult, Verdict, combined, worst
 from bench.workloads.key_value.durability import acknowledged_writes_survive
 from bench.workloads.key_value.requests import Get, Put
 from faults.kinds import (
@@ -85,14 +85,14 @@ def test_overlapping_leaders_of_different_terms_are_detected() -> None:
         (leads(1, 2, None), leads(3, 3, None), "until the end: n1 in term 2"),
     ],
 )
-def test_finding_reports_the_length_of_the_overlap(
+def test_result_reports_the_length_of_the_overlap(
     first: list[TraceRecord], second: list[TraceRecord], lasted: str
 ) -> None:
-    finding = one_leader_at_a_time(evidence(n1=first, n2=second))
-    assert finding.verdict == Verdict.INVALID
-    assert finding.at_s == 3
-    assert finding.reason.startswith(f"two leaders at once {lasted}")
-    assert finding.notes[0].startswith("any overlap matters")
+    result = one_leader_at_a_time(evidence(n1=first, n2=second))
+    assert result.verdict == Verdict.INVALID
+    assert result.at_s == 3
+    assert result.reason.startswith(f"two leaders at once {lasted}")
+    assert result.notes[0].startswith("any overlap matters")
 
 
 def test_successive_leaders_are_valid() -> None:
@@ -144,7 +144,7 @@ def test_last_lease_record_wins_even_if_shorter() -> None:
     assert one_leader_at_a_time(run).verdict is Verdict.VALID
 
 
-def check_transfer(*successor: TraceRecord, n3: tuple[TraceRecord, ...] = ()) -> Finding:
+def check_transfer(*successor: TraceRecord, n3: tuple[TraceRecord, ...] = ()) -> CheckResult:
     """Check a transfer from n1 to n2 at 2 s, in term 2."""
     transfer = {"event": "transfer", "at_s": 2.0, "term": 2, "to": "n2"}
     old = [role(1, "Leader", 2), role(2, "Follower", 2), transfer]
@@ -156,15 +156,15 @@ def ended(at_s: float, cause: str, term: int = 2, **by: str) -> TraceRecord:
 
 
 def test_higher_term_during_a_lease_is_disruptive() -> None:
-    finding = no_disruptive_elections(evidence(n1=[role(1, "Leader", 2), ended(2, "higher term", 5, by="n4")]))
-    assert finding.verdict is Verdict.INVALID
-    assert "n4 deposed n1 with term 5 at 2.0000" in finding.reason
+    result = no_disruptive_elections(evidence(n1=[role(1, "Leader", 2), ended(2, "higher term", 5, by="n4")]))
+    assert result.verdict is Verdict.INVALID
+    assert "n4 deposed n1 with term 5 at 2.0000" in result.reason
 
 
 @pytest.mark.parametrize("cause", ["lease over", "handed over"])
 def test_lease_expiry_and_transfer_are_not_disruptive(cause: str) -> None:
     run = evidence(n1=[role(1, "Leader", 2), ended(2, cause)], n2=[role(3, "Leader", 3)])
-    assert no_disruptive_elections(run) == Finding(
+    assert no_disruptive_elections(run) == CheckResult(
         "no_disruptive_elections", Verdict.VALID, f"2 leaderships, none disrupted, 1 ended by {cause}"
     )
 
@@ -216,9 +216,9 @@ def test_empty_evidence_is_unknown(check: Any) -> None:
 
 
 def test_cut_that_dropped_messages_is_valid() -> None:
-    finding = faults_hit(evidence(*cut(1, 3, 7, "n1->n2", "n2->n1")))
-    assert finding.verdict == Verdict.VALID
-    assert finding.reason == "1 fault affected 7 messages"
+    result = faults_hit(evidence(*cut(1, 3, 7, "n1->n2", "n2->n1")))
+    assert result.verdict == Verdict.VALID
+    assert result.reason == "1 fault affected 7 messages"
 
 
 IDLE = links("n2->n3", "n3->n2")
@@ -230,9 +230,9 @@ IDLE = links("n2->n3", "n3->n2")
     ids=lambda fault: type(fault).__name__,
 )
 def test_fault_on_idle_links_is_unknown(fault: AnyFault) -> None:
-    finding = faults_hit(evidence(*cut(1, 2, 7, "n1->n2"), *active(fault, 3, 4, Hits(0, "message"))))
-    assert finding.verdict is Verdict.UNKNOWN
-    assert "n2<->n3" in finding.reason
+    result = faults_hit(evidence(*cut(1, 2, 7, "n1->n2"), *active(fault, 3, 4, Hits(0, "message"))))
+    assert result.verdict is Verdict.UNKNOWN
+    assert "n2<->n3" in result.reason
 
 
 @pytest.mark.parametrize(
@@ -270,14 +270,14 @@ def test_unhealed_fault_is_unknown() -> None:
 
 
 def test_run_without_link_faults_is_valid() -> None:
-    finding = faults_hit(evidence(*active(Crash("n1"), 1, 2), Killed(1, "n1")))
-    assert finding.verdict == Verdict.VALID
-    assert finding.reason == "1 fault"
+    result = faults_hit(evidence(*active(Crash("n1"), 1, 2), Killed(1, "n1")))
+    assert result.verdict == Verdict.VALID
+    assert result.reason == "1 fault"
 
 
-def test_the_worst_finding_decides() -> None:
-    findings = [Finding("c", verdict, "") for verdict in (Verdict.VALID, Verdict.UNKNOWN, Verdict.INVALID)]
-    assert [combined(findings[:count]) for count in (1, 2, 3)] == [finding.verdict for finding in findings]
+def test_the_worst_result_decides() -> None:
+    results = [CheckResult("c", verdict, "") for verdict in (Verdict.VALID, Verdict.UNKNOWN, Verdict.INVALID)]
+    assert [combined(results[:count]) for count in (1, 2, 3)] == [result.verdict for result in results]
 
 
 def test_skipped_does_not_worsen_a_verdict() -> None:
@@ -285,7 +285,7 @@ def test_skipped_does_not_worsen_a_verdict() -> None:
     assert worst([Verdict.SKIPPED]) is Verdict.SKIPPED
 
 
-def test_no_findings_combine_to_unknown() -> None:
+def test_no_results_combine_to_unknown() -> None:
     assert combined([]) is Verdict.UNKNOWN
 
 
@@ -300,9 +300,9 @@ def clock(at_s: float, node: str, rate: float, until_s: float = math.inf) -> lis
 @pytest.mark.parametrize("rate", [0.0, 0.4, 2.5])
 def test_excessive_drift_leaves_leases_skipped(check: Any, rate: float) -> None:
     disturbed = [*leads(1, 2), ended(3, "higher term", 3, by="n2")]
-    finding = check(evidence(*clock(0.2, "n1", 1.05, 0.5), *clock(0.5, "n1", rate), n1=disturbed, n2=leads(2, 3)))
-    assert finding.verdict is Verdict.SKIPPED
-    assert "from 0.5000 clocks drifted" in finding.reason
+    result = check(evidence(*clock(0.2, "n1", 1.05, 0.5), *clock(0.5, "n1", rate), n1=disturbed, n2=leads(2, 3)))
+    assert result.verdict is Verdict.SKIPPED
+    assert "from 0.5000 clocks drifted" in result.reason
 
 
 def test_violation_before_the_drift_stays_invalid() -> None:

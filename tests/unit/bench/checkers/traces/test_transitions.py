@@ -16,7 +16,7 @@ from bench.core.evidence import Evidence, TraceRecord
 from bench.core.timeline import (
     Record,
 )
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import CheckResult, Verdict
 from bench.runs import case_file
 from bench.scenarios import test_basics, test_extended
 from bench.scenarios.known_bugs import BUGS
@@ -115,7 +115,7 @@ def evidence(lines: list[Line], *timeline: Record, silent: tuple[str, ...] = ())
     return Evidence((), {node: tuple(trace) for node, trace in traces.items()}, timeline)
 
 
-def check(lines: list[Line], *timeline: Record, silent: tuple[str, ...] = ()) -> Finding:
+def check(lines: list[Line], *timeline: Record, silent: tuple[str, ...] = ()) -> CheckResult:
     return traces_follow_raft(evidence(lines, *timeline, silent=silent))
 
 
@@ -186,9 +186,9 @@ ALLOWED: dict[str, list[Line]] = {
 
 @pytest.mark.parametrize("lines", ALLOWED.values(), ids=ALLOWED)
 def test_legal_trace_is_valid(lines: list[Line]) -> None:
-    finding = check(lines)
-    assert finding.verdict == Verdict.VALID, finding.reason
-    assert finding.details == ()
+    result = check(lines)
+    assert result.verdict == Verdict.VALID, result.reason
+    assert result.details == ()
 
 
 # Illegal traces
@@ -265,36 +265,36 @@ THEN: dict[str, list[Line]] = {
 
 @pytest.mark.parametrize(("rule", "lines"), NOT_ALLOWED)
 def test_illegal_trace_violates_the_expected_rule(rule: str, lines: list[Line]) -> None:
-    finding = check([*lines, *THEN.get(rule, ())])
-    assert finding.verdict == Verdict.INVALID, finding.reason
-    assert f"({rule}: " in finding.reason
+    result = check([*lines, *THEN.get(rule, ())])
+    assert result.verdict == Verdict.INVALID, result.reason
+    assert f"({rule}: " in result.reason
 
 
 def test_every_rule_has_an_illegal_trace() -> None:
     assert {rule.name for rules in RULES.values() for rule in rules} == {rule for rule, _ in NOT_ALLOWED}
 
 
-def test_finding_has_the_rule_time_and_context() -> None:
-    finding = check([*ELECTED, vote("n3", 2, "n2")])
-    assert finding.reason == (
+def test_result_has_the_rule_time_and_context() -> None:
+    result = check([*ELECTED, vote("n3", 2, "n2")])
+    assert result.reason == (
         "n3 voted for n2 in term 2, although it had voted for n1 in this term (one_vote_per_term: Raft §5.2)"
     )
-    assert finding.at_s == float(len(ELECTED))
-    assert f"not allowed: {finding.at_s:.4f} n3 vote term=2 candidate=n2" in finding.details
-    assert any(line.startswith("before: ") and "n3 vote term=2 candidate=n1" in line for line in finding.details)
-    assert any(line.startswith("others: ") and "n1 vote term=2 candidate=n1" in line for line in finding.details)
+    assert result.at_s == float(len(ELECTED))
+    assert f"not allowed: {result.at_s:.4f} n3 vote term=2 candidate=n2" in result.details
+    assert any(line.startswith("before: ") and "n3 vote term=2 candidate=n1" in line for line in result.details)
+    assert any(line.startswith("others: ") and "n1 vote term=2 candidate=n1" in line for line in result.details)
 
 
 def test_overlapping_config_change_names_both_entries() -> None:
-    finding = check([*WRITTEN, members("n1", 2, 5, *THREE, "n4"), members("n1", 2, 6, *THREE)])
-    assert finding.reason.startswith(
+    result = check([*WRITTEN, members("n1", 2, 5, *THREE, "n4"), members("n1", 2, 6, *THREE)])
+    assert result.reason.startswith(
         "n1 adopted the configuration of entry 6 (voters: n1, n2 and n3), although the previous change, at entry 5"
     )
 
 
 def test_first_violation_is_reported() -> None:
-    finding = check([*ELECTED, vote("n3", 2, "n2"), vote("n2", 2, "n3")])
-    assert finding.reason.startswith("n3 ")
+    result = check([*ELECTED, vote("n3", 2, "n2"), vote("n2", 2, "n3")])
+    assert result.reason.startswith("n3 ")
 
 
 # Incomplete evidence
@@ -372,9 +372,9 @@ def simulate(case: Case) -> Evidence:
 
 @pytest.mark.parametrize("seed", range(3))
 def test_correct_nodes_follow_raft(seed: int) -> None:
-    finding = traces_follow_raft(simulate(case_of(seed, 5)))
-    assert finding.verdict == Verdict.VALID, finding.reason
-    assert finding.details == ()
+    result = traces_follow_raft(simulate(case_of(seed, 5)))
+    assert result.verdict == Verdict.VALID, result.reason
+    assert result.details == ()
 
 
 @pytest.mark.parametrize("scenario", [test_basics.test_kill_leader, test_extended.test_older_disk])
@@ -396,6 +396,6 @@ def test_scenarios_follow_raft(scenario: Callable[[Cluster], None]) -> None:
     ],
 )
 def test_seeded_bug_violates_the_expected_rule(seeded_bug: str, rule: str) -> None:
-    finding = traces_follow_raft(simulate(case_file.load(BUGS[seeded_bug].case_file)))
-    assert finding.verdict is Verdict.INVALID
-    assert f"({rule}: " in finding.reason
+    result = traces_follow_raft(simulate(case_file.load(BUGS[seeded_bug].case_file)))
+    assert result.verdict is Verdict.INVALID
+    assert f"({rule}: " in result.reason

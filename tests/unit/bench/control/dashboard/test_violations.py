@@ -31,9 +31,9 @@ def test_a_new_process_finds_the_same_violation_which_stays(tmp_path: Path, monk
 
 def test_the_page_shows_an_error(tmp_path: Path) -> None:
     run = run_test(lambda cluster: cluster.timeline.record(BenchFailed(0, "a proxy died")), tmp_path, world="simulated")
-    finding = RunningChecks(run.folder, run.stored.manifest.plan.system).violation()
-    assert finding is not None
-    assert finding.verdict is Verdict.ERROR
+    result = RunningChecks(run.folder, run.stored.manifest.plan.system).violation()
+    assert result is not None
+    assert result.verdict is Verdict.ERROR
 
 
 def test_the_page_says_when_a_run_is_too_long_to_check(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -41,7 +41,7 @@ def test_the_page_says_when_a_run_is_too_long_to_check(tmp_path: Path, monkeypat
     checks = RunningChecks(run.folder, run.stored.manifest.plan.system)
     assert checks.violation() is None
     monkeypatch.setattr(violations, "MAX_BYTES", 0)
-    finding = checks.violation()
-    assert finding is not None
-    assert finding.verdict is Verdict.UNKNOWN
-    assert finding.reason.endswith(f"check {run.stored.id}")
+    result = checks.violation()
+    assert result is not None
+    assert result.verdict is Verdict.UNKNOWN
+    assert result.reason.endswith(f"check {run.stored.id}")

@@ -1,4 +1,4 @@
-"""A history with one wrong event gives one finding, whose first words name the anomaly."""
+"""A history with one wrong event gives one result, whose first words name the anomaly."""
 
 import pytest
 from msgspec.structs import replace
@@ -23,7 +23,7 @@ from bench.core.timeline import (
     Status,
     UnsyncedDataLost,
 )
-from bench.core.verdict import Finding, distinct_violations
+from bench.core.verdict import CheckResult, distinct_violations
 from bench.runs.checking import check_all
 from bench.workloads.key_value import CLIENTS
 from bench.workloads.key_value.requests import Cas, Delete, Freshness, Get, Put
@@ -94,15 +94,15 @@ HISTORIES = {
 }
 
 
-def findings_of(history: list[Operation], *timeline: Record) -> list[Finding]:
+def results_of(history: list[Operation], *timeline: Record) -> list[CheckResult]:
     checks = (no_node_crashes, *CLIENTS, statuses_are_consistent, service_recovers, healthy_majority_is_available)
     return distinct_violations(check_all(checks, Evidence(tuple(history), {}, timeline)))
 
 
 @pytest.mark.parametrize("headline", HISTORIES)
 def test_the_headline_names_the_anomaly(headline: str) -> None:
-    (finding,) = findings_of(HISTORIES[headline])
-    assert finding.reason.startswith(headline)
+    (result,) = results_of(HISTORIES[headline])
+    assert result.reason.startswith(headline)
 
 
 @pytest.mark.parametrize(
@@ -111,28 +111,28 @@ def test_the_headline_names_the_anomaly(headline: str) -> None:
 )
 def test_reads_after_the_last_fault_decide_whether_a_write_is_lost(healed: Record) -> None:
     split_brain = fresh_read(31, "old"), fresh_read(32, "new", node="n1")
-    (finding,) = findings_of([OLD, NEW, *split_brain, fresh_read(41, "old")], healed)
-    assert finding.reason.startswith("lost write: ")
+    (result,) = results_of([OLD, NEW, *split_brain, fresh_read(41, "old")], healed)
+    assert result.reason.startswith("lost write: ")
 
 
 @pytest.mark.parametrize("n1_read_s", [41, 41.95, 43])
 @pytest.mark.parametrize(("n1_value", "name"), [("new", "replicas differ: "), ("old", "lost write: ")])
 def test_the_order_of_the_final_reads_does_not_change_the_name(n1_read_s: float, n1_value: str, name: str) -> None:
     reads = fresh_read(n1_read_s, n1_value, node="n1"), fresh_read(42, "old")
-    (finding,) = findings_of([OLD, NEW, *sorted(reads, key=lambda read: read.invoked_s)], RecoveryFinished(44, 40))
-    assert finding.reason.startswith(name)
+    (result,) = results_of([OLD, NEW, *sorted(reads, key=lambda read: read.invoked_s)], RecoveryFinished(44, 40))
+    assert result.reason.startswith(name)
 
 
 def test_a_read_before_a_write_of_the_recovery_is_not_held_against_its_node() -> None:
     history = [OLD, fresh_read(20, "old", node="n3"), NEW, fresh_read(31, "old")]
-    (finding,) = findings_of(history, RecoveryFinished(44, 10))
-    assert "but n2 read 'old'" in finding.reason
+    (result,) = results_of(history, RecoveryFinished(44, 10))
+    assert "but n2 read 'old'" in result.reason
 
 
 def test_a_read_before_a_restart_in_the_recovery_is_not_final() -> None:
     reads = fresh_read(41, "new", node="n1"), fresh_read(43, "old")
-    (finding,) = findings_of([OLD, NEW, *reads], Killed(42, "n1"), Started(42.5, "n1"), RecoveryFinished(44, 40))
-    assert finding.reason.startswith("lost write: ")
+    (result,) = results_of([OLD, NEW, *reads], Killed(42, "n1"), Started(42.5, "n1"), RecoveryFinished(44, 40))
+    assert result.reason.startswith("lost write: ")
 
 
 @pytest.mark.parametrize(
@@ -146,39 +146,39 @@ def test_a_read_before_a_restart_in_the_recovery_is_not_final() -> None:
 )
 def test_one_read_in_an_unfinished_round_proves_no_lost_write(events: list[Record], name: str) -> None:
     timeline = RoundEnded(28, 0, PlannedRound("first")), *active(Pause("n2"), 29, 30.9), *events
-    (finding,) = findings_of([OLD, NEW, fresh_read(31, "old")], *timeline)
-    assert finding.reason.startswith(name)
+    (result,) = results_of([OLD, NEW, fresh_read(31, "old")], *timeline)
+    assert result.reason.startswith(name)
 
 
 def test_a_local_read_in_the_recovery_shows_that_an_old_value_did_not_stay() -> None:
     local_read = at(41, Get("k", Freshness.STALE), Response(Outcome.OK, result="new"), node="n2")
-    (finding,) = findings_of([OLD, NEW, fresh_read(31, "old"), local_read], RecoveryFinished(42, 40))
-    assert finding.reason.startswith("stale read: ")
+    (result,) = results_of([OLD, NEW, fresh_read(31, "old"), local_read], RecoveryFinished(42, 40))
+    assert result.reason.startswith("stale read: ")
 
 
 def test_a_later_deletion_does_not_turn_a_stale_read_into_a_lost_write() -> None:
     reads = fresh_read(2, None), fresh_read(3, "old")
-    (finding,) = findings_of([OLD, *reads, done(4, Delete("k"), None), fresh_read(5, None)])
-    assert finding.reason.startswith("stale read")
-    assert "the write is not lost: n2 returned it later" in finding.notes
+    (result,) = results_of([OLD, *reads, done(4, Delete("k"), None), fresh_read(5, None)])
+    assert result.reason.startswith("stale read")
+    assert "the write is not lost: n2 returned it later" in result.notes
 
 
 def test_the_check_of_durability_does_not_lead_a_stale_read() -> None:
-    assert [finding.check for finding in findings_of(STALE)] == ["linearizable"]
+    assert [result.check for result in results_of(STALE)] == ["linearizable"]
 
 
 def test_the_notes_leave_out_the_faults_of_earlier_rounds() -> None:
     loss = UnsyncedDataLost(13.3, "n2", "ext4", DataLoss(1, {"log": 76}))
     rounds = RoundEnded(28, 0, PlannedRound("first")), RoundEnded(32, 28, PlannedRound("second"))
-    (finding,) = findings_of(STALE, loss, rounds[0], *active(Pause("n2"), 29, 30.11), rounds[1])
-    assert ["paused" in note for note in finding.notes if "n2 was" in note or "power loss" in note] == [True]
+    (result,) = results_of(STALE, loss, rounds[0], *active(Pause("n2"), 29, 30.11), rounds[1])
+    assert ["paused" in note for note in result.notes if "n2 was" in note or "power loss" in note] == [True]
 
 
 @pytest.mark.parametrize(("exit_s", "verdicts"), [(11, ["CRASH"]), (2, ["CRASH", "OUTAGE"])])
 def test_only_a_node_that_keeps_crashing_explains_an_outage(exit_s: float, verdicts: list[str]) -> None:
     recovery = RecoveryFinished(60, 10, Stall(30, "n1 did not serve", ("n1",)), StallOutcome.RESTART_DID_NOT_HELP)
-    found = findings_of([OLD], Started(0, "n1"), Exited(exit_s, "n1", 1, "fatal: bad record"), recovery)
-    assert [finding.verdict for finding in found] == verdicts
+    found = results_of([OLD], Started(0, "n1"), Exited(exit_s, "n1", 1, "fatal: bad record"), recovery)
+    assert [result.verdict for result in found] == verdicts
     assert found[0].reason == "n1 exited with status 1 after it logged: fatal: bad record"
     assert "n1 did not serve" in " ".join([found[-1].reason, *found[-1].notes])
 
@@ -186,17 +186,17 @@ def test_only_a_node_that_keeps_crashing_explains_an_outage(exit_s: float, verdi
 def test_an_outage_shows_what_each_node_responded() -> None:
     refusal = Response(Outcome.UNKNOWN, "status 503", message="no leader")
     history = [OLD, *(at(at_s, Put("k", "x"), refusal, node="n3") for at_s in (28, 29))]
-    (finding,) = findings_of(
+    (result,) = results_of(
         history, RecoveryFinished(60, 10, Stall(30, "n3 did not serve", ("n3",)), StallOutcome.RESTART_DID_NOT_HELP)
     )
-    assert [*map(str.strip, finding.details)] == ["requests to n3 meanwhile", "2 x put: status 503: no leader"]
+    assert [*map(str.strip, result.details)] == ["requests to n3 meanwhile", "2 x put: status 503: no leader"]
 
 
 @pytest.mark.parametrize("cause", ["Caused by: no snapshot", "java.io.EOFException"])
 def test_a_crash_is_named_after_its_innermost_exception(cause: str) -> None:
     output = f"java.lang.RuntimeException: no server\n{cause}\n\tat Log.restore\nERROR exiting"
-    (finding,) = findings_of([OLD], Started(0, "n1"), Exited(2, "n1", 1, output))
-    assert finding.reason.endswith(cause)
+    (result,) = results_of([OLD], Started(0, "n1"), Exited(2, "n1", 1, output))
+    assert result.reason.endswith(cause)
 
 
 def test_the_longest_outage_can_be_that_of_the_recovery() -> None:
@@ -211,18 +211,18 @@ def test_an_outage_that_only_a_heal_has_ended_suggests_no_entry() -> None:
     history = (OLD, *(at(tick / 2, Put("k", "x"), NOT_KNOWN, node=f"n{tick % 2 + 1}") for tick in range(20, 60)), NEW)
     faults = *active(Pause("n3"), 8, 9), *active(Cut(links=(Link("n1", "n3"), Link("n2", "n3"))), 9.5, 29)
     timeline = *(Started(0, f"n{number}") for number in (1, 2, 3)), *faults, ScenarioEnded(40)
-    (finding,) = healthy_majority_is_available(Evidence(history, {}, timeline))
-    assert "it ended only after a fault was healed" in finding.notes
-    assert not finding.advice
+    (result,) = healthy_majority_is_available(Evidence(history, {}, timeline))
+    assert "it ended only after a fault was healed" in result.notes
+    assert not result.advice
 
 
 @pytest.mark.parametrize(("latency_ms", "is_noted"), [(100, False), (5000, True)])
 def test_a_note_says_that_a_slow_fsync_can_outlast_its_fault(latency_ms: int, is_noted: bool) -> None:
-    (finding,) = findings_of(STALE, *active(SlowDisk("n2", latency_ms), 27, 28))
-    assert ("may still have been waiting" in " ".join(finding.notes)) == is_noted
+    (result,) = results_of(STALE, *active(SlowDisk("n2", latency_ms), 27, 28))
+    assert ("may still have been waiting" in " ".join(result.notes)) == is_noted
 
 
 def test_concurrent_writes_with_one_index_are_neither_lost_nor_read_stale() -> None:
     read = at(2, Get("k", Freshness.LINEARIZABLE), Response(Outcome.OK, result="b", modify_index=4))
-    (finding,) = findings_of([done(1, Put("k", "a"), 4), replace(done(1.01, Put("k", "b"), 4), client=1), read])
-    assert finding.reason.startswith("not linearizable")
+    (result,) = results_of([done(1, Put("k", "a"), 4), replace(done(1.01, Put("k", "b"), 4), client=1), read])
+    assert result.reason.startswith("not linearizable")

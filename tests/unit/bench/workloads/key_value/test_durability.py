@@ -18,7 +18,7 @@ from bench.core.timeline import (
     ShutDown,
     Started,
 )
-from bench.core.verdict import Finding, Verdict
+from bench.core.verdict import CheckResult, Verdict
 from bench.workloads.key_value.durability import acknowledged_writes_survive
 from bench.workloads.key_value.requests import Cas, Delete, DeleteAll, Freshness, Get, GetAll, Item, Put, SetAll
 from faults.kinds import (
@@ -33,7 +33,7 @@ def converged(at_s: float, *nodes: str) -> Record:
     return Converged(at_s, at_s - 0.01, nodes or ("n1", "n2", "n3"))
 
 
-def check(*history: Operation, timeline: Sequence[Record] = ()) -> Finding:
+def check(*history: Operation, timeline: Sequence[Record] = ()) -> CheckResult:
     return acknowledged_writes_survive(Evidence(history, {}, tuple(timeline)))
 
 

@@ -58,15 +58,15 @@ def test_a_newer_value_with_a_lower_index_is_not_called_an_older_one() -> None:
 
 
 def test_older_value_after_a_newer_one_is_detected() -> None:
-    finding = reads_never_go_back(as_evidence([FIRST, SECOND, read(3, "k", "b"), read(4, "k", "a")]))
-    assert finding.verdict is Verdict.INVALID
-    assert "n1 returned a value written at index 7, then one last valid at index 6" in finding.reason
+    result = reads_never_go_back(as_evidence([FIRST, SECOND, read(3, "k", "b"), read(4, "k", "a")]))
+    assert result.verdict is Verdict.INVALID
+    assert "n1 returned a value written at index 7, then one last valid at index 6" in result.reason
 
 
 def test_older_value_of_another_key_is_detected() -> None:
     other = done(1.5, Put("x", "new"), 6), done(0.5, Put("x", "old"), 4)
-    finding = reads_never_go_back(as_evidence([FIRST, SECOND, *other, read(3, "k", "b"), read(4, "x", "old")]))
-    assert finding.verdict is Verdict.INVALID
+    result = reads_never_go_back(as_evidence([FIRST, SECOND, *other, read(3, "k", "b"), read(4, "x", "old")]))
+    assert result.verdict is Verdict.INVALID
 
 
 def test_vanished_key_is_detected() -> None:
@@ -110,8 +110,8 @@ BATCHES = [
 
 @pytest.mark.parametrize("values", [{"x": "a", "y": "b"}, {"x": "b", "y": "a"}, {"x": "a", "y": None}])
 def test_partial_batch_is_detected(values: dict[str, str | None]) -> None:
-    finding = batch_reads_are_atomic(as_evidence([*BATCHES, read_all(3, values)]))
-    assert finding.verdict is Verdict.INVALID
+    result = batch_reads_are_atomic(as_evidence([*BATCHES, read_all(3, values)]))
+    assert result.verdict is Verdict.INVALID
 
 
 @pytest.mark.parametrize("values", [{"x": "a", "y": "a"}, {"x": "b", "y": "b"}, {"x": None, "y": None}])
@@ -265,9 +265,9 @@ def three_writes(*, has_indexes: bool) -> list[Operation]:
 def test_a_replica_that_has_skipped_a_write_differs_from_the_others(*, has_indexes: bool) -> None:
     reads = [read(4, "x", "later", "n2"), read_all(5, {"x": "later", "k": "old"}, "n2")]
     reads.append(read_all(6, {"x": "later", "k": "new"}, "n1"))
-    finding = batch_reads_are_atomic(as_evidence([*three_writes(has_indexes=has_indexes), *reads]))
-    assert finding.reason.startswith("replicas differ: n2 returned x")
-    assert finding.reason.endswith("so it has skipped a write, unlike n1")
+    result = batch_reads_are_atomic(as_evidence([*three_writes(has_indexes=has_indexes), *reads]))
+    assert result.reason.startswith("replicas differ: n2 returned x")
+    assert result.reason.endswith("so it has skipped a write, unlike n1")
 
 
 @pytest.mark.parametrize("has_indexes", [True, False])
@@ -279,8 +279,8 @@ def test_a_replica_that_is_only_late_does_not_differ(*, has_indexes: bool) -> No
 
 def test_without_indexes_single_reads_show_a_skipped_write_too() -> None:
     reads = [read(4, "x", "later", "n2"), read(5, "k", "old", "n2")]
-    finding = reads_never_go_back(as_evidence([*three_writes(has_indexes=False), *reads]))
-    assert "n2 returned a value written at 3.0000, then one last valid at 2.1000" in finding.reason
+    result = reads_never_go_back(as_evidence([*three_writes(has_indexes=False), *reads]))
+    assert "n2 returned a value written at 3.0000, then one last valid at 2.1000" in result.reason
 
 
 def test_without_indexes_writes_that_overlap_may_be_in_either_order() -> None:

@@ -11,7 +11,7 @@ import pytest
 
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome, Request, Response
-from bench.core.verdict import Finding, Verdict, combined, first_violation
+from bench.core.verdict import CheckResult, Verdict, combined, first_violation
 from bench.core.workload import ClientState
 from bench.workloads.log import LOG_WORKLOAD
 from bench.workloads.log.final_pass import acknowledged_entries_survive, next_page
@@ -36,12 +36,12 @@ def history_of(steps: Sequence[Step]) -> list[Operation]:
     return [Operation(NODES.index(step[0]), *step, at_s, at_s + 0.5) for at_s, step in enumerate(steps)]
 
 
-def findings(history: Sequence[Operation]) -> list[Finding]:
+def results(history: Sequence[Operation]) -> list[CheckResult]:
     return [check(Evidence(tuple(history), {}, ())) for check in LOG_WORKLOAD.all_checks]
 
 
-def violation(*steps: Step) -> Finding | None:
-    return first_violation(findings(history_of(steps)))
+def violation(*steps: Step) -> CheckResult | None:
+    return first_violation(results(history_of(steps)))
 
 
 A, B, END = (1, "a"), (5, "b"), (9, "end-1")
@@ -152,16 +152,16 @@ def test_explanation_has_the_entry_its_acknowledgement_and_each_reader() -> None
     ],
 )
 def test_log_that_was_not_read_to_its_end_is_unknown(steps: list[Step], reason: str) -> None:
-    finding = acknowledged_entries_survive(Evidence(tuple(history_of(steps)), {}, ()))
-    assert finding.verdict == Verdict.UNKNOWN
-    assert reason in finding.reason
+    result = acknowledged_entries_survive(Evidence(tuple(history_of(steps)), {}, ()))
+    assert result.verdict == Verdict.UNKNOWN
+    assert reason in result.reason
 
 
 def test_the_entry_of_the_recovery_is_checked_if_only_an_application_has_appended_others() -> None:
     history = history_of([append("end-1"), read(0, A, END)])
-    finding = acknowledged_entries_survive(Evidence(tuple(history), {}, ()))
-    assert finding.verdict == Verdict.VALID
-    assert finding.reason == "1 acknowledged entry, each read back from n2"
+    result = acknowledged_entries_survive(Evidence(tuple(history), {}, ()))
+    assert result.verdict == Verdict.VALID
+    assert result.reason == "1 acknowledged entry, each read back from n2"
 
 
 def test_a_node_that_stays_behind_must_be_read_again() -> None:
@@ -211,7 +211,7 @@ class Replicas:
             self.entries.append((position, self._late.pop(0).encode()))
         return UNKNOWN if chance < 0.4 else Response(Outcome.OK, result=position if self.has_positions else None)
 
-    def run(self, lost: int = 0) -> list[Finding]:
+    def run(self, lost: int = 0) -> list[CheckResult]:
         clients = [ClientState(number, LOG_WORKLOAD.generator(number, self.rng), NODES, number) for number in range(3)]
         for client in itertools.islice(itertools.cycle(clients), 90):
             assert client.next_request is not None
@@ -224,7 +224,7 @@ class Replicas:
                 read = first
                 for _ in range(READS_PER_PASS):
                     read = next_page(self.call(node, read)) or read
-        return findings(self.history)
+        return results(self.history)
 
 
 @pytest.mark.parametrize("readers", [NODES, ["n2"]])

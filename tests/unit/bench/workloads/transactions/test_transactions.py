@@ -293,9 +293,9 @@ def test_a_run_is_checked_at_its_declared_level() -> None:
     assert transactions_are_isolated(run_of(*stale, isolation=SERIALIZABLE)).verdict is Verdict.VALID
     assert transactions_are_isolated(run_of(*stale[:2], isolation=SERIALIZABLE)).verdict is Verdict.UNKNOWN
     assert "add isolation = " in transactions_are_isolated(run_of(*stale)).reason
-    finding = transactions_are_isolated(run_of(*stale, isolation=STRICT))
-    assert finding.rule == "G-single-realtime"
-    assert [edge.kind for edge in finding.cycle] == ["realtime", "rw"]
+    result = transactions_are_isolated(run_of(*stale, isolation=STRICT))
+    assert result.rule == "G-single-realtime"
+    assert [edge.kind for edge in result.cycle] == ["realtime", "rw"]
 
 
 def test_a_recorded_transaction_and_a_final_read_keep_their_classes_in_a_stored_history() -> None:

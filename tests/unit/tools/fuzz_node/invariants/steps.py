@@ -111,4 +111,4 @@ def check_and_record(invariant: Callable[..., None], note: Callable[..., None], 
 def assert_violated(invariant: Callable[..., None], *arguments: Any, match: str) -> None:
     with pytest.raises(ViolationError, match=match) as caught:
         invariant(*arguments)
-    assert caught.value.finding.check == invariant.__name__
+    assert caught.value.result.check == invariant.__name__
