@@ -106,4 +106,4 @@ def case_of(*names: str, seeded_bug: str | None = None) -> Case:
 
 def simulate(case: Case, folder: Path) -> Run:
     own = write_rounds(folder)
-    return run_case(case, runs=folder / "runs", world="simulated", visibility=Visibility.BLACK_BOX, round_file=own)
+    return run_case(case, runs=folder / "runs", backend="simulated", visibility=Visibility.BLACK_BOX, round_file=own)

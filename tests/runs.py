@@ -51,7 +51,7 @@ def marker_of(test: Callable[..., None]) -> dict[str, Any]:
     return next((mark.kwargs for mark in getattr(test, "pytestmark", ()) if mark.name == "cluster"), {})
 
 
-def run_round(name: str, runs: Path, *, world: str = "live", system: str = "konsul") -> Run:
+def run_round(name: str, runs: Path, *, backend: str = "live", system: str = "konsul") -> Run:
     """Run a case with one built-in round, and with further seeds while the round does not complete."""
     definition = SystemSpec.parse(system).definition
     nodes = len(definition.roles) or max(3, ROUNDS[name].minimum, definition.nodes)
@@ -59,7 +59,7 @@ def run_round(name: str, runs: Path, *, world: str = "live", system: str = "kons
     for seed in range(ROUND_ATTEMPTS):
         body = Rounds(nodes=nodes, rounds=(PlannedRound(name, seed),))
         case = Case(system=system, seed=seed, settings=settings, workload=default_workload(definition).name, body=body)
-        run = run_case(case, runs=runs, world=world, name=name)
+        run = run_case(case, runs=runs, backend=backend, name=name)
         missed = [ended.missed for ended in run.coverage.rounds if ended.missed]
         if run.verdict.is_violation or not missed:
             return run

@@ -47,7 +47,7 @@ def logs_command(follow: bool, calls: bool, run_name: str | None, node: str | No
     if node:
         require_known("node", node, (*run.manifest.plan.nodes, *evidence.applications))
     with (run.folder / store.LOG).open(errors="replace") as log:
-        own = _own_lines(evidence, node, with_calls=calls) if run.manifest.world == "live" else []
+        own = _own_lines(evidence, node, with_calls=calls) if run.manifest.backend == "live" else []
         for _, line in heapq.merge(_logged(log, node), own, key=lambda timed: timed[0]):
             click.echo(printable(line))
         while follow and registry.look_up(name):

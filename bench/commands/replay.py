@@ -44,11 +44,11 @@ from faults.errors import UserError
 from faults.phrases import counted
 
 
-@click.command("replay", epilog=f"Example: {PROGRAM} replay case.json --world live --attempts 10")
+@click.command("replay", epilog=f"Example: {PROGRAM} replay case.json --backend live --attempts 10")
 @click.argument("source", metavar="CASE|RUN|BUG")
 @case_options
 @click.option(
-    "--world",
+    "--backend",
     type=click.Choice(["live", "simulated"]),
     show_default="simulated for the bundled node, live for other systems",
     help="Live is real processes behind Toxiproxy. Simulated is the same node code in virtual time, which is "
@@ -80,8 +80,8 @@ def replay_command(options: CaseOptions, source: str, wants_json: bool, **choice
     """
     replay = _Replay(console(stderr=wants_json), source, **choices)
     if replay.keep:
-        if replay.world == "simulated":
-            raise click.UsageError("--keep is for real processes; leave out --world")
+        if replay.backend == "simulated":
+            raise click.UsageError("--keep is for real processes; leave out --backend")
         refuse("conflicts with --keep, which is interactive; leave it out", "--jobs", "--json", "--ignore")
         refuse("conflicts with --keep, which stops at the failure; leave it out", "--diagnose")
     elif (replay.attempts or 1) == 1:
@@ -113,7 +113,7 @@ class _Replay:
 
     out: Console
     source: str
-    world: str | None
+    backend: str | None
     attempts: int | None
     keep: bool
     diagnose: bool
@@ -142,7 +142,7 @@ class _Replay:
         self.is_known_to_fail = bool(bug or earlier) or Path(origin).resolve().is_relative_to(FINDINGS)
         if self.repeat:
             case = with_repeat(case, self.repeat)
-        if (self.world or case_file.default_world(case, keep=self.keep)) == "simulated":
+        if (self.backend or case_file.default_backend(case, keep=self.keep)) == "simulated":
             return self._simulate(case, name, options)
         runner = replace(prepare_runner(options, source if bug else name, self.round_file), keep_all=self.keep_all)
         runner = replace(runner, recovery=self._recovery)
@@ -168,13 +168,13 @@ class _Replay:
 
     def _simulate(self, case: Case, name: str, options: CaseOptions) -> Iterator[Run]:
         if reason := SystemSpec.parse(case.system).why_not_simulated:
-            raise UserError(f"{reason}; add --world live")
-        refuse("is for real processes; add --world live", "--disk", "--keep-all", "--attempts", "--ignore")
+            raise UserError(f"{reason}; add --backend live")
+        refuse("is for real processes; add --backend live", "--disk", "--keep-all", "--attempts", "--ignore")
         with showing(self.out, "replaying"):
             run = run_case(
                 case,
                 runs=runs_folder(),
-                world="simulated",
+                backend="simulated",
                 recovery=self._recovery,
                 name=name,
                 visibility=options.visibility or Visibility.TRACES,
@@ -206,7 +206,7 @@ class _Replay:
 def _try_scenario(file: Path, options: CaseOptions, attempts: int, *, keep: bool) -> Iterator[Run]:
     from bench.runs.scenario_replay import replay_scenario  # Pytest is slow to import.
 
-    unused = ("--repeat", "--jobs", "--rounds", "--black-box", "--disk", "--world", "--ignore", "--diagnose")
+    unused = ("--repeat", "--jobs", "--rounds", "--black-box", "--disk", "--backend", "--ignore", "--diagnose")
     refuse("is not for a scenario; leave it out", *unused)
     assert options.system is not None
     print_lines(console(stderr=True), f"running on {options.system}")

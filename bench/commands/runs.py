@@ -121,7 +121,7 @@ def _prune(folder: Path, keep: int) -> None:
 
 def _table(runs: tuple[StoredRun, ...]) -> Table:
     table = Table(box=None, pad_edge=False)
-    for heading in ("run", "name", "world", "verdict", "age", "size"):
+    for heading in ("run", "name", "backend", "verdict", "age", "size"):
         is_number = heading in ("age", "size")
         # On a narrow terminal, wrap the name and never the ID.
         table.add_column(heading, justify="right" if is_number else "left", no_wrap=heading != "name", overflow="fold")
@@ -129,7 +129,7 @@ def _table(runs: tuple[StoredRun, ...]) -> Table:
         outcome = _outcome(run)
         if (run.folder / store.SMALLEST).exists():
             outcome += " (shrunk)"
-        cells = (escape(printable(text)) for text in (run.id, run.manifest.name, run.manifest.world))
+        cells = (escape(printable(text)) for text in (run.id, run.manifest.name, run.manifest.backend))
         table.add_row(*cells, outcome, _age(run.manifest.began), decimal(run.size_bytes))
     return table
 

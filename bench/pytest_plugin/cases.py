@@ -38,12 +38,12 @@ def replay_case(item: pytest.Item, system: str | Path) -> None:
         runs.require_chosen_system(item.config, spec)
         own_rounds = item.path.with_name("rounds.py")
         round_file = own_rounds if isinstance(case.body, Rounds) and own_rounds.exists() else None
-        world = options.world or case_file.default_world(case, keep=options.keep)
-        runs.fetch(item.config, spec, world)
-        run_once = partial(_run_once, item, world, item.path.name.removesuffix(".case.json"), round_file)
-        keeps = _keeps(item.config, world)
+        backend = options.backend or case_file.default_backend(case, keep=options.keep)
+        runs.fetch(item.config, spec, backend)
+        run_once = partial(_run_once, item, backend, item.path.name.removesuffix(".case.json"), round_file)
+        keeps = _keeps(item.config, backend)
         attempts = REPRODUCTION_ATTEMPTS if keeps else 1
-        if world != "live" or not case.violation:
+        if backend != "live" or not case.violation:
             _conclude(item, list(retry(partial(run_once, case), attempts, until=_ends_test)))
             return
         recurrence = Recurrence(case)
@@ -92,13 +92,13 @@ class RoundsFixture:
             attempts = convert(attempts, Annotated[int, Meta(ge=1)], "attempts", "run_rounds")
             if decisive:
                 require_known("planned round", decisive, [planned.name for planned in rounds])
-            world = item.config.stash[OPTIONS].world or "live"
+            backend = item.config.stash[OPTIONS].backend or "live"
             round_file = item.config.rootpath / file if file else None
-            run_once = partial(_run_once, item, world, item.name, round_file, case, precondition)
+            run_once = partial(_run_once, item, backend, item.name, round_file, case, precondition)
             why_futile = partial(
                 why_inconclusive, round_name=decisive or rounds[-1].name, needs_precondition=needs_precondition
             )
-            most = max(attempts, REPRODUCTION_ATTEMPTS) if _keeps(item.config, world) else attempts
+            most = max(attempts, REPRODUCTION_ATTEMPTS) if _keeps(item.config, backend) else attempts
             executed = list(retry(run_once, most, until=_ends_test, why_futile=why_futile))
             _conclude(item, executed)
             misses = [why for run in executed if (why := why_futile(run))]
@@ -142,31 +142,31 @@ def _body(
     return Rounds(load=load, left_out=tuple(left_out), repeat=repeat, rounds=tuple(rounds))
 
 
-def _keeps(config: pytest.Config, world: str) -> bool:
+def _keeps(config: pytest.Config, backend: str) -> bool:
     """Return whether a cluster stays up at its failure. That includes --pdb: a case has no code for a prompt."""
-    return world == "live" and (config.stash[OPTIONS].keep or config.getoption("usepdb"))
+    return backend == "live" and (config.stash[OPTIONS].keep or config.getoption("usepdb"))
 
 
 def _run_once(
     item: pytest.Item,
-    world: str,
+    backend: str,
     name: str,
     round_file: Path | None,
     case: Case,
     precondition: Precondition | None = None,
 ) -> Run:
     config = item.config
-    keeper = runs.keeper_of(config) if _keeps(config, world) else None
+    keeper = runs.keeper_of(config) if _keeps(config, backend) else None
     until: Callable[[Run], object] | None = None
     if case.violation:
         until = partial(find_in, wanted=case.violation)
     elif precondition:  # The test of a known failure.
         until = _ends_test
-    with mute_drivers(), runs.announcing(item, world) as announce:
+    with mute_drivers(), runs.announcing(item, backend) as announce:
         run = run_case(
             case,
             runs=config.stash[OPTIONS].runs,
-            world=world,
+            backend=backend,
             name=name,
             round_file=round_file,
             on_failure=keeper,

@@ -24,7 +24,7 @@ class Options(NamedTuple):
     workload: str | None
     seeded_bug: str | None
     profile: str | None
-    world: str | None
+    backend: str | None
     seeds: Sequence[int]
     timeout_scale: float | None
     runs: Path
@@ -48,14 +48,14 @@ def read(config: pytest.Config) -> Options:
 
     seeded_bug = value_of("seeded_bug")
     profile = value_of("profile")
-    world = value_of("world")
+    backend = value_of("backend")
     seeds = value_of("seeds")
     timeout_scale = value_of("timeout_scale")
     runs = value_of("runs")
     keep = value_of("keep")
     try:
-        if keep and (world == "simulated" or config.getoption("numprocesses", None)):
-            raise UserError("--cluster-keep needs real processes and a terminal; use --cluster-world live and -n0")
+        if keep and (backend == "simulated" or config.getoption("numprocesses", None)):
+            raise UserError("--cluster-keep needs real processes and a terminal; use --cluster-backend live and -n0")
         with chdir(folder_of("system")):
             system = SystemSpec.parse(value_of("system") or str(DEFAULT_SYSTEM)).absolute()
         return Options(
@@ -63,7 +63,7 @@ def read(config: pytest.Config) -> Options:
             workload=value_of("workload") or None,
             seeded_bug=require_known("seeded bug", seeded_bug, (*BUGS, NO_SEEDED_BUG)) if seeded_bug else None,
             profile=require_known("profile", profile, PROFILES) if profile else None,
-            world=require_known("world", world, ("live", "simulated")) if world else None,
+            backend=require_known("backend", backend, ("live", "simulated")) if backend else None,
             seeds=select_seeds(seeds) if seeds else (),
             timeout_scale=_parse_timeout_scale(timeout_scale) if timeout_scale else None,
             runs=folder_of("runs") / runs if runs else config.invocation_params.dir / runs_path(),

@@ -38,7 +38,7 @@ HELP = {
     "workload": "one of the system's workloads, such as log",
     "seeded_bug": "seed this bug into the bundled node, or none; replaces the marker's",
     "profile": "the nodes' timeouts, such as high-latency; replaces the marker's",
-    "world": "live (the default), or simulated for the bundled node in virtual time",
+    "backend": "live (the default), or simulated for the bundled node in virtual time",
     "seeds": "run each test once per seed: how many (100), or which (0-99 or 0,5,7-9)",
     "timeout_scale": "multiply every deadline for the cluster by this",
     "runs": "store all runs in this folder (default: ./runs, and only those that are not VALID)",

@@ -25,7 +25,7 @@ MAX_ROWS = 200
 def replay_command(owner: pytest.Item | pytest.Module, seed: int) -> str:
     """Return the pytest command that repeats the test with this seed."""
     _, separator, name = owner.nodeid.partition("::")
-    options = ("system", "workload", "seeded_bug", "profile", "world", "timeout_scale")
+    options = ("system", "workload", "seeded_bug", "profile", "backend", "timeout_scale")
     values = {option: owner.config.getoption(f"cluster_{option}") for option in options}
     values["seeds"] = f"{seed}-{seed}" if owner.config.stash[OPTIONS].seeds else None
     arguments = (f"--cluster-{option.replace('_', '-')}={value}" for option, value in values.items() if value)

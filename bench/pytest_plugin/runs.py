@@ -105,12 +105,12 @@ def spec_of_marker(
         needs=tuple(_as_list(needs)),
         settings=settings or Settings(),
     )
-    world = options.world or "live"
-    fetch(owner.config, chosen, world)
+    backend = options.backend or "live"
+    fetch(owner.config, chosen, backend)
     spec = spec_of(
         required,
         RunKind.TEST,
-        world=world,
+        backend=backend,
         system=chosen.with_workload(workload),
         seed=convert(seed, int, "seed", MARKER),
         profile=require_known("profile", options.profile or profile, PROFILES),
@@ -141,7 +141,7 @@ class ClusterRun:
         self._test_began_s = 0.0
         self._reported: list[CheckResult] = []
         """The failures and warnings of the earlier tests on a shared cluster."""
-        self._is_for_pdb = self._spec.manifest.world == "live" and owner.config.getoption("usepdb")
+        self._is_for_pdb = self._spec.manifest.backend == "live" and owner.config.getoption("usepdb")
         self._keeper = keeper_of(owner.config) if self._options.keep and not self._is_for_pdb else None
 
     @property
@@ -153,7 +153,7 @@ class ClusterRun:
         """Start the cluster, and stop it when the block ends at the latest. Raises UserError."""
         on_failure = (lambda *_: None) if self._is_for_pdb else self._keeper  # `after_test` keeps it for the prompt.
         with mute_drivers(), self._life:
-            announce = self._life.enter_context(announcing(self._owner, self._spec.manifest.world))
+            announce = self._life.enter_context(announcing(self._owner, self._spec.manifest.backend))
             spec = replace(self._spec, recovery=self._options.recovery, announce=announce)
             self._session = self._life.enter_context(open_run(spec, self._options.runs, on_failure))
             try:
@@ -291,12 +291,12 @@ class ClusterRun:
 
 
 @contextlib.contextmanager
-def announcing(owner: pytest.Item | pytest.Module, world: str) -> Iterator[Announce | None]:
+def announcing(owner: pytest.Item | pytest.Module, backend: str) -> Iterator[Announce | None]:
     """Yield a function that explains a violation on stderr, past pytest's capture. Xdist's workers share that stream.
 
     A simulated test ends soon enough without it, and a test that is expected to fail needs no explanation.
     """
-    if world != "live" or owner.get_closest_marker("xfail"):
+    if backend != "live" or owner.get_closest_marker("xfail"):
         yield None
         return
     with _uncaptured(owner.config):  # Only here, because no other thread may suspend the capture.
@@ -359,12 +359,12 @@ def _as_list(needs: Sequence[str]) -> list[str]:
 
 
 @existing_folder()
-def fetch(config: pytest.Config, system: SystemSpec, world: str) -> None:
+def fetch(config: pytest.Config, system: SystemSpec, backend: str) -> None:
     """Install what the system needs. Raises UserError."""
     _ = system.definition  # A mistake in the name must fail the test, and not skip it.
-    if world == "simulated" and system.why_not_simulated:
+    if backend == "simulated" and system.why_not_simulated:
         raise UnsupportedError(system.why_not_simulated)
-    if world == "live":
+    if backend == "live":
         forkserver.preload(node=not system.is_third_party)
         reason = why_unavailable() if system.needs_interceptor else None
         if reason:

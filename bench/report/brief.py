@@ -141,7 +141,7 @@ def _evidence(view: RunView, result: CheckResult, explanation: Explanation | Non
     if not result.verdict.exit_status:
         return []
     # A node does not notice a stale read, and a simulated node logs only its events.
-    needs_logs = explanation is None or (view.run.manifest.world == "live" and result.anomaly not in OLD_READS)
+    needs_logs = explanation is None or (view.run.manifest.backend == "live" and result.anomaly not in OLD_READS)
     if set(result.nodes).intersection(view.evidence.applications):
         needs_logs = False
     logs = _node_logs(view, result, rows if explanation is None else rows / 2) if needs_logs else []

@@ -71,7 +71,7 @@ def page(view: RunView) -> str:
     rows = terminal.applicable_recovery_checks(view.evidence, view.results)
     first = failures[0] if failures else None
     # A simulated node logs only its events, which the explanation has.
-    excerpt = node_excerpt(view.log if manifest.world == "live" else (), view.evidence, first)
+    excerpt = node_excerpt(view.log if manifest.backend == "live" else (), view.evidence, first)
     output = application_excerpts(view.log, view.evidence, first) if view.with_applications else {}
     stacks = stuck_nodes(failures, view.evidence, most=None)
     # The case is embedded, so that the page alone is enough to reproduce the run.

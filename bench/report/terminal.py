@@ -135,7 +135,7 @@ def header(manifest: Manifest) -> list[str]:
     if plan.spares:
         members += f" (and {', '.join(plan.spares)} to join)"
     details = [
-        f"seed {plan.seed}" if manifest.world != "live" or plan.seed else "",
+        f"seed {plan.seed}" if manifest.backend != "live" or plan.seed else "",
         f"profile {manifest.profile}" if manifest.profile else "",
         plan.system,
         f"seeded bug {plan.seeded_bug}" if plan.seeded_bug else "",
@@ -146,7 +146,7 @@ def header(manifest: Manifest) -> list[str]:
     machine = manifest.machine
     environment = f"Python {machine.python}, {machine.cpus} CPUs, {machine.platform}"
     return [
-        f"{title}, {manifest.world}: {members}",
+        f"{title}, {manifest.backend}: {members}",
         f"  {'; '.join(filter(None, details))}",
         f"  {manifest.began:%Y-%m-%d %H:%M:%S} UTC{duration}; {environment}",
     ]
@@ -273,10 +273,10 @@ def repeat_command(run: StoredRun) -> str:
 
 
 def replay_command_for(file: Path, manifest: Manifest) -> str:
-    """Return the command that replays the case with the manifest's world, system and visibility."""
+    """Return the command that replays the case with the manifest's backend, system and visibility."""
     if manifest.has_invariants:
         return f"{FUZZER} {shlex.quote(str(relative_path(file)))}"
-    return replay_command(file, manifest.world, manifest.system, manifest.visibility, _round_file(manifest))
+    return replay_command(file, manifest.backend, manifest.system, manifest.visibility, _round_file(manifest))
 
 
 def shrink_command_for(file: Path, manifest: Manifest) -> str:
@@ -284,9 +284,11 @@ def shrink_command_for(file: Path, manifest: Manifest) -> str:
     return command("shrink", file, *_case_options(manifest.system, manifest.visibility, _round_file(manifest)))
 
 
-def replay_command(file: Path, world: str, system: SystemSpec, visibility: Visibility, round_file: Path | None) -> str:
+def replay_command(
+    file: Path, backend: str, system: SystemSpec, visibility: Visibility, round_file: Path | None
+) -> str:
     """Return the command that replays the case. `round_file` has the user's own rounds."""
-    options = ["--world", "live"] if world == "live" and system == DEFAULT_SYSTEM else []
+    options = ["--backend", "live"] if backend == "live" and system == DEFAULT_SYSTEM else []
     return command("replay", file, *options, *_case_options(system, visibility, round_file))
 
 

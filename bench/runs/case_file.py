@@ -94,10 +94,10 @@ def live_run_of(source: str, runs: Path) -> store.StoredRun | None:
     """Return the finished live run that `source` names, or whose folder has that file. Raises UserError."""
     folder = Path(source).parent if Path(source).is_file() else store.find(runs, source).folder
     run = store.read(folder) if (folder / store.VERDICT).exists() else None
-    return run if run and run.manifest.world == "live" else None
+    return run if run and run.manifest.backend == "live" else None
 
 
-def default_world(case: Case, *, keep: bool) -> str:
+def default_backend(case: Case, *, keep: bool) -> str:
     """Return "simulated", which is faster, unless the case or keeping its cluster needs real processes."""
     needs_processes = keep or case.violation or isinstance(case.body, Steps)
     return "live" if needs_processes or SystemSpec.parse(case.system).why_not_simulated else "simulated"

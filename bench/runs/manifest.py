@@ -69,7 +69,7 @@ class Manifest(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=
     """The user's file that defines rounds of the case."""
     command: str | None = None
     """The command that repeats a run of the pytest plugin."""
-    world: str
+    backend: str
     plan: Plan
     version: str = ""
     """The version of the system with which the nodes start, if known."""

@@ -105,19 +105,19 @@ def run_case(
     case: Case,
     *,
     runs: Path,
-    world: str,
+    backend: str,
     search: SearchHooks | None = None,
     on_failure: OnFailure | None = None,
     announce: Announce | None = None,
     until: Callable[[Run], object] | None = None,
     **options: Any,
 ) -> Run:
-    """Run the case in the "live" or the "simulated" world. `options` are those of `prepare_case`.
+    """Run the case in the "live" or the "simulated" backend. `options` are those of `prepare_case`.
 
     In a `search`, the run stores only the rounds that it has run, and `announce` gets only what is new to it.
     `until` gets a run with the certain violations so far. If it returns something true, the run stops there.
     """
-    spec, test = prepare_case(case, world=world, search=search, **options)
+    spec, test = prepare_case(case, backend=backend, search=search, **options)
     spec = replace(spec, announce=announce)
     if until and spec.recovery is RecoveryMode.QUICK:
         spec = replace(spec, is_wanted=lambda found: until(Run(spec.manifest.name, runs, tuple(found), 0.0, None)))
@@ -219,7 +219,7 @@ class Session:
         spec = self._spec
         plan = spec.manifest.plan
         options: dict[str, Any] = {"needs": spec.needs, "left_out": spec.left_out, "on_error": self._keeps_faults_after}
-        if spec.manifest.world != "live":
+        if spec.manifest.backend != "live":
             from bench.simulated.backend import SimulatedCluster  # Slow to import.
 
             self._simulated = SimulatedCluster(plan, self._recording, observer=spec.observer, **options)
@@ -236,7 +236,7 @@ class Session:
 
     @property
     def simulated_cluster(self) -> SimulatedCluster:
-        """The cluster of a simulated run, whose world can be inspected at any time."""
+        """The cluster of a simulated run, whose backend can be inspected at any time."""
         assert self._simulated is not None
         return self._simulated
 
@@ -309,7 +309,7 @@ class Session:
         backend = self._backend
         policy = lookout.Policy(self._find, self._is_wanted, self._announce, self._decides, self._keeps_faults)
         backend.lookout.watch(policy)
-        if spec.manifest.world == "live" and (spec.announce or spec.is_wanted or self._keeps_faults):
+        if spec.manifest.backend == "live" and (spec.announce or spec.is_wanted or self._keeps_faults):
             self._running.enter_context(backend.repeating(lookout.POLL_S, backend.lookout.look_if_due))
         self._running.callback(backend.lookout.stop)
 
@@ -512,9 +512,9 @@ def _collect(cluster: SimulatedCluster, recording: Recording) -> str:
     evidence = cluster.backend.evidence()
     for node, trace in evidence.traces.items():
         recording.trace(node, trace)
-    lines = event_listing.log(evidence, cluster.backend.world.log)
+    lines = event_listing.log(evidence, cluster.backend.simulator.log)
     recording.log.write_text("".join(f"{line}\n" for line in lines))
-    return cluster.backend.world.run_digest.digest()
+    return cluster.backend.simulator.run_digest.digest()
 
 
 def _why_missed(spec: RunSpec, evidence: Evidence) -> str:

@@ -83,7 +83,7 @@ class RunSpec:
     """Everything that `bench.runs.runner.open_run` needs to start, end and check a run."""
 
     manifest: Manifest
-    """The run's name, world and plan."""
+    """The run's name, backend and plan."""
     checks: tuple[AnyCheck, ...]
     workload: Workload | None
     """The source of the recovery phase's requests. None stands for the system's first workload."""
@@ -123,7 +123,7 @@ def spec_of(
     required: Requirements,
     kind: RunKind,
     *,
-    world: str = "live",
+    backend: str = "live",
     system: SystemSpec = DEFAULT_SYSTEM,
     nodes: int | None = None,
     profile: str | None = "low-latency",
@@ -152,7 +152,7 @@ def spec_of(
         kind=kind,
         name=required.name,
         command=command,
-        world=world,
+        backend=backend,
         plan=plan,
         profile=profile,
         timeout_scale=timeout_scale,
@@ -204,7 +204,7 @@ class SearchHooks(Protocol):
 def prepare_case(
     case: Case,
     *,
-    world: str,
+    backend: str,
     name: str = "case",
     visibility: Visibility = Visibility.TRACES,
     round_file: Path | None = None,
@@ -230,14 +230,14 @@ def prepare_case(
     )
     skipped: list[CheckResult] = []
     if isinstance(case.body, Schedule):
-        case, skipped = _without_unmet_needs(case, system, world)
+        case, skipped = _without_unmet_needs(case, system, backend)
     workload = find_workload(case.workload, definition)
     file = str(round_file) if round_file else None
     manifest = Manifest(
         kind=RunKind.CASE,
         name=name,
         file=file,
-        world=world,
+        backend=backend,
         plan=case.plan,
         visibility=visibility,
         timeout_scale=None if timeout_scale == (definition.timeout_scale or 1) else timeout_scale,
@@ -286,16 +286,16 @@ def _for_schedule(spec: RunSpec, schedule: Schedule, workload: Workload) -> RunS
         needs=(*needs_of(workload, retries=schedule.retries), *schedule.needs),
         limit_s=spec.limit_s + SCHEDULE_SLACK * schedule.length_s,
         start="manual",
-        recovery=spec.recovery if spec.manifest.world == "live" else RecoveryMode.FULL,  # Virtual time costs little.
+        recovery=spec.recovery if spec.manifest.backend == "live" else RecoveryMode.FULL,  # Virtual time costs little.
         probes_service=False,
     )
 
 
-def _without_unmet_needs(case: Case, system: SystemSpec, world: str) -> tuple[Case, list[CheckResult]]:
+def _without_unmet_needs(case: Case, system: SystemSpec, backend: str) -> tuple[Case, list[CheckResult]]:
     """Return the case without the faults that its cluster cannot inject, and the results that list them."""
 
     def why_unsupported(need: str) -> str | None:
-        if world != "live":
+        if backend != "live":
             from bench.simulated.backend import why_not_simulated  # Slow to import.
 
             return why_not_simulated(need)
@@ -307,7 +307,7 @@ def _without_unmet_needs(case: Case, system: SystemSpec, world: str) -> tuple[Ca
     retries = schedule.retries and not why_unsupported("deduplication")
     case = case.with_body(faults=schedule.without(unmet).faults, retries=retries)
     if unmet and not any(isinstance(action, Fault | Admin) for action in case.schedule.faults):
-        advice = "add --world live" if world != "live" else "see the SKIPPED checks"
+        advice = "add --backend live" if backend != "live" else "see the SKIPPED checks"
         skipped.append(CheckResult(some_fault_hit.__name__, Verdict.UNKNOWN, f"every fault was left out; {advice}"))
     return case, skipped
 

@@ -110,10 +110,10 @@ class Recording:
     def __init__(self, runs: Path, manifest: Manifest, case: Case | None = None) -> None:
         for path in (runs.absolute(), manifest.file, manifest.name, manifest.command, manifest.plan.system):
             require_utf8(path)
-        if manifest.world == "live":
+        if manifest.backend == "live":
             require_local_disk(runs.absolute())
         self._began_s = time.monotonic()
-        self.zero_s = round(self._began_s, 6) if manifest.world == "live" else 0.0
+        self.zero_s = round(self._began_s, 6) if manifest.backend == "live" else 0.0
         """The monotonic clock's reading at the start of the run; 0 in virtual time."""
         self.manifest = manifest
         self.folder = _new_folder(runs.absolute(), manifest)
@@ -222,7 +222,7 @@ class Recording:
 def _new_folder(runs: Path, manifest: Manifest) -> Path:
     """Create a folder whose name is unique among the runs of all scenarios, so that it can serve as the run's ID."""
     stamp = f"{manifest.began:%Y%m%dT%H%M%SZ}"
-    if manifest.world != "live" or manifest.plan.seed:
+    if manifest.backend != "live" or manifest.plan.seed:
         stamp += f"-seed-{manifest.plan.seed}"
     safe_name = UNSAFE_IN_NAME.sub("_", manifest.name.removesuffix("]"))
     parent = runs / (safe_name[:MAX_NAME_LENGTH] or "_")

@@ -60,7 +60,7 @@ class CaseRunner:
         return run_case(
             case,
             runs=self.runs,
-            world="live",
+            backend="live",
             name=self.name,
             visibility=self.visibility,
             round_file=self.round_file,

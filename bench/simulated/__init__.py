@@ -18,7 +18,7 @@ Modules
 * `network`, `disk`: the live faults, plus message loss, duplication, reordering and torn writes.
 * `process`: the counterpart of `node.driver`. `requests`, `http_server`: HTTP without sockets.
 * `node`, `environment`: one node, and the state that nodes share.
-* `world`: the whole simulation.
+* `simulator`: the whole simulation.
 * `backend`, `clients`: the `Backend` and the workload clients that scenarios use.
 * `mechanisms`: its processes, disks and links, as faults see them.
 * `observer`: hooks for every event, which the invariants in tools/fuzz_node use.

@@ -22,7 +22,7 @@ from bench.recovery.convergence import has_converged
 from bench.simulated.clients import SimulatedClientGroup
 from bench.simulated.mechanisms import SimulatedDisks, SimulatedLinks, SimulatedProcesses
 from bench.simulated.observer import Observer
-from bench.simulated.world import VirtualWorld
+from bench.simulated.simulator import Simulator
 from bench.systems.konsul import KonsulDefinition
 from bench.systems.konsul_http import why_no_function
 from bench.systems.spec import SystemSpec
@@ -63,9 +63,9 @@ class SimulatedBackend(Backend):
         Raises LookupError for an unknown seeded bug, and UserError for a third-party system.
         """
         if reason := SystemSpec.parse(plan.system).why_not_simulated:
-            raise UserError(f"{reason}; add --world live")
-        history, timeline = new_history_and_timeline(recorder, lambda: world.engine.now)
-        world: VirtualWorld = VirtualWorld(
+            raise UserError(f"{reason}; add --backend live")
+        history, timeline = new_history_and_timeline(recorder, lambda: simulator.engine.now)
+        simulator: Simulator = Simulator(
             plan.seed,
             plan.nodes,
             settings=plan.settings,
@@ -73,8 +73,8 @@ class SimulatedBackend(Backend):
             history=history,
             observer=observer,
         )
-        self.world = world
-        traces = {name: node.records for name, node in world.nodes.items()}
+        self.simulator = simulator
+        traces = {name: node.records for name, node in simulator.nodes.items()}
         state = ClusterState(
             plan,
             history,
@@ -85,9 +85,9 @@ class SimulatedBackend(Backend):
             left_out=left_out,
             traces=traces,
         )
-        self.processes: SimulatedProcesses = SimulatedProcesses(world, state)
-        disks = SimulatedDisks(self.world.nodes, plan.settings.node.snapshot_threshold)
-        mechanisms = Mechanisms(self.processes, disks, SimulatedLinks(self.world))
+        self.processes: SimulatedProcesses = SimulatedProcesses(simulator, state)
+        disks = SimulatedDisks(self.simulator.nodes, plan.settings.node.snapshot_threshold)
+        mechanisms = Mechanisms(self.processes, disks, SimulatedLinks(self.simulator))
         super().__init__(state, mechanisms)
         self._last_reported: dict[str, Status] = {}
         self.processes.backend = self
@@ -96,7 +96,7 @@ class SimulatedBackend(Backend):
 
     def status(self, node: str, key: str = "") -> NodeStatus | None:
         """Return the status that the node would report over HTTP."""
-        simulated = self.world.nodes[node]
+        simulated = self.simulator.nodes[node]
         if simulated.process is None or simulated.process.paused:
             return None
         status = simulated.process.status
@@ -116,11 +116,11 @@ class SimulatedBackend(Backend):
         )
 
     def received_snapshots(self, node: str) -> int:
-        return sum(record["event"] == "snapshot_installed" for record in self.world.nodes[node].records)
+        return sum(record["event"] == "snapshot_installed" for record in self.simulator.nodes[node].records)
 
     def poll_statuses(self, *, at_once: bool = False) -> None:
         """Record each status that leads or has changed, unless the observer checks each one as it is published."""
-        if not at_once and self.world.observer.checks_statuses:
+        if not at_once and self.simulator.observer.checks_statuses:
             return
         for node in self.nodes:
             status = self._poll_status(node)
@@ -137,7 +137,7 @@ class SimulatedBackend(Backend):
 
     def _poll_status(self, node: str) -> Status | None:
         """Read the fields directly: this is called often, and `status` takes five times as long."""
-        simulated = self.world.nodes[node]
+        simulated = self.simulator.nodes[node]
         if simulated.process is None or simulated.process.paused:
             return None
         status = simulated.process.status
@@ -150,42 +150,44 @@ class SimulatedBackend(Backend):
         )
 
     def check_final_state(self) -> None:
-        settled_s = self.world.network.settled_s()
+        settled_s = self.simulator.network.settled_s()
         if settled_s > self.now_s + NEGLIGIBLE_DELAY_MS / 1000:
             # Delayed messages still block some links, so a converged node may yet lose contact with its leader.
             self.pass_time(settled_s)
             self.wait_until(lambda: has_converged(self), "the nodes converge once the delayed messages have arrived")
         with self.processes.running_nodes():
-            self.world.drain_requests()
+            self.simulator.drain_requests()
 
     # Clients
 
     def call(self, client: int, node: str, request: Request) -> Operation:
         completed: list[Operation] = []
-        self.world.call(client, node, request, completed.append)
+        self.simulator.call(client, node, request, completed.append)
         # This wait always succeeds, because a client timeout also completes the operation.
         return self.wait_until(lambda: completed, f"a response to {request.describe_with_sequence()}", math.inf)[0]
 
     def _create_client_group(self, clients: Sequence[ClientState], rate: Rate) -> ClientGroup:
-        return SimulatedClientGroup(self.world.engine, self.world.call, clients, rate=rate, resolve=self.resolve)
+        return SimulatedClientGroup(
+            self.simulator.engine, self.simulator.call, clients, rate=rate, resolve=self.resolve
+        )
 
     # Time
 
     def repeating(self, interval_s: float, action: Callable[[], None]) -> AbstractContextManager[None]:
-        return self.world.engine.repeating(interval_s, action)
+        return self.simulator.engine.repeating(interval_s, action)
 
     def pass_time(self, until_s: float) -> None:
         while True:  # A node's crash interrupts the engine.
             with self.processes.running_nodes():
-                return self.world.engine.run(until_s)
+                return self.simulator.engine.run(until_s)
 
     def wait_until(self, condition: Callable[[], T | None], what: str, timeout_s: float = 20.0) -> T:
-        world = self.world
-        engine = world.engine
+        simulator = self.simulator
+        engine = simulator.engine
         timeout_s *= self.plan.settings.wait_factor
         deadline_s = engine.now + timeout_s
         while True:
-            world.changed = False
+            simulator.changed = False
             result = condition()
             if result:
                 return result
@@ -197,7 +199,7 @@ class SimulatedBackend(Backend):
                 raise WaitTimeoutError(f"timed out after {timeout_s:g} s waiting until: {what}", seen)
             next_poll_s = min(deadline_s, engine.now + POLL_S)
             with self.processes.running_nodes():
-                while not world.changed and engine.step(next_poll_s):
+                while not simulator.changed and engine.step(next_poll_s):
                     pass
 
     def _describe_unresponsive(self, node: str) -> str:

@@ -15,7 +15,7 @@ from node.seeded_bugs import Parts
 
 
 class Environment:
-    """The engine, network, observer and client connections. `VirtualWorld` adds the nodes."""
+    """The engine, network, observer and client connections. `Simulator` adds the nodes."""
 
     def __init__(self, seed: int, names: Iterable[str], settings: Settings, parts: Parts, observer: Observer) -> None:
         self.engine = Engine(seed)

@@ -32,12 +32,12 @@ SQUARINGS = 4
 class SimulatedHttpServer:
     """The HTTP handlers of one incarnation."""
 
-    __slots__ = ("_deferred", "_draw_random", "_name", "_process", "_unsent", "_waiting", "_world")
+    __slots__ = ("_deferred", "_draw_random", "_name", "_process", "_simulator", "_unsent", "_waiting")
 
     def __init__(self, process: SimulatedProcess, draw_random: Callable[[], float]) -> None:
         self._process = process
         self._name = process.name
-        self._world = process.world
+        self._simulator = process.simulator
         self._draw_random = draw_random
         self._waiting: dict[int, ClientCall] = {}
         """Requests that the server has not answered."""
@@ -52,10 +52,10 @@ class SimulatedHttpServer:
 
     def receive(self, request: ClientCall) -> None:
         """Accept a request. It can take effect even if its client has already timed out."""
-        world = self._world
+        simulator = self._simulator
         self._waiting[id(request)] = request
         request.applied_index = min(request.applied_index, self._process.raft.last_applied)
-        world.observer.request(self._name, request, world.engine.now)
+        simulator.observer.request(self._name, request, simulator.engine.now)
         self._unless_paused(self._handle, request)
 
     def resume(self) -> None:
@@ -73,12 +73,12 @@ class SimulatedHttpServer:
         waiting = self._waiting.pop(id(request), None)
         if waiting is None or request.answered:
             return
-        world = self._world
+        simulator = self._simulator
         if answer.error is None:
-            world.observer.answered(self._name, request, answer, world.engine.now)
+            simulator.observer.answered(self._name, request, answer, simulator.engine.now)
         is_stale_read = isinstance(request.request, Get | GetAll) and request.freshness is Freshness.STALE
         if answer.position is not None and not is_stale_read:
-            world.acknowledged_index = max(world.acknowledged_index, answer.position.index)
+            simulator.acknowledged_index = max(simulator.acknowledged_index, answer.position.index)
         if answer.until_s == math.inf:
             self._respond(answer)
             return
@@ -86,7 +86,7 @@ class SimulatedHttpServer:
         fraction = self._draw_random()
         for _ in range(SQUARINGS):
             fraction *= fraction
-        world.engine.after(MAX_WAKEUP_S * fraction, self._on_woken, answer)
+        simulator.engine.after(MAX_WAKEUP_S * fraction, self._on_woken, answer)
 
     def finish(self) -> None:
         """Send the pending responses before a graceful shutdown."""
@@ -103,7 +103,7 @@ class SimulatedHttpServer:
 
     def _handle(self, request: ClientCall) -> None:
         process = self._process
-        engine = self._world.engine
+        engine = self._simulator.engine
         _, http_request, server_request = parse_request(request.request)
         if isinstance(server_request, Reply):
             self._reject(request, server_request)
@@ -132,12 +132,12 @@ class SimulatedHttpServer:
             self._unless_paused(self._respond, answer)
 
     def _on_timeout(self, request: ClientCall) -> None:
-        world = self._world
+        simulator = self._simulator
         process = self._process
         if process.dead or request.answered or id(request) not in self._waiting:
             return
         if not process.paused:
-            world.observer.timed_out(self._name, request, process.busy, world.engine.now)
+            simulator.observer.timed_out(self._name, request, process.busy, simulator.engine.now)
         self._unless_paused(self._time_out, request)
 
     def _time_out(self, request: ClientCall) -> None:
@@ -148,14 +148,14 @@ class SimulatedHttpServer:
         request: ClientCall = answer.to
         self._unsent.pop(id(request), None)
         endpoint, http_request, _ = parse_request(request.request)
-        now = self._process.clock.at(self._world.engine.now)
+        now = self._process.clock.at(self._simulator.engine.now)
         self._reply(request, reply_to(endpoint, http_request, answer, self._process.status, now))
 
     def _reply(self, request: ClientCall, reply: Reply) -> None:
         if request.answered:
             return
         request.answered = True
-        world = self._world
-        response = requests.parse_reply(reply, request.request, world.served_at)
-        world.observer.replied(self._name, request, response, world.engine.now)
-        world.network.responses[self._name].send((request, response))
+        simulator = self._simulator
+        response = requests.parse_reply(reply, request.request, simulator.served_at)
+        simulator.observer.replied(self._name, request, response, simulator.engine.now)
+        simulator.network.responses[self._name].send((request, response))

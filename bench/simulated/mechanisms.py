@@ -18,7 +18,7 @@ from bench.core.timeline import Exited, Killed, Started, Stopped
 from bench.simulated.disk import Content
 from bench.simulated.node import SimulatedNode
 from bench.simulated.process import SimulatedProcess
-from bench.simulated.world import VirtualWorld
+from bench.simulated.simulator import Simulator
 from faults.active import ActiveFaults
 from faults.kinds.mechanisms import Disks, Hits, Links, Processes
 from faults.links import CLIENT, Address, Link, LinkState
@@ -29,8 +29,8 @@ NODE_PACKAGE = Path(inspect.getfile(Raft)).parents[1]
 
 
 class SimulatedLinks(Links):
-    def __init__(self, world: VirtualWorld) -> None:
-        self._network = world.network
+    def __init__(self, simulator: Simulator) -> None:
+        self._network = simulator.network
 
     @property
     def faults(self) -> ActiveFaults[Link, LinkState]:
@@ -74,19 +74,19 @@ class SimulatedDisks(Disks):
 
 
 class SimulatedProcesses(Processes):
-    """The nodes of a `world`."""
+    """The nodes of a `simulator`."""
 
     backend: Backend
     """The finished backend, which queries the nodes, sends their joins, and lets time pass while one stops."""
 
-    def __init__(self, world: VirtualWorld, state: ClusterState) -> None:
+    def __init__(self, simulator: Simulator, state: ClusterState) -> None:
         super().__init__(state.plan.nodes, state.plan.members)
-        self._world = world
-        self._nodes = world.nodes
+        self._simulator = simulator
+        self._nodes = simulator.nodes
         self._state = state
         self._base_rates = {name: node.clock.rate for name, node in self._nodes.items()}
         self._check_drift()
-        self._boot_random = self._world.engine.random("boots")
+        self._boot_random = self._simulator.engine.random("boots")
         self._booting: dict[str, int] = {}
         """The ID of each booting node's latest boot. Earlier boots are ignored."""
         self._boots = itertools.count()
@@ -141,7 +141,7 @@ class SimulatedProcesses(Processes):
     @contextlib.contextmanager
     def moved(self, node: str, for_s: float) -> Iterator[None]:
         simulated = self._nodes[node]
-        previous = self._world.addresses[node]
+        previous = self._simulator.addresses[node]
         self._crash(node)
         simulated.move(self._new_address(node))
         self.start(node)
@@ -161,7 +161,7 @@ class SimulatedProcesses(Processes):
             with requesting(self.backend, "leader", join, self._state.now_s + for_s):
                 yield
         finally:
-            self._world.addresses[join.node] |= unreachable
+            self._simulator.addresses[join.node] |= unreachable
 
     def _new_address(self, node: str) -> str:
         return f"{node}:{7000 + next(self._address_counter)}"
@@ -193,7 +193,7 @@ class SimulatedProcesses(Processes):
     def _check_drift(self) -> None:
         """Notify the observer if the clocks drift more than leases tolerate."""
         if not drift_is_bounded([node.clock.rate for node in self._nodes.values()]):
-            self._world.observer.clocks_differ()
+            self._simulator.observer.clocks_differ()
 
     def _crash(self, node: str) -> None:
         if self.exists(node):
@@ -222,7 +222,7 @@ class SimulatedProcesses(Processes):
         boot = next(self._boots)
         self._booting[node] = boot
         boot_s = start_s * (1 + self._boot_random.random())
-        self._world.engine.after(boot_s, self._on_booted, (node, boot, bootstrap))
+        self._simulator.engine.after(boot_s, self._on_booted, (node, boot, bootstrap))
 
     def _on_booted(self, booted: tuple[str, int, bool]) -> None:
         node, boot, bootstrap = booted
@@ -234,7 +234,7 @@ class SimulatedProcesses(Processes):
     def _start_process(self, node: str, bootstrap: bool) -> None:
         self.starts[node] += 1
         self._state.timeline.record(Started(self._state.now_s, node))
-        first = self._world.initial_configuration(self._state.plan.members) if bootstrap else None
+        first = self._simulator.initial_configuration(self._state.plan.members) if bootstrap else None
         with self.running_nodes():
             self._nodes[node].start(first)
 

@@ -110,7 +110,7 @@ class Stream:
 
 
 def _ignore(item: Any) -> None:
-    """Do nothing. Client connections are closed by the world's `reset_connections`."""
+    """Do nothing. Client connections are closed by the simulator's `reset_connections`."""
 
 
 @dataclass(slots=True, eq=False)

@@ -38,41 +38,41 @@ CONNECTION_LOG_LINES = {
 class ObservedMachine(StateMachine):
     """A state machine that reports each applied command to the observer."""
 
-    def __init__(self, name: str, world: Environment) -> None:
-        super().__init__(world.parts.store)
+    def __init__(self, name: str, simulator: Environment) -> None:
+        super().__init__(simulator.parts.store)
         self._name = name
-        self._world = world
+        self._simulator = simulator
 
     def apply(self, entry: Entry) -> Result | None:
         result = super().apply(entry)
         if result is not None:
-            self._world.observer.performed(self._name, entry, result, self.store, self._world.engine.now)
+            self._simulator.observer.performed(self._name, entry, result, self.store, self._simulator.engine.now)
         return result
 
 
 class SimulatedNode:
     """A node across its incarnations. It implements `ProcessHost` for its process."""
 
-    def __init__(self, name: str, world: Environment) -> None:
-        rng = world.engine.random(f"node/{name}")
+    def __init__(self, name: str, simulator: Environment) -> None:
+        rng = simulator.engine.random(f"node/{name}")
         self.name = name
-        self._world = world
+        self._simulator = simulator
         self.draw_random = rng.random
         initial_s = MAX_CLOCK_OFFSET_S * rng.random()
-        spread = world.settings.node.clock_spread
+        spread = simulator.settings.node.clock_spread
         self.clock = DriftingClock(initial_s=initial_s, rate=rng.uniform(1 - spread, 1 + spread))
-        self.disk = SimulatedDisk(world.engine.random(f"disk/{name}"))
+        self.disk = SimulatedDisk(simulator.engine.random(f"disk/{name}"))
         self.address = initial_address(name)
         """The address that the node advertises to its peers."""
-        world.served_at[client_address(self.address)] = name
-        world.addresses[name] = frozenset((self.address,))
-        self._links = world.network.from_node[name]
+        simulator.served_at[client_address(self.address)] = name
+        simulator.addresses[name] = frozenset((self.address,))
+        self._links = simulator.network.from_node[name]
         self.process: SimulatedProcess | None = None
         self.at_next_fsync: Callable[[], None] | None = None
         """A callback to run during the next fsync, unless cleared first."""
         self.records: list[TraceRecord] = []
         """The node's trace."""
-        self._http_random = world.engine.random(f"http/{name}").random
+        self._http_random = simulator.engine.random(f"http/{name}").random
         self._http: SimulatedHttpServer | None = None
         self._incarnations = 0
 
@@ -90,23 +90,25 @@ class SimulatedNode:
     def start(self, first: Configuration | None = None) -> None:
         """Start the node from its disk. With `first`, bootstrap a cluster with that configuration."""
         assert self.process is None, f"{self.name} is already running"
-        world = self._world
+        simulator = self._simulator
         self._incarnations += 1
         server = self._load_server()
-        self.process = SimulatedProcess(self.name, server, world, self.clock, self.disk, self.draw_random, host=self)
+        self.process = SimulatedProcess(
+            self.name, server, simulator, self.clock, self.disk, self.draw_random, host=self
+        )
         self._http = SimulatedHttpServer(self.process, self._http_random)
         if server.raft.snapshot is not None:
             self.process.report_restored()
-        world.observer.started(self.name, server.raft, self.clock, world.engine.now)
-        world.changed = True
+        simulator.observer.started(self.name, server.raft, self.clock, simulator.engine.now)
+        simulator.changed = True
         self.process.step(() if first is None else (Bootstrap(first),))
 
     def _load_server(self) -> Server:
-        settings = self._world.settings.node
+        settings = self._simulator.settings.node
         content = self.disk.load()
-        now = self.clock.at(self._world.engine.now)
-        parts = self._world.parts
-        machine = ObservedMachine(self.name, self._world)
+        now = self.clock.at(self._simulator.engine.now)
+        parts = self._simulator.parts
+        machine = ObservedMachine(self.name, self._simulator)
         if content.snapshot is not None:
             machine.restore(FrozenState.decode(content.snapshot.data))
         raft = parts.raft(
@@ -116,7 +118,7 @@ class SimulatedNode:
             snapshot=content.snapshot,
             timing=Timing(**settings.timings._asdict(), commit_timeout_s=settings.commit_timeout_s),
             limits=msgspec.convert(settings, FlowLimits, from_attributes=True),
-            rng=self._world.engine.random(f"raft/{self.name}/{self._incarnations}"),
+            rng=self._simulator.engine.random(f"raft/{self.name}/{self._incarnations}"),
             now=now,
         )
         policy = SnapshotPolicy(
@@ -131,17 +133,17 @@ class SimulatedNode:
         process, self.process = self.process, None
         if process is None:
             return
-        world = self._world
+        simulator = self._simulator
         self._http = None
         process.dead = True
         survived = self.disk.crash(torn=torn)
         # Report the crash first, so that the observer does not check the surviving write as a completed step.
-        world.observer.crashed(self.name, world.engine.now)
+        simulator.observer.crashed(self.name, simulator.engine.now)
         if survived is not None:
-            world.observer.saved(self.name, survived, world.engine.now)
-        world.reset_connections(self.name)
-        world.network.end_connections_to(self.name)
-        world.changed = True
+            simulator.observer.saved(self.name, survived, simulator.engine.now)
+        simulator.reset_connections(self.name)
+        simulator.network.end_connections_to(self.name)
+        simulator.changed = True
 
     def stop(self) -> None:
         """Request a graceful shutdown, like SIGTERM. A leader transfers leadership first."""
@@ -151,58 +153,58 @@ class SimulatedNode:
     def wipe(self) -> None:
         """Replace the disk with an empty one."""
         assert self.process is None, f"{self.name} is still running"
-        self.disk = SimulatedDisk(self._world.engine.random(f"disk/{self.name}/{self._incarnations}"))
-        self._world.observer.disk_replaced(self.name, Content())
+        self.disk = SimulatedDisk(self._simulator.engine.random(f"disk/{self.name}/{self._incarnations}"))
+        self._simulator.observer.disk_replaced(self.name, Content())
 
     def restore_disk(self, backup: Content) -> None:
         assert self.process is None, f"{self.name} is still running"
         self.disk.restore(backup)
-        self._world.observer.disk_replaced(self.name, backup)
+        self._simulator.observer.disk_replaced(self.name, backup)
 
     def move(self, address: str) -> None:
         """Change the node's address. Messages to the old one are lost."""
         assert self.process is None, f"{self.name} is still running"
         self.address = address
-        self._world.addresses[self.name] = frozenset((address,))
-        self._world.served_at[client_address(address)] = self.name
-        self._world.network.disconnect(self.name)
+        self._simulator.addresses[self.name] = frozenset((address,))
+        self._simulator.served_at[client_address(address)] = self.name
+        self._simulator.network.disconnect(self.name)
 
     def pause(self) -> None:
         if self.process is not None:
             self.process.pause()
-            self._world.changed = True
+            self._simulator.changed = True
 
     def resume(self) -> None:
         if self.process is not None:
             assert self._http is not None
             self._http.resume()
             self.process.resume()
-            self._world.changed = True
+            self._simulator.changed = True
 
     def set_clock_rate(self, rate: float) -> None:
-        self.clock.set_rate(rate, self._world.engine.now)
+        self.clock.set_rate(rate, self._simulator.engine.now)
         if self.process is not None:
             self.process.reset_timer()
-        self._world.changed = True
+        self._simulator.changed = True
 
     # Incoming messages
 
     def receive(self, item: Any) -> None:
         """Handle a peer message, client request or connection event."""
         process = self.process
-        world = self._world
+        simulator = self._simulator
         if type(item) is Envelope:
             if process is not None:
-                world.run_digest.note((world.engine.now, self.name, item.messages[0]))
+                simulator.run_digest.note((simulator.engine.now, self.name, item.messages[0]))
                 process.deliver(item)
         elif type(item) is ClientCall:
-            world.run_digest.note((world.engine.now, self.name, item.request))
+            simulator.run_digest.note((simulator.engine.now, self.name, item.request))
             if self._http is None:
-                world.network.responses[self.name].send((item, requests.CONNECTION_LOST))
+                simulator.network.responses[self.name].send((item, requests.CONNECTION_LOST))
             else:
                 self._http.receive(item)
         elif process is not None:
-            world.log_line(self.name, CONNECTION_LOG_LINES[type(item)].format(item.peer))
+            simulator.log_line(self.name, CONNECTION_LOG_LINES[type(item)].format(item.peer))
             process.deliver(item)
 
     # Callbacks from the process
@@ -210,7 +212,7 @@ class SimulatedNode:
     def fsync_started(self, took_s: float) -> None:
         if self.at_next_fsync is not None:
             delay_s = took_s * self.draw_random()
-            self._world.engine.after(delay_s, self._during_fsync, (self.process, self.at_next_fsync))
+            self._simulator.engine.after(delay_s, self._during_fsync, (self.process, self.at_next_fsync))
 
     def _during_fsync(self, planned: tuple[SimulatedProcess, Callable[[], None]]) -> None:
         process, action = planned
@@ -218,27 +220,27 @@ class SimulatedNode:
             action()
 
     def trace(self, records: Sequence[Transition]) -> None:
-        """Append the records to the trace as a real node writes them, with times on the world's clock."""
+        """Append the records to the trace as a real node writes them, with times on the simulator's clock."""
         when = self.clock.when
-        world = self._world
+        simulator = self._simulator
         for record in records:
             line = msgspec.to_builtins(record)
             line["at_s"] = when(record.at_s)
             if type(record) not in NOT_DIGESTED:
-                world.run_digest.note((line["at_s"], self.name, record))
+                simulator.run_digest.note((line["at_s"], self.name, record))
             elif type(record) is Leased:
-                world.observer.leased(self.name, record, world.engine.now)
+                simulator.observer.leased(self.name, record, simulator.engine.now)
                 if record.until_s is not None:
                     line["until_s"] = when(record.until_s)
             self.records.append(line)
-            world.observer.traced(self.name, line, world.engine.now)
+            simulator.observer.traced(self.name, line, simulator.engine.now)
 
     def send(self, messages: Sequence[AnyMessage], addresses: Mapping[str, str]) -> None:
         """Send the messages, dropping those whose address does not route to the recipient."""
         assert self.process is not None
         origin = Origin(self.name, self.process.status.cluster_id, self.address, client_address(self.address))
         links = self._links
-        routes = self._world.addresses
+        routes = self._simulator.addresses
         for message in messages:
             to = message.recipient
             link = links.get(to)
@@ -251,7 +253,7 @@ class SimulatedNode:
 
     def ended(self, reason: str) -> None:
         if reason:
-            self._world.log_line(self.name, reason)
+            self._simulator.log_line(self.name, reason)
         elif self._http is not None:
             self._http.finish()
         self.crash()

@@ -58,7 +58,7 @@ class SimulatedProcess:
 
     name: str
     server: Server
-    world: Environment
+    simulator: Environment
     clock: DriftingClock
     disk: SimulatedDisk
     draw_random: Callable[[], float]
@@ -131,7 +131,7 @@ class SimulatedProcess:
         self.step(items)
 
     def step(self, items: Sequence[Any]) -> None:
-        now = self.clock.at(self.world.engine.now)
+        now = self.clock.at(self.simulator.engine.now)
         server = self.server
         effects = server.step(items, now)
         peer_items: list[PeerItem] = []
@@ -140,7 +140,7 @@ class SimulatedProcess:
                 peer_items.append(item.messages[0])
             elif type(item) is PeerUnreachable:
                 peer_items.append(item)
-        self.world.observer.stepped(self.name, server.raft, effects, self.world.engine.now, peer_items)
+        self.simulator.observer.stepped(self.name, server.raft, effects, self.simulator.engine.now, peer_items)
         if effects.has_changes and effects.must_save:
             if effects.early_message_count:
                 self.host.send(effects.messages_before_fsync, server.peers.addresses)
@@ -155,14 +155,14 @@ class SimulatedProcess:
         except DiskError as error:
             self._end(str(error))
             return
-        self.world.engine.after(took_s, self._on_synced, effects)
+        self.simulator.engine.after(took_s, self._on_synced, effects)
         self.host.fsync_started(took_s)
         if self.server.fsync_is_slow:
             self._in_slow_fsync = True
             self._step_during_fsync(())
 
     def _step_during_fsync(self, arrived: Sequence[Envelope]) -> None:
-        output = self.server.during_fsync(arrived, self.clock.at(self.world.engine.now))
+        output = self.server.during_fsync(arrived, self.clock.at(self.simulator.engine.now))
         if output.trace:
             self.host.trace(output.trace)
         self._publish_and_send(output)
@@ -172,8 +172,8 @@ class SimulatedProcess:
         if self.dead:
             return
         self._in_slow_fsync = False
-        self.world.observer.saved(self.name, self.disk.sync(), self.world.engine.now)
-        self.world.engine.after(MAX_WAKEUP_S * self.draw_random(), self._on_wakeup, effects)
+        self.simulator.observer.saved(self.name, self.disk.sync(), self.simulator.engine.now)
+        self.simulator.engine.after(MAX_WAKEUP_S * self.draw_random(), self._on_wakeup, effects)
 
     def _on_wakeup(self, effects: Effects) -> None:
         if self.dead:
@@ -185,30 +185,32 @@ class SimulatedProcess:
 
     def _finish_step(self, effects: Effects) -> None:
         self._busy = False
-        self._carry_out(effects, self.clock.at(self.world.engine.now))
+        self._carry_out(effects, self.clock.at(self.simulator.engine.now))
         if self._inbox and not self.dead:
             self._drain_inbox()
 
     def _carry_out(self, effects: Effects, now: float) -> None:
         """Carry out the effects of a durable step, in the order of the fields of `RoundOutput`."""
         host = self.host
-        world = self.world
+        simulator = self.simulator
         output = self.server.saved(now)
         if effects.snapshot is not None:
             self.report_restored()
         if output.trace:
             host.trace(output.trace)
-            world.changed = True
+            simulator.changed = True
         self._publish_and_send(output)
         for answer in output.responses:
             host.answer(answer)
         if output.draft is not None:
-            world.engine.after(MAX_SNAPSHOT_WRITE_S * self.draw_random(), self._write_snapshot, output.draft)
+            simulator.engine.after(MAX_SNAPSHOT_WRITE_S * self.draw_random(), self._write_snapshot, output.draft)
         if output.first_kept:
-            world.observer.compacted(self.name, output.first_kept, world.settings.node.trailing_logs, world.engine.now)
+            simulator.observer.compacted(
+                self.name, output.first_kept, simulator.settings.node.trailing_logs, simulator.engine.now
+            )
             self.disk.compact(output.first_kept)
         for line in output.log_lines:
-            world.log_line(self.name, line)
+            simulator.log_line(self.name, line)
         if output.ended:
             for answer in self.server.fail_all():
                 host.answer(answer)
@@ -219,14 +221,14 @@ class SimulatedProcess:
     def _publish_and_send(self, output: RoundOutput) -> None:
         if output.status is not self._published:
             self._published = output.status
-            self.world.observer.published(self.name, output.status, self.world.engine.now)
+            self.simulator.observer.published(self.name, output.status, self.simulator.engine.now)
         if output.messages:
             self.host.send(output.messages, self.server.peers.addresses)
 
     def report_restored(self) -> None:
         """Report the restored state, which includes entries applied after the snapshot in the same step."""
-        self.world.observer.restored(
-            self.name, self.raft.last_applied, self.server.machine.freeze(), self.world.engine.now
+        self.simulator.observer.restored(
+            self.name, self.raft.last_applied, self.server.machine.freeze(), self.simulator.engine.now
         )
 
     # Time
@@ -237,8 +239,8 @@ class SimulatedProcess:
         when_s = self.clock.when(self._deadline_s)
         if when_s < self._timer_s:
             # Rounding can fire the timer just before the deadline; time must still advance.
-            self._timer_s = max(when_s, self.world.engine.now + RESOLUTION_S)
-            self.world.engine.at(self._timer_s, self._on_timer, self._timer_s)
+            self._timer_s = max(when_s, self.simulator.engine.now + RESOLUTION_S)
+            self.simulator.engine.at(self._timer_s, self._on_timer, self._timer_s)
 
     def _on_timer(self, when_s: float) -> None:
         if self.dead or when_s != self._timer_s:
@@ -265,5 +267,5 @@ class SimulatedProcess:
         except DiskError as error:
             self._end(str(error))
             return
-        self.world.observer.snapshot_saved(self.name, snapshot, self.world.engine.now)
+        self.simulator.observer.snapshot_saved(self.name, snapshot, self.simulator.engine.now)
         self.deliver(SnapshotWritten(snapshot, fallback_index))

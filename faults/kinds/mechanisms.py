@@ -1,6 +1,6 @@
-"""The processes, disks and links on which faults act. The live and the simulated world each implement them.
+"""The processes, disks and links on which faults act. The live and the simulated backend each implement them.
 
-Methods take node names, not roles. A world implements the optional ones only for the faults that it supports.
+Methods take node names, not roles. A backend implements the optional ones only for the faults that it supports.
 """
 
 import abc

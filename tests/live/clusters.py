@@ -29,7 +29,7 @@ MAX_LEADERS = 4
 @contextmanager
 def unopened(planned: Plan, folder: Path, toxiproxy: Path) -> Iterator[LiveCluster]:
     """Yield a cluster that records into `folder` and has not been started."""
-    with store.Recording(folder, Manifest(kind=RunKind.UP, name="test", world="live", plan=planned)) as recording:
+    with store.Recording(folder, Manifest(kind=RunKind.UP, name="test", backend="live", plan=planned)) as recording:
         yield LiveCluster(planned, recording, server=toxiproxy)
 
 

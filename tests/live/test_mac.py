@@ -120,7 +120,7 @@ def test_every_command_can_be_imported(python: Python) -> None:
 
 
 def test_a_simulated_run_can_be_listed_checked_and_shown(python: Python) -> None:
-    python(*PYTEST, "test_put.py", "--cluster-world=simulated", "--cluster-runs=runs").check_returncode()
+    python(*PYTEST, "test_put.py", "--cluster-backend=simulated", "--cluster-runs=runs").check_returncode()
     for command in ("runs", "check last", "show last"):
         done = bench(python, command)
         assert done.returncode == 0, done.stderr

@@ -56,7 +56,7 @@ def run_once(workload: str, mode: str, folder: Path) -> Run:
         system=str(folder), workload=workload, settings=settings, body=Rounds(rounds=(PlannedRound("harmless"),))
     )
     with modelled(n3_restarts_as=mode):
-        return run_case(case, runs=folder / "runs", world="live", round_file=folder / "rounds.py")
+        return run_case(case, runs=folder / "runs", backend="live", round_file=folder / "rounds.py")
 
 
 @pytest.mark.parametrize(

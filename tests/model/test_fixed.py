@@ -56,7 +56,7 @@ def run_once(case: Case, bug: Bug | None, timing: Timing) -> Run:
     runs = Path(case.system).parent
     with in_place_of_processes(partial(ModelBackend, DESIGN._replace(bug=bug))), pytest.MonkeyPatch.context() as patch:
         patch.setattr("tests.model.backend.LATENCY_S", timing.latency_s)
-        return run_case(replace(case, settings=settings), runs=runs, world="live", recovery=RecoveryMode.QUICK)
+        return run_case(replace(case, settings=settings), runs=runs, backend="live", recovery=RecoveryMode.QUICK)
 
 
 def kept(bug: Bug, steps: tuple[Step, ...], folder: Path) -> Case:

@@ -80,7 +80,7 @@ def run_once(bug: str, folder: Path) -> Run:
     rounds = tuple(PlannedRound("restart_and_write", seed) for seed in range(3))
     case = Case(system=str(system), workload="keys", body=Rounds(nodes=3, rounds=rounds))
     with in_place_of_processes(partial(Copies, bug)):
-        return run_case(case, runs=folder / "runs", world="live", round_file=file)
+        return run_case(case, runs=folder / "runs", backend="live", round_file=file)
 
 
 def test_correct_copies_pass(tmp_path: Path) -> None:

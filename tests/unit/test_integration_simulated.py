@@ -25,7 +25,7 @@ LONE_LEADER = test_elections.test_a_leader_whose_followers_are_down_steps_down
 @pytest.mark.parametrize("test", [REMOVED_NODE, MINORITY, LONE_LEADER])
 @pytest.mark.usefixtures("invariants")
 def test_the_correct_node_passes(test: Callable[[Cluster], None], tmp_path: Path) -> None:
-    run = run_test(test, tmp_path, world="simulated")
+    run = run_test(test, tmp_path, backend="simulated")
     assert run.verdict is Verdict.VALID, run.decisive.reason
 
 

@@ -56,7 +56,7 @@ def test_each_seed_has_its_recorded_digest(nodes: int, seeds: int, compare: Comp
 @pytest.mark.parametrize("file", long_except(QUICK, CASES), ids=lambda file: file.stem)
 def test_a_seeded_bug_has_its_recorded_violation_and_explanation(file: Path, compare: Compare, tmp_path: Path) -> None:
     case = Case.from_json(file.read_bytes())
-    run = run_case(case, runs=tmp_path, world="simulated")
+    run = run_case(case, runs=tmp_path, backend="simulated")
     needs_invariants = not run.verdict.is_violation
     assert known_bugs.BUGS[file.stem].needs_invariants == needs_invariants
     if needs_invariants:

@@ -67,7 +67,7 @@ def simulate(case: Case) -> Simulation:
     return Simulation(
         case,
         by_precedence(session.results)[0],
-        digest=cluster.backend.world.run_digest.digest(),
+        digest=cluster.backend.simulator.run_digest.digest(),
         virtual_s=cluster.now_s,
         cpu_s=time.process_time() - began_s,
     )
@@ -82,7 +82,7 @@ def record(case: Case, runs: Path) -> Run:
 
 
 def _prepare(case: Case) -> tuple[RunSpec, Test]:
-    spec, test = prepare_case(case, world="simulated", name="fuzz_node")
+    spec, test = prepare_case(case, backend="simulated", name="fuzz_node")
     manifest = msgspec.structs.replace(spec.manifest, has_invariants=True)
     return replace(spec, manifest=manifest, observer=Invariants()), test
 

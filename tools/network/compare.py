@@ -13,14 +13,14 @@ import click
 
 from faults.install.download import find_server
 from faults.processes.managed import preload
-from tools.network.bench_world import BenchWorld
-from tools.network.kernel_world import TUN, KernelWorld
+from tools.network.bench_backend import BenchBackend
+from tools.network.kernel_backend import TUN, KernelBackend
 from tools.network.observations import OBSERVATIONS, observe
 
 TABLE = Path(__file__).with_name("kernel_results.txt")
 SEPARATOR = " => "
 JOBS = 4
-"""The number of worlds at a time. They mostly wait."""
+"""The number of backends at a time. They mostly wait."""
 
 
 def without_figures(result: str) -> str:
@@ -39,7 +39,7 @@ def write_table(results: Mapping[str, str]) -> None:
 
 def observe_bench(names: Sequence[str], toxiproxy: Path) -> dict[str, str]:
     with ThreadPoolExecutor(JOBS) as pool:
-        results = pool.map(observe, names, [BenchWorld(toxiproxy) for _ in names])
+        results = pool.map(observe, names, [BenchBackend(toxiproxy) for _ in names])
         return dict(zip(names, results, strict=True))
 
 
@@ -49,7 +49,7 @@ def observe_kernel(names: Sequence[str]) -> dict[str, str]:
         print(f"cannot open {TUN}: the kernel's results for delays are the recorded ones", file=sys.stderr)
         names = [name for name in names if not name.startswith("delay")]
     with ProcessPoolExecutor(JOBS, multiprocessing.get_context("spawn"), max_tasks_per_child=1) as pool:
-        results = pool.map(observe, names, [KernelWorld() for _ in names])
+        results = pool.map(observe, names, [KernelBackend() for _ in names])
         return dict(zip(names, results, strict=True))
 
 

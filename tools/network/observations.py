@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 
-from tools.network.world import A_TO_B, B_TO_A, IDLE_S, World
+from tools.network.backend import A_TO_B, B_TO_A, IDLE_S, NetworkBackend
 
 EVENT_S = 8.0
 """The wait for an expected event. It allows for a busy machine, but ends before Toxiproxy's keepalive at 15 s."""
@@ -17,7 +17,7 @@ HEARTBEATS = 60
 MANY_CHUNKS = 400
 """26 MB, which is more than the sockets between the hosts hold."""
 
-Steps = Callable[[World], Iterator[str]]
+Steps = Callable[[NetworkBackend], Iterator[str]]
 
 
 @dataclass(frozen=True)
@@ -32,12 +32,12 @@ class Observation:
 OBSERVATIONS: dict[str, Observation] = {}
 
 
-def observe(name: str, world: World) -> str:
-    """Run one observation in a new world, and return its results."""
-    with world:
-        world.start("a")
-        world.start("b")
-        return "; ".join(OBSERVATIONS[name].steps(world))
+def observe(name: str, backend: NetworkBackend) -> str:
+    """Run one observation in a new backend, and return its results."""
+    with backend:
+        backend.start("a")
+        backend.start("b")
+        return "; ".join(OBSERVATIONS[name].steps(backend))
 
 
 def row(name: str, *, quick: bool = False, differs: str = "") -> Callable[[Steps], Steps]:
@@ -59,598 +59,598 @@ def _share_of_heartbeats(count: int) -> str:
 
 
 @row("cut: blocking connect")
-def blocking_connect(world: World) -> Iterator[str]:
-    world.cut()
-    yield world.dial(None)
+def blocking_connect(backend: NetworkBackend) -> Iterator[str]:
+    backend.cut()
+    yield backend.dial(None)
 
 
 @row("cut: nonblocking connect; far accept", quick=True)
-def nonblocking_connect(world: World) -> Iterator[str]:
-    world.cut()
-    yield world.dial()
-    yield world.b.accept()
+def nonblocking_connect(backend: NetworkBackend) -> Iterator[str]:
+    backend.cut()
+    yield backend.dial()
+    yield backend.b.accept()
 
 
 @row("cut: connect, then heal after 1.5 s", quick=True)
-def connect_across_heal(world: World) -> Iterator[str]:
-    world.cut()
-    world.dial(0)
+def connect_across_heal(backend: NetworkBackend) -> Iterator[str]:
+    backend.cut()
+    backend.dial(0)
     time.sleep(1.5)
-    world.heal()
-    world.a.finish_connect(EVENT_S)
-    world.a.send()
-    world.b.accept(EVENT_S)
-    yield world.b.receive(EVENT_S)
+    backend.heal()
+    backend.a.finish_connect(EVENT_S)
+    backend.a.send()
+    backend.b.accept(EVENT_S)
+    yield backend.b.receive(EVENT_S)
 
 
 @row("cut: send; both ends read", quick=True)
-def send_in_cut(world: World) -> Iterator[str]:
-    world.establish()
-    world.cut()
-    world.a.send()
-    yield world.a.receive()
-    yield world.b.receive()
+def send_in_cut(backend: NetworkBackend) -> Iterator[str]:
+    backend.establish()
+    backend.cut()
+    backend.a.send()
+    yield backend.a.receive()
+    yield backend.b.receive()
 
 
 @row("cut: send without end", quick=True)
-def flood_in_cut(world: World) -> Iterator[str]:
-    world.establish()
-    world.cut()
-    yield world.a.flood()
+def flood_in_cut(backend: NetworkBackend) -> Iterator[str]:
+    backend.establish()
+    backend.cut()
+    yield backend.a.flood()
 
 
 @row("cut: keepalive of the client")
-def client_keepalive(world: World) -> Iterator[str]:
-    world.establish()
-    world.a.set_keepalive()
-    world.cut()
-    yield world.a.receive(EVENT_S)
+def client_keepalive(backend: NetworkBackend) -> Iterator[str]:
+    backend.establish()
+    backend.a.set_keepalive()
+    backend.cut()
+    yield backend.a.receive(EVENT_S)
 
 
 @row("cut: keepalive of the server")
-def server_keepalive(world: World) -> Iterator[str]:
-    world.establish()
-    world.b.set_keepalive()
-    world.cut()
-    yield world.b.receive(EVENT_S)
+def server_keepalive(backend: NetworkBackend) -> Iterator[str]:
+    backend.establish()
+    backend.b.set_keepalive()
+    backend.cut()
+    yield backend.b.receive(EVENT_S)
 
 
 @row("cut: TCP_USER_TIMEOUT of the client", quick=True)
-def client_user_timeout(world: World) -> Iterator[str]:
-    world.establish()
-    world.a.set_user_timeout()
-    world.cut()
-    world.a.send()
-    yield world.a.receive(EVENT_S)
+def client_user_timeout(backend: NetworkBackend) -> Iterator[str]:
+    backend.establish()
+    backend.a.set_user_timeout()
+    backend.cut()
+    backend.a.send()
+    yield backend.a.receive(EVENT_S)
 
 
 @row("cut: TCP_USER_TIMEOUT of the server")
-def server_user_timeout(world: World) -> Iterator[str]:
-    world.establish()
-    world.b.set_user_timeout()
-    world.cut()
-    world.b.send()
-    yield world.b.receive(EVENT_S)
+def server_user_timeout(backend: NetworkBackend) -> Iterator[str]:
+    backend.establish()
+    backend.b.set_user_timeout()
+    backend.cut()
+    backend.b.send()
+    yield backend.b.receive(EVENT_S)
 
 
 @row("cut: peer closes; then heal")
-def close_in_cut(world: World) -> Iterator[str]:
-    world.establish()
-    world.cut()
-    world.a.close()
-    yield world.b.receive()
-    world.heal()
-    yield world.b.receive(EVENT_S)
+def close_in_cut(backend: NetworkBackend) -> Iterator[str]:
+    backend.establish()
+    backend.cut()
+    backend.a.close()
+    yield backend.b.receive()
+    backend.heal()
+    yield backend.b.receive(EVENT_S)
 
 
 @row("cut: peer half-closes", quick=True)
-def half_close_in_cut(world: World) -> Iterator[str]:
-    world.establish()
-    world.cut()
-    world.a.half_close()
-    yield world.b.receive()
+def half_close_in_cut(backend: NetworkBackend) -> Iterator[str]:
+    backend.establish()
+    backend.cut()
+    backend.a.half_close()
+    yield backend.b.receive()
 
 
 @row("cut: peer resets; then heal")
-def reset_in_cut(world: World) -> Iterator[str]:
-    world.establish()
-    world.cut()
-    world.a.reset()
-    yield world.b.receive()
-    world.heal()
-    yield world.b.receive(LONG_SILENCE_S)
+def reset_in_cut(backend: NetworkBackend) -> Iterator[str]:
+    backend.establish()
+    backend.cut()
+    backend.a.reset()
+    yield backend.b.receive()
+    backend.heal()
+    yield backend.b.receive(LONG_SILENCE_S)
 
 
 @row("cut: peer resets, heal, keepalive", quick=True)
-def keepalive_after_lost_reset(world: World) -> Iterator[str]:
-    world.establish()
-    world.b.set_keepalive()
-    world.cut()
-    world.a.reset()
-    world.heal()
-    yield world.b.receive(EVENT_S)
+def keepalive_after_lost_reset(backend: NetworkBackend) -> Iterator[str]:
+    backend.establish()
+    backend.b.set_keepalive()
+    backend.cut()
+    backend.a.reset()
+    backend.heal()
+    yield backend.b.receive(EVENT_S)
 
 
 @row("cut: server killed; then heal", quick=True)
-def server_killed_in_cut(world: World) -> Iterator[str]:
-    world.establish()
-    world.cut()
-    world.kill("b")
-    yield world.a.receive()
-    world.heal()
-    yield world.a.receive(EVENT_S)
+def server_killed_in_cut(backend: NetworkBackend) -> Iterator[str]:
+    backend.establish()
+    backend.cut()
+    backend.kill("b")
+    yield backend.a.receive()
+    backend.heal()
+    yield backend.a.receive(EVENT_S)
 
 
 @row("cut: client killed", quick=True)
-def client_killed_in_cut(world: World) -> Iterator[str]:
-    world.establish()
-    world.cut()
-    world.kill("a")
-    yield world.b.receive()
+def client_killed_in_cut(backend: NetworkBackend) -> Iterator[str]:
+    backend.establish()
+    backend.cut()
+    backend.kill("a")
+    yield backend.b.receive()
 
 
 @row("cut: connect to a killed peer", quick=True)
-def connect_to_killed_peer(world: World) -> Iterator[str]:
-    world.kill("b")
-    world.cut()
-    yield world.dial()
+def connect_to_killed_peer(backend: NetworkBackend) -> Iterator[str]:
+    backend.kill("b")
+    backend.cut()
+    yield backend.dial()
 
 
 @row("cut: power-off, reboot, heal", quick=True)
-def reboot_in_cut(world: World) -> Iterator[str]:
-    world.establish()
-    world.cut()
-    world.power_off("b")
-    world.start("b")
-    world.heal()
-    yield world.a.receive()
+def reboot_in_cut(backend: NetworkBackend) -> Iterator[str]:
+    backend.establish()
+    backend.cut()
+    backend.power_off("b")
+    backend.start("b")
+    backend.heal()
+    yield backend.a.receive()
 
 
 @row("heal: idle connection", quick=True)
-def idle_across_heal(world: World) -> Iterator[str]:
-    world.establish()
-    world.cut()
+def idle_across_heal(backend: NetworkBackend) -> Iterator[str]:
+    backend.establish()
+    backend.cut()
     time.sleep(1)
-    world.heal()
-    yield world.a.receive()
+    backend.heal()
+    yield backend.a.receive()
 
 
 @row("heal: bytes sent in a cut of 0.1 s", quick=True)
-def short_cut(world: World) -> Iterator[str]:
-    world.establish()
-    world.cut()
-    world.a.send()
+def short_cut(backend: NetworkBackend) -> Iterator[str]:
+    backend.establish()
+    backend.cut()
+    backend.a.send()
     time.sleep(0.1)
-    world.heal()
-    yield world.b.receive(EVENT_S)
+    backend.heal()
+    yield backend.b.receive(EVENT_S)
 
 
 @row("heal: bytes sent in a cut of 4 s")
-def medium_cut(world: World) -> Iterator[str]:
-    world.establish()
-    world.cut()
-    world.a.send()
+def medium_cut(backend: NetworkBackend) -> Iterator[str]:
+    backend.establish()
+    backend.cut()
+    backend.a.send()
     time.sleep(4)
-    world.heal()
-    yield world.b.receive(9)
+    backend.heal()
+    yield backend.b.receive(9)
 
 
 @row("heal: bytes sent in a cut of 15 s")
-def long_cut(world: World) -> Iterator[str]:
-    world.establish()
-    world.cut()
-    world.a.send()
+def long_cut(backend: NetworkBackend) -> Iterator[str]:
+    backend.establish()
+    backend.cut()
+    backend.a.send()
     time.sleep(15)
-    world.heal()
-    yield world.b.receive(20)
+    backend.heal()
+    yield backend.b.receive(20)
 
 
 @row("heal: request that was sent and closed", quick=True)
-def closed_request(world: World) -> Iterator[str]:
-    world.establish()
-    world.cut()
-    world.a.send()
-    world.a.close()
+def closed_request(backend: NetworkBackend) -> Iterator[str]:
+    backend.establish()
+    backend.cut()
+    backend.a.send()
+    backend.a.close()
     time.sleep(1)
-    world.heal()
-    yield world.b.receive(EVENT_S)
+    backend.heal()
+    yield backend.b.receive(EVENT_S)
 
 
 @row("heal: request on a connection begun and given up", quick=True)
-def abandoned_connect(world: World) -> Iterator[str]:
-    world.cut()
-    if world.dial(0.5) != "silence":
-        world.a.send()
-    world.a.close()
-    world.heal()
-    is_accepted = world.b.accept().startswith("accepted")
-    yield world.b.receive() if is_accepted else "nothing"
+def abandoned_connect(backend: NetworkBackend) -> Iterator[str]:
+    backend.cut()
+    if backend.dial(0.5) != "silence":
+        backend.a.send()
+    backend.a.close()
+    backend.heal()
+    is_accepted = backend.b.accept().startswith("accepted")
+    yield backend.b.receive() if is_accepted else "nothing"
 
 
 @row("b->a cut: a connects; b accepts", quick=True)
-def connect_without_way_back(world: World) -> Iterator[str]:
-    world.cut([B_TO_A])
-    yield world.dial()
-    yield world.b.accept()
+def connect_without_way_back(backend: NetworkBackend) -> Iterator[str]:
+    backend.cut([B_TO_A])
+    yield backend.dial()
+    yield backend.b.accept()
 
 
 @row("a->b cut: a connects; b accepts")
-def connect_without_way_there(world: World) -> Iterator[str]:
-    world.cut([A_TO_B])
-    yield world.dial()
-    yield world.b.accept()
+def connect_without_way_there(backend: NetworkBackend) -> Iterator[str]:
+    backend.cut([A_TO_B])
+    yield backend.dial()
+    yield backend.b.accept()
 
 
 @row("b->a cut: a sends 60 heartbeats in 3 s")
-def client_heartbeats(world: World) -> Iterator[str]:
-    world.establish()
-    world.cut([B_TO_A])
-    world.a.send(count=HEARTBEATS, pause_s=0.05)
-    yield _share_of_heartbeats(world.b.count_bytes())
+def client_heartbeats(backend: NetworkBackend) -> Iterator[str]:
+    backend.establish()
+    backend.cut([B_TO_A])
+    backend.a.send(count=HEARTBEATS, pause_s=0.05)
+    yield _share_of_heartbeats(backend.b.count_bytes())
 
 
 @row("a->b cut: b sends 60 heartbeats in 3 s")
-def server_heartbeats(world: World) -> Iterator[str]:
-    world.establish()
-    world.cut([A_TO_B])
-    world.b.send(count=HEARTBEATS, pause_s=0.05)
-    yield _share_of_heartbeats(world.a.count_bytes())
+def server_heartbeats(backend: NetworkBackend) -> Iterator[str]:
+    backend.establish()
+    backend.cut([A_TO_B])
+    backend.b.send(count=HEARTBEATS, pause_s=0.05)
+    yield _share_of_heartbeats(backend.a.count_bytes())
 
 
 @row("b->a cut: a's first message after 1 s", quick=True)
-def first_message_without_way_back(world: World) -> Iterator[str]:
-    world.establish()
-    world.cut([B_TO_A])
+def first_message_without_way_back(backend: NetworkBackend) -> Iterator[str]:
+    backend.establish()
+    backend.cut([B_TO_A])
     time.sleep(1)
-    world.a.send()
-    yield world.b.receive(EVENT_S)
+    backend.a.send()
+    yield backend.b.receive(EVENT_S)
 
 
 @row("b->a cut: a's keepalive")
-def keepalive_without_way_back(world: World) -> Iterator[str]:
-    world.establish()
-    world.a.set_keepalive()
-    world.cut([B_TO_A])
-    yield world.a.receive(EVENT_S)
+def keepalive_without_way_back(backend: NetworkBackend) -> Iterator[str]:
+    backend.establish()
+    backend.a.set_keepalive()
+    backend.cut([B_TO_A])
+    yield backend.a.receive(EVENT_S)
 
 
 @row("cut: paused server resumes; then heal")
-def paused_behind_cut(world: World) -> Iterator[str]:
-    world.establish()
-    pid = world.b.pid()
+def paused_behind_cut(backend: NetworkBackend) -> Iterator[str]:
+    backend.establish()
+    pid = backend.b.pid()
     os.kill(pid, signal.SIGSTOP)
-    world.a.send()
+    backend.a.send()
     time.sleep(IDLE_S)
-    world.cut()
-    world.a.send()
+    backend.cut()
+    backend.a.send()
     os.kill(pid, signal.SIGCONT)
-    yield f"{world.b.count_bytes()} byte"
-    world.heal()
-    yield f"{world.b.count_bytes(EVENT_S, 1)} byte"
+    yield f"{backend.b.count_bytes()} byte"
+    backend.heal()
+    yield f"{backend.b.count_bytes(EVENT_S, 1)} byte"
 
 
 @row("cut: megabytes are unread")
-def unread_before_cut(world: World) -> Iterator[str]:
-    world.establish()
-    world.a.begin_stream(MANY_CHUNKS)
+def unread_before_cut(backend: NetworkBackend) -> Iterator[str]:
+    backend.establish()
+    backend.a.begin_stream(MANY_CHUNKS)
     time.sleep(1)
-    world.cut()
-    count = world.b.count_bytes(1)
+    backend.cut()
+    count = backend.b.count_bytes(1)
     yield f"{'under' if count < 1e6 else 'over'} 1 MB arrive ({count})"
 
 
 @row("cut: restart, heal; old and new connection")
-def restart_in_cut(world: World) -> Iterator[str]:
-    world.establish()
-    world.cut()
-    world.kill("b")
-    world.start("b")
-    world.heal()
-    world.a.send()
-    result = world.a.receive(EVENT_S)
+def restart_in_cut(backend: NetworkBackend) -> Iterator[str]:
+    backend.establish()
+    backend.cut()
+    backend.kill("b")
+    backend.start("b")
+    backend.heal()
+    backend.a.send()
+    result = backend.a.receive(EVENT_S)
     yield "ends" if result.startswith(("EOF", "ECONNRESET")) else result
-    yield world.dial(EVENT_S)
+    yield backend.dial(EVENT_S)
 
 
 @row("cut: 600 connections; then heal")
-def many_connections(world: World) -> Iterator[str]:
-    world.b.serve_echoes()
-    count = world.a.connect_many(*world.addresses["b"], 600, EVENT_S)
-    world.cut()
-    world.a.send_on_all()
-    yield f"{world.b.echoed_bytes(1, 0.5)} requests"
-    world.heal()
-    yield f"{world.b.echoed_bytes(count, EVENT_S)} requests"
+def many_connections(backend: NetworkBackend) -> Iterator[str]:
+    backend.b.serve_echoes()
+    count = backend.a.connect_many(*backend.addresses["b"], 600, EVENT_S)
+    backend.cut()
+    backend.a.send_on_all()
+    yield f"{backend.b.echoed_bytes(1, 0.5)} requests"
+    backend.heal()
+    yield f"{backend.b.echoed_bytes(count, EVENT_S)} requests"
 
 
 @row("cut: short connections while the link flaps")
-def flapping(world: World) -> Iterator[str]:
-    world.b.serve_echoes()
+def flapping(backend: NetworkBackend) -> Iterator[str]:
+    backend.b.serve_echoes()
     results: set[str] = set()
     with ThreadPoolExecutor(1) as client:
         for _ in range(20):
-            pings = client.submit(world.a.ping, *world.addresses["b"], 5, 0.15)
-            world.cut()
+            pings = client.submit(backend.a.ping, *backend.addresses["b"], 5, 0.15)
+            backend.cut()
             time.sleep(0.2)
-            world.heal()
+            backend.heal()
             results.update(pings.result())
     yield " and ".join(sorted(results))
 
 
 @row("power-off: client reads", quick=True)
-def server_without_power(world: World) -> Iterator[str]:
-    world.establish()
-    world.power_off("b")
-    yield world.a.receive()
+def server_without_power(backend: NetworkBackend) -> Iterator[str]:
+    backend.establish()
+    backend.power_off("b")
+    yield backend.a.receive()
 
 
 @row("power-off: server reads", quick=True)
-def client_without_power(world: World) -> Iterator[str]:
-    world.establish()
-    world.power_off("a")
-    yield world.b.receive()
+def client_without_power(backend: NetworkBackend) -> Iterator[str]:
+    backend.establish()
+    backend.power_off("a")
+    yield backend.b.receive()
 
 
 @row("power-off: connect", quick=True)
-def connect_without_power(world: World) -> Iterator[str]:
-    world.power_off("b")
-    yield world.dial()
+def connect_without_power(backend: NetworkBackend) -> Iterator[str]:
+    backend.power_off("b")
+    yield backend.dial()
 
 
 @row("power-off: keepalive")
-def keepalive_without_power(world: World) -> Iterator[str]:
-    world.establish()
-    world.a.set_keepalive()
-    world.power_off("b")
-    yield world.a.receive(EVENT_S)
+def keepalive_without_power(backend: NetworkBackend) -> Iterator[str]:
+    backend.establish()
+    backend.a.set_keepalive()
+    backend.power_off("b")
+    yield backend.a.receive(EVENT_S)
 
 
 @row("reboot: client only reads")
-def read_from_rebooted_server(world: World) -> Iterator[str]:
-    world.establish()
-    world.power_off("b")
-    world.start("b")
-    yield world.a.receive(LONG_SILENCE_S)
+def read_from_rebooted_server(backend: NetworkBackend) -> Iterator[str]:
+    backend.establish()
+    backend.power_off("b")
+    backend.start("b")
+    yield backend.a.receive(LONG_SILENCE_S)
 
 
 @row("reboot: server only reads")
-def read_from_rebooted_client(world: World) -> Iterator[str]:
-    world.establish()
-    world.power_off("a")
-    world.start("a")
-    yield world.b.receive(LONG_SILENCE_S)
+def read_from_rebooted_client(backend: NetworkBackend) -> Iterator[str]:
+    backend.establish()
+    backend.power_off("a")
+    backend.start("a")
+    yield backend.b.receive(LONG_SILENCE_S)
 
 
 @row("reboot: client sends", quick=True)
-def send_after_reboot(world: World) -> Iterator[str]:
-    world.establish()
-    world.power_off("b")
-    world.start("b")
-    world.a.send()
-    yield world.a.receive(EVENT_S)
+def send_after_reboot(backend: NetworkBackend) -> Iterator[str]:
+    backend.establish()
+    backend.power_off("b")
+    backend.start("b")
+    backend.a.send()
+    yield backend.a.receive(EVENT_S)
 
 
 @row("reboot: keepalive")
-def keepalive_after_reboot(world: World) -> Iterator[str]:
-    world.establish()
-    world.a.set_keepalive()
-    world.power_off("b")
-    world.start("b")
-    yield world.a.receive(EVENT_S)
+def keepalive_after_reboot(backend: NetworkBackend) -> Iterator[str]:
+    backend.establish()
+    backend.a.set_keepalive()
+    backend.power_off("b")
+    backend.start("b")
+    yield backend.a.receive(EVENT_S)
 
 
 # A full accept queue
 
 
-def _fill_accept_queue(world: World) -> int:
+def _fill_accept_queue(backend: NetworkBackend) -> int:
     """Make b a stuck server with room for three connections, and return how many of six attempts succeed."""
-    world.b.listen(2)
-    return world.a.connect_many(*world.addresses["b"], 6, 0.5)
+    backend.b.listen(2)
+    return backend.a.connect_many(*backend.addresses["b"], 6, 0.5)
 
 
 @row("full queue: six connects")
-def connects_to_full_queue(world: World) -> Iterator[str]:
-    yield f"{_fill_accept_queue(world)} succeed"
+def connects_to_full_queue(backend: NetworkBackend) -> Iterator[str]:
+    yield f"{_fill_accept_queue(backend)} succeed"
 
 
 @row("full queue: connect; the server wakes up", quick=True)
-def connect_until_there_is_room(world: World) -> Iterator[str]:
-    _fill_accept_queue(world)
-    yield world.dial(0.5)
-    world.b.serve_echoes()
-    yield world.a.finish_connect(EVENT_S)
+def connect_until_there_is_room(backend: NetworkBackend) -> Iterator[str]:
+    _fill_accept_queue(backend)
+    yield backend.dial(0.5)
+    backend.b.serve_echoes()
+    yield backend.a.finish_connect(EVENT_S)
 
 
 @row("full queue: the server wakes up in a cut", quick=True)
-def full_queue_in_cut(world: World) -> Iterator[str]:
-    _fill_accept_queue(world)
-    world.cut()
-    world.a.send_on_all()
-    world.b.serve_echoes()
-    yield f"{world.b.echoed_bytes(1, 3)} requests"
-    yield f"{world.a.count_readable()} responses"
+def full_queue_in_cut(backend: NetworkBackend) -> Iterator[str]:
+    _fill_accept_queue(backend)
+    backend.cut()
+    backend.a.send_on_all()
+    backend.b.serve_echoes()
+    yield f"{backend.b.echoed_bytes(1, 3)} requests"
+    yield f"{backend.a.count_readable()} responses"
 
 
 # Other faults, and none
 
 
 @row("reject (reset): connect", quick=True)
-def connect_under_reset(world: World) -> Iterator[str]:
-    world.cut(action="reject with tcp reset")
-    yield world.dial()
+def connect_under_reset(backend: NetworkBackend) -> Iterator[str]:
+    backend.cut(action="reject with tcp reset")
+    yield backend.dial()
 
 
 @row("reject (reset): idle; then send", differs="refuse closes idle connections at once")
-def idle_under_reset(world: World) -> Iterator[str]:
-    world.establish()
-    world.cut(action="reject with tcp reset")
-    yield world.a.receive()
-    world.a.send()
-    yield world.a.receive()
+def idle_under_reset(backend: NetworkBackend) -> Iterator[str]:
+    backend.establish()
+    backend.cut(action="reject with tcp reset")
+    yield backend.a.receive()
+    backend.a.send()
+    yield backend.a.receive()
 
 
 @row("reject (ICMP): connect")
-def connect_under_icmp(world: World) -> Iterator[str]:
-    world.cut(action="reject")
-    yield world.dial()
+def connect_under_icmp(backend: NetworkBackend) -> Iterator[str]:
+    backend.cut(action="reject")
+    yield backend.dial()
 
 
 @row("reject (ICMP): send", differs="refuse closes open connections")
-def send_under_icmp(world: World) -> Iterator[str]:
-    world.establish()
-    world.cut(action="reject")
-    world.a.send()
-    yield world.a.receive()
+def send_under_icmp(backend: NetworkBackend) -> Iterator[str]:
+    backend.establish()
+    backend.cut(action="reject")
+    backend.a.send()
+    yield backend.a.receive()
 
 
 @row("kill: read; connect", quick=True)
-def killed_server(world: World) -> Iterator[str]:
-    world.establish()
-    world.kill("b")
-    yield world.a.receive(EVENT_S)
-    yield world.dial()
+def killed_server(backend: NetworkBackend) -> Iterator[str]:
+    backend.establish()
+    backend.kill("b")
+    yield backend.a.receive(EVENT_S)
+    yield backend.dial()
 
 
 @row("pause: keepalive; connect")
-def paused_server(world: World) -> Iterator[str]:
-    world.establish()
-    world.a.set_keepalive()
-    os.kill(world.b.pid(), signal.SIGSTOP)
-    yield world.a.receive(6)
-    yield world.dial()
+def paused_server(backend: NetworkBackend) -> Iterator[str]:
+    backend.establish()
+    backend.a.set_keepalive()
+    os.kill(backend.b.pid(), signal.SIGSTOP)
+    yield backend.a.receive(6)
+    yield backend.dial()
 
 
 @row("pause: send without end")
-def flood_to_paused_server(world: World) -> Iterator[str]:
-    world.establish()
-    os.kill(world.b.pid(), signal.SIGSTOP)
-    yield world.a.flood()
+def flood_to_paused_server(backend: NetworkBackend) -> Iterator[str]:
+    backend.establish()
+    os.kill(backend.b.pid(), signal.SIGSTOP)
+    yield backend.a.flood()
 
 
 @row("no fault: peer resets", differs="Toxiproxy passes an RST on as a FIN")
-def plain_reset(world: World) -> Iterator[str]:
-    world.establish()
-    world.b.reset()
-    yield world.a.receive()
+def plain_reset(backend: NetworkBackend) -> Iterator[str]:
+    backend.establish()
+    backend.b.reset()
+    yield backend.a.receive()
 
 
 @row("no fault: response after a half-close", differs="Toxiproxy closes both directions at the first FIN")
-def response_after_half_close(world: World) -> Iterator[str]:
-    world.establish()
-    world.a.send()
-    world.a.half_close()
-    world.b.count_bytes()
-    world.b.send()
-    yield world.a.receive()
+def response_after_half_close(backend: NetworkBackend) -> Iterator[str]:
+    backend.establish()
+    backend.a.send()
+    backend.a.half_close()
+    backend.b.count_bytes()
+    backend.b.send()
+    yield backend.a.receive()
 
 
 @row("no fault: getpeername is the dialled address", differs="the peer is the proxy")
-def peer_address(world: World) -> Iterator[str]:
-    world.establish()
-    yield str(tuple(world.a.peer()) == world.addresses["b"])
+def peer_address(backend: NetworkBackend) -> Iterator[str]:
+    backend.establish()
+    yield str(tuple(backend.a.peer()) == backend.addresses["b"])
 
 
 @row("no fault: the source is the client's host", differs="the peer is the proxy")
-def source_address(world: World) -> Iterator[str]:
-    world.establish()
-    yield str(world.b.peer()[0] == world.addresses["a"].host)
+def source_address(backend: NetworkBackend) -> Iterator[str]:
+    backend.establish()
+    yield str(backend.b.peer()[0] == backend.addresses["a"].host)
 
 
 @row("no fault: the source is the client's port", differs="the peer is the proxy")
-def source_port(world: World) -> Iterator[str]:
-    world.establish()
-    yield str(world.b.peer()[1] == world.a.own_port())
+def source_port(backend: NetworkBackend) -> Iterator[str]:
+    backend.establish()
+    yield str(backend.b.peer()[1] == backend.a.own_port())
 
 
 @row("no fault: connect leaves its address unchanged", differs="the interceptor writes the proxy's address there")
-def unchanged_sockaddr(world: World) -> Iterator[str]:
-    yield str(world.a.keeps_sockaddr(*world.addresses["b"]))
+def unchanged_sockaddr(backend: NetworkBackend) -> Iterator[str]:
+    yield str(backend.a.keeps_sockaddr(*backend.addresses["b"]))
 
 
 @row("no fault: nonblocking connect to a closed port", differs="the interceptor refuses it at once")
-def connect_to_closed_port(world: World) -> Iterator[str]:
-    world.b.close_port()
-    yield world.dial()
+def connect_to_closed_port(backend: NetworkBackend) -> Iterator[str]:
+    backend.b.close_port()
+    yield backend.dial()
 
 
 @row("no fault: connect just before and after listen")
-def connect_around_listen(world: World) -> Iterator[str]:
-    world.b.close_port()
-    yield world.dial(None)
-    world.b.listen()
-    yield world.dial(None)
-    yield world.b.accept(EVENT_S)
+def connect_around_listen(backend: NetworkBackend) -> Iterator[str]:
+    backend.b.close_port()
+    yield backend.dial(None)
+    backend.b.listen()
+    yield backend.dial(None)
+    yield backend.b.accept(EVENT_S)
 
 
 @row("no fault: 500 short connections")
-def short_connections(world: World) -> Iterator[str]:
-    world.b.serve_echoes()
-    yield " and ".join(world.a.ping(*world.addresses["b"], 500, EVENT_S))
+def short_connections(backend: NetworkBackend) -> Iterator[str]:
+    backend.b.serve_echoes()
+    yield " and ".join(backend.a.ping(*backend.addresses["b"], 500, EVENT_S))
 
 
 @row("limit: ends in a cut, behind megabytes")
-def limit_ends_in_cut(world: World) -> Iterator[str]:
-    world.establish()
-    world.limit(100)
-    world.a.begin_stream(MANY_CHUNKS)
+def limit_ends_in_cut(backend: NetworkBackend) -> Iterator[str]:
+    backend.establish()
+    backend.limit(100)
+    backend.a.begin_stream(MANY_CHUNKS)
     with ThreadPoolExecutor(1) as receiver:
-        result = receiver.submit(world.b.check_stream, MANY_CHUNKS)
+        result = receiver.submit(backend.b.check_stream, MANY_CHUNKS)
         time.sleep(1)
-        world.cut()
-        world.speed_up()
+        backend.cut()
+        backend.speed_up()
         time.sleep(6)
-        world.heal()
+        backend.heal()
     yield result.result()
 
 
 @row("delay 50 ms: a cut in the middle of megabytes")
-def cut_of_delayed_stream(world: World) -> Iterator[str]:
-    world.establish()
-    world.delay(0.05)
+def cut_of_delayed_stream(backend: NetworkBackend) -> Iterator[str]:
+    backend.establish()
+    backend.delay(0.05)
     chunks = 60
-    world.a.begin_stream(chunks)
+    backend.a.begin_stream(chunks)
     with ThreadPoolExecutor(1) as receiver:
-        result = receiver.submit(world.b.check_stream, chunks)
-        world.cut()
+        result = receiver.submit(backend.b.check_stream, chunks)
+        backend.cut()
         time.sleep(1)
-        world.heal()
+        backend.heal()
     yield result.result()
 
 
 @row("delay 5 ms: ends while the receiver does not read")
-def delay_ends_before_stuck_receiver(world: World) -> Iterator[str]:
-    world.establish()
-    world.delay(0.005)
-    world.a.begin_stream(MANY_CHUNKS)
+def delay_ends_before_stuck_receiver(backend: NetworkBackend) -> Iterator[str]:
+    backend.establish()
+    backend.delay(0.005)
+    backend.a.begin_stream(MANY_CHUNKS)
     time.sleep(2)
-    world.speed_up()
+    backend.speed_up()
     time.sleep(6)
-    yield world.b.check_stream(MANY_CHUNKS)
+    yield backend.b.check_stream(MANY_CHUNKS)
 
 
 @row("delay 200 ms: connect within 300 ms", differs="a toxic does not delay the handshake")
-def delayed_connect(world: World) -> Iterator[str]:
-    world.delay(0.2)
-    yield world.dial(0.3)
+def delayed_connect(backend: NetworkBackend) -> Iterator[str]:
+    backend.delay(0.2)
+    yield backend.dial(0.3)
 
 
 @row("delay 200 ms: one message", quick=True)
-def delayed_message(world: World) -> Iterator[str]:
-    world.establish()
-    world.delay(0.2)
-    world.a.send()
-    yield world.b.receive(EVENT_S)
+def delayed_message(backend: NetworkBackend) -> Iterator[str]:
+    backend.establish()
+    backend.delay(0.2)
+    backend.a.send()
+    yield backend.b.receive(EVENT_S)
 
 
 @row("delay 200 ms: 4 MB", differs="a toxic does not delay acknowledgements")
-def delayed_transfer(world: World) -> Iterator[str]:
-    world.establish()
-    world.delay(0.2)
+def delayed_transfer(backend: NetworkBackend) -> Iterator[str]:
+    backend.establish()
+    backend.delay(0.2)
     size = 4_000_000
     began_s = time.monotonic()
     with ThreadPoolExecutor(1) as sender:
-        sender.submit(world.a.send, size=size)
-        received = world.b.count_bytes(EVENT_S, size)
+        sender.submit(backend.a.send, size=size)
+        received = backend.b.count_bytes(EVENT_S, size)
     took_s = time.monotonic() - began_s
     speed = "slow start" if took_s > 1 else "one trip"
     yield f"{speed} ({took_s:.1f} s)" if received == size else "incomplete"

@@ -21,7 +21,7 @@ import psutil
 
 from faults.install.download import find_server
 from faults.network.borrowed import IP_MINTTL, borrow_sockets
-from tools.network.bench_world import HOSTS, BenchWorld
+from tools.network.bench_backend import HOSTS, BenchBackend
 
 MESSAGE = struct.Struct("id")
 """A message's number on its connection, and the time at which it was sent."""
@@ -66,8 +66,8 @@ class Measurements:
 class Load:
     """Both ends of the connections from a to b."""
 
-    def __init__(self, world: BenchWorld, measured: Measurements) -> None:
-        self._world = world
+    def __init__(self, backend: BenchBackend, measured: Measurements) -> None:
+        self._backend = backend
         self._measured = measured
         self._ends: set[asyncio.Task[None]] = set()
 
@@ -101,7 +101,7 @@ class Load:
         connection = socket.socket()
         connection.setblocking(False)
         connection.setsockopt(socket.IPPROTO_TCP, socket.TCP_SYNCNT, MAX_SYN_RETRIES)
-        await asyncio.get_running_loop().sock_connect(connection, self._world.routes["a"].listen)
+        await asyncio.get_running_loop().sock_connect(connection, self._backend.routes["a"].listen)
         reader, writer = await asyncio.open_connection(sock=connection)
         with contextlib.closing(writer):
             await self._exchange(reader, writer)
@@ -128,45 +128,45 @@ class Load:
 def measure(cuts: int, toxiproxy: Path) -> Measurements:
     """Cut and heal this many times under load."""
     measured = Measurements()
-    with BenchWorld(toxiproxy) as world, socket.create_server(world.addresses["b"]) as listener:
+    with BenchBackend(toxiproxy) as backend, socket.create_server(backend.addresses["b"]) as listener:
         for host in HOSTS:
-            world.launch(host, ["sleep", "infinity"])
-        world.network.open_links_to("b")
+            backend.launch(host, ["sleep", "infinity"])
+        backend.network.open_links_to("b")
         gc.collect()  # Descriptors of earlier garbage would hide a leak.
-        processes = {"the bench": psutil.Process(), "Toxiproxy": psutil.Process(world.servers["a"].pid)}
-        with world.network.faults.lock:  # The upkeep opens descriptors for a moment.
+        processes = {"the bench": psutil.Process(), "Toxiproxy": psutil.Process(backend.servers["a"].pid)}
+        with backend.network.faults.lock:  # The upkeep opens descriptors for a moment.
             descriptors = {name: process.num_fds() for name, process in processes.items()}
-        load = Load(world, measured)
-        asyncio.run(load.run_during(lambda: _flap(world, cuts, measured), listener.dup()))
+        load = Load(backend, measured)
+        asyncio.run(load.run_during(lambda: _flap(backend, cuts, measured), listener.dup()))
         for name, process in processes.items():
             measured.failures[f"descriptors that {name} leaked"] = _leaked(process, descriptors[name])
-        measured.failures["links with a reported leak"] = len(world.network.leaks())
-        measured.dropped_packets = world.network.traffic([world.routes["a"].link], "packet").total()
+        measured.failures["links with a reported leak"] = len(backend.network.leaks())
+        measured.dropped_packets = backend.network.traffic([backend.routes["a"].link], "packet").total()
     measured.failures["messages that crossed a cut"] = measured.crossings()
     return measured
 
 
-def _flap(world: BenchWorld, cuts: int, measured: Measurements) -> None:
+def _flap(backend: BenchBackend, cuts: int, measured: Measurements) -> None:
     for _ in range(cuts):
         began_s = time.monotonic()
-        world.cut()
+        backend.cut()
         cut_s = time.monotonic()
         time.sleep(random.uniform(0.01, 0.06))
         healing_s = time.monotonic()
-        world.heal()
+        backend.heal()
         measured.heal_costs_s.append(time.monotonic() - healing_s)
         measured.cut_costs_s.append(cut_s - began_s)
         measured.cuts.append(Span(cut_s, healing_s))
         # The next heal would repair a deaf socket, so a check at the end is not enough.
-        deaf = _wait_for_zero(lambda: _deaf_sockets(world), SETTLE_S)
+        deaf = _wait_for_zero(lambda: _deaf_sockets(backend), SETTLE_S)
         measured.failures["sockets that stayed deaf"] = deaf
         if deaf:
             return
         time.sleep(healing_s - began_s + random.uniform(0.02, 0.08))  # The link is up most of the time.
 
 
-def _deaf_sockets(world: BenchWorld) -> int:
-    pid = world.servers["a"].pid
+def _deaf_sockets(backend: BenchBackend) -> int:
+    pid = backend.servers["a"].pid
     assert pid is not None
     count = 0
     for borrowed in borrow_sockets(pid):

@@ -104,7 +104,7 @@ def check_up(
 def _reproduce(case: Case, found: CheckResult, runs: Path) -> Replay:
     """Run the case until it reproduces the violation `found`, and store it with that violation and its rate."""
     wanted = kept_violation(found, Coverage())
-    run_once = partial(run_case, case, runs=runs, world="live", name=REQUIRED.name, recovery=RecoveryMode.QUICK)
+    run_once = partial(run_case, case, runs=runs, backend="live", name=REQUIRED.name, recovery=RecoveryMode.QUICK)
     attempts = list(retry(run_once, REPLAY_ATTEMPTS, until=lambda run: find_in(run, wanted)))
     last = attempts[-1]
     reproduced = find_in(last, wanted)

@@ -66,8 +66,8 @@ def responds(address: Address) -> bool:
     return True
 
 
-@pytest.mark.parametrize("world", ["live", "simulated"])
-def test_a_request_arrives_although_its_reply_is_lost(world: str, tmp_path: Path) -> None:
+@pytest.mark.parametrize("backend", ["live", "simulated"])
+def test_a_request_arrives_although_its_reply_is_lost(backend: str, tmp_path: Path) -> None:
     def body(cluster: Cluster) -> None:
         for mode in (Mode.BLACKHOLE, Mode.HOLD):
             leader = cluster.put("x", f"before {mode}")
@@ -77,12 +77,12 @@ def test_a_request_arrives_although_its_reply_is_lost(world: str, tmp_path: Path
                 assert not client.put("x", f"during {mode}").ok
                 assert cluster.client(cluster.others(leader)[0]).get("x").value == f"during {mode}"
 
-    run = run_test(body, tmp_path, world=world, settings=Settings(client_timeout_s=2))
+    run = run_test(body, tmp_path, backend=backend, settings=Settings(client_timeout_s=2))
     assert run.verdict is Verdict.VALID, explain(run.stored)
 
 
-@pytest.mark.parametrize("world", ["live", "simulated"])
-def test_it_can_be_named_as_a_side(world: str, tmp_path: Path) -> None:
+@pytest.mark.parametrize("backend", ["live", "simulated"])
+def test_it_can_be_named_as_a_side(backend: str, tmp_path: Path) -> None:
     def body(cluster: Cluster) -> None:
         leader = cluster.put("x", "1")
         with cluster.network.partitioned([CLIENT], [leader], mode="refuse"):  # type: ignore[arg-type]
@@ -91,7 +91,7 @@ def test_it_can_be_named_as_a_side(world: str, tmp_path: Path) -> None:
         with cluster.network.isolated(CLIENT, Mode.REFUSE):
             assert not any(cluster.client(node).get("x").ok for node in cluster.nodes)
 
-    run = run_test(body, tmp_path, world=world)
+    run = run_test(body, tmp_path, backend=backend)
     assert run.verdict is Verdict.VALID, explain(run.stored)
 
 

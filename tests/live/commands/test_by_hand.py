@@ -23,7 +23,7 @@ from tests.marks import needs_program
 if TYPE_CHECKING:
     from selenium.webdriver import Chrome
 
-SIMULATED = "--cluster-world=simulated"
+SIMULATED = "--cluster-backend=simulated"
 """For the generated tests of the bundled node. Those of etcd and Redis run on real processes."""
 
 

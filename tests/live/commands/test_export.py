@@ -25,7 +25,7 @@ from tests.unit.bench.cases import rounds_of
 
 @pytest.fixture
 def run(tmp_path: Path) -> Run:
-    return run_case(case_file.load(BUGS["forget_vote"].case_file), runs=tmp_path / "runs", world="simulated")
+    return run_case(case_file.load(BUGS["forget_vote"].case_file), runs=tmp_path / "runs", backend="simulated")
 
 
 def export(run: Run, folder: Path) -> Result:
@@ -66,7 +66,7 @@ def test_a_configs_private_key_is_left_out_and_its_password_reported(run: Run, t
 
 
 def test_a_run_without_a_violation_gives_its_report_and_logs(tmp_path: Path) -> None:
-    passed = run_case(case_of("longer_log"), runs=tmp_path / "runs", world="simulated")
+    passed = run_case(case_of("longer_log"), runs=tmp_path / "runs", backend="simulated")
     assert export(passed, tmp_path / "out").exit_code == 0
     assert {file.name for file in (tmp_path / "out").iterdir()} == {"report.html", "logs"}
     assert str(tmp_path) not in all_text(tmp_path / "out")
@@ -98,7 +98,7 @@ def test_a_forged_run_cannot_export_a_private_file(run: Run, tmp_path: Path) -> 
 
 def test_the_smallest_case_is_exported_with_its_own_evidence(run: Run, tmp_path: Path) -> None:
     case = case_of(FAILING, seeded_bug="ack_on_append")
-    smallest = run_case(case, runs=tmp_path / "runs", world="simulated")
+    smallest = run_case(case, runs=tmp_path / "runs", backend="simulated")
     (run.folder / store.SMALLEST).write_bytes(case.repeated(4).to_json())
     export(run, tmp_path / "sent")
     assert rounds_of(case_file.read(tmp_path / "sent/case.json")).repeat == 4
@@ -113,7 +113,7 @@ def test_an_own_system_and_round_replay_elsewhere_with_an_empty_home(tmp_path: P
     case = Case(
         system=describe(project, "diverges", DIGESTS), workload="plain", body=Rounds(rounds=(PlannedRound("harmless"),))
     )
-    export(run_case(case, runs=project, world="live", round_file=write_rounds(project)), tmp_path / "sent")
+    export(run_case(case, runs=project, backend="live", round_file=write_rounds(project)), tmp_path / "sent")
     shutil.rmtree(project)
     assert str(tmp_path) not in all_text(tmp_path / "sent")
     (program := tmp_path / "python").write_text(f'#!/bin/sh\nPYTHONPATH="{ROOT}" "{sys.executable}" "$@"')

@@ -55,7 +55,7 @@ def stale_read(chrome: Chrome, tmp_path_factory: pytest.TempPathFactory) -> str:
     """The address of the report of a stale read."""
     case = case_file.load(BUGS["local_read"].case_file)
     runs = tmp_path_factory.mktemp("runs")
-    run = run_case(case, runs=runs, world="simulated", name="local_read", visibility=Visibility.BLACK_BOX)
+    run = run_case(case, runs=runs, backend="simulated", name="local_read", visibility=Visibility.BLACK_BOX)
     write(run.stored)
     return run.stored.report.as_uri()
 
@@ -101,7 +101,7 @@ def test_report_of_forty_rounds_opens_on_the_one_that_failed(browser: Chrome, tm
             cluster.timeline.record(RoundEnded(at_s + 1, at_s, PlannedRound("jump")))
 
     result = CheckResult("fresh", Verdict.INVALID, "stale read", 29.8)
-    run = run_test(forty_rounds, tmp_path, world="simulated", checks=(lambda _: result,))
+    run = run_test(forty_rounds, tmp_path, backend="simulated", checks=(lambda _: result,))
     write(run.stored)
     browser.get(run.stored.report.as_uri())
     assert "in round 30 of 40, jump" in find(browser, "header").text
@@ -174,7 +174,7 @@ def long_log(browser: Chrome, tmp_path: Path) -> Chrome:
         cluster.resume("n3")
         cluster.backend.pass_time(3)
 
-    run = run_test(pause, tmp_path, world="simulated")
+    run = run_test(pause, tmp_path, backend="simulated")
     lines = [(number / 1000, "n1", f"tick {number}") for number in range(3000)]
     lines += [(1.5005, "n2", "lost <b>peer</b> 3"), (1.5006, "n3", "Lost peer 2")]
     text = "".join(f"{node} {at_s:9.4f} INFO    log: {line}\n" for at_s, node, line in sorted(lines))
@@ -217,7 +217,7 @@ def test_client_values_are_never_executed(browser: Chrome, tmp_path: Path) -> No
         op = cluster.client(cluster.wait_for_leader()).call(Put(key, value))
         raise AssertionError(f"{op.request}")
 
-    run = run_test(hostile, tmp_path, world="simulated")
+    run = run_test(hostile, tmp_path, backend="simulated")
     write(run.stored)
     browser.get(run.stored.report.as_uri())
     assert key in find(browser, "header").text

@@ -73,7 +73,7 @@ def search(folder: Path, arguments: str, *points: str) -> Run:
     settings = Settings().with_profile("low-latency")
     body = Rounds(nodes=1, load=LoadSize(writers=1), rounds=turns)
     case = Case(settings=settings, workload="keys", system=system, body=body)
-    return run_case(case, runs=folder / "runs", world="live")
+    return run_case(case, runs=folder / "runs", backend="live")
 
 
 @pytest.mark.usefixtures("after_file_calls")

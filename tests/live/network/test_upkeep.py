@@ -20,69 +20,69 @@ from faults.network.borrowed import borrow_sockets, why_no_packet_drops
 from faults.network.proxies import BLACKHOLED
 from faults.network.sockets import open_sockets
 from faults.network.toxics import parse_link_state
-from tools.network.bench_world import BenchWorld
-from tools.network.world import A_TO_B, BOTH_WAYS
+from tools.network.backend import A_TO_B, BOTH_WAYS
+from tools.network.bench_backend import BenchBackend
 
 NO_DESCRIPTORS = OSError(errno.EMFILE, "Too many open files")
 
 
 @pytest.fixture
-def world(toxiproxy: Path) -> Iterator[BenchWorld]:
+def backend(toxiproxy: Path) -> Iterator[BenchBackend]:
     if reason := why_no_packet_drops():
         pytest.skip(reason)
-    with BenchWorld(toxiproxy) as opened:
+    with BenchBackend(toxiproxy) as opened:
         opened.start("a")
         opened.start("b")
         opened.establish()
         yield opened
 
 
-def test_a_heal_without_descriptors_is_completed_later(world: BenchWorld) -> None:
-    world.cut()
+def test_a_heal_without_descriptors_is_completed_later(backend: BenchBackend) -> None:
+    backend.cut()
     exhausted = mock.patch("faults.network.borrowed.pidfd_open", side_effect=NO_DESCRIPTORS)
-    with world.network.faults.lock, exhausted, pytest.raises(OSError, match="open files"):
-        world.heal()
-    world.a.send()
-    assert world.b.receive(10).startswith("data")
-    world.establish()
+    with backend.network.faults.lock, exhausted, pytest.raises(OSError, match="open files"):
+        backend.heal()
+    backend.a.send()
+    assert backend.b.receive(10).startswith("data")
+    backend.establish()
 
 
-def test_a_power_loss_that_fails_to_begin_leaves_no_cut(world: BenchWorld) -> None:
-    pid = world.b.pid()
+def test_a_power_loss_that_fails_to_begin_leaves_no_cut(backend: BenchBackend) -> None:
+    pid = backend.b.pid()
     exhausted = mock.patch("faults.network.borrowed.pidfd_open", side_effect=NO_DESCRIPTORS)
-    with world.network.faults.lock, exhausted, pytest.raises(OSError, match="open files"):
-        world.power_off("b")
+    with backend.network.faults.lock, exhausted, pytest.raises(OSError, match="open files"):
+        backend.power_off("b")
     os.kill(pid, signal.SIGCONT)
-    world.cut()  # The next change must not bring the power loss back.
-    world.heal()
-    world.establish()
+    backend.cut()  # The next change must not bring the power loss back.
+    backend.heal()
+    backend.establish()
 
 
-def test_toxiproxy_closes_a_connection_that_both_nodes_lost_in_a_cut(world: BenchWorld) -> None:
-    pid = world.servers["a"].pid
+def test_toxiproxy_closes_a_connection_that_both_nodes_lost_in_a_cut(backend: BenchBackend) -> None:
+    pid = backend.servers["a"].pid
     assert pid is not None
 
     def is_closed() -> bool:
         remotes = [remote for _, _, remote in open_sockets([pid], ["TCP"]) if remote]
-        return not any(remote.reaches(world.addresses["b"]) for remote in remotes)
+        return not any(remote.reaches(backend.addresses["b"]) for remote in remotes)
 
-    world.cut()
-    world.a.reset()
-    world.b.reset()
+    backend.cut()
+    backend.a.reset()
+    backend.b.reset()
     assert not is_closed()
-    world.heal()
+    backend.heal()
     wait_until(is_closed, "Toxiproxy closes the connection", 10)
 
 
-def test_bytes_that_pass_a_cut_are_reported(world: BenchWorld) -> None:
-    route = world.routes["a"]
+def test_bytes_that_pass_a_cut_are_reported(backend: BenchBackend) -> None:
+    route = backend.routes["a"]
     with socket.create_connection(route.listen) as connection:
         connection.setsockopt(socket.IPPROTO_IP, socket.IP_TTL, 255)
-        world.cut()
+        backend.cut()
 
         def is_reported() -> bool:
             connection.sendall(b"x")
-            return world.network.leaks() == {route.link}
+            return backend.network.leaks() == {route.link}
 
         wait_until(is_reported, "the leak is reported", 10)
 
@@ -95,30 +95,32 @@ def test_a_zombie_has_no_sockets() -> None:
 
 
 @pytest.mark.parametrize("fault", [LinkState(latency_ms=500), LinkState(cut=Mode.HOLD)], ids=str)
-def test_megabytes_in_a_toxic_arrive_whole_if_it_ends_together_with_a_cut(fault: LinkState, world: BenchWorld) -> None:
+def test_megabytes_in_a_toxic_arrive_whole_if_it_ends_together_with_a_cut(
+    fault: LinkState, backend: BenchBackend
+) -> None:
     """Toxiproxy blocks, and then loses bytes, if it must flush a toxic into a socket that cannot send."""
     size = 8_000_000
-    faults = world.network.faults
+    faults = backend.network.faults
     faults.add(BOTH_WAYS, fault)
-    world.a.send(size=size)
+    backend.a.send(size=size)
     faults.add(BOTH_WAYS, BLACKHOLED)
-    early = world.b.count_bytes(1)
+    early = backend.b.count_bytes(1)
     with ThreadPoolExecutor(1) as receiver:
-        late = receiver.submit(world.b.count_bytes, 30, size - early)
+        late = receiver.submit(backend.b.count_bytes, 30, size - early)
         faults.remove(BOTH_WAYS, fault)
         faults.remove(BOTH_WAYS, BLACKHOLED)
     assert early + late.result() == size
-    wait_until(lambda: set(world.network.state().values()) == {UP}, "the toxics are gone", 10)
+    wait_until(lambda: set(backend.network.state().values()) == {UP}, "the toxics are gone", 10)
 
 
 DELAYED = LinkState(latency_ms=20)
 LIMITED = LinkState(rate_kib_s=2)
 
 
-def fill_connection(world: BenchWorld) -> int:
+def fill_connection(backend: BenchBackend) -> int:
     """Send until a blocks, and return the number of bytes."""
-    world.a.flood()
-    return world.a.flooded_bytes()
+    backend.a.flood()
+    return backend.a.flooded_bytes()
 
 
 @pytest.mark.parametrize(
@@ -135,99 +137,101 @@ def fill_connection(world: BenchWorld) -> int:
     ids=str,
 )
 def test_a_change_behind_a_receiver_that_does_not_read_loses_nothing(
-    before: LinkState, after: LinkState, world: BenchWorld
+    before: LinkState, after: LinkState, backend: BenchBackend
 ) -> None:
-    """Leaving the world raises if Toxiproxy has hung."""
-    faults = world.network.faults
+    """Leaving the backend raises if Toxiproxy has hung."""
+    faults = backend.network.faults
     with faults.applied([A_TO_B], before):
-        size = fill_connection(world)
+        size = fill_connection(backend)
         faults.add([A_TO_B], after)
-    assert world.b.count_bytes(30, size) == size
+    assert backend.b.count_bytes(30, size) == size
 
     def has_changed() -> bool:
-        return parse_link_state(world.servers["a"].proxies()[world.routes["a"].name]) == after
+        return parse_link_state(backend.servers["a"].proxies()[backend.routes["a"].name]) == after
 
     wait_until(has_changed, "the toxics have changed", 10)
-    assert not world.network.overdue()
+    assert not backend.network.overdue()
 
 
-def test_a_delay_ends_although_a_limit_keeps_its_backlog(world: BenchWorld) -> None:
-    faults = world.network.faults
+def test_a_delay_ends_although_a_limit_keeps_its_backlog(backend: BenchBackend) -> None:
+    faults = backend.network.faults
     with faults.applied([A_TO_B], DELAYED):
         faults.add([A_TO_B], LIMITED)
-        world.a.send(size=500_000)
+        backend.a.send(size=500_000)
     faults.remove([A_TO_B], LIMITED)
-    assert world.b.count_bytes(30, 500_000) == 500_000
+    assert backend.b.count_bytes(30, 500_000) == 500_000
 
 
-def test_bytes_that_pass_while_a_change_waits_are_reported(world: BenchWorld, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_bytes_that_pass_while_a_change_waits_are_reported(
+    backend: BenchBackend, monkeypatch: pytest.MonkeyPatch
+) -> None:
     monkeypatch.setattr(backlogs, "OVERDUE_S", 1)
-    fill_connection(world)
-    world.network.faults.add([A_TO_B], DELAYED)
-    with socket.create_connection(world.routes["a"].listen) as other:
-        world.b.accept(30, keeps_previous=True)
+    fill_connection(backend)
+    backend.network.faults.add([A_TO_B], DELAYED)
+    with socket.create_connection(backend.routes["a"].listen) as other:
+        backend.b.accept(30, keeps_previous=True)
 
         def is_reported() -> bool:
             other.sendall(b"x")
-            world.b.receive(30)
-            return world.network.overdue() == {A_TO_B}
+            backend.b.receive(30)
+            return backend.network.overdue() == {A_TO_B}
 
         wait_until(is_reported, "the outdated state is reported", 30)
 
 
 @pytest.mark.parametrize("links", [BOTH_WAYS, [A_TO_B]], ids=["both ways", "one way"])
-def test_connections_in_the_proxys_own_accept_queue_obey_a_cut(links: Sequence[Link], world: BenchWorld) -> None:
+def test_connections_in_the_proxys_own_accept_queue_obey_a_cut(links: Sequence[Link], backend: BenchBackend) -> None:
     """These connections pass no interceptor, so the proxy takes more of them than its target has room for."""
-    world.b.listen(1)
+    backend.b.listen(1)
     with contextlib.ExitStack() as end:
-        clients = [end.enter_context(socket.create_connection(world.routes["a"].listen)) for _ in range(6)]
-        world.cut(links)
+        clients = [end.enter_context(socket.create_connection(backend.routes["a"].listen)) for _ in range(6)]
+        backend.cut(links)
         for client in clients:
             client.sendall(b"x")
-        world.b.listen()
-        world.b.serve_echoes()
-        assert world.b.echoed_bytes(1, 2.5) == 0
-        world.heal()
-        assert world.b.echoed_bytes(len(clients), 30) == len(clients)
-    assert not world.network.leaks()
+        backend.b.listen()
+        backend.b.serve_echoes()
+        assert backend.b.echoed_bytes(1, 2.5) == 0
+        backend.heal()
+        assert backend.b.echoed_bytes(len(clients), 30) == len(clients)
+    assert not backend.network.leaks()
 
 
 @pytest.mark.parametrize("kills", [False, True], ids=["refuse", "kill in a cut"])
-def test_a_proxy_that_dials_a_full_accept_queue_can_be_disabled(kills: bool, world: BenchWorld) -> None:
-    """Leaving the world raises if Toxiproxy has hung."""
-    world.b.listen(1)
+def test_a_proxy_that_dials_a_full_accept_queue_can_be_disabled(kills: bool, backend: BenchBackend) -> None:
+    """Leaving the backend raises if Toxiproxy has hung."""
+    backend.b.listen(1)
     with contextlib.ExitStack() as end:
-        clients = [end.enter_context(socket.create_connection(world.routes["a"].listen, 30)) for _ in range(6)]
-        world.cut()
+        clients = [end.enter_context(socket.create_connection(backend.routes["a"].listen, 30)) for _ in range(6)]
+        backend.cut()
         if kills:
-            world.kill("b")
-            world.heal()
+            backend.kill("b")
+            backend.heal()
         else:
-            world.cut(action="reject")
+            backend.cut(action="reject")
         with contextlib.suppress(ConnectionResetError):
             assert clients[-1].recv(1) == b""
-    world.heal()
+    backend.heal()
     if kills:
-        world.start("b")
-    world.b.listen()
-    world.b.serve_echoes()
-    assert world.a.ping(*world.addresses["b"], 1, 30) == ["data"]
+        backend.start("b")
+    backend.b.listen()
+    backend.b.serve_echoes()
+    assert backend.a.ping(*backend.addresses["b"], 1, 30) == ["data"]
 
 
-def test_the_late_acknowledgement_of_a_response_is_no_hit(world: BenchWorld) -> None:
+def test_the_late_acknowledgement_of_a_response_is_no_hit(backend: BenchBackend) -> None:
     for _ in range(20):  # The kernel delays acknowledgements only after a few exchanges.
-        for sender, receiver in ((world.a, world.b), (world.b, world.a)):
+        for sender, receiver in ((backend.a, backend.b), (backend.b, backend.a)):
             sender.send()
             assert receiver.receive(10).startswith("data")
-    world.cut()
-    assert world.a.receive(1) == "silence"
-    assert world.network.traffic(BOTH_WAYS, "packet").total() == 0
-    world.a.send()
-    wait_until(lambda: world.network.traffic(BOTH_WAYS, "packet").total(), "the new request is a hit", 10)
+    backend.cut()
+    assert backend.a.receive(1) == "silence"
+    assert backend.network.traffic(BOTH_WAYS, "packet").total() == 0
+    backend.a.send()
+    wait_until(lambda: backend.network.traffic(BOTH_WAYS, "packet").total(), "the new request is a hit", 10)
 
 
-def test_a_cut_of_a_port_silences_the_target_too(world: BenchWorld) -> None:
-    port = world.routes["a"].port_name
-    world.network.faults.add([A_TO_B], LinkState(port_cuts=(PortCut(port, Mode.BLACKHOLE),)))
-    world.b.send()
-    assert world.a.receive(0.3) == "silence"
+def test_a_cut_of_a_port_silences_the_target_too(backend: BenchBackend) -> None:
+    port = backend.routes["a"].port_name
+    backend.network.faults.add([A_TO_B], LinkState(port_cuts=(PortCut(port, Mode.BLACKHOLE),)))
+    backend.b.send()
+    assert backend.a.receive(0.3) == "silence"

@@ -65,7 +65,7 @@ def bench(folder: Path, command: str, system: str) -> Result:
 
 
 def test_different_digests_are_invalid_in_a_case(tmp_path: Path) -> None:
-    run = run_case(case_of(describe(tmp_path, "diverges", DIGESTS)), runs=tmp_path / "runs", world="live")
+    run = run_case(case_of(describe(tmp_path, "diverges", DIGESTS)), runs=tmp_path / "runs", backend="live")
     assert run.verdict == Verdict.INVALID, explain(run.stored)
     assert run.decisive.check == "statuses_are_consistent"
 
@@ -110,7 +110,7 @@ def test_a_node_that_crashes_during_a_case_is_restarted_at_once(tmp_path: Path) 
     case = case_of(describe(tmp_path, keys=""), Clients(at_s=0, for_s=2, number=3), length_s=3)
     with ThreadPoolExecutor(1) as thread:
         thread.submit(crash_n2)
-        run = run_case(case, runs=tmp_path / "runs", world="live")
+        run = run_case(case, runs=tmp_path / "runs", backend="live")
     assert run.verdict == Verdict.CRASH, explain(run.stored)
     assert result_of(run, "outcome").verdict == Verdict.VALID
     evidence = run.stored.evidence()
@@ -185,7 +185,7 @@ def test_no_node_of_a_system_without_a_disk_ever_restarts(first: str, tmp_path: 
         workload="plain",
         body=Rounds(rounds=(PlannedRound(first), *counted_cut, PlannedRound("minority_dies"))),
     )
-    run = run_case(case, runs=tmp_path / "runs", world="live", round_file=write_rounds(tmp_path))
+    run = run_case(case, runs=tmp_path / "runs", backend="live", round_file=write_rounds(tmp_path))
     assert run.verdict == Verdict.VALID, explain(run.stored)
     assert run.coverage.hit["crash"] == 1
     assert sorted(it.node for it in run.stored.evidence().records(Started)) == [*NODES]
@@ -226,7 +226,7 @@ def test_a_crash_after_a_stall_fails_a_pytest_test_and_a_valid_case_passes(tmp_p
 def test_a_wrong_json_path_is_reported_with_the_response(right: str, wrong: str, body: str, tmp_path: Path) -> None:
     system = Path(describe(tmp_path))
     system.write_text(system.read_text().replace(right, wrong))
-    reason = run_case(case_of(str(system)), runs=tmp_path, world="live").decisive.reason
+    reason = run_case(case_of(str(system)), runs=tmp_path, backend="live").decisive.reason
     assert "`raft.typo`" in reason, reason
     assert body in reason
     assert "--timeout-scale" not in reason

@@ -39,16 +39,16 @@ def case_of(*faults: AnyAction, length_s: float, seeded_bug: str | None = None) 
     return Case(settings=Settings().with_profile("low-latency"), seeded_bug=seeded_bug, body=schedule)
 
 
-def run_from_file(case: Case, world: str, folder: Path) -> Run:
+def run_from_file(case: Case, backend: str, folder: Path) -> Run:
     file = folder / "case.json"
     file.write_bytes(case.to_json())
-    return run_case(case_file.load(file), runs=folder / "runs", world=world)
+    return run_case(case_file.load(file), runs=folder / "runs", backend=backend)
 
 
-@pytest.mark.parametrize("world", ["live", "simulated"])
-def test_faults_start_in_order_and_all_end(world: str, tmp_path: Path) -> None:
+@pytest.mark.parametrize("backend", ["live", "simulated"])
+def test_faults_start_in_order_and_all_end(backend: str, tmp_path: Path) -> None:
     case = case_of(*FAULTS, length_s=4.5)
-    run = run_from_file(case, world, tmp_path)
+    run = run_from_file(case, backend, tmp_path)
     assert run.verdict is Verdict.VALID, explain(run.stored)
     evidence = read(run.folder).evidence()
     began, ended = list(evidence.records(FaultBegan)), list(evidence.records(FaultEnded))
@@ -58,15 +58,15 @@ def test_faults_start_in_order_and_all_end(world: str, tmp_path: Path) -> None:
     started_s = next(record["at_s"] for record in evidence.traces["n3"] if record["event"] == "start")
     assert started_s >= over_s, "n3 started before its initial crash ended"
     assert Join("n4") in [operation.request for operation in evidence.history]
-    if world == "simulated":  # On a busy machine, the join may not succeed within its three seconds.
+    if backend == "simulated":  # On a busy machine, the join may not succeed within its three seconds.
         assert any("n4" in record.get("voters", ()) for record in evidence.traces["n1"]), "n4 did not join"
     assert recheck(run.stored).agrees, "the stored evidence gives the same findings"
 
 
-@pytest.mark.parametrize("world", long_except(["simulated"], ["live", "simulated"]))
-def test_seeded_bug_in_case_file_is_detected(world: str, tmp_path: Path) -> None:
+@pytest.mark.parametrize("backend", long_except(["simulated"], ["live", "simulated"]))
+def test_seeded_bug_in_case_file_is_detected(backend: str, tmp_path: Path) -> None:
     """A node that never adopts a higher term cannot follow any leader."""
-    run = run_from_file(case_of(length_s=0.5, seeded_bug="stuck_terms").with_timeout_scale(0.2), world, tmp_path)
+    run = run_from_file(case_of(length_s=0.5, seeded_bug="stuck_terms").with_timeout_scale(0.2), backend, tmp_path)
     violated = {result.check: result.rule for result in run.results if result.verdict.is_violation}
     assert run.verdict == Verdict.OUTAGE, explain(run.stored)
     assert violated.get("service_recovers") == "never"
@@ -86,7 +86,7 @@ def test_a_node_that_exits_at_its_restart_ends_the_case_with_its_last_output(tmp
     schedule = Schedule(nodes=("n1",), members=("n1",), length_s=1.2, faults=faults)
     # With this timeout scale, a run that waits for its deadline exceeds the test's time limit.
     case = Case(seeded_bug="forget_term", settings=Settings(timeout_scale=100).with_profile("tight"), body=schedule)
-    run = run_case(case, runs=tmp_path, world="live")
+    run = run_case(case, runs=tmp_path, backend="live")
     with (out := Console(width=200)).capture() as printed:
         print_run(out, run)
     assert re.search(r"(?s)n1 exited with status 2.*raft.db is damaged.*n1 was killed.*n1 started", printed.get())

@@ -36,7 +36,7 @@ def run_once(name: str, control: Control, seed: int, runs: Path) -> Run:
             rounds=tuple(planned_round(name, control.turns * seed + number) for number in range(control.turns)),
         ),
     )
-    return run_case(case, runs=runs, world="live", round_file=IDLE if name == "idle" else None)
+    return run_case(case, runs=runs, backend="live", round_file=IDLE if name == "idle" else None)
 
 
 @live

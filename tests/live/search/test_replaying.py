@@ -69,7 +69,7 @@ def test_signal_stops_all_clusters_and_reports_finished_attempts(
     send: Callable[[int, int], None], number: int, status: int, suffix: str, bench: Start, tmp_path: Path
 ) -> None:
     """A terminal signals the whole process group, and `kill` a single process."""
-    replay = bench("replay", RELIABLE_CASE, "--world", "live", "--jobs", "2", "--attempts", "99", "--json")
+    replay = bench("replay", RELIABLE_CASE, "--backend", "live", "--jobs", "2", "--attempts", "99", "--json")
     wait_until(lambda: re.search("(?m)^INVALID", replay.stdout()), "the first attempt ends", 60, seen=replay.stdout)
     wait_until(lambda: len(list(tmp_path.glob("forget_vote/*/nodes/n1/trace.jsonl"))) > 2, "others are under way")
     started = psutil.Process(replay.pid).children(recursive=True)
@@ -88,7 +88,7 @@ def test_each_attempt_reports_why_its_cluster_did_not_start(bench: Start, tmp_pa
     broken_toxiproxy.write_text('#!/bin/sh\n[ "$1" = -version ] && echo toxiproxy-server version 9\n')
     broken_toxiproxy.chmod(0o755)
     replay = bench(
-        "replay", RELIABLE_CASE, "--world", "live", "--attempts", "2", "--repeat", "1", server=broken_toxiproxy
+        "replay", RELIABLE_CASE, "--backend", "live", "--attempts", "2", "--repeat", "1", server=broken_toxiproxy
     )
     output = final_output(replay)
     assert replay.returncode == 2, output

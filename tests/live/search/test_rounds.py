@@ -97,7 +97,7 @@ def run_once(name: str, bug: str, seed: int, runs: Path) -> Run:
             rounds=tuple(planned_round(name, control.turns * seed + number) for number in range(count)),
         ),
     )
-    return run_case(case, runs=runs, world="live")
+    return run_case(case, runs=runs, backend="live")
 
 
 @pytest.mark.timeout(600)  # The recovery phase waits a minute for a cluster that never recovers.
@@ -126,7 +126,7 @@ def test_a_search_ends_a_case_at_the_outage_that_makes_a_round_time_out(tmp_path
     case = Case(
         system=f"{TOY}@bug=quorum_too_large", settings=SETTINGS, workload="keys", body=Rounds(nodes=5, rounds=rounds)
     )
-    run = run_case(case, runs=tmp_path, world="live", search=SearchContext(as_listed))
+    run = run_case(case, runs=tmp_path, backend="live", search=SearchContext(as_listed))
     assert run.verdict is Verdict.OUTAGE
     assert len(list(run.stored.evidence().records(RoundEnded))) == 1
 

@@ -99,7 +99,7 @@ def test_etcd_survives_random_faults_and_nothing_leaks(tmp_path: Path, toxiproxy
     before = count_resources()
     settings = Settings().with_profile("low-latency")
     case = Case(settings=settings, system=SYSTEM, workload="register", body=schedule).with_body(retries=False)
-    done = run_case(case, runs=tmp_path, world="live")
+    done = run_case(case, runs=tmp_path, backend="live")
     assert done.verdict is Verdict.VALID, explain(done.stored)
 
     def has_given_all_back() -> bool:  # There may be fewer: `before` includes the idle threads of earlier tests.

@@ -96,7 +96,7 @@ def test_a_search_performs_the_operations(tmp_path: Path) -> None:
     (tmp_path / "system.toml").write_text(SEALED)
     (tmp_path / "client.py").write_text(CLIENT)
     case = SearchSpace(system=SystemSpec(str(tmp_path))).with_rounds([ROUNDS["interrupted_operation"]]).case_of(0)
-    done = run_case(case.with_body(rounds=case.body.entries[:1]), runs=tmp_path / "runs", world="live")
+    done = run_case(case.with_body(rounds=case.body.entries[:1]), runs=tmp_path / "runs", backend="live")
     assert Perform("compact") in [operation.request for operation in done.stored.evidence().history]
 
 

@@ -75,7 +75,7 @@ def test_a_case_reads_back_acknowledged_writes(tmp_path: Path, toxiproxy: Path) 
     system, clients = str(TOYS / "register.toml"), Clients(at_s=0, for_s=1, number=1)
     schedule = Schedule(nodes=("n1", "n2", "n3"), members=("n1", "n2", "n3"), length_s=1, faults=(clients,))
     case = Case(workload="keys", system=system, body=schedule).with_body(retries=False)
-    done = run_case(case, runs=tmp_path, world="live")
+    done = run_case(case, runs=tmp_path, backend="live")
     kept = next(result for result in done.results if result.check == "acknowledged_writes_survive")
     assert kept.verdict is Verdict.VALID, explain(done.stored)
     assert case_file.read(done.folder / "case.json").system == system
@@ -118,8 +118,8 @@ def test_a_scenario_that_the_config_rules_out_is_skipped_before_any_node_starts(
 @pytest.mark.long
 def test_etcd_described_in_toml_passes_kill_leader(tmp_path: Path, toxiproxy: Path) -> None:
     require_program("etcd")
-    system, world = str(TOYS / "etcd.toml"), "live"
-    done = run_test(test_basics.test_kill_leader, tmp_path, world=world, system=system)
+    system, backend = str(TOYS / "etcd.toml"), "live"
+    done = run_test(test_basics.test_kill_leader, tmp_path, backend=backend, system=system)
     assert done.verdict is Verdict.VALID, explain(done.stored)
     with unopened(plan(1, system=system), tmp_path, toxiproxy) as found, found:
         client = found.client(found.wait_for_leader())
@@ -345,7 +345,7 @@ def test_a_node_may_exit_after_asking_for_an_operator(
     faults = (Crash(at_s=0, for_s=0.1, node="n1"),)
     schedule = Schedule(nodes=("n1", "n2", "n3"), members=("n1", "n2", "n3"), length_s=1, faults=faults)
     case = Case(workload="keys", system=str(tmp_path), body=schedule).with_body(retries=False)
-    run = run_case(case, runs=tmp_path / "runs", world="live")
+    run = run_case(case, runs=tmp_path / "runs", backend="live")
     (found,) = (found for found in run.results if found.check == "no_node_crashes")
     assert found.verdict == verdict, explain(run.stored)
     assert len(found.waived) == (verdict is Verdict.VALID)
@@ -369,7 +369,7 @@ def test_a_case_is_an_error_if_a_node_never_reports_its_status(tmp_path: Path, m
     system.write_text((TOYS / "register.toml").read_text() + '[leader]\ncommand = "sh leader.sh"\nname = "leader"\n')
     schedule = Schedule(nodes=("n1", "n2"), members=("n1", "n2"), length_s=1, faults=())
     case = Case(workload="keys", system=str(system), body=schedule).with_body(retries=False)
-    run = run_case(case, runs=tmp_path, world="live")
+    run = run_case(case, runs=tmp_path, backend="live")
     assert run.verdict == Verdict.ERROR, explain(run.stored)
     assert "sh exited" in run.decisive.reason
 

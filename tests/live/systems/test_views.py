@@ -63,7 +63,7 @@ def test_a_fault_that_outlasts_the_lists_finds_a_node_that_never_rejoins(name: s
         system=f"{SYSTEM}@seeded_bug={seeded_bug}", workload="keys", settings=Settings(timeout_scale=0.2), body=body
     )
 
-    done = run_case(case, runs=tmp_path, world="live")
+    done = run_case(case, runs=tmp_path, backend="live")
 
     assert done.verdict is Verdict.OUTAGE, explain(done.stored)
     assert "not list" in done.decisive.reason

@@ -76,7 +76,7 @@ def test_a_case_is_checked_by_its_workload(copy: Path, tmp_path: Path, shared_by
     case = Case(workload="tally", body=Rounds(nodes=2, left_out=("delay",), rounds=(PlannedRound("full_restart"),)))
     (tmp_path / "case.json").write_bytes(case.to_json())
     system = describe(tmp_path, CLIENT % shared_by)
-    done = bench(copy, "replay", tmp_path / "case.json", "--world", "live", "--system", system)
+    done = bench(copy, "replay", tmp_path / "case.json", "--backend", "live", "--system", system)
     run = store.find(copy / "runs", "last")
     results = run.results()
     assert results is not None, done.stderr

@@ -112,4 +112,4 @@ def test_recorded_operations_reach_the_check(second: str, verdict: Verdict, tmp_
             assert [*cluster.history][-1].outcome is Outcome.UNKNOWN
 
     checks = (linearizable_as(Lock),)
-    assert run_test(acquire_twice, tmp_path, world="simulated", nodes=1, checks=checks).verdict is verdict
+    assert run_test(acquire_twice, tmp_path, backend="simulated", nodes=1, checks=checks).verdict is verdict

@@ -47,7 +47,7 @@ def simulate_clusters(monkeypatch: pytest.MonkeyPatch, result_of: Callable[[int]
     """Replace real processes. `result_of` gets the seed of each case, and replaces the findings of its run."""
 
     def run_simulated(case: Case, **options: Any) -> Run:
-        run = run_case(case, **options | {"world": "simulated"})
+        run = run_case(case, **options | {"backend": "simulated"})
         return replace(run, results=(result_of(case.seed),)) if result_of else run
 
     monkeypatch.setattr("bench.search.case_runner.run_case", run_simulated)

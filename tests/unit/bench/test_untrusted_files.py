@@ -82,7 +82,7 @@ def write_case(system: str) -> Path:
 
 @pytest.fixture(scope="module")
 def invalid_run(tmp_path_factory: pytest.TempPathFactory) -> Path:
-    run = run_case(CASE, runs=tmp_path_factory.mktemp("runs"), world="simulated", name="sent")
+    run = run_case(CASE, runs=tmp_path_factory.mktemp("runs"), backend="simulated", name="sent")
     assert run.verdict is Verdict.INVALID
     return run.folder
 
@@ -143,10 +143,10 @@ def test_the_users_system_replaces_that_of_the_case() -> None:
 
 def test_a_folder_does_not_shadow_a_shipped_system() -> None:
     Path("mydb").rename("nats")
-    assert "cannot simulate nats:" in bench("replay", write_case("nats"), "--world", "simulated").output
+    assert "cannot simulate nats:" in bench("replay", write_case("nats"), "--backend", "simulated").output
     assert (
         "cannot simulate nats:"
-        in bench("replay", write_case("nats"), "--system", "nats", "--world", "simulated").output
+        in bench("replay", write_case("nats"), "--system", "nats", "--backend", "simulated").output
     )
 
 
@@ -162,7 +162,7 @@ def test_the_installed_command_imports_nothing_from_the_working_folder() -> None
 
 @pytest.mark.parametrize("system", ["notes.py", "mydb", "/on/another/machine.toml", "a_later_system@1.0"])
 def test_a_run_is_shown_and_checked_from_its_folder_alone(system: str, invalid_run: Path) -> None:
-    run = forge(invalid_run, {"system": system, "seeded_bug": "a_later_seeded_bug"}, file="notes.py", world="live")
+    run = forge(invalid_run, {"system": system, "seeded_bug": "a_later_seeded_bug"}, file="notes.py", backend="live")
     for arguments in (["runs"], ["show", run], ["show", run, "--svg", "run.svg"], ["check", run, "--to", "jepsen"]):
         assert bench(*arguments).exit_code == 0, arguments
     assert "same as the stored findings" in bench("check", run).output
@@ -211,7 +211,7 @@ def test_links_in_a_run_neither_read_nor_overwrite_other_files(invalid_run: Path
 
 def test_text_in_a_run_does_not_become_markup(invalid_run: Path) -> None:
     markup = '"><injected onload="x"/>'
-    run = forge(invalid_run, {"system": markup}, name=markup, world=markup, checksums={})
+    run = forge(invalid_run, {"system": markup}, name=markup, backend=markup, checksums={})
     for file in (*run.rglob("*.jsonl"), run / store.VERDICT):
         # A fault with an invalid node name is refused, so the lines that begin a fault stay as they are.
         texts = r'(?m)(^.*"FaultBegan".*$)|("(?:key|value|result|reason|role|words|client|node|check)": ?")'

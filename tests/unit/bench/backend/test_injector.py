@@ -61,7 +61,7 @@ class Wire:
     def __init__(self) -> None:
         self.cluster = SimulatedCluster(plan(3, seed=1))
         self.network = self.cluster.network
-        self.links = self.cluster.backend.world.network.links
+        self.links = self.cluster.backend.simulator.network.links
         self.arrived: list[int] = []
         self.links[LINK].receive = self.arrived.append
 
@@ -305,15 +305,15 @@ def set_up(*faults: AnyAction, length_s: float, **settings: float) -> tuple[Simu
 def sample_n3(*faults: AnyAction) -> list[tuple[bool, float, bool, float]]:
     """Run the faults and return samples of n3: running, disk latency, disk full and clock rate."""
     cluster, case = set_up(BUSY, *faults, length_s=6, clock_spread=0.0)
-    world = cluster.backend.world
+    backend = cluster.backend.simulator
     samples: list[tuple[bool, float, bool, float]] = []
 
     def sample(_: None) -> None:
-        node = world.nodes["n3"]
+        node = backend.nodes["n3"]
         samples.append((node.running, node.disk.extra_s, node.disk.full, node.clock.rate))
 
     for at_s in SAMPLE_TIMES_S:
-        world.engine.at(at_s, sample)
+        backend.engine.at(at_s, sample)
     with cluster.backend.opened():
         run_with_recovery(cluster, case)
         assert_recovered(cluster)
@@ -373,7 +373,7 @@ def test_scheduled_link_faults_end_independently(first: str, second: str, over: 
     cluster, case = set_up(*faults, length_s=5)
     states: list[LinkState] = []
     for at_s in (1.5, 2.5, 3.5, 4.5):
-        cluster.backend.world.engine.at(at_s, lambda _: states.append(cluster.network.state()[Link("n1", "n2")]))
+        cluster.backend.simulator.engine.at(at_s, lambda _: states.append(cluster.network.state()[Link("n1", "n2")]))
     with cluster.backend.opened():
         run_with_recovery(cluster, case)
         assert_recovered(cluster)
@@ -436,9 +436,9 @@ def test_latest_disk_latency_survives_a_wipe(
     cluster.begin(SlowDisk("n3", 40))
     cluster.begin(SlowDisk("n3", 20))
     cluster.restart("n3", wipe=True)
-    assert cluster.backend.world.nodes["n3"].disk.extra_s == 0.02
+    assert cluster.backend.simulator.nodes["n3"].disk.extra_s == 0.02
     cluster.heal("n3", only=SlowDisk)
-    assert cluster.backend.world.nodes["n3"].disk.extra_s == 0
+    assert cluster.backend.simulator.nodes["n3"].disk.extra_s == 0
 
 
 def test_restart_clears_a_full_disk_but_not_a_slow_one(cluster: SimulatedCluster) -> None:
@@ -448,8 +448,8 @@ def test_restart_clears_a_full_disk_but_not_a_slow_one(cluster: SimulatedCluster
         cluster.wait_until(lambda: not cluster.is_running("n3"), "n3 exits")
     cluster.restart("n3")
     cluster.wait_until_converged()
-    assert not cluster.backend.world.nodes["n3"].disk.full
-    assert cluster.backend.world.nodes["n3"].disk.extra_s == 0.02
+    assert not cluster.backend.simulator.nodes["n3"].disk.full
+    assert cluster.backend.simulator.nodes["n3"].disk.extra_s == 0.02
 
 
 def test_wiped_bootstrap_node_does_not_bootstrap_again(cluster: SimulatedCluster) -> None:

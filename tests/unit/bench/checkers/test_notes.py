@@ -196,7 +196,7 @@ def test_a_bench_failure_decides_only_a_run_that_would_pass(
         if error:
             raise error
 
-    run = run_test(scenario, tmp_path, world="simulated")
+    run = run_test(scenario, tmp_path, backend="simulated")
     assert run.verdict == verdict
     assert STALL.detail in (run.decisive.notes[0] if error else run.decisive.reason)
 

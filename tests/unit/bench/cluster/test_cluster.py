@@ -126,7 +126,7 @@ def test_wait_until_faults_hit_requires_a_faulty_link(links: list[Link] | None) 
 
 def test_clock_rate_is_restored_after_drift() -> None:
     cluster = SimulatedCluster(plan(1, seed=1))
-    clock = cluster.backend.world.nodes["n1"].clock
+    clock = cluster.backend.simulator.nodes["n1"].clock
     original_rate = clock.rate
     with cluster.inject(ClockDrift("n1", 1.5)):
         assert clock.rate == 1.5

@@ -118,7 +118,7 @@ class LateCrash(SimulatedBackend):
     """A cluster in which a node exits just before the final check."""
 
     def check_final_state(self) -> None:
-        self.world.nodes["n2"].ended("injected exit")
+        self.simulator.nodes["n2"].ended("injected exit")
         super().check_final_state()
 
 
@@ -136,7 +136,7 @@ class LostMajority(SimulatedBackend):
         super().pass_time(until_s)
         for node in ("n2", "n3") if until_s >= BEFORE_S + 3.0 else ():
             if self.processes.exists(node):
-                self.world.nodes[node].ended("injected exit")
+                self.simulator.nodes[node].ended("injected exit")
 
     def status(self, node: str, key: str = "") -> NodeStatus | None:
         """Report no status once the majority is lost, so that the cluster never converges."""

@@ -38,10 +38,10 @@ def clusters(runs: Path) -> Iterator[dict[str, Recording]]:
     """Register one cluster from `up` and one from `replay --keep`."""
     with (
         store.Recording(
-            runs, Manifest(kind=RunKind.UP, name=f"up-{LONG_NAME}", world="live", plan=plan(3), profile="tight")
+            runs, Manifest(kind=RunKind.UP, name=f"up-{LONG_NAME}", backend="live", plan=plan(3), profile="tight")
         ) as up,
         store.Recording(
-            runs, Manifest(kind=RunKind.TEST, name="doomed[leader]", world="live", plan=plan(2, spare=1))
+            runs, Manifest(kind=RunKind.TEST, name="doomed[leader]", backend="live", plan=plan(2, spare=1))
         ) as kept,
     ):
         recordings = {LONG_NAME: up, "doomed": kept}

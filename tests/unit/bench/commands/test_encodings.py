@@ -56,7 +56,7 @@ def test_case_is_read_in_any_encoding(tmp_path: Path, encoding: str) -> None:
         ("{}", "replay ack_on_append"),
         ("{}", "up 3 --detach --name latin1"),
         ("{}", "explore --seeds 1 --jobs 1"),
-        (".", "replay case.json --rounds {}/mine.py --world simulated"),
+        (".", "replay case.json --rounds {}/mine.py --backend simulated"),
     ],
 )
 def test_path_that_is_not_utf8_is_refused_in_one_line(

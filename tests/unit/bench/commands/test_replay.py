@@ -75,7 +75,7 @@ def test_repeat_runs_the_schedule_again(tmp_path: Path) -> None:
     [
         ("shrink CASE", "tools.fuzz_node CASE --shrink"),
         ("replay CASE --attempts 2", "--attempts is for real processes"),
-        ("replay CASE --system etcd --world simulated", "add --world live"),
+        ("replay CASE --system etcd --backend simulated", "add --backend live"),
         ("replay gone.json", "gone.json: No such file"),
         ("replay last", "there is no run 'last'"),
     ],

@@ -41,7 +41,7 @@ def bench(*arguments: object) -> Result:
 
 
 def stored_run(runs: Path, scenario: Callable[[Cluster], None] = test_basics.test_three_nodes, **options: Any) -> Path:
-    return run_test(scenario, runs, world="simulated", seed=7, **options).folder
+    return run_test(scenario, runs, backend="simulated", seed=7, **options).folder
 
 
 @pytest.fixture(scope="module")
@@ -65,7 +65,7 @@ def start_up_run(runs: Path) -> store.Recording:
     """Start recording an `up` run."""
     checks = ["no_node_crashes", "one_leader_at_a_time", "traces_follow_raft"]
     return store.Recording(
-        runs, Manifest(kind=RunKind.UP, name="up-default", world="live", plan=plan(3), checks=tuple(checks))
+        runs, Manifest(kind=RunKind.UP, name="up-default", backend="live", plan=plan(3), checks=tuple(checks))
     )
 
 
@@ -80,7 +80,7 @@ def test_runs_are_listed_newest_first_in_a_hundred_columns(runs: Path, monkeypat
         stored_run(runs, needs=["prometheus"]),
     )
     heading, *printed = bench("runs").output.splitlines()
-    assert heading.split() == ["run", "name", "world", "verdict", "age", "size"]
+    assert heading.split() == ["run", "name", "backend", "verdict", "age", "size"]
     # A long name wraps within its column.
     lines, below = ([line for line in printed if line.startswith(" ") is indented] for indented in (False, True))
     assert "".join([lines[1].split()[1], *(line.strip() for line in below)]) == LONG

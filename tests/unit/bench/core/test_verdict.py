@@ -39,7 +39,7 @@ def test_a_failure_of_the_bench_precedes_the_errors_that_it_may_have_caused() ->
 @pytest.mark.long
 def test_headline_and_explanation_take_the_divergence_and_not_its_timeout(tmp_path: Path) -> None:
     case = Case.from_json((Path(known_bugs.__file__).parent / "cases" / "no_prev_check.json").read_bytes())
-    run = run_case(case, runs=tmp_path, world="simulated", visibility=Visibility.TRACES)
+    run = run_case(case, runs=tmp_path, backend="simulated", visibility=Visibility.TRACES)
     assert "service_recovers" in {result.check for result in run.results if result.verdict is Verdict.OUTAGE}
     explanation = view_of(run.stored).explanation
     assert explanation is not None

@@ -139,7 +139,7 @@ def test_bypass_is_a_note_on_a_failure(error: Exception, verdict: Verdict, tmp_p
             cluster.backend.timeline.record(Bypassed(cluster.now_s, Link("n1", "n2"), "here to there"))
             raise error
 
-    run = run_test(scenario, tmp_path, world="simulated")
+    run = run_test(scenario, tmp_path, backend="simulated")
     assert run.results[0].verdict is verdict
     assert any("n1->n2 was bypassed" in note for note in run.results[0].notes)
 

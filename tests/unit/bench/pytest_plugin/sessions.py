@@ -22,4 +22,4 @@ pytestmark = pytest.mark.cluster(checks=[*CLIENTS, no_bad_key])
 
 def run(pytester: pytest.Pytester, tests: str, *options: str) -> pytest.RunResult:
     pytester.makepyfile(test_it=PREAMBLE + tests)
-    return pytester.runpytest(*PLUGIN, "--cluster-world=simulated", *options)
+    return pytester.runpytest(*PLUGIN, "--cluster-backend=simulated", *options)

@@ -26,7 +26,7 @@ OPTIONS = {
     "system": "konsul",
     "seeded_bug": "forget_term",
     "profile": "tight",
-    "world": "simulated",
+    "backend": "simulated",
     "seeds": "7-7",
     "timeout_scale": "2",
     "runs": "kept",
@@ -58,7 +58,7 @@ def test_the_options_replace_the_marker(pytester: pytest.Pytester, ini: str, arg
     pytester.makepyfile(test_it=MARKED.format(""))
     pytester.runpytest(*PLUGIN, *arguments).assert_outcomes(passed=1)
     manifest = only_manifest(pytester.path / "kept")
-    assert manifest.world == "simulated"
+    assert manifest.backend == "simulated"
     assert manifest.plan.seeded_bug == "forget_term"
     assert manifest.plan.seed == 7
     assert manifest.plan.settings == Settings(timeout_scale=2).with_profile("tight")
@@ -123,7 +123,7 @@ def test_a_path_is_relative_to_the_place_that_names_it(
 @pytest.mark.parametrize(
     ("option", "message"),
     [
-        ("--cluster-world=mars", "no world 'mars'"),
+        ("--cluster-backend=mars", "no backend 'mars'"),
         ("--cluster-seeded-bug=magic", "no seeded bug 'magic'"),
         ("--cluster-profile=magic", "no profile 'magic'"),
         ("--cluster-seeds=9-1", "9-1"),

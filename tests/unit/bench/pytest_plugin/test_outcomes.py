@@ -68,7 +68,7 @@ def test_it(cluster_factory):
 
 def test_a_missing_program_is_an_error(pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("bench.pytest_plugin.runs.why_unavailable", lambda: None)
-    result = run(pytester, "def test_it(cluster): pass", "--cluster-world=live", "--cluster-system=etcd@./missing")
+    result = run(pytester, "def test_it(cluster): pass", "--cluster-backend=live", "--cluster-system=etcd@./missing")
     result.assert_outcomes(errors=1)
     result.stdout.fnmatch_lines(["*/missing *"])
 

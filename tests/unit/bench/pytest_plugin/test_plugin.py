@@ -39,7 +39,7 @@ def test_ctrl_c_during_the_checks_raises_nothing_out_of_pytest(
 
     monkeypatch.setattr(f"bench.runs.runner.Session.{step}", interrupt)
     pytester.makepyfile(f"def test_it({fixture}): pass")
-    result = pytester.runpytest(*PLUGIN, "--cluster-world=simulated", no_reraise_ctrlc=True)
+    result = pytester.runpytest(*PLUGIN, "--cluster-backend=simulated", no_reraise_ctrlc=True)
     assert result.ret == pytest.ExitCode.INTERRUPTED
 
 
@@ -314,7 +314,7 @@ def test_a_case_that_never_meets_its_precondition_is_skipped(
     monkeypatch.setattr("bench.pytest_plugin.runs.fetch", lambda *_: None)
     monkeypatch.setattr("bench.runs.recurrence.MAX_FUTILE_ATTEMPTS", 1)
     monkeypatch.setattr(
-        "bench.pytest_plugin.cases.run_case", lambda case, world, **rest: run_case(case, world="simulated", **rest)
+        "bench.pytest_plugin.cases.run_case", lambda case, backend, **rest: run_case(case, backend="simulated", **rest)
     )
     result = pytester.runpytest(*PLUGIN, *options)
     result.assert_outcomes(skipped=1)

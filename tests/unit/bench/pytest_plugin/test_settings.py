@@ -28,7 +28,7 @@ def _system_with_a_timeout_scale_of_2(monkeypatch: pytest.MonkeyPatch) -> None:
 def manifests_of(pytester: pytest.Pytester, tests: str, *options: str) -> list[Manifest]:
     pytester.makepyfile(test_it=tests)
     plugin = ("--disable-plugin-autoload", "-p", "bench.pytest_plugin")
-    pytester.runpytest(*plugin, "--cluster-world=simulated", "--cluster-runs=runs", *options)
+    pytester.runpytest(*plugin, "--cluster-backend=simulated", "--cluster-runs=runs", *options)
     return [store.read(folder).manifest for folder in pytester.path.glob("runs/*/*/")]
 
 
@@ -61,6 +61,6 @@ def test_the_workload_of_the_marker_replaces_that_of_the_command_line(pytester: 
 def test_a_generated_test_has_the_settings_of_its_case(pytester: pytest.Pytester, settings: Settings) -> None:
     violation = KeptViolation(verdict="CRASH", signature=FailureSignature("crash"), reproduced=6, attempts=6)
     case = Case(seed=7, settings=settings, violation=violation, body=Rounds(rounds=(PlannedRound(ROUND),)))
-    found = run_case(case, runs=pytester.path / "found", world="simulated")
+    found = run_case(case, runs=pytester.path / "found", backend="simulated")
     (manifest,) = manifests_of(pytester, as_test(found.stored).source)
     assert manifest.plan == case.plan

@@ -24,7 +24,7 @@ UNLIMITED = "def test_it(cluster): assert not is_limited()"
 
 def run(pytester: pytest.Pytester, tests: str, *options: str) -> pytest.RunResult:
     pytester.makepyfile(test_it=PREAMBLE + tests)
-    return pytester.runpytest("-p", "bench.pytest_plugin", "--cluster-world=simulated", *options)
+    return pytester.runpytest("-p", "bench.pytest_plugin", "--cluster-backend=simulated", *options)
 
 
 @pytest.mark.parametrize("name", HANGING)

@@ -109,7 +109,7 @@ def test_only_a_failed_test_gets_notes_on_the_faults_of_an_application(verdict: 
 
 
 def test_the_last_lines_of_an_application_lead_the_log_of_a_failed_test(tmp_path: Path) -> None:
-    run = run_test(test_basics.test_three_nodes, tmp_path, world="simulated").stored
+    run = run_test(test_basics.test_three_nodes, tmp_path, backend="simulated").stored
     lines = [("n1", 2, "ready"), ("worker", 2, "count 1"), ("worker", 3, "count 2"), ("worker", 5.9, "too late")]
     (run.folder / LOG).write_text("".join(f"{name} {at_s:9.4f} INFO    log: {text}\n" for name, at_s, text in lines))
     first, _ = log_excerpts(run, Evidence((), {}, (Started(0, "n1"), *TIMELINE)), FAILED).items()

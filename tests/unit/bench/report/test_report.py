@@ -46,7 +46,7 @@ def bench(*arguments: object) -> Result:
 def run_three_nodes(
     runs: Path, scenario: Callable[[Cluster], None] = test_basics.test_three_nodes, **options: Any
 ) -> Run:
-    run = run_test(scenario, runs, world="simulated", seed=7, **options)
+    run = run_test(scenario, runs, backend="simulated", seed=7, **options)
     write(run.stored)
     return run
 
@@ -68,7 +68,7 @@ def test_show_begins_with_the_failure_and_omits_checks_that_did_not_apply(runs: 
 def test_report_describes_explains_and_reproduces_violation(
     runs: Path,
 ) -> None:
-    result = run_case(case_file.load(BUGS["no_prev_check"].case_file), runs=runs, world="simulated", name="bug")
+    result = run_case(case_file.load(BUGS["no_prev_check"].case_file), runs=runs, backend="simulated", name="bug")
     write(result.stored)
     page = page_of(result.folder)
     violation = result.decisive
@@ -154,7 +154,7 @@ def test_checks_have_descriptions() -> None:
 
 
 def test_run_in_progress_has_a_report(runs: Path) -> None:
-    with store.Recording(runs, Manifest(kind=RunKind.UP, name="up-default", world="live", plan=plan(3))) as recording:
+    with store.Recording(runs, Manifest(kind=RunKind.UP, name="up-default", backend="live", plan=plan(3))) as recording:
         recording.add_to_timeline(Killed(1.0, "n1"))
         result = bench("show", "last", "--svg", runs / "run.svg")
         assert result.exit_code == 0, result.output

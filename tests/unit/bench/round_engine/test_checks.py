@@ -27,7 +27,9 @@ CRASH = "crash (panic: no log)"
 def run_once(search: SearchContext, runs: Path, *names: str) -> Run:
     case = case_of(*names)
     own = write_rounds(runs)
-    return run_case(case, runs=runs, world="simulated", visibility=Visibility.BLACK_BOX, search=search, round_file=own)
+    return run_case(
+        case, runs=runs, backend="simulated", visibility=Visibility.BLACK_BOX, search=search, round_file=own
+    )
 
 
 @pytest.fixture
@@ -108,7 +110,7 @@ def test_a_wait_goes_on_while_another_violation_is_undecided(tmp_path: Path) -> 
 def test_an_invalid_is_reported_before_the_recovery_of_its_case(tmp_path: Path) -> None:
     search = SearchContext(as_listed)
     case = case_of(FAILING, seeded_bug="ack_on_append")
-    run = run_case(case, runs=tmp_path, world="simulated", visibility=Visibility.BLACK_BOX, search=search)
+    run = run_case(case, runs=tmp_path, backend="simulated", visibility=Visibility.BLACK_BOX, search=search)
     proof, recovery = search.events[-2:]
     assert run.verdict == Verdict.INVALID
     assert proof.verdict == Verdict.INVALID
@@ -123,7 +125,7 @@ def test_a_second_case_says_whether_the_search_has_its_violation(
     search = SearchContext(as_listed, ignored=ignored)
     case = case_of(FAILING, seeded_bug="ack_on_append")
     for _ in range(2):
-        run_case(case, runs=tmp_path, world="simulated", visibility=Visibility.BLACK_BOX, search=search)
+        run_case(case, runs=tmp_path, backend="simulated", visibility=Visibility.BLACK_BOX, search=search)
     assert search.events[-1].is_known is is_known
 
 
@@ -146,7 +148,7 @@ def test_a_transfer_that_never_succeeds_in_an_idle_cluster_is_an_outage(
 
 
 def test_a_follower_may_refuse_an_operators_request_for_ever(tmp_path: Path) -> None:
-    run = run_case(case_of("refused"), runs=tmp_path, world="simulated", round_file=write_rounds(tmp_path))
+    run = run_case(case_of("refused"), runs=tmp_path, backend="simulated", round_file=write_rounds(tmp_path))
     assert run.coverage.reached
     assert run.verdict is Verdict.VALID
     skipped = [result.reason for result in run.results if result.verdict is Verdict.SKIPPED]
@@ -156,7 +158,7 @@ def test_a_follower_may_refuse_an_operators_request_for_ever(tmp_path: Path) -> 
 def test_an_invalid_that_may_turn_out_to_be_ignored_is_not_reported_early(tmp_path: Path) -> None:
     search = SearchContext(as_listed, ignored=("lost write after cut",))
     case = case_of(FAILING, seeded_bug="ack_on_append")
-    run = run_case(case, runs=tmp_path, world="simulated", visibility=Visibility.BLACK_BOX, search=search)
+    run = run_case(case, runs=tmp_path, backend="simulated", visibility=Visibility.BLACK_BOX, search=search)
     assert run.verdict is Verdict.INVALID
     assert not any(event.result for event in search.events)
 

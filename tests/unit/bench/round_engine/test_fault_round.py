@@ -79,7 +79,7 @@ def run_once(folder: Path, *names: str, seeded_bug: str | None = None) -> Run:
         settings=ROUND_SETTINGS.with_profile("low-latency"),
         body=Rounds(rounds=rounds),
     )
-    return run_case(case, runs=folder / "runs", world="simulated", visibility=Visibility.BLACK_BOX, round_file=file)
+    return run_case(case, runs=folder / "runs", backend="simulated", visibility=Visibility.BLACK_BOX, round_file=file)
 
 
 def test_a_test_meets_its_precondition_each_time_among_other_rounds(tmp_path: Path) -> None:
@@ -130,7 +130,7 @@ def test_the_next_round_has_the_load_again_after_a_recovery(tmp_path: Path) -> N
 
 def test_the_function_stays_a_pytest_test(tmp_path: Path) -> None:
     (tmp_path / "test_partition.py").write_text(TESTS)
-    done = run_pytest(tmp_path, "--cluster-world=simulated", "-k", "survives or wrong")
+    done = run_pytest(tmp_path, "--cluster-backend=simulated", "-k", "survives or wrong")
     assert "1 failed, 1 passed" in done.stdout
 
 

@@ -177,7 +177,7 @@ def test_the_end_of_a_search_stops_further_rounds_but_no_recovery(ends_at: float
     run = run_case(
         case,
         runs=tmp_path,
-        world="simulated",
+        backend="simulated",
         round_file=write_rounds(tmp_path),
         search=SearchContext(as_listed, ends_at),
     )

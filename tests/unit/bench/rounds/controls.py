@@ -77,7 +77,7 @@ def run_once(name: str, control: Control, seed: int, runs: Path) -> Run:
         body=Rounds(nodes=control.nodes, left_out=("full_restart",) if control.seeded_bug else (), rounds=(planned,)),
     )
     file = None if planned.name in ROUNDS else IDLE
-    spec, test = prepare_case(case, world="simulated", visibility=control.visibility, round_file=file)
+    spec, test = prepare_case(case, backend="simulated", visibility=control.visibility, round_file=file)
     if control.needs_invariants:
         spec = dataclasses.replace(spec, observer=Invariants())
     with open_run(spec, runs) as session:

@@ -207,7 +207,7 @@ def test_a_mistake_in_the_options_is_named(options: str, words: str, tmp_path: P
 def test_a_known_bug_takes_the_options_of_a_case(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (file := tmp_path / "known.json").write_bytes(case_of("harmless").to_json())
     monkeypatch.setitem(THIRD_PARTY_BUGS, "known", SimpleNamespace(file=file, affected="konsul", fixed=None))
-    result = bench(tmp_path, "replay known --world live --attempts 2 --jobs 1 --rounds rounds.py --json")
+    result = bench(tmp_path, "replay known --backend live --attempts 2 --jobs 1 --rounds rounds.py --json")
     assert [(it["system"], it["attempts"]) for it in json.loads(result.stdout)] == [("konsul", {"VALID": 2})]
 
 

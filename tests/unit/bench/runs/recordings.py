@@ -19,6 +19,6 @@ CASE = Case(
 )
 
 
-def new(runs: Path, name: str = "kill_leader[n1-both_ways]", world: str = "simulated") -> Recording:
-    manifest = Manifest(kind=RunKind.CASE, name=name, world=world, plan=CASE.plan, checks=("state_machine_safety",))
+def new(runs: Path, name: str = "kill_leader[n1-both_ways]", backend: str = "simulated") -> Recording:
+    manifest = Manifest(kind=RunKind.CASE, name=name, backend=backend, plan=CASE.plan, checks=("state_machine_safety",))
     return store.Recording(runs, manifest, CASE)

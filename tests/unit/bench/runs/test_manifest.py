@@ -26,7 +26,7 @@ from tests.plans import plan
 )
 def test_the_title_has_the_version_and_options_but_no_path(system: str, version: str, title: str) -> None:
     planned = msgspec.structs.replace(plan(3), system=system)
-    assert Manifest(kind=RunKind.CASE, name="case", world="live", plan=planned, version=version).system_title == title
+    assert Manifest(kind=RunKind.CASE, name="case", backend="live", plan=planned, version=version).system_title == title
 
 
 @pytest.mark.parametrize(

@@ -57,7 +57,7 @@ def run(scenario: Callable[[Cluster], object], runs: Path, seeded_bug: str | Non
     def test(cluster: Cluster) -> None:
         scenario(cluster)
 
-    return run_test(test, runs, world="simulated", seeded_bug=seeded_bug)
+    return run_test(test, runs, backend="simulated", seeded_bug=seeded_bug)
 
 
 def verdict_with(
@@ -93,7 +93,7 @@ def verdict_with(
 
     monkeypatch.setattr(simulated, "SimulatedBackend", FailingBackend)
     with suppress(KeyboardInterrupt, OSError):
-        run_test(scenario, runs, world="simulated", nodes=1, checks=(check,))
+        run_test(scenario, runs, backend="simulated", nodes=1, checks=(check,))
     (stored,) = store.runs_in(runs).runs
     return stored.manifest.verdict
 
@@ -122,7 +122,7 @@ def test_a_run_whose_recovery_was_left_out_is_an_error(tmp_path: Path, monkeypat
 def test_an_assertion_of_the_bench_is_an_error_with_its_whole_traceback(tmp_path: Path) -> None:
     def start_twice(cluster: Cluster) -> None:
         assert isinstance(cluster, SimulatedCluster)
-        cluster.backend.world.nodes["n1"].start()
+        cluster.backend.simulator.nodes["n1"].start()
 
     outcome = run(start_twice, tmp_path).decisive
     assert outcome.verdict is Verdict.ERROR

@@ -57,14 +57,14 @@ def case(*faults: AnyAction, **fields: object) -> Case:
 
 
 def run(test: Callable[[Cluster], None], runs: Path, **options: Any) -> Run:
-    return run_test(test, runs, world="simulated", **options)
+    return run_test(test, runs, backend="simulated", **options)
 
 
 # Stored runs
 
 
 def test_recheck_agrees_with_the_run(tmp_path: Path) -> None:
-    result = run_round("full_disk[leader]", tmp_path, world="simulated")
+    result = run_round("full_disk[leader]", tmp_path, backend="simulated")
     rechecked = recheck(store.read(result.folder))
     assert rechecked.verdict == result.verdict
     assert rechecked.agrees
@@ -80,10 +80,10 @@ def test_seed_determines_the_run(tmp_path: Path) -> None:
 
 
 def test_manifest_records_parameters(tmp_path: Path) -> None:
-    result = run_test(test_basics.test_three_nodes, tmp_path, world="simulated", nodes=5, profile="default", seed=9)
+    result = run_test(test_basics.test_three_nodes, tmp_path, backend="simulated", nodes=5, profile="default", seed=9)
     manifest = store.read(result.folder).manifest
     assert manifest.name == "three_nodes"
-    assert manifest.world == "simulated"
+    assert manifest.backend == "simulated"
     assert manifest.profile == "default"
     assert manifest.plan == plan(5, profile="default", seed=9)
     assert manifest.checks == tuple(
@@ -119,7 +119,7 @@ def test_case_needs_one_fault_that_affects_traffic(tmp_path: Path) -> None:
     busy = Cut(at_s=2.0, for_s=1.0, sources=("leader",))
     clients = Clients(at_s=0.0, for_s=4.0, number=2)
     verdicts = [
-        run_case(case(clients, *faults), runs=tmp_path, world="simulated").verdict
+        run_case(case(clients, *faults), runs=tmp_path, backend="simulated").verdict
         for faults in ([silent], [silent, busy])
     ]
     assert verdicts == [Verdict.UNKNOWN, Verdict.VALID]
@@ -161,7 +161,7 @@ def test_case_with_unsupported_workload_is_skipped(
     variant = msgspec.structs.replace(NOISY, workload=workload).with_body(retries=retries)
     monkeypatch.setitem(NOT_SIMULATED, "set_all", "it writes one key")
     monkeypatch.setitem(NOT_SIMULATED, "deduplication", "it writes once")
-    result = run_case(variant, runs=tmp_path, world="simulated")
+    result = run_case(variant, runs=tmp_path, backend="simulated")
     assert result.verdict == Verdict.SKIPPED
     assert [check_result.check for check_result in result.results] == skipped
 
@@ -170,7 +170,7 @@ def test_omitted_faults_are_listed_and_a_case_without_any_is_unknown(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setitem(NOT_SIMULATED, "message_faults", "no message_faults here")
-    result = run_case(NOISY, runs=tmp_path, world="simulated")
+    result = run_case(NOISY, runs=tmp_path, backend="simulated")
     (left_out,) = [check_result for check_result in result.results if check_result.rule == LEFT_OUT]
     assert result.verdict == Verdict.UNKNOWN
     assert "every fault was left out" in result.decisive.reason
@@ -198,7 +198,7 @@ def test_full_bench_disk_aborts_without_verdict(tmp_path: Path, monkeypatch: pyt
     error = OSError(errno.ENOSPC, "no space left for a history")
     monkeypatch.setattr(SimulatedClientGroup, "start", Mock(side_effect=error))
     with pytest.raises(OSError, match="no space left for a history"):
-        run_case(case(), runs=tmp_path, world="simulated")
+        run_case(case(), runs=tmp_path, backend="simulated")
     (stored,) = store.runs_in(tmp_path).runs
     assert stored.state == RunState.ABORTED
     assert stored.manifest.verdict is None
@@ -206,7 +206,7 @@ def test_full_bench_disk_aborts_without_verdict(tmp_path: Path, monkeypatch: pyt
 
 def test_a_seeded_bug_is_never_left_out(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setitem(NOT_SIMULATED, "seeded_bugs", "no seeded bugs here")
-    result = run_case(case(seeded_bug="vote_twice"), runs=tmp_path, world="simulated")
+    result = run_case(case(seeded_bug="vote_twice"), runs=tmp_path, backend="simulated")
     assert result.results == (CheckResult("seeded_bugs", Verdict.SKIPPED, "no seeded bugs here"),)
 
 
@@ -332,7 +332,7 @@ def test_on_failure_sees_a_running_cluster(tmp_path: Path) -> None:
         seen.append(f"{cluster.wait_for_leader()} {result.verdict}")
 
     for body in (failed, test_basics.test_three_nodes):
-        run_test(body, tmp_path, world="simulated", on_failure=look)
+        run_test(body, tmp_path, backend="simulated", on_failure=look)
     ((_, verdict),) = (item.split() for item in seen)
     assert verdict == "FAILED"
 
@@ -342,7 +342,7 @@ def test_on_failure_is_called_for_violations(tmp_path: Path) -> None:
         raise ViolationError("no_node_crashes", "n1 has stopped by itself")
 
     seen: list[CheckResult] = []
-    run_test(breaks, tmp_path, world="simulated", on_failure=lambda _, result: seen.append(result))
+    run_test(breaks, tmp_path, backend="simulated", on_failure=lambda _, result: seen.append(result))
     assert [(result.check, result.verdict) for result in seen] == [("no_node_crashes", Verdict.INVALID)]
 
 
@@ -370,7 +370,7 @@ class HangsOnStart(SimulatedBackend):
 
 def test_bench_bug_is_an_error_with_traceback(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr(Nemesis, "run", None)
-    result = run_case(case(), runs=tmp_path, world="simulated")
+    result = run_case(case(), runs=tmp_path, backend="simulated")
     assert result.verdict == Verdict.ERROR
     assert result.results[0].reason == "TypeError: 'NoneType' object is not callable"
     assert any("runner.py" in line for line in result.results[0].details)
@@ -390,7 +390,7 @@ def test_failure_to_start_is_an_error(
 ) -> None:
     monkeypatch.setitem(runner.LIMITS_S, Phase.START, 0.2)
     monkeypatch.setattr(simulated, "SimulatedBackend", kind)
-    result = run_test(test_basics.test_three_nodes, tmp_path, world="simulated")
+    result = run_test(test_basics.test_three_nodes, tmp_path, backend="simulated")
     assert result.verdict is Verdict.ERROR
     assert message in result.results[0].reason
     assert recheck(store.read(result.folder)).agrees
@@ -405,8 +405,8 @@ def test_stop_timeout_does_not_hide_a_failure(tmp_path: Path, monkeypatch: pytes
 
     monkeypatch.setitem(runner.LIMITS_S, Phase.STOP, 0.2)
     monkeypatch.setattr(simulated, "SimulatedBackend", HangsOnStop)
-    world = "simulated"
-    verdicts = [run_test(body, tmp_path, world=world).verdict for body in (failed, test_basics.test_three_nodes)]
+    backend = "simulated"
+    verdicts = [run_test(body, tmp_path, backend=backend).verdict for body in (failed, test_basics.test_three_nodes)]
     assert verdicts == [Verdict.FAILED, Verdict.ERROR]
 
 
@@ -471,7 +471,7 @@ def test_violation_cites_writes_at_its_indexes(tmp_path: Path) -> None:
         assert written.modify_index is not None
         raise ViolationError("committed_stays", "it does not", indexes=(written.modify_index,))
 
-    result = run_test(breaks, tmp_path, world="simulated")
+    result = run_test(breaks, tmp_path, backend="simulated")
     (violation,) = [check_result for check_result in result.results if check_result.check == "committed_stays"]
     assert [detail.split()[0] for detail in violation.details] == ["acknowledged:"]
     assert "put price = 10: ok, at index" in violation.details[0]
@@ -481,7 +481,7 @@ def test_violation_reports_its_visibility(tmp_path: Path) -> None:
     """It matters because third-party systems have no traces."""
     by_seeded_bug = {"count_own_vote_twice": Visibility.TRACES, "stuck_terms": Visibility.BLACK_BOX}
     for seeded_bug, detected_by in by_seeded_bug.items():
-        result = run_case(case_of(0, 5, seeded_bug), runs=tmp_path, world="simulated")
+        result = run_case(case_of(0, 5, seeded_bug), runs=tmp_path, backend="simulated")
         assert detected_by in {item.detected_by for item in result.results if item.verdict.is_violation}
         is_shown = f"detected by {detected_by.description}" in explain(result.stored)
         assert is_shown == (result.verdict is Verdict.INVALID)

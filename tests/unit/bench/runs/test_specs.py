@@ -43,7 +43,7 @@ def test_a_run_stores_only_the_node_settings_that_its_system_follows(tmp_path: P
         settings=Settings(outage_after_s=30, node=node),
         body=Rounds(rounds=(PlannedRound("two_votes"),)),
     )
-    spec, _ = prepare_case(case, world="live")
+    spec, _ = prepare_case(case, backend="live")
     assert spec.case is not None
     expected = Settings(outage_after_s=30, node=NodeSettings(trailing_logs=3))
     assert spec.case.settings == spec.manifest.plan.settings == expected

@@ -30,9 +30,9 @@ START: TraceRecord = {"event": "start", "at_s": 0.5, "term": 0, "node": "n1"}
 LED: TraceRecord = {"event": "role", "at_s": 1.5, "term": 1, "role": "Leader"}
 
 
-def unfinished_run(runs: Path, world: str = "simulated") -> Recording:
+def unfinished_run(runs: Path, backend: str = "simulated") -> Recording:
     """Return an unfinished run with content in every file."""
-    recording = new(runs, world=world)
+    recording = new(runs, backend=backend)
     history = History(recording.add_to_history)
     number = history.invoked(1, "n1", Put("k", "v"), 1.0)
     history.completed(number, Response(Outcome.OK, modify_index=3), 1.25)

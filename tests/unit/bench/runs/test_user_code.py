@@ -66,7 +66,7 @@ def run_body(body: str, folder: Path, limit_s: float | None = None) -> Run:
     """Run a function with this body from a user's file."""
     file = folder / "my_scenarios.py"
     file.write_text(f"{HEADING}    {body}\n")
-    return run_test(execute_file(file).mine, folder / "runs", world="simulated", limit_s=limit_s)
+    return run_test(execute_file(file).mine, folder / "runs", backend="simulated", limit_s=limit_s)
 
 
 def own_threads() -> set[threading.Thread]:
@@ -156,7 +156,7 @@ def test_check_that_raises_base_exception_is_an_error(tmp_path: Path) -> None:
     def cancelled(_: Evidence) -> CheckResult:
         raise asyncio.CancelledError
 
-    run = run_test(lambda cluster: cluster.wait_for_leader(), tmp_path, world="simulated", checks=[cancelled])
+    run = run_test(lambda cluster: cluster.wait_for_leader(), tmp_path, backend="simulated", checks=[cancelled])
     assert run.verdict is Verdict.ERROR
     assert "ERROR   cancelled: the check failed:" in explain(run.stored)
 

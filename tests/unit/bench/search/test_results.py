@@ -75,5 +75,5 @@ def test_a_deaf_leader_is_an_outage_with_any_client_timeout(timeout_s: float, tm
     case = case_file.load(BUGS["deaf_leader"].case_file)
     case = replace(case, settings=replace(case.settings, client_timeout_s=timeout_s))
     assert simulate(case).result.verdict is Verdict.OUTAGE
-    assert run_case(case, runs=tmp_path, world="simulated").verdict is Verdict.OUTAGE
+    assert run_case(case, runs=tmp_path, backend="simulated").verdict is Verdict.OUTAGE
     assert simulate(replace(case, seeded_bug=None)).result.verdict is Verdict.VALID

@@ -34,7 +34,7 @@ def test_every_fault_of_nodes_has_a_control() -> None:
 
 
 def simulate(folder: Path, scenario: Callable[[Cluster], None], seeded_bug: str | None = None) -> Run:
-    return run_test(scenario, folder, world="simulated", seeded_bug=seeded_bug, seed=1, checks=CLIENTS)
+    return run_test(scenario, folder, backend="simulated", seeded_bug=seeded_bug, seed=1, checks=CLIENTS)
 
 
 def read_from_frozen_leader(cluster: Cluster) -> None:

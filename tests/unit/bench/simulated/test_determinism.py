@@ -22,7 +22,7 @@ def digest(seed: int) -> str:
     with SimulatedCluster(plan(3, seed=seed, profile="low-latency")) as cluster:
         test_basics.test_kill_leader(cluster)
         cluster.recover()
-    return cluster.backend.world.run_digest.digest()
+    return cluster.backend.simulator.run_digest.digest()
 
 
 def test_seed_determines_the_digest() -> None:
@@ -32,7 +32,7 @@ def test_seed_determines_the_digest() -> None:
 def test_digest_is_independent_of_process_and_hash_seed(tmp_path: Path) -> None:
     """A fork would keep its hash seed, so this takes a new interpreter."""
     command = [sys.executable, "-m", "pytest", "-p", "bench.pytest_plugin", "-o", "addopts="]
-    command += [f"{test_basics.__file__}::test_kill_leader", "--cluster-world=simulated", "--cluster-seeds=1-1"]
+    command += [f"{test_basics.__file__}::test_kill_leader", "--cluster-backend=simulated", "--cluster-seeds=1-1"]
     environment = {**os.environ, "PYTHONHASHSEED": "random", "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
     subprocess.run([*command, f"--cluster-runs={tmp_path}"], cwd=ROOT, env=environment, check=True)
     (run,) = runs_in(tmp_path).runs
@@ -53,6 +53,6 @@ def test_exploration_is_reproducible_across_processes(tmp_path: Path) -> None:
 
 
 def test_random_generators_are_independent() -> None:
-    first, second = (SimulatedCluster(plan(3, seed=5)).backend.world.engine for _ in range(2))
+    first, second = (SimulatedCluster(plan(3, seed=5)).backend.simulator.engine for _ in range(2))
     first.random("network").random()
     assert first.random("disk").random() == second.random("disk").random()

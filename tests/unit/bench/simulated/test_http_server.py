@@ -7,74 +7,74 @@ import pytest
 from bench.core.operations import Operation, Outcome, Request, Response, Transfer
 from bench.simulated.observer import Observer
 from bench.simulated.requests import ClientCall, parse_request
-from bench.simulated.world import VirtualWorld
+from bench.simulated.simulator import Simulator
 from bench.workloads.key_value.requests import Freshness, Get, GetAll, Item, Put, SetAll
 from node.client_requests import RESPONSE_TIMEOUT_S, ClientResponse, Consistency, Read, Write
 from node.machine.kv import Command, SetKey
 from node.web.replies import Reply
-from tests.unit.bench.simulated.worlds import call, followers_of, leader_of, pass_time, put, start_cluster
+from tests.unit.bench.simulated.simulators import call, followers_of, leader_of, pass_time, put, start_cluster
 
 
-def begin_call(world: VirtualWorld, node: str, request: Request) -> list[Operation]:
+def begin_call(simulator: Simulator, node: str, request: Request) -> list[Operation]:
     """Send a request. The returned list receives the operation when it completes."""
     completed: list[Operation] = []
-    world.call(1, node, request, completed.append)
+    simulator.call(1, node, request, completed.append)
     return completed
 
 
 def test_follower_redirects_to_the_leader() -> None:
-    world = start_cluster()
+    simulator = start_cluster()
     for request in (Put("x", "1"), Get("x", Freshness.LEASE), Transfer()):
-        response = call(world, followers_of(world)[0], request).response
+        response = call(simulator, followers_of(simulator)[0], request).response
         assert response.reason == "not leader"
-        assert response.redirect_to == leader_of(world)
+        assert response.redirect_to == leader_of(simulator)
         assert response.message
 
 
 def test_raft_address_serves_no_clients() -> None:
-    world = start_cluster()
-    assert world.nodes["n1"].address not in world.served_at
-    assert "n1" in world.served_at.values()
+    simulator = start_cluster()
+    assert simulator.nodes["n1"].address not in simulator.served_at
+    assert "n1" in simulator.served_at.values()
 
 
 class PauseOnResponse(Observer):
     """An observer that pauses `victim` as soon as its server has answered a read."""
 
     def __init__(self) -> None:
-        self.world: VirtualWorld | None = None
+        self.simulator: Simulator | None = None
         self.victim = ""
 
     def answered(self, name: str, request: ClientCall, answer: ClientResponse, at_s: float) -> None:
-        if self.world is not None and name == self.victim:
-            self.world.nodes[name].pause()
+        if self.simulator is not None and name == self.victim:
+            self.simulator.nodes[name].pause()
 
 
 @pytest.mark.parametrize(("paused_s", "outcome"), [(0.01, Outcome.OK), (3.0, Outcome.UNKNOWN)])
 def test_read_before_a_pause_is_returned_only_within_the_lease(paused_s: float, outcome: Outcome) -> None:
     observer = PauseOnResponse()
-    world = start_cluster(observer=observer)
-    put(world, leader_of(world))
-    observer.victim, observer.world = leader_of(world), world
-    completed = begin_call(world, observer.victim, Get("x", Freshness.LEASE))
-    pass_time(world, paused_s)
+    simulator = start_cluster(observer=observer)
+    put(simulator, leader_of(simulator))
+    observer.victim, observer.simulator = leader_of(simulator), simulator
+    completed = begin_call(simulator, observer.victim, Get("x", Freshness.LEASE))
+    pass_time(simulator, paused_s)
     assert completed == []
-    observer.world = None
-    world.nodes[observer.victim].resume()
-    pass_time(world, 1.0)
+    observer.simulator = None
+    simulator.nodes[observer.victim].resume()
+    pass_time(simulator, 1.0)
     assert completed[0].outcome is outcome
     assert completed[0].reason == ("" if outcome is Outcome.OK else "leadership lost")
 
 
 def test_request_during_a_pause_is_handled_after_it() -> None:
-    world = start_cluster()
-    put(world, leader_of(world))
-    node = world.nodes[followers_of(world)[0]]
+    simulator = start_cluster()
+    put(simulator, leader_of(simulator))
+    node = simulator.nodes[followers_of(simulator)[0]]
     node.pause()
-    completed = begin_call(world, node.name, Get("x"))
-    pass_time(world, 1.0)
+    completed = begin_call(simulator, node.name, Get("x"))
+    pass_time(simulator, 1.0)
     assert completed == []
     node.resume()
-    pass_time(world, 0.1)
+    pass_time(simulator, 0.1)
     assert completed[0].value == "1"
 
 
@@ -88,22 +88,22 @@ class ReplyRecorder(Observer):
 
 def test_pause_beyond_the_timeout_gives_an_unknown_outcome() -> None:
     observer = ReplyRecorder()
-    world = start_cluster(observer=observer)
-    leader = leader_of(world)
-    world.nodes[leader].disk.extra_s = RESPONSE_TIMEOUT_S + 1
-    begin_call(world, leader, Put("x", "1"))
-    pass_time(world, 1.0)
-    world.nodes[leader].pause()
-    pass_time(world, RESPONSE_TIMEOUT_S)
+    simulator = start_cluster(observer=observer)
+    leader = leader_of(simulator)
+    simulator.nodes[leader].disk.extra_s = RESPONSE_TIMEOUT_S + 1
+    begin_call(simulator, leader, Put("x", "1"))
+    pass_time(simulator, 1.0)
+    simulator.nodes[leader].pause()
+    pass_time(simulator, RESPONSE_TIMEOUT_S)
     assert observer.replies == []
-    world.nodes[leader].resume()
-    pass_time(world, 0.1)
+    simulator.nodes[leader].resume()
+    pass_time(simulator, 0.1)
     assert [response.outcome for response in observer.replies] == [Outcome.UNKNOWN]
 
 
 def test_batch_with_partial_cas_indexes_is_rejected() -> None:
-    world = start_cluster()
-    response = call(world, leader_of(world), SetAll((Item("a", "1"), Item("b", "2", 0)))).response
+    simulator = start_cluster()
+    response = call(simulator, leader_of(simulator), SetAll((Item("a", "1"), Item("b", "2", 0)))).response
     assert response.outcome == Outcome.FAILED
     assert response.reason == "bad request"
 

@@ -11,7 +11,7 @@ from bench.simulated.engine import Engine
 from bench.simulated.network import Bounds, SimulatedNetwork
 from faults.links import CLIENT, Link, LinkState, Mode
 from node.rounds import ConnectionChanged, PeerUnreachable
-from tests.unit.bench.simulated.worlds import cutting
+from tests.unit.bench.simulated.simulators import cutting
 
 LINK = Link("a", "b")
 

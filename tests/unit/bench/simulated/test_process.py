@@ -73,8 +73,8 @@ class Harness:
 
     def __init__(self, *names: str) -> None:
         self.host = RecordingHost()
-        world = Environment(1, ["n1"], Settings(), Parts(), self.host)
-        self.engine = world.engine
+        simulator = Environment(1, ["n1"], Settings(), Parts(), self.host)
+        self.engine = simulator.engine
         self.clock = DriftingClock(initial_s=7.0, rate=1.1)
         self.disk = SimulatedDisk(random.Random(1))
         now = self.clock.at(0.0)
@@ -88,7 +88,7 @@ class Harness:
             now=now,
         )
         server = Server(raft, StateMachine(), policy=SnapshotPolicy(threshold=100, trailing_logs=1), process=1, now=now)
-        self.process = SimulatedProcess("n1", server, world, self.clock, self.disk, lambda: 0.5, self.host)
+        self.process = SimulatedProcess("n1", server, simulator, self.clock, self.disk, lambda: 0.5, self.host)
         self.process.step([Bootstrap(Configuration.first((name, f"{name}:7000") for name in ("n1", *names)))])
 
     def run(self, seconds: float) -> None:

@@ -50,7 +50,7 @@ def test_only_live_runs_are_refused_on_fuse(fuse: Path) -> None:
     with pytest.raises(UserError, match=f"cannot keep the data of nodes in {fuse}: .*; set BENCH_RUNS to"):
         run_test(test_basics.test_three_nodes, fuse)
     assert not (fuse / "three_nodes").exists()
-    assert run_test(test_basics.test_three_nodes, fuse, world="simulated").verdict.exit_status == 0
+    assert run_test(test_basics.test_three_nodes, fuse, backend="simulated").verdict.exit_status == 0
 
 
 def test_doctor_reports_a_runs_folder_on_fuse(fuse: Path) -> None:

@@ -22,7 +22,7 @@ from bench.runs.runner import run_case
 from bench.scenarios.known_bugs import BUGS
 from bench.simulated import http_server
 from bench.simulated.process import SimulatedProcess
-from bench.simulated.world import VirtualWorld
+from bench.simulated.simulator import Simulator
 from bench.workloads.key_value import CLIENTS, KEY_VALUE
 from faults.kinds import Pause
 from node.client_requests import Read
@@ -162,10 +162,10 @@ def test_crash_finding_includes_exception_message(
 
 
 def test_bench_exception_is_not_a_verdict(monkeypatch: pytest.MonkeyPatch) -> None:
-    def fail(world: VirtualWorld, node: str) -> None:
+    def fail(simulator: Simulator, node: str) -> None:
         raise ZeroDivisionError
 
-    monkeypatch.setattr(VirtualWorld, "reset_connections", fail)
+    monkeypatch.setattr(Simulator, "reset_connections", fail)
     with pytest.raises(RuntimeError, match="ZeroDivisionError"):
         first_failure(range(8))
 
@@ -339,7 +339,7 @@ def test_a_case_for_real_processes_is_referred_to_the_bench(case: Case, tmp_path
 
 def first_failed_black_box_check(seeds: range, runs: Path, seeded_bug: str | None = None) -> str:
     cases = (case_of(seed, 5, seeded_bug) for seed in seeds)
-    executed = (run_case(case, runs=runs, world="simulated", visibility=Visibility.BLACK_BOX) for case in cases)
+    executed = (run_case(case, runs=runs, backend="simulated", visibility=Visibility.BLACK_BOX) for case in cases)
     return next(run.decisive.check for run in executed if run.verdict is Verdict.INVALID)
 
 

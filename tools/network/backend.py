@@ -27,7 +27,7 @@ Action = Literal["drop", "reject with tcp reset", "reject"]
 """The treatment of packets, in the words of nftables. A plain reject responds with ICMP."""
 
 
-class World(ABC):
+class NetworkBackend(ABC):
     """A network that exists during a `with` block."""
 
     addresses: Mapping[str, Address]

@@ -13,13 +13,13 @@ from faults.network.proxies import ToxiproxyNetwork
 from faults.network.toxiproxy import servers_by_source
 from faults.processes.managed import ManagedProcess, launch_program
 from faults.syscalls.interceptor import SyscallInterceptor
-from tools.network.world import A_TO_B, BOTH_WAYS, Action, World
+from tools.network.backend import A_TO_B, BOTH_WAYS, Action, NetworkBackend
 
 HOSTS = {"a": "127.0.0.2", "b": "127.0.0.3"}
 BASE_PORT = 30000
 
 
-class BenchWorld(World):
+class BenchBackend(NetworkBackend):
     """The network under test. Leaving it raises if its upkeep has failed, or if Toxiproxy was restarted."""
 
     def __init__(self, toxiproxy: Path) -> None:

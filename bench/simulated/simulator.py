@@ -22,7 +22,7 @@ POLL_S = 0.05
 """The interval at which `drain_requests` looks for open requests."""
 
 
-class VirtualWorld(Environment):
+class Simulator(Environment):
     """A simulation of a fixed set of nodes, each of which is down until `SimulatedNode.start`."""
 
     def __init__(

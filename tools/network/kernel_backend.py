@@ -16,7 +16,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from faults.links import Address, Link
-from tools.network.world import BOTH_WAYS, Action, World
+from tools.network.backend import BOTH_WAYS, Action, NetworkBackend
 
 # From Linux's sched.h and if_tun.h.
 CLONE_NEWUSER = 0x10000000
@@ -30,7 +30,7 @@ MAX_PACKET_BYTES = 2000
 SUBNETS = {"a": "10.0.0", "b": "10.0.1"}
 
 
-class KernelWorld(World):
+class KernelBackend(NetworkBackend):
     """The reference. Entering it moves this process, which must have one thread, into the router for good."""
 
     def _open(self) -> None:
