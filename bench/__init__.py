@@ -10,7 +10,7 @@ and checks the evidence. `bench.core.verdict.Verdict` lists the results.
 * `live`, `simulated`: clusters of real processes, and clusters in virtual time.
 * `systems`: adapters for the systems under test, and the shipped system configs.
 * `scenarios`, `rounds`: the built-in tests. `round_engine`: runs rounds under load.
-* `by_hand`: a test from the commands on a running cluster.
+* `steps`: a test from the commands on a running cluster.
 * `checkers`: pure functions from evidence to results. `analysis`: the facts that they derive from evidence.
 * `text`: events in words. `user_code`: loads the user's files, limits their time, and formats their errors.
 * `runs`: executes, checks and stores a run.

@@ -21,7 +21,7 @@ from bench.core.operations import Access, Operation
 from bench.core.steps import Heal, Inject, Restart
 from bench.core.timeline import RecoveryBegan, ShardsFound, Started
 from bench.core.verdict import CheckResult, Verdict, signature
-from bench.core.violation import KeptViolation, Precondition, Requests
+from bench.core.violation import Precondition, Requests, StoredViolation
 from faults.kinds import Cut, FailedFsync, FullDisk, Pause, Stop
 
 LOADS: dict[str, Requests] = {"no writes": "write load", "no leader": "write load", "no fresh reads": "read load"}
@@ -71,7 +71,7 @@ def _strictest_first(result: CheckResult, cited: Sequence[Operation], evidence: 
         yield "write"
 
 
-def assumed_precondition(case: Case, violation: KeptViolation) -> Precondition:
+def assumed_precondition(case: Case, violation: StoredViolation) -> Precondition:
     """Return the precondition for a case that stores none, from the name of its violation and from its steps."""
     symptom = violation.signature.symptom
     cause = violation.signature.faults[:1]

@@ -23,7 +23,7 @@ from bench.core.encodings import decode
 from bench.core.verdict import Verdict, distinct_violations
 from bench.report import terminal
 from bench.report.console import VERDICT_COLOURS, console, describe_split_brain, print_lines
-from bench.runs import by_hand, store
+from bench.runs import interactive, store
 from bench.runs.checking import recheck
 from bench.runs.folders import runs_path
 from bench.runs.history_file import check_calls
@@ -140,7 +140,7 @@ def _check_run(run: StoredRun, system: SystemSpec | None) -> Verdict:
     elif state is RunState.ENDED and run.manifest.verdict is None:
         comparison = ", checked only now"
         if run.manifest.kind is RunKind.UP:
-            by_hand.store_case(store.with_results(run, result.results))
+            interactive.store_case(store.with_results(run, result.results))
     print_lines(out, comparison, beside=f"[{VERDICT_COLOURS[result.verdict]}]{result.verdict}[/]")
     return result.verdict
 

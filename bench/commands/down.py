@@ -10,7 +10,7 @@ from bench.control import registry
 from bench.control.lifecycle import stop_cluster
 from bench.control.registry import name_suffix
 from bench.report.console import console, print_lines
-from bench.report.terminal import result_by_hand, storage_summary
+from bench.report.terminal import interactive_result, storage_summary
 from bench.runs import store
 from bench.runs.manifest import RunKind
 from faults.errors import UserError
@@ -47,5 +47,5 @@ def _stop(name: str, options: str) -> None:
         run, ended = stop_cluster(name, by=f"{PROGRAM} down{options} (pid {os.getpid()})")
     click.echo(f"{name} is down; ended: {', '.join([*ended, 'Toxiproxy'])}")
     if run.manifest.kind is RunKind.UP:
-        print_lines(console(), "\n".join(result_by_hand(store.read(run.folder))))
+        print_lines(console(), "\n".join(interactive_result(store.read(run.folder))))
     click.echo(storage_summary(run))

@@ -14,7 +14,7 @@ from bench.commands.common.options import refuse
 from bench.report import drawing, page, terminal, writer
 from bench.report.console import VERDICT_COLOURS, console, print_lines
 from bench.report.export import export
-from bench.runs import kept_test, store
+from bench.runs import generated_test, store
 from bench.runs.folders import runs_path
 from bench.runs.store import RunState, StoredRun
 from faults.errors import printable
@@ -95,16 +95,16 @@ def _print_test(name: str) -> None:
     file = Path(name) if Path(name).is_file() else None
     run = store.find(runs_path(), str(file.absolute().parent) if file else name)
     if name == "last":  # An attempt of shrinking, or the test of an earlier attempt, may have left a newer run.
-        run = kept_test.last_kept(store.runs_in(runs_path()).runs) or run
-    file = file or kept_test.best_file(run)
+        run = generated_test.last_kept(store.runs_in(runs_path()).runs) or run
+    file = file or generated_test.best_file(run)
     with console(stderr=True).status("reading"):
-        test = kept_test.as_test(run, file)
+        test = generated_test.as_test(run, file)
     click.echo(test.source, nl=False)
     for warning in test.warnings:
         click.echo(f"bench: warning: {printable(warning)}", err=True)
-    if kept_test.SHRUNK in test.warnings:
+    if generated_test.SHRUNK in test.warnings:
         click.echo(printable(f"to confirm a fix: {terminal.replay_command_for(file, run.manifest)}"), err=True)
-    if kept_test.NO_RATE in test.warnings:
+    if generated_test.NO_RATE in test.warnings:
         click.echo(printable(f"to shrink and measure it: {terminal.shrink_command_for(file, run.manifest)}"), err=True)
 
 

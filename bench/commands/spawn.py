@@ -28,7 +28,7 @@ def spawn_command(waits: bool, application: str, command: tuple[str, ...], name:
     It runs in this folder with this environment, until `down`. In COMMAND and in variables, {client:n1} stands for the
     address of that port of that node, {client.port:n1} for its number, and {client:all} for all nodes' addresses.
 
-    Use --wait for an operator's command, such as a planned failover. It then is a step of the kept test.
+    Use --wait for an operator's command, such as a planned failover. It then is a step of the generated test.
 
     Faults of links take NAME like a node. So do kill, stop, restart, pause, resume, clock and logs.
     """

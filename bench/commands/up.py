@@ -39,8 +39,8 @@ from bench.live.backend import LiveCluster
 from bench.live.capabilities import why_no_prometheus
 from bench.live.monitoring.files import MAX_SPEEDUP
 from bench.report.console import cluster_table, console, print_last, print_lines, watch, write_report
-from bench.report.terminal import result_by_hand, storage_summary
-from bench.runs import by_hand, store
+from bench.report.terminal import interactive_result, storage_summary
+from bench.runs import interactive, store
 from bench.runs.checking import NO_RECOVERY
 from bench.runs.folders import runs_folder
 from bench.runs.manifest import RunKind
@@ -241,8 +241,8 @@ def _run(spec: RunSpec, runs: Path, options: UpOptions, fetch_s: float) -> None:
 def _print_result(run: store.StoredRun) -> None:
     """Store the run's case and its report, as far as that is quick, and print its result."""
     if run.manifest.verdict:
-        by_hand.store_case(run)
-    print_last("\n".join(map(printable, result_by_hand(run))))
+        interactive.store_case(run)
+    print_last("\n".join(map(printable, interactive_result(run))))
     if run.size_bytes <= MAX_AUTO_REPORT_BYTES:
         write_report(run.folder)
     else:

@@ -1,4 +1,4 @@
-"""The record of the commands that a person gives, from which `bench.by_hand` derives a test."""
+"""The record of the commands that a person gives, from which `bench.steps` derives a test."""
 
 import contextlib
 import itertools

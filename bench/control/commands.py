@@ -198,7 +198,7 @@ class Commands:
     def spawn(self, name: str, waits: bool = False) -> dict[str, Any]:
         """Start the application whose command, environment and folder the command line has handed over.
 
-        With `waits`, the caller follows its `output` until it exits, and so does the kept test.
+        With `waits`, the caller follows its `output` until it exits, and so does the generated test.
         """
         launch = handover.take(f"spawn-{name}")
         processes = self._backend.processes

@@ -1,7 +1,7 @@
 """Cases: all the inputs of a run, in one editable JSON file.
 
 A case runs on one cluster. It has a system, settings, a workload and one body: a fault schedule
-(`bench.cluster.nemesis`), rounds (`bench.rounds`) or the steps of a run by hand (`bench.by_hand`). A simulated run is
+(`bench.cluster.nemesis`), rounds (`bench.rounds`) or the steps of an interactive run (`bench.steps`). A simulated run is
 reproducible to the byte; a live run only as far as the machine allows.
 """
 
@@ -17,7 +17,7 @@ from bench.core.encodings import decode
 from bench.core.operations import AdminRequest
 from bench.core.schedule import AnyAction, Schedule
 from bench.core.steps import Spawn, Step, Steps
-from bench.core.violation import KeptViolation
+from bench.core.violation import StoredViolation
 from faults.arguments import convert_fields
 from faults.disk.data_loss import DiskModel
 from faults.errors import UserError
@@ -292,7 +292,7 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, tag_field="version", tag=V
     """A key of `bench.workloads.WORKLOADS`."""
     settings: Settings = Settings()
     body: Schedule | Rounds | Steps
-    violation: KeptViolation | None = None
+    violation: StoredViolation | None = None
     """What a live case was kept for. It does not change the run."""
     found: Case | None = None
     """The case from which this one was shrunk. To run it, use `as_found`."""
@@ -345,7 +345,7 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, tag_field="version", tag=V
         """Return a copy with other values in these fields of the body. Raises UserError if they are inconsistent."""
         return msgspec.structs.replace(self, body=msgspec.structs.replace(self.body, **changes))
 
-    def kept_for(self, violation: KeptViolation | None) -> Case:
+    def with_violation(self, violation: StoredViolation | None) -> Case:
         return msgspec.structs.replace(self, violation=violation)
 
     def with_timeout_scale(self, timeout_scale: float | None) -> Case:

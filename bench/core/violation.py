@@ -74,7 +74,7 @@ class Precondition(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
         return ", and ".join(clauses) or "the run finished"
 
 
-class KeptViolation(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
+class StoredViolation(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
     """The violation that a live case has shown, and how often it recurred."""
 
     verdict: Literal["INVALID", "CRASH", "OUTAGE", "FAILED"]

@@ -330,7 +330,7 @@ class LiveProcesses(Processes):
         return self._reacting("restart")
 
     def unsupervised(self) -> contextlib.AbstractContextManager[None]:
-        """Let no crash end a wait during the block. In a run by hand, the user decides what follows."""
+        """Let no crash end a wait during the block. In an interactive run, the user decides what follows."""
         return self._reacting("ignore")
 
     @contextlib.contextmanager

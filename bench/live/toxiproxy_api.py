@@ -35,7 +35,7 @@ class ToxiproxyApi:
         self.relays: dict[str, TcpServer] = {}
         """The relay to the server of each source of links."""
         self.recording: Callable[[], AbstractContextManager[list[Command]]] = lambda: nullcontext([])
-        """The block that collects the commands for a change. A run by hand stores them for its test."""
+        """The block that collects the commands for a change. An interactive run stores them for its test."""
         self._timeline = timeline
         self._lock = threading.Lock()
         self._is_closed = False

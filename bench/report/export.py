@@ -142,7 +142,7 @@ def _smallest(run: StoredRun) -> tuple[StoredRun, Case | None]:
     smallest = case_file.read(run.folder / store.SMALLEST)
     for other in (run, *store.runs_in(run.folder.resolve().parent.parent).runs):
         case = other.case() if other.manifest.verdict is run.manifest.verdict else None
-        if case and case.repeated(1).kept_for(None) == smallest.repeated(1).kept_for(None):
+        if case and case.repeated(1).with_violation(None) == smallest.repeated(1).with_violation(None):
             return other, smallest
     return run, smallest
 

@@ -6,7 +6,6 @@ from pathlib import Path
 
 from bench import FUZZER, PROGRAM
 from bench.analysis.periods import active_faults
-from bench.by_hand.as_test import write_steps
 from bench.checkers import views
 from bench.checkers.fault_coverage import REAL_PARTITIONS
 from bench.core.case import Case, Rounds
@@ -33,6 +32,7 @@ from bench.rounds import ROUNDS
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.specs import LEFT_OUT
 from bench.runs.store import CASE, RunState, StoredRun
+from bench.steps.as_test import write_steps
 from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
 from bench.systems.stacks import hook_files
 from bench.text import event_listing
@@ -328,7 +328,7 @@ def _shortened(lines: list[str], run: StoredRun) -> list[str]:
     return [*lines[:HEAD_LINES], f"      ...  {more}", *lines[HEAD_LINES + omitted :]]
 
 
-def result_by_hand(run: StoredRun) -> list[str]:
+def interactive_result(run: StoredRun) -> list[str]:
     """Return the result of a cluster that has stopped, what was not checked, and how to keep its steps."""
     stored = run.results()
     if stored is None or not stored.all:
@@ -344,13 +344,13 @@ def result_by_hand(run: StoredRun) -> list[str]:
     worth_a_line = [found for found in skipped if found.check in (REAL_PARTITIONS, views.CHECK)]
     skipped_items = [found for found in stored.online if found.verdict is Verdict.SKIPPED]
     lines += results([*skipped_items, *worth_a_line])
-    lines += _notes_by_hand(run)
+    lines += _interactive_notes(run)
     if (run.folder / CASE).exists():
-        lines += ["to keep these steps as a test:", f"  {PROGRAM} show {run.id} --as-test > test_by_hand.py"]
+        lines += ["to keep these steps as a test:", f"  {PROGRAM} show {run.id} --as-test > test_interactive.py"]
     return lines
 
 
-def _notes_by_hand(run: StoredRun) -> Iterator[str]:
+def _interactive_notes(run: StoredRun) -> Iterator[str]:
     """Yield a line for each signal from outside, and for each application's last exit with an error."""
     case = run.case()
     if case is None:

@@ -5,5 +5,5 @@
 * `store`, `manifest`, `folders`: its folder on disk.
 * `round_files`, `case_file`: the loaders of the rounds and cases that users name.
 * `scenario_replay`, `history_file`: the replay of a pytest file, and the check of a history from another tool.
-* `by_hand`, `checkup`, `benchmarks`: the runs of `up`, `doctor --system` and `measure`.
+* `interactive`, `checkup`, `benchmarks`: the runs of `up`, `doctor --system` and `measure`.
 """

@@ -9,7 +9,7 @@ from bench.checkers.preconditions import assumed_precondition
 from bench.core.case import Case
 from bench.core.steps import SetVersion, Steps
 from bench.core.verdict import Visibility
-from bench.runs import by_hand, store
+from bench.runs import interactive, store
 from bench.runs.manifest import RunKind
 from bench.scenarios.known_bugs import BUGS
 from bench.systems.spec import SystemSpec
@@ -63,7 +63,7 @@ def read(file: Path) -> Case:
         raise UserError(f"{file}: {error}") from error
     violation = case.violation
     if violation and violation.precondition is None:
-        return case.kept_for(replace(violation, precondition=assumed_precondition(case, violation)))
+        return case.with_violation(replace(violation, precondition=assumed_precondition(case, violation)))
     return case
 
 
@@ -77,7 +77,7 @@ def find(source: str, system: SystemSpec | None, runs: Path) -> tuple[Case, str,
         if not file.exists():
             if run.manifest.kind is not RunKind.UP:
                 raise UserError(f"{run.id} has no case file; `show {source}` prints the command that repeats it")
-            case = _trusted(by_hand.case_of(run), run.folder, system)
+            case = _trusted(interactive.case_of(run), run.folder, system)
             return case, run.manifest.name, run.manifest.visibility
     case = load(file, system)
     is_in_run = (file.parent / store.HISTORY).exists()

@@ -286,13 +286,13 @@ def recheck(run: StoredRun, own: Collection[Check] = ()) -> Recheck:
 def check_run(
     kind: RunKind, checks: Iterable[AnyCheck], evidence: Evidence, *, is_running: bool = False
 ) -> tuple[CheckResult, ...]:
-    """Return `check_all` for a run of this kind, allowing for a run by hand to have no recovery phase."""
+    """Return `check_all` for a run of this kind, allowing for an interactive run to have no recovery phase."""
     run_one = partial(_run_without_recovery, is_running=is_running) if kind is RunKind.UP else None
     return check_all(checks, evidence, run_one)
 
 
 def _run_without_recovery(check: AnyCheck, evidence: Evidence, *, is_running: bool) -> list[CheckResult]:
-    """Run a check on a run by hand. A check that cannot decide for lack of a recovery phase counts as skipped."""
+    """Run a check on an interactive run. A check that cannot decide for lack of a recovery phase counts as skipped."""
     results = run_check(check, evidence)
     if not any(result.verdict is Verdict.UNKNOWN for result in results):
         return results

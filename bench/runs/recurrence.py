@@ -14,7 +14,7 @@ from bench.checkers.fault_coverage import some_fault_hit
 from bench.core.case import Case, Rounds
 from bench.core.coverage import Coverage, RoundResult
 from bench.core.verdict import Anomaly, CheckResult, Verdict, by_precedence, distinct_violations, signature
-from bench.core.violation import CONNECTED, ISOLATED, FailureSignature, KeptViolation, Precondition
+from bench.core.violation import CONNECTED, ISOLATED, FailureSignature, Precondition, StoredViolation
 from bench.round_engine.runner import STOPPED_AT_VIOLATION
 from bench.runs.checking import OUTCOME
 from bench.runs.runner import Run
@@ -62,12 +62,12 @@ class Answer(StrEnum):
     INCONCLUSIVE = "inconclusive"
 
 
-def kept_violation(result: CheckResult, coverage: Coverage, ignored: Collection[str] = ()) -> KeptViolation:
+def stored_violation(result: CheckResult, coverage: Coverage, ignored: Collection[str] = ()) -> StoredViolation:
     """Return what a case stores about a violation that has shown in a run with this coverage."""
     likely = likely_round(result, coverage.rounds)
     name = likely.round.name if likely else ""
     verdict: Any = result.verdict.value
-    return KeptViolation(
+    return StoredViolation(
         verdict=verdict,
         signature=signature(result),
         reason=result.reason,
@@ -78,7 +78,7 @@ def kept_violation(result: CheckResult, coverage: Coverage, ignored: Collection[
     )
 
 
-def find_in(run: Run, wanted: KeptViolation) -> CheckResult | None:
+def find_in(run: Run, wanted: StoredViolation) -> CheckResult | None:
     """Return the run's finding with the wanted violation's verdict, symptom and cause, preferably one of its name.
 
     A secondary one counts only if no better one of its verdict explains it.
@@ -123,7 +123,7 @@ def with_rate(case: Case, runs: Sequence[Run]) -> Case:
         case = case.repeated(max(_passes_until(check_result, run, case.body) for run, check_result in failed))
     if seen := [check_result.precondition for _, check_result in failed if check_result.precondition]:
         wanted = replace(wanted, precondition=_common(seen))
-    return case.kept_for(
+    return case.with_violation(
         replace(wanted, needs_precondition=needs_precondition, reproduced=len(failed), attempts=len(runs))
     )
 
@@ -138,7 +138,7 @@ def _common(preconditions: Sequence[Precondition]) -> Precondition:
 
 def without_rate(case: Case) -> Case:
     """Return a case that cannot count as fixed, for options under which its violation has never been seen."""
-    return case.kept_for(case.violation and replace(case.violation, reproduced=0, attempts=0))
+    return case.with_violation(case.violation and replace(case.violation, reproduced=0, attempts=0))
 
 
 def with_repeat(case: Case, times: int) -> Case:

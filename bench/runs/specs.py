@@ -10,7 +10,6 @@ from typing import TYPE_CHECKING, Annotated, Literal, Protocol
 import msgspec
 from msgspec import Meta
 
-from bench.by_hand.runner import run_steps
 from bench.checkers.fault_coverage import some_fault_hit
 from bench.cluster import Cluster
 from bench.cluster.nemesis import Nemesis
@@ -31,6 +30,7 @@ from bench.runs import checking
 from bench.runs.check_table import AnyCheck
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.round_files import check_unsupported, known_rounds
+from bench.steps.runner import run_steps
 from bench.systems.protocol import SystemDefinition
 from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
 from bench.systems.stacks.hook_files import hooks_requested

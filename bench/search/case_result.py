@@ -8,8 +8,8 @@ from dataclasses import dataclass, field, replace
 from bench.core.case import Case
 from bench.core.coverage import Coverage
 from bench.core.verdict import CheckResult, Verdict, distinct_violations, signature
-from bench.core.violation import KeptViolation
-from bench.runs.recurrence import find_in, kept_violation
+from bench.core.violation import StoredViolation
+from bench.runs.recurrence import find_in, stored_violation
 from bench.runs.runner import Run
 from bench.search.context import CaseEvent
 
@@ -46,7 +46,7 @@ class CaseResult:
             case = case.with_body(rounds=tuple(ended.round for ended in event.rounds))
         # The final checks often rename an INVALID, so a replay that looked for this name could miss it.
         if event.violation.verdict is not Verdict.INVALID:
-            case = case.kept_for(kept_violation(event.violation, Coverage(rounds=event.rounds), ignored))
+            case = case.with_violation(stored_violation(event.violation, Coverage(rounds=event.rounds), ignored))
         note = "its run ended without a final verdict on this, so it has no report; a replay writes one"
         result = replace(event.violation, notes=(*event.violation.notes, note))
         return cls(case, result, ignored=ignored)
@@ -85,10 +85,10 @@ class CaseResult:
         """Return the result with this violation alone. Its case is then kept for that."""
         case = self.case
         if self.run:
-            case = case.kept_for(kept_violation(violation, self.run.coverage, self.ignored))
+            case = case.with_violation(stored_violation(violation, self.run.coverage, self.ignored))
         return replace(self, case=case, result=violation, other_violations=())
 
-    def find_repeat_of(self, wanted: KeptViolation | None) -> CaseResult | None:
+    def find_repeat_of(self, wanted: StoredViolation | None) -> CaseResult | None:
         """Return this result with the wanted violation alone, if its run shows that, perhaps under fewer faults.
 
         If `wanted` is None, any violation counts.
@@ -102,9 +102,9 @@ class CaseResult:
         return repeat
 
     @property
-    def wanted(self) -> KeptViolation:
+    def wanted(self) -> StoredViolation:
         """The violation of this failure, as further runs look for it."""
-        return kept_violation(self.result, self.run.coverage if self.run else Coverage(), self.ignored)
+        return stored_violation(self.result, self.run.coverage if self.run else Coverage(), self.ignored)
 
 
 RunCase = Callable[[Case], CaseResult]

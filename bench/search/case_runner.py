@@ -12,7 +12,7 @@ from pathlib import Path
 from bench.core.case import Case, Rounds
 from bench.core.evidence import Evidence
 from bench.core.verdict import CheckResult, Verdict, Visibility
-from bench.core.violation import KeptViolation
+from bench.core.violation import StoredViolation
 from bench.recovery.phase import RecoveryMode
 from bench.report.brief import early_brief
 from bench.runs import store
@@ -49,7 +49,7 @@ class CaseRunner:
     search: SearchContext | None = None
     """The search that the cases belong to. Without it, a case runs all its rounds."""
     recovery: RecoveryMode = RecoveryMode.QUICK
-    wanted: KeptViolation | None = None
+    wanted: StoredViolation | None = None
     """The violation at which a run stops, if its case stores none."""
     explain: Callable[[str], None] | None = None
     """Gets the explanation of any other violation as soon as that is certain. A search gets it as an event."""

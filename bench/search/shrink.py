@@ -14,7 +14,6 @@ from contextlib import closing
 from msgspec.structs import replace
 
 from bench.analysis.periods import likely_round
-from bench.by_hand.from_rounds import candidate_steps
 from bench.core import steps
 from bench.core.case import Case, LoadSize, PlannedRound, Rounds, Settings
 from bench.core.steps import Step, Steps
@@ -24,6 +23,7 @@ from bench.round_engine.runner import STOPPED_AT_VIOLATION
 from bench.runs.checking import OUTCOME
 from bench.runs.outcomes import STOPPED
 from bench.search.case_result import CaseResult
+from bench.steps.from_rounds import candidate_steps
 from faults.kinds import Stop
 
 ROUNDS_PER_ATTEMPT = 6
@@ -84,7 +84,7 @@ def shrink_case(
                     waiting[:] = _candidates(repeat)
                 progress = dataclasses.replace(progress, attempts=progress.attempts + 1)
                 yield progress
-                running.discard(result.case.kept_for(None))
+                running.discard(result.case.with_violation(None))
                 if had_several_rounds and not has_several_rounds(progress.case):
                     break  # The attempts of the other rounds would hold their workers for long, and then pass.
                 if not waiting and all(size(case) >= size(progress.case) for case in running):
@@ -158,7 +158,7 @@ def size(case: Case) -> tuple[float, ...]:
 
 def _candidates(failed: CaseResult) -> Iterator[Case]:
     """Yield smaller cases, the most promising first."""
-    case = failed.case.kept_for(None)
+    case = failed.case.with_violation(None)
     body = case.body
     if isinstance(body, Steps):
         yield replace(case, settings=_usual(case.settings))
@@ -171,7 +171,7 @@ def _candidates(failed: CaseResult) -> Iterator[Case]:
         yield from _fewer_rounds(failed, case)
         yield from _without_modifiers(case, body)
         return
-    repeated = _with_enough_rounds(failed).case.kept_for(None)
+    repeated = _with_enough_rounds(failed).case.with_violation(None)
     yield from _without_modifiers(repeated, body)
     yield from _as_steps(failed, case, body)
     yield from _lighter_round(failed, repeated)

@@ -167,7 +167,7 @@ class Shrinker:
     ) -> Generator[CaseResult, None, None]:
         """Replay a case. After each replay, yield one of its failures with the rate so far. Raises TimeUpError."""
         wanted = failed.wanted
-        case = failed.case.kept_for(wanted)
+        case = failed.case.with_violation(wanted)
         runs = []
         shown = 0
         cases = [case] * RATE_ATTEMPTS

@@ -132,5 +132,5 @@ def leader_of_majority(terminal: Terminal, other_than: str = "") -> str:
 
 def run_generated_test(terminal: Terminal, *options: str) -> str:
     source = terminal.run("show", str(min(terminal.folder.glob("runs/up-default/*"))), "--as-test").stdout
-    (terminal.folder / "test_by_hand.py").write_text(source)
-    return forked.run_pytest(terminal.folder, "test_by_hand.py", *options).stdout
+    (terminal.folder / "test_interactive.py").write_text(source)
+    return forked.run_pytest(terminal.folder, "test_interactive.py", *options).stdout

@@ -13,7 +13,7 @@ from bench.core.case import Case, Settings
 from bench.core.operations import Access, Invoke
 from bench.core.steps import AwaitDeadline, Heal, Inject, Send, StartClients, Step, Steps, Wait
 from bench.recovery.phase import RecoveryMode
-from bench.runs.recurrence import SKIP, Answer, Recurrence, kept_violation, with_rate
+from bench.runs.recurrence import SKIP, Answer, Recurrence, stored_violation, with_rate
 from bench.runs.runner import Run, run_case
 from bench.systems.stacks.hook_files import SWITCH
 from faults.kinds import Crash, Cut, FailedFsync
@@ -64,7 +64,7 @@ def kept(bug: Bug, steps: tuple[Step, ...], folder: Path) -> Case:
     case = Case(system=str(write_config(DESIGN, folder)), workload="keys", body=Steps(steps=steps))
     run = run_once(case, bug, AS_FOUND)
     assert run.verdict.is_violation
-    return with_rate(case.kept_for(kept_violation(run.decisive, run.coverage)), [run] * 20)
+    return with_rate(case.with_violation(stored_violation(run.decisive, run.coverage)), [run] * 20)
 
 
 def answer(case: Case, bug: Bug | None, timing: Timing = AS_FOUND) -> Answer:

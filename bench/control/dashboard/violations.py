@@ -64,7 +64,7 @@ class RunningChecks:
 def _first_failure(folder: Path, system: str) -> CheckResult | None:
     workload = default_workload(SystemSpec.parse(system).definition)
     result = recheck(store.read(folder), workload.all_checks)
-    # The outcome of a kept test is an ERROR only because its run has not ended yet.
+    # The outcome of a generated test is an ERROR only because its run has not ended yet.
     errors = (check_result for check_result in result.results.offline if check_result.verdict is Verdict.ERROR)
     return first_violation(result.results.all) or next(errors, None)
 

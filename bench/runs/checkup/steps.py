@@ -22,7 +22,7 @@ from bench.runs.check_table import AnyCheck
 from bench.runs.checkup.keys import KeyProbe
 from bench.runs.checkup.results import StepError, StepResult
 from bench.runs.manifest import RunKind
-from bench.runs.recurrence import find_in, kept_violation, retry, with_rate
+from bench.runs.recurrence import find_in, retry, stored_violation, with_rate
 from bench.runs.runner import Run, open_run, run_case
 from bench.runs.specs import Requirements, spec_of
 from bench.systems.config.system import ConfiguredSystem, Stage
@@ -103,12 +103,12 @@ def check_up(
 
 def _reproduce(case: Case, found: CheckResult, runs: Path) -> Replay:
     """Run the case until it reproduces the violation `found`, and store it with that violation and its rate."""
-    wanted = kept_violation(found, Coverage())
+    wanted = stored_violation(found, Coverage())
     run_once = partial(run_case, case, runs=runs, backend="live", name=REQUIRED.name, recovery=RecoveryMode.QUICK)
     attempts = list(retry(run_once, REPLAY_ATTEMPTS, until=lambda run: find_in(run, wanted)))
     last = attempts[-1]
     reproduced = find_in(last, wanted)
-    kept = case.kept_for(kept_violation(reproduced or found, last.coverage))
+    kept = case.with_violation(stored_violation(reproduced or found, last.coverage))
     store.write_atomically(last.folder / store.CASE, with_rate(kept, attempts).to_json())
     misses = attempts[:-1] if reproduced else attempts
     others = {str(signature(other)): (other, run) for run in misses for other in distinct_violations(run.results)}

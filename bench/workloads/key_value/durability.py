@@ -144,10 +144,10 @@ def _recovery_s(evidence: Evidence) -> float:
         return max(recovery.since_s for recovery in recoveries)
     last_fault_s = max((began.at_s for began in evidence.records(FaultBegan)), default=0.0)
     round_ends_s = [ended.at_s for ended in evidence.records(RoundEnded) if ended.at_s > last_fault_s]
-    return min(max(round_ends_s, default=math.inf), _healed_by_hand_s(evidence))
+    return min(max(round_ends_s, default=math.inf), _healed_by_user_s(evidence))
 
 
-def _healed_by_hand_s(evidence: Evidence) -> float:
+def _healed_by_user_s(evidence: Evidence) -> float:
     """Return when a person's command first found the cluster converged after all faults had ended, or infinity."""
     ended_s = max((period.until_s for period in fault_periods(evidence.timeline)), default=math.inf)
     later = (command for command in evidence.records(Commanded) if command.since_s > ended_s)

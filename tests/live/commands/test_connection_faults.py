@@ -96,18 +96,18 @@ def test_the_faults_are_shown_reported_replayed_and_kept(terminal: Terminal, mon
     assert "stranded for ever" in from_live_page("picture").text
     bench(terminal, "down")
 
-    (by_hand,) = terminal.folder.glob("runs/up-default/*")
-    states = [began.fault.state for began in store.read(by_hand).evidence().records(FaultBegan)]
+    (interactive,) = terminal.folder.glob("runs/up-default/*")
+    states = [began.fault.state for began in store.read(interactive).evidence().records(FaultBegan)]
     assert len(states) == 5
-    report = (by_hand / "report.html").read_text()
+    report = (interactive / "report.html").read_text()
     assert [state for state in states if state not in report] == []
 
     bench(terminal, f"replay last --system '{QUORUM}'")
-    (replayed,) = {file.parent for file in terminal.folder.glob("runs/*/*/verdict.json")} - {by_hand}
+    (replayed,) = {file.parent for file in terminal.folder.glob("runs/*/*/verdict.json")} - {interactive}
     assert [began.fault.state for began in store.read(replayed).evidence().records(FaultBegan)] == states
 
     assert "1 passed" in run_generated_test(terminal)
-    source = (terminal.folder / "test_by_hand.py").read_text()
+    source = (terminal.folder / "test_interactive.py").read_text()
     for code in ('port="heartbeat"', "Strand(", "forever=True", "Reset(", 'type="latency", attributes={"latency": 1}'):
         assert code in source
 

@@ -16,7 +16,6 @@ import pytest
 from click.testing import CliRunner, Result
 
 from bench import PROGRAM
-from bench.by_hand.runner import run_steps
 from bench.commands.main import cli
 from bench.core.case import Case, PlannedRound
 from bench.core.steps import Spawn, Steps
@@ -25,6 +24,7 @@ from bench.runs import case_file, store
 from bench.runs.runner import run_case
 from bench.scenarios.known_bugs import BUGS
 from bench.simulated.backend import SimulatedCluster
+from bench.steps.runner import run_steps
 from bench.systems.spec import SystemSpec
 from faults.errors import UserError
 from tests.docs import ROOT

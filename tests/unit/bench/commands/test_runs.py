@@ -18,7 +18,7 @@ from bench.core.evidence import Evidence
 from bench.core.steps import Steps, Wait
 from bench.core.timeline import Killed
 from bench.core.verdict import CheckResult, Verdict
-from bench.core.violation import FailureSignature, KeptViolation
+from bench.core.violation import FailureSignature, StoredViolation
 from bench.runs import store
 from bench.runs.check_table import BUILT_IN_CHECKS, CheckRow
 from bench.runs.manifest import Manifest, RunKind
@@ -217,7 +217,7 @@ def test_a_generated_test_names_the_bundled_node(runs: Path) -> None:
 
 
 def test_the_test_of_a_finding_has_its_seed_and_the_attempts_that_its_rate_needs(runs: Path) -> None:
-    kept = KeptViolation(verdict="OUTAGE", signature=FailureSignature("no writes"), reproduced=3, attempts=6)
+    kept = StoredViolation(verdict="OUTAGE", signature=FailureSignature("no writes"), reproduced=3, attempts=6)
     with start_up_run(runs) as recording:
         case = Case(seed=7, violation=kept, body=Steps(steps=(Wait(1),)))
         (recording.folder / store.CASE).write_bytes(case.to_json())

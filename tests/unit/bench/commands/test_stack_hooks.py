@@ -8,7 +8,7 @@ from click.testing import CliRunner
 
 from bench.commands.main import cli
 from bench.core.case import Case, PlannedRound, Rounds
-from bench.core.violation import FailureSignature, KeptViolation
+from bench.core.violation import FailureSignature, StoredViolation
 from bench.systems.stacks.hook_files import NOTE, SWITCH, hooks_requested
 from faults.errors import UserError
 
@@ -29,7 +29,7 @@ def test_the_hooks_follow_the_variable_or_else_the_violation(
 
     monkeypatch.setattr("bench.commands.common.cases.fetch_programs", lambda _: None)
     monkeypatch.setattr("bench.search.case_runner.CaseRunner.run", report_hooks)
-    violation = KeptViolation(verdict=verdict, signature=FailureSignature("no writes"), reproduced=6, attempts=6)
+    violation = StoredViolation(verdict=verdict, signature=FailureSignature("no writes"), reproduced=6, attempts=6)
     case = Case(system="etcd", body=Rounds(rounds=(PlannedRound("long_cut"),)), violation=violation)
     file = tmp_path / "case.json"
     file.write_bytes(case.to_json())

@@ -32,7 +32,7 @@ from faults.network.http_client import HttpClient, HttpResponse
 from faults.processes.managed import allow_open_files
 from tests.plans import plan
 
-ByHand = tuple[Callable[[str], str], SimulatedCluster]
+Interactive = tuple[Callable[[str], str], SimulatedCluster]
 TOKEN = {"Authorization": "Bearer secret"}
 
 
@@ -192,14 +192,16 @@ def send(commands: Commands, name: str, /, **arguments: object) -> dict[str, Any
         (["n1,n2,client", "--one-way"], {Link("n1", "n3"), Link("n2", "n3"), Link("client", "n3")}),
     ],
 )
-def test_one_way_cut_affects_only_source_to_target(arguments: list[str], cut: set[Link], by_hand: ByHand) -> None:
-    run, cluster = by_hand
+def test_one_way_cut_affects_only_source_to_target(
+    arguments: list[str], cut: set[Link], interactive: Interactive
+) -> None:
+    run, cluster = interactive
     run(f"cut {' '.join(arguments)} --mode hold")
     assert {link for link, state in cluster.network.state().items() if state.cut is Mode.HOLD} == cut
 
 
 @pytest.fixture
-def by_hand(monkeypatch: pytest.MonkeyPatch) -> ByHand:
+def interactive(monkeypatch: pytest.MonkeyPatch) -> Interactive:
     """A function that runs a command line and returns its output, and the cluster on which it acts."""
     commands, cluster = simulated_commands()
     monkeypatch.setattr("bench.commands.faults.send_command", lambda _, name, **body: send(commands, name, **body))
@@ -207,14 +209,14 @@ def by_hand(monkeypatch: pytest.MonkeyPatch) -> ByHand:
 
 
 @pytest.mark.parametrize("command", ["kill", "stop", "pause", "restart"])
-def test_a_command_on_all_nodes_is_one_fault(command: str, by_hand: ByHand) -> None:
-    run, cluster = by_hand
+def test_a_command_on_all_nodes_is_one_fault(command: str, interactive: Interactive) -> None:
+    run, cluster = interactive
     run(f"{command} all")
     assert [began.targets for began in select(cluster.timeline, FaultBegan)] == [cluster.nodes]
 
 
-def test_all_leaves_out_the_nodes_that_are_down(by_hand: ByHand) -> None:
-    run, _ = by_hand
+def test_all_leaves_out_the_nodes_that_are_down(interactive: Interactive) -> None:
+    run, _ = interactive
     run("kill n2")
     assert run("pause all") == "n1 and n3 are paused"
     assert run("resume n1") == "n1 is resumed"
@@ -231,8 +233,8 @@ def test_heal_affects_only_the_named_faults(only: str | None, left: dict[str, st
 
 
 @pytest.mark.parametrize(("command", "running"), [("heal n1", ["n1", "n3"]), ("heal", ["n1", "n2", "n3"])])
-def test_heal_also_starts_nodes_as_the_method_does(command: str, running: list[str], by_hand: ByHand) -> None:
-    run, cluster = by_hand
+def test_heal_also_starts_nodes_as_the_method_does(command: str, running: list[str], interactive: Interactive) -> None:
+    run, cluster = interactive
     run("kill n1 n2")
     run("cut n1 n3 --one-way")
     assert run(command) == f"healed: {', '.join(running[:-1])}, n1->n3"

@@ -10,7 +10,7 @@ from unittest import mock
 import pytest
 
 from bench.core.case import Case
-from bench.core.violation import FailureSignature, KeptViolation
+from bench.core.violation import FailureSignature, StoredViolation
 from bench.runs import store
 from bench.runs.runner import run_case
 from bench.scenarios.known_bugs import BUGS
@@ -99,7 +99,7 @@ def test_same(cluster): pass
 
 
 def test_the_documented_split_brain_fails_only_with_its_bug(pytester: pytest.Pytester) -> None:
-    _, _, section = PAGES["docs/tutorials/by-hand.md"].partition("## Split brain")
+    _, _, section = PAGES["docs/tutorials/interactive.md"].partition("## Split brain")
     (seeded_bug,) = re.findall(r"--seeded-bug (\w+) --detach", section)
     tests = f"""
 @pytest.mark.cluster(seeded_bug="{seeded_bug}", profile="default")
@@ -306,11 +306,11 @@ def test_a_case_of_rounds_is_a_regression_test_with_the_rounds_beside_it(pyteste
 def test_a_case_that_never_meets_its_precondition_is_skipped(
     pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch, options: list[str]
 ) -> None:
-    violation = KeptViolation(
+    violation = StoredViolation(
         verdict="CRASH", signature=FailureSignature("crash"), round="hopeless", reproduced=6, attempts=6
     )
     write_rounds(pytester.path)
-    (pytester.path / "found.case.json").write_bytes(case_of("hopeless").kept_for(violation).to_json())
+    (pytester.path / "found.case.json").write_bytes(case_of("hopeless").with_violation(violation).to_json())
     monkeypatch.setattr("bench.pytest_plugin.runs.fetch", lambda *_: None)
     monkeypatch.setattr("bench.runs.recurrence.MAX_FUTILE_ATTEMPTS", 1)
     monkeypatch.setattr(

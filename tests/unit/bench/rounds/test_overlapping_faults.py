@@ -6,11 +6,11 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from bench.by_hand.from_rounds import candidate_steps
 from bench.core.case import Case, PlannedRound, Rounds
 from bench.core.steps import Steps
 from bench.core.timeline import FaultBegan
 from bench.core.verdict import Verdict
+from bench.steps.from_rounds import candidate_steps
 from faults.kinds import Crash, Cut, Fault, Pause
 from tests.round_cases import simulate
 from tests.unit.bench.rounds.controls import COMPACTING

@@ -11,10 +11,10 @@ from bench.core.coverage import Coverage, RoundResult
 from bench.core.steps import Inject, Steps
 from bench.core.timeline import RoundEnded
 from bench.core.verdict import CheckResult, Verdict, distinct_violations
-from bench.core.violation import FailureSignature, KeptViolation, Precondition
+from bench.core.violation import FailureSignature, Precondition, StoredViolation
 from bench.round_engine.runner import STOPPED_AT_VIOLATION
 from bench.runs import case_file
-from bench.runs.recurrence import SKIP, Answer, Recurrence, kept_violation, with_rate, with_repeat
+from bench.runs.recurrence import SKIP, Answer, Recurrence, stored_violation, with_rate, with_repeat
 from bench.runs.runner import Run
 from bench.runs.specs import LEFT_OUT
 from faults.kinds import Pause
@@ -23,10 +23,10 @@ STUCK = CheckResult("check", Verdict.OUTAGE, "", 0.5, signature=FailureSignature
 STUCK_EARLIER = replace(STUCK, signature=FailureSignature("no writes", faults=("cut",)))
 LOST = CheckResult("check", Verdict.INVALID, "", signature=FailureSignature("lost write"))
 CRASHED = CheckResult("check", Verdict.CRASH, "", signature=FailureSignature("crash"))
-KEPT_LOSS = KeptViolation(
+KEPT_LOSS = StoredViolation(
     verdict="INVALID", signature=FailureSignature("lost write", faults=("pause",)), reproduced=6, attempts=6
 )
-KEPT = KeptViolation(
+KEPT = StoredViolation(
     verdict="OUTAGE", signature=FailureSignature("no writes", faults=("pause",)), round="r", reproduced=6, attempts=6
 )
 CASE = Case(body=Rounds(rounds=(PlannedRound("r"),)))
@@ -39,8 +39,8 @@ def run(*results: CheckResult, missed: str = "", is_seen: bool = True, passes: i
     return Run("attempt", Path(), (CheckResult("outcome", Verdict.VALID, ""), *results), 0, None, coverage)
 
 
-def replayed(runs: Iterable[Run], kept: KeptViolation = KEPT, *ignored: str) -> Recurrence:
-    recurrence = Recurrence(CASE.kept_for(kept), ignored)
+def replayed(runs: Iterable[Run], kept: StoredViolation = KEPT, *ignored: str) -> Recurrence:
+    recurrence = Recurrence(CASE.with_violation(kept), ignored)
     remaining = iter(runs)
     list(recurrence.settle(lambda _: next(remaining)))
     return recurrence
@@ -50,7 +50,7 @@ def replayed(runs: Iterable[Run], kept: KeptViolation = KEPT, *ignored: str) -> 
     ("shown", "attempts", "needed"), [(6, 6, 2), (3, 6, 6), (1, 6, 23), (0, 6, None), (0, 0, None)]
 )
 def test_a_rarer_violation_needs_more_attempts(shown: int, attempts: int, needed: int | None) -> None:
-    kept = KeptViolation(verdict="CRASH", signature=FailureSignature("crash"), reproduced=shown, attempts=attempts)
+    kept = StoredViolation(verdict="CRASH", signature=FailureSignature("crash"), reproduced=shown, attempts=attempts)
     assert kept.attempts_needed == needed
 
 
@@ -85,14 +85,14 @@ def test_it_is_fixed_only_after_enough_attempts_that_met_its_precondition(
     [(run(), Answer.FIXED), (run(STUCK), Answer.REPRODUCED), (run(is_seen=False), Answer.INCONCLUSIVE)],
 )
 def test_the_case_as_it_was_found_has_the_last_word(as_found: Run, answer: Answer) -> None:
-    found = CASE.kept_for(KEPT).with_body(nodes=5)
-    recurrence = Recurrence(Case.from_json(CASE.kept_for(KEPT).shrunk_from(found).to_json()))
+    found = CASE.with_violation(KEPT).with_body(nodes=5)
+    recurrence = Recurrence(Case.from_json(CASE.with_violation(KEPT).shrunk_from(found).to_json()))
     list(recurrence.settle(lambda case: as_found if case == found else run()))
     assert recurrence.answer is answer
 
 
 def test_the_case_as_it_was_found_cannot_choose_the_system() -> None:
-    found = CASE.kept_for(KEPT)
+    found = CASE.with_violation(KEPT)
     assert CASE.shrunk_from(found.on("./evil.toml")).as_found == found
 
 
@@ -137,10 +137,10 @@ def test_a_symptom_that_another_proof_explains_is_no_repeat() -> None:
 
 
 def test_without_a_rate_nothing_is_called_fixed() -> None:
-    unmeasured = KeptViolation(verdict="OUTAGE", signature=KEPT.signature, round="r")
+    unmeasured = StoredViolation(verdict="OUTAGE", signature=KEPT.signature, round="r")
     assert replayed([run()] * 9, unmeasured).answer is Answer.INCONCLUSIVE
     assert replayed([run()] * 9, unmeasured).exit_status == SKIP
-    never_recurred = KeptViolation(verdict="OUTAGE", signature=KEPT.signature, round="r", attempts=6)
+    never_recurred = StoredViolation(verdict="OUTAGE", signature=KEPT.signature, round="r", attempts=6)
     assert replayed([run()] * 9, never_recurred).exit_status == SKIP
 
 
@@ -171,13 +171,13 @@ def test_the_rate_does_not_hold_for_fewer_repetitions(times: int, needed: int | 
 
 
 def test_an_attempt_whose_repetitions_another_violation_has_ended_shows_no_fix() -> None:
-    recurrence = Recurrence(CASE.repeated(5).kept_for(KEPT_LOSS), ["no writes after cut"])
+    recurrence = Recurrence(CASE.repeated(5).with_violation(KEPT_LOSS), ["no writes after cut"])
     list(recurrence.settle(lambda _: run(STUCK_EARLIER)))
     assert recurrence.answer is Answer.INCONCLUSIVE
 
 
 def test_a_fix_need_not_reach_a_state_that_the_failure_has_not_reached() -> None:
-    found = CASE.kept_for(kept_violation(STUCK, run(STUCK, is_seen=False).coverage))
+    found = CASE.with_violation(stored_violation(STUCK, run(STUCK, is_seen=False).coverage))
     smallest = with_rate(found.with_body(nodes=1), [run(STUCK, missed=STOPPED_AT_VIOLATION)] * 6)
     recurrence = Recurrence(smallest.shrunk_from(found))
     list(recurrence.settle(lambda _: run(is_seen=False)))

@@ -136,7 +136,7 @@ def test_steps_lose_a_fault_with_its_heal_and_keep_a_wait_as_long_as_it_is_neede
 def test_a_case_that_does_not_recur_as_found_is_run_more_often(tmp_path: Path) -> None:
     case = Case(body=Rounds(rounds=PLANNED[:1]))
     runner = scripted(lambda case: rounds_of(case).repeat > 1, tmp_path)
-    kept = case.kept_for(CaseResult(case, LOST_WRITE).wanted)
+    kept = case.with_violation(CaseResult(case, LOST_WRITE).wanted)
     assert [result.result.verdict for result in runner.reproduce(kept)] == ["CRASH", "CRASH", "INVALID"]
 
 

@@ -1,16 +1,16 @@
-"""The run of a cluster that `up` started: its result and its case (docs/tutorials/by-hand.md)."""
+"""The run of a cluster that `up` started: its result and its case (docs/tutorials/interactive.md)."""
 
 import math
 
-from bench.by_hand.derivation import derive_steps
 from bench.core.case import Case
 from bench.core.coverage import Coverage
 from bench.core.steps import Steps
 from bench.core.verdict import first_violation
 from bench.runs import checking, store
 from bench.runs.manifest import RunKind
-from bench.runs.recurrence import kept_violation
+from bench.runs.recurrence import stored_violation
 from bench.runs.store import StoredRun
+from bench.steps.derivation import derive_steps
 from faults.errors import UserError
 
 
@@ -23,7 +23,7 @@ def store_case(run: StoredRun) -> None:
 
 
 def case_of(run: StoredRun) -> Case:
-    """Return the steps of a run by hand, or of its replay, even if it has not ended. Raises UserError."""
+    """Return the steps of an interactive run, or of its replay, even if it has not ended. Raises UserError."""
     case = run.case()
     if case is None and run.manifest.kind is RunKind.UP:
         case = _derive_case(run, checking.recheck(run).results)
@@ -49,5 +49,5 @@ def _derive_case(run: StoredRun, results: store.CheckResults) -> Case | None:
         settings=plan.settings,
         workload=manifest.workload,
         body=Steps(nodes=len(plan.members), spare=len(plan.spares), steps=steps),
-        violation=kept_violation(violation, Coverage()) if violation else None,
+        violation=stored_violation(violation, Coverage()) if violation else None,
     )

@@ -8,7 +8,6 @@ from msgspec.structs import replace
 
 from bench.analysis.periods import Period, disturbances
 from bench.analysis.roster import Roster
-from bench.by_hand.parts import Parts, renamed
 from bench.core import steps
 from bench.core.case import Plan
 from bench.core.evidence import Evidence
@@ -25,6 +24,7 @@ from bench.core.timeline import (
     Stopped,
     UnrecordedResponse,
 )
+from bench.steps.parts import Parts, renamed
 from faults import cuts
 from faults.kinds import Cut, Pause, Shutdown, Stop, Target, Toxic
 from faults.kinds.links import OnLinks

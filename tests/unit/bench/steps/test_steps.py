@@ -12,9 +12,6 @@ import pytest
 
 from bench.analysis.periods import fault_periods
 from bench.api import CLIENT, Cluster, Crash, Cut, Delay, Evidence, Get, Link, Pause, Put, Toxic, cuts
-from bench.by_hand.as_test import write_steps, write_test
-from bench.by_hand.derivation import derive_steps
-from bench.by_hand.runner import run_steps
 from bench.control.command_log import recording_commands
 from bench.core import steps
 from bench.core.case import Case
@@ -23,6 +20,9 @@ from bench.core.steps import Steps
 from bench.core.timeline import Commanded, FaultBegan
 from bench.runs import case_file
 from bench.simulated.backend import SimulatedCluster
+from bench.steps.as_test import write_steps, write_test
+from bench.steps.derivation import derive_steps
+from bench.steps.runner import run_steps
 from bench.workloads.key_value.requests import Freshness
 from faults.errors import UserError
 from tests.plans import plan

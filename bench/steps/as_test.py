@@ -14,14 +14,14 @@ from typing import cast
 import msgspec
 
 from bench import api
-from bench.by_hand.calls import MethodCall, call_of
 from bench.core import steps
 from bench.core.case import PlannedRound, Rounds, changed_fields
 from bench.core.history import as_declared
 from bench.core.operations import Request
 from bench.core.steps import NODE_FIELD, Step
-from bench.core.violation import KeptViolation
+from bench.core.violation import StoredViolation
 from bench.core.workload import Rate
+from bench.steps.calls import MethodCall, call_of
 from bench.workloads import request_types
 from bench.workloads.key_value.requests import Freshness, Get, WriteRequest
 from faults import cuts
@@ -61,7 +61,7 @@ def write_test(
     return f"import pytest\n{imports}\n\n{test}"
 
 
-def write_rounds(body: Rounds, violation: KeptViolation, attempts: int, file: str | None) -> list[str]:
+def write_rounds(body: Rounds, violation: StoredViolation, attempts: int, file: str | None) -> list[str]:
     """Return the statement that runs the rounds with the fixture `run_rounds`. `file` has the user's own."""
     rounds = [_call("PlannedRound", planned.name, **_choices(planned)) for planned in body.rounds]
     options = {"repeat": body.repeat, "attempts": attempts, "left_out": body.left_out or None, "file": file}

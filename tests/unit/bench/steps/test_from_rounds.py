@@ -1,13 +1,13 @@
 """The faults and requests of a round become the plain steps of a test."""
 
-from bench.by_hand.as_test import write_steps
-from bench.by_hand.from_rounds import candidate_steps
 from bench.core.case import Case, PlannedRound, Rounds
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome, Response, Transfer
 from bench.core.timeline import FaultArmed, Killed, Record, RoundEnded, Started, Status, Triggered
 from bench.core.verdict import Anomaly, CheckResult, Verdict
 from bench.core.violation import FailureSignature
+from bench.steps.as_test import write_steps
+from bench.steps.from_rounds import candidate_steps
 from bench.workloads.key_value.requests import Cas, Freshness, Get, Put
 from faults.kinds import Crash, Cut, Pause, PowerLoss, SlowDisk, Trigger
 from tests.unit.bench.records import NODES, active, in_order

@@ -12,7 +12,6 @@ from dataclasses import replace
 from msgspec import structs
 
 from bench.analysis.periods import LATE_PROOF_S, down_periods, fault_periods, likely_round
-from bench.by_hand.derivation import REPLICATION_S, derive_steps, with_state
 from bench.checkers.liveness import is_without_data
 from bench.checkers.preconditions import LOADS
 from bench.checkers.suspects import LOSSES, OLD_READS, cited_operations
@@ -23,6 +22,7 @@ from bench.core.operations import Access, AdminRequest, Invoke, Operation
 from bench.core.steps import Command, Step
 from bench.core.timeline import Commanded, FaultArmed, FaultBegan, FaultEnded, RoundEnded, Status, Triggered
 from bench.core.verdict import Anomaly, CheckResult, Verdict, signature
+from bench.steps.derivation import REPLICATION_S, derive_steps, with_state
 from bench.workloads.key_value.requests import Freshness, Get, Put
 from faults.kinds import AnyFault, NodeFault, Stop
 from faults.kinds.base import ANY

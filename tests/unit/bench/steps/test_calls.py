@@ -7,11 +7,11 @@ import pytest
 
 from bench import api
 from bench.api import Crash, Cut, Delay, Link, Mode, Pause, PowerLoss, Shutdown, Trigger, UserError, cuts
-from bench.by_hand.as_test import write_steps
-from bench.by_hand.runner import run_steps
 from bench.core import steps
 from bench.core.operations import Access, Invoke, Join, Leave, TakeSnapshot
 from bench.simulated.backend import SimulatedCluster
+from bench.steps.as_test import write_steps
+from bench.steps.runner import run_steps
 from tests.plans import plan
 
 PUT = Invoke("put", ("leader", "follower"))

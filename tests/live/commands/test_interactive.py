@@ -46,7 +46,7 @@ def test_a_stale_read_is_checked_stored_exported_replayed_and_kept(terminal: Ter
     assert bench(terminal, "check", 1).count(": stale read: ") == 1
     down = bench(terminal, "down")
     assert ": stale read: " in down
-    shown = PAGES["docs/tutorials/by-hand.md"].partition("$ python -m bench down\n")[2].partition("```")[0]
+    shown = PAGES["docs/tutorials/interactive.md"].partition("$ python -m bench down\n")[2].partition("```")[0]
     assert outline(down.splitlines())[1:] == outline(shown.splitlines())[1:]
     assert bench(terminal, "check last", 1).endswith("INVALID, same as the stored findings")
 

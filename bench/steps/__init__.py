@@ -1,4 +1,4 @@
-"""From the commands and clicks on a cluster of `up` to steps that can be repeated (docs/tutorials/by-hand.md).
+"""From the commands and clicks on a cluster of `up` to steps that can be repeated (docs/tutorials/interactive.md).
 
     timeline ──> derivation ──> steps ──> calls ──┬──> runner     `replay`
                                                   └──> as_test    `show --as-test`

@@ -6,20 +6,20 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from bench.by_hand.as_test import write_rounds, write_steps, write_test
 from bench.checkers.fault_coverage import coverage_of
 from bench.core.case import PROFILES, Case, Rounds, Settings
 from bench.core.evidence import Evidence
 from bench.core.steps import Administer, Inject, Restart, Send, Spawn, Step, Steps
 from bench.core.timeline import Commanded, UnrecordedRequest
 from bench.core.verdict import CheckResult, Verdict, first_violation
-from bench.core.violation import KeptViolation
+from bench.core.violation import StoredViolation
 from bench.round_engine.modifiers import MODIFIERS
 from bench.rounds import ROUNDS
-from bench.runs import by_hand, case_file, checking, store
+from bench.runs import case_file, checking, interactive, store
 from bench.runs.manifest import Manifest, RunKind
-from bench.runs.recurrence import kept_violation
+from bench.runs.recurrence import stored_violation
 from bench.runs.store import StoredRun
+from bench.steps.as_test import write_rounds, write_steps, write_test
 from bench.systems.spec import DEFAULT_SYSTEM
 from bench.workloads.key_value.linearizability import linearizable
 from bench.workloads.own import OWN
@@ -53,7 +53,7 @@ RARE_ATTEMPTS = 10
 """The attempts in the test of a case that has passed all its replays."""
 
 
-class KeptTest(NamedTuple):
+class GeneratedTest(NamedTuple):
     """A pytest file that repeats the steps of a run."""
 
     source: str
@@ -68,7 +68,7 @@ def best_file(run: StoredRun) -> Path:
 
 
 def last_kept(runs: Sequence[StoredRun]) -> StoredRun | None:
-    """Return the run by hand, or the run with the case of a failure, that was saved last."""
+    """Return the interactive run, or the run with the case of a failure, that was saved last."""
 
     def saved_at(run: StoredRun) -> float:
         file = best_file(run)
@@ -81,8 +81,8 @@ def last_kept(runs: Sequence[StoredRun]) -> StoredRun | None:
     return next(filter(is_kept, sorted(runs, key=saved_at, reverse=True)), None)
 
 
-def as_test(run: StoredRun, file: Path | None = None) -> KeptTest:
-    """Return the test of the failure in a run's case `file`, or else of the run's steps by hand. Raises UserError."""
+def as_test(run: StoredRun, file: Path | None = None) -> GeneratedTest:
+    """Return the test of the failure in a run's case `file`, or else of the run's recorded steps. Raises UserError."""
     manifest = run.manifest
     file = file or best_file(run)
     case = case_file.read(file) if file.exists() else None
@@ -92,9 +92,9 @@ def as_test(run: StoredRun, file: Path | None = None) -> KeptTest:
     found = results.all if results else ()
     violation = first_violation(found)
     if case and violation and isinstance(case.body, Rounds):
-        kept = kept_violation(violation, coverage_of(run.evidence()))
-        return _test_of_finding(case.kept_for(kept), kept, manifest)
-    case = by_hand.case_of(run)
+        kept = stored_violation(violation, coverage_of(run.evidence()))
+        return _test_of_finding(case.with_violation(kept), kept, manifest)
+    case = interactive.case_of(run)
     about = [f"Recorded by hand on {_system(manifest)}, on {manifest.began:%Y-%m-%d}."]
     if violation:
         about.append(f"That run's result was {violation.verdict}: {violation.reason}.")
@@ -111,7 +111,7 @@ def as_test(run: StoredRun, file: Path | None = None) -> KeptTest:
         about=[*about, *warnings, CHECKED],
         marker=_marker(case, manifest, settings if manifest.kind is RunKind.UP and manifest.profile else case.settings),
     )
-    return KeptTest(source, tuple(warnings))
+    return GeneratedTest(source, tuple(warnings))
 
 
 def _lacks_requests(evidence: Evidence) -> bool:
@@ -119,7 +119,7 @@ def _lacks_requests(evidence: Evidence) -> bool:
     return any(request.number not in recorded for request in evidence.records(UnrecordedRequest))
 
 
-def _test_of_finding(case: Case, violation: KeptViolation, manifest: Manifest) -> KeptTest:
+def _test_of_finding(case: Case, violation: StoredViolation, manifest: Manifest) -> GeneratedTest:
     body = case.body
     attempts = violation.attempts_needed or (RARE_ATTEMPTS if violation.attempts else UNMEASURED_ATTEMPTS)
     found = f"On {manifest.began:%Y-%m-%d}, {_system(manifest)} was {violation.verdict}: {violation.reason}."
@@ -138,7 +138,7 @@ def _test_of_finding(case: Case, violation: KeptViolation, manifest: Manifest) -
         if not any(isinstance(step, Inject | Restart | Administer) for step in body.steps):
             about.append(NEEDS_NO_FAULT)
         marker["skip_inconclusive"] = True
-        return KeptTest(
+        return GeneratedTest(
             write_test(_statements(body, manifest), name=name, about=about, marker=marker, attempts=attempts), warnings
         )
     if not isinstance(body, Rounds):
@@ -150,7 +150,7 @@ def _test_of_finding(case: Case, violation: KeptViolation, manifest: Manifest) -
     statements = write_rounds(body, violation, attempts, manifest.file and str(_relative(Path(manifest.file))))
     marker["workload"] = None if case.workload == OWN else case.workload
     about = [found, RUNS_ROUNDS, *executed, rate, *warnings]
-    return KeptTest(write_test(statements, name=name, about=about, marker=marker, fixture="run_rounds"), warnings)
+    return GeneratedTest(write_test(statements, name=name, about=about, marker=marker, fixture="run_rounds"), warnings)
 
 
 def _system(manifest: Manifest) -> str:
