@@ -45,7 +45,7 @@ def split(*groups: Collection[str]) -> frozenset[Link]:
 
 @converts_arguments
 def between(a: str, b: str) -> frozenset[Link]:
-    """Return both links between two parties, such as two nodes, or `CLIENT` and a node.
+    """Return both links between two endpoints, such as two nodes, or `CLIENT` and a node.
 
     The order of the arguments does not matter. Raises ValueError if they are equal.
     """

@@ -11,7 +11,7 @@ from typing import NamedTuple
 from faults.arguments import convert_fields, converts_arguments
 
 CLIENT = "client"
-"""The party of the bench's own clients, and of all others that connect to `Cluster.client_address`.
+"""The endpoint of the bench's own clients, and of all others that connect to `Cluster.client_address`.
 
 ``Link(CLIENT, "n1")`` carries their requests to n1, and ``Link("n1", CLIENT)`` the responses.
 """
@@ -37,9 +37,9 @@ class Address(NamedTuple):
 
 
 class Link(NamedTuple):
-    """A directed network link between two parties: nodes, applications or `CLIENT`. It prints as ``n1->n2``.
+    """A directed network link between two endpoints: nodes, applications or `CLIENT`. It prints as ``n1->n2``.
 
-    The two directions between two parties are separate links, and a fault can affect just one. In a fault, an end may
+    The two directions between two endpoints are separate links, and a fault can affect just one. In a fault, an end may
     also be a role such as ``"leader"``. A plain pair can stand for a link: ``Cut(links=[("n1", "n2")])``.
     """
 

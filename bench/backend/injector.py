@@ -12,7 +12,7 @@ from typing import TypeVar, cast
 
 import msgspec
 
-from bench.analysis.roster import Standing
+from bench.analysis.membership import MemberState
 from bench.backend.protocol import Backend, Watch, with_same_role
 from bench.core.errors import NoSuchNodeError, WaitTimeoutError
 from bench.core.status import members_of
@@ -82,7 +82,7 @@ class Injector:
         return self._on_error is not None and self._on_error(error)
 
     def resolve(self, name: str) -> str:
-        """Return the party that a name means now: a node, an application or `CLIENT`. Raises NoSuchNodeError."""
+        """Return the endpoint that a name means now: a node, an application or `CLIENT`. Raises NoSuchNodeError."""
         is_outside = name == CLIENT or name in self._backend.processes.applications
         return name if is_outside else self._backend.resolve(name)
 
@@ -207,8 +207,8 @@ class Injector:
         backend = self._backend
         if backend.guarantees.get("removed_nodes") == "keep-running":
             return list(backend.nodes)
-        roster = backend.roster()
-        return [node for node in backend.nodes if roster.get(node) is not Standing.REMOVED]
+        membership = backend.membership()
+        return [node for node in backend.nodes if membership.get(node) is not MemberState.REMOVED]
 
     def spawn(self, name: str, launch: Launch) -> None:
         """Start an application. A new name gets the cuts of `CLIENT`, and an old one keeps its links and its clock."""
@@ -281,7 +281,7 @@ class Injector:
         number = next(self._numbers)
         targets = tuple(fault.find_targets(backend.nodes, resolve_and_remember))
         self._validate(targets)
-        self._check_parties(fault, targets)
+        self._check_endpoints(fault, targets)
         if not targets and resolve == self.resolve:  # In a schedule, two roles may mean one node by chance.
             raise UserError(f"cannot inject {type(fault).__name__}: there are no such links; name other nodes")
         fault.check(backend.mechanisms, targets)
@@ -366,7 +366,7 @@ class Injector:
 
     def _require_minority(self, node: str) -> None:
         backend = self._backend
-        damaged = with_same_role(backend, node, sorted(backend.roster().damaged | {node}))
+        damaged = with_same_role(backend, node, sorted(backend.membership().damaged | {node}))
         nodes = backend.roles or members_of(backend.statuses().values()) or backend.plan.members
         members = with_same_role(backend, node, nodes)
         if 2 * len(damaged) >= len(members):
@@ -377,11 +377,11 @@ class Injector:
         """Raise ValueError for a link that does not exist."""
         for link in targets:
             if isinstance(link, Link) and link not in self._backend.links.faults.states:
-                parties = ", ".join((*self._backend.nodes, *self._backend.processes.applications, CLIENT))
-                raise ValueError(f"there is no link {link}; a link leads from one of {parties} to another")
+                endpoints = ", ".join((*self._backend.nodes, *self._backend.processes.applications, CLIENT))
+                raise ValueError(f"there is no link {link}; a link leads from one of {endpoints} to another")
 
-    def _check_parties(self, fault: Fault, targets: Collection[Target]) -> None:
-        """Raise UserError if a fault of nodes names a party that cannot have it."""
+    def _check_endpoints(self, fault: Fault, targets: Collection[Target]) -> None:
+        """Raise UserError if a fault of nodes names an endpoint that cannot have it."""
         for target in targets:
             if target == CLIENT:
                 problem = "it has links, but no process of its own; start the program with cluster.spawn"

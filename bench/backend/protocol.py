@@ -165,7 +165,7 @@ class DeferredStart:
         backend = self._backend
         if not backend.is_forming:
             return
-        members = backend.roster().members
+        members = backend.membership().members
         for node in backend.nodes:
             if node in members or not backend.processes.starts[node]:
                 backend.processes.start(node)
@@ -212,7 +212,7 @@ class Backend(abc.ABC):
         self.supports = state.supports
         self.require = state.require
         self.evidence = state.evidence
-        self.roster = state.roster
+        self.membership = state.membership
         self.with_clients = state.with_clients
         self.clock = clock or DeadlineClock(lambda: (state.now_s, 0.0))
         self.lookout = Lookout(state.timeline, state.evidence)

@@ -4,7 +4,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field
 from enum import Enum, auto
 
-from bench.analysis.roster import Roster
+from bench.analysis.membership import Membership
 from bench.core.case import Plan
 from bench.core.errors import ClusterStoppedError, UnsupportedError, ViolationError
 from bench.core.evidence import Evidence, TraceRecord
@@ -87,9 +87,9 @@ class ClusterState:
         traces = {node: tuple(records) for node, records in self.traces.items()}
         return Evidence(history, traces, timeline, plan.settings, self.guarantees, self.expected, plan.spares)
 
-    def roster(self) -> Roster:
-        """Return the roster according to the evidence so far."""
-        return Roster(tuple(self.timeline), list(self.history.admin.values()), self.plan.spares)
+    def membership(self) -> Membership:
+        """Return the membership according to the evidence so far."""
+        return Membership(tuple(self.timeline), list(self.history.admin.values()), self.plan.spares)
 
     def with_clients(self, nodes: Iterable[str]) -> list[str]:
         """Return those of the nodes to which clients connect."""

@@ -5,7 +5,7 @@ from dataclasses import replace
 
 import msgspec
 
-from bench.analysis.roster import Roster
+from bench.analysis.membership import Membership
 from bench.checkers import liveness, views
 from bench.checkers.notes import aftermath_s
 from bench.core.evidence import Evidence
@@ -33,7 +33,7 @@ def _is_certain_crash(crash: CheckResult, evidence: Evidence) -> bool:
     """A request under way may remove the node, and a disk's fault explains a panic only once its process has ended."""
     node = crash.nodes[0]
     at_s = crash.at_s or 0.0
-    if Roster.of(evidence).was_asked_to_leave(node, evidence.end_s):
+    if Membership.of(evidence).was_asked_to_leave(node, evidence.end_s):
         return False
     has_ended = any(stop.node == node and stop.at_s >= at_s for stop in evidence.records(Stopped))
     return has_ended or evidence.end_s > at_s + aftermath_s(evidence)

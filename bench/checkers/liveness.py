@@ -298,14 +298,14 @@ def _outage_of_recovery(ended: RecoveryFinished, stall: Stall, evidence: Evidenc
 def first_unwaived(outages: Iterable[Outage], evidence: Evidence, otherwise: CheckResult) -> CheckResult:
     """Return the first outage that no waiver covers, or `otherwise`, with the waivers of the others."""
     waived = []
-    standing = []
+    member_state = []
     for outage in outages:
         if waiver := waive(outage, evidence):
             waived.append(waiver)
         else:
-            standing.append(_explained(outage, evidence))
-    first = standing[0] if standing else otherwise
-    starts_s = [result.since_s or 0 for result in standing]
+            member_state.append(_explained(outage, evidence))
+    first = member_state[0] if member_state else otherwise
+    starts_s = [result.since_s or 0 for result in member_state]
     later_s = sorted({round(since_s) for since_s in starts_s if since_s > (first.at_s or 0)})
     notes = first.notes
     if later_s:

@@ -16,8 +16,8 @@ from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
 from bench.analysis.backoff import backoff_periods
+from bench.analysis.membership import Membership
 from bench.analysis.periods import DECIMALS, Period, after_awake, disturbances, fault_periods
-from bench.analysis.roster import Roster
 from bench.core.evidence import Evidence
 from bench.core.timeline import Exited, FileDamaged, Ready, ShutDown, Started, Status
 from faults.kinds import Delay, FailedFsync, FullDisk, Move, SlowDisk, Target, Toxic
@@ -154,14 +154,14 @@ def _reported(evidence: Evidence, founders: Nodes) -> Iterator[Members]:
 
     A node that lists only the peers that it reaches would otherwise decide by itself that no majority exists.
     """
-    roster = Roster.of(evidence)
+    membership = Membership.of(evidence)
     last: dict[str, Members] = {}
     for status in evidence.records(Status):
         if not status.voters:
             continue
         known = last[status.node].voters if status.node in last else founders
         dropped = known.difference(status.voters, status.learners)
-        kept = {node for node in dropped if not roster.was_asked_to_leave(node, status.at_s)}
+        kept = {node for node in dropped if not membership.was_asked_to_leave(node, status.at_s)}
         last[status.node] = Members(status.at_s, status.node, Nodes(status.voters) | kept, Nodes(status.learners))
         yield last[status.node]
 

@@ -9,6 +9,7 @@ from dataclasses import replace
 
 from bench.analysis import views
 from bench.analysis.backoff import backoff_periods
+from bench.analysis.membership import Membership
 from bench.analysis.periods import (
     active_faults,
     cluster_fault_periods,
@@ -16,7 +17,6 @@ from bench.analysis.periods import (
     stall_periods,
     with_lasting_strands,
 )
-from bench.analysis.roster import Roster
 from bench.checkers.liveness import (
     SPLIT_VIEWS,
     first_unwaived,
@@ -54,7 +54,7 @@ def _undecided(evidence: Evidence) -> list[CheckResult]:
     end_s = evidence.end_s
     if any(evidence.records(RecoveryBegan)) or active_faults(evidence, end_s):
         return []
-    starts_s = views.with_starts(evidence.timeline, Roster.of(evidence).with_clients)
+    starts_s = views.with_starts(evidence.timeline, Membership.of(evidence).with_clients)
     recent_s = end_s - evidence.settings.deadline_s / 2
     lasting = [found for found, since_s in starts_s.items() if max(since_s, healed_s(evidence)) < recent_s]
     reason = f"the run ended before the deadline, but {views.summary(lasting)}"
@@ -78,7 +78,7 @@ def calm_periods(
 
 def _outages(evidence: Evidence, ready: Ready, calm_since_s: float, calm_until_s: float) -> Iterator[Outage]:
     """Yield each disagreement of a calm period that has outlasted the deadline."""
-    members = Roster.of(evidence.until(calm_until_s)).with_clients
+    members = Membership.of(evidence.until(calm_until_s)).with_clients
     polls = [polled for polled in evidence.records(ViewsPolled) if polled.at_s <= calm_until_s]
     for split_s, agreed_s in _splits(polls, members):
         since_s = max(split_s, calm_since_s)

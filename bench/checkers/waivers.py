@@ -9,9 +9,9 @@ import itertools
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
+from bench.analysis.membership import Membership
 from bench.analysis.other_clients import stop_requests, unrecorded_writes
 from bench.analysis.periods import Period, fault_periods
-from bench.analysis.roster import Roster
 from bench.checkers.logs import BUG_LINES, FAILED_ASSERTION, IO_ERROR, PROGRAMMING_ERROR, LogPatterns
 from bench.checkers.notes import aftermath_s, is_announced, recent_faults
 from bench.checkers.symptoms import (
@@ -110,7 +110,7 @@ def _damaged_files(crash: CrashEvent, evidence: Evidence) -> str:
 def _damaged_node(outage: Outage, evidence: Evidence) -> str:
     if outage.outcome is not StallOutcome.SERVED_WITHOUT_DAMAGED_NODES:
         return ""
-    return ", ".join(sorted(Roster.of(evidence).damaged))
+    return ", ".join(sorted(Membership.of(evidence).damaged))
 
 
 def _faults_that_hit(crash: CrashEvent, evidence: Evidence) -> list[Period]:
@@ -135,9 +135,9 @@ def _removed_node(crash: CrashEvent, evidence: Evidence) -> str:
         return ""
     if PROGRAMMING_ERROR.search(exit_error(exited)):
         return ""
-    roster = Roster.of(evidence)
-    is_leaving = exited.exit_code == 0 and roster.was_asked_to_leave(crash.node, exited.at_s)
-    return crash.node if is_leaving or roster.was_removed(crash.node, exited.at_s) else ""
+    membership = Membership.of(evidence)
+    is_leaving = exited.exit_code == 0 and membership.was_asked_to_leave(crash.node, exited.at_s)
+    return crash.node if is_leaving or membership.was_removed(crash.node, exited.at_s) else ""
 
 
 def _requested_stop(crash: CrashEvent, evidence: Evidence) -> str:

@@ -663,7 +663,7 @@ class Cluster:
         env: Mapping[str, str | Address | PurePath | int | None] | None = None,
         folder: str | PurePath = ".",
     ) -> Process:
-        """Start a program of yours as the party `name`, with links of its own, and return it without waiting.
+        """Start a program of yours as the endpoint `name`, with links of its own, and return it without waiting.
 
             alice = cluster.spawn("alice", ["node", "worker.js", "{client:n1}"])
             with cluster.network.isolated(alice):
@@ -879,7 +879,7 @@ class Cluster:
     def _wait_for_lists(self, node: str, by: Sequence[str] | None, timeout_s: float | None, *, is_listed: bool) -> None:
         self.backend.require("members")
         node = self.resolve(node)
-        running = filter(self.is_running, self.backend.roster().with_clients)
+        running = filter(self.is_running, self.backend.membership().with_clients)
         named = [self.resolve(other) for other in self.injector.name_followers(by or ())]
         observers = named or [other for other in running if other != node]
 

@@ -44,9 +44,9 @@ class Network:
 
         Clients and applications still reach an isolated node. With `clients` they do not, as if it were unplugged.
         """
-        return self.cutting(cuts.isolate(self._injector.resolve(node), self._parties(clients)), mode, port=port)
+        return self.cutting(cuts.isolate(self._injector.resolve(node), self._endpoints(clients)), mode, port=port)
 
-    def _parties(self, clients: bool) -> list[str]:
+    def _endpoints(self, clients: bool) -> list[str]:
         outside = [CLIENT, *self._backend.processes.applications] if clients else []
         return [*self._backend.nodes, *outside]
 
@@ -95,7 +95,7 @@ class Network:
             self._injector.begin(Cut(sources=tuple(nodes), mode=mode, port=port))
             return
         group = [self._injector.resolve(node) for node in self._injector.name_followers(nodes)]
-        others = [party for party in self._parties(clients) if party not in group]
+        others = [endpoint for endpoint in self._endpoints(clients) if endpoint not in group]
         self.cut(cuts.split(group, others), mode, port=port)
 
     def heal(self, links: Collection[Link] | None = None, only: type[Fault] = Fault) -> None:

@@ -21,10 +21,10 @@ def await_restarted(backend: Backend, nodes: Sequence[str]) -> None:
     A node that has a damaged file or cannot reach a majority may stay silent, which the timeline then records.
     Raises UserError if nodes have to be added again, and no majority remains to add them.
     """
-    roster = backend.roster()
-    if set(nodes).intersection(roster.held_back) and roster.lacks_majority():
+    membership = backend.membership()
+    if set(nodes).intersection(membership.held_back) and membership.lacks_majority():
         raise UserError(
-            f"cannot start {listed(roster.held_back)}: in this system, a majority must add a wiped node again, and none"
+            f"cannot start {listed(membership.held_back)}: in this system, a majority must add a wiped node again, and none"
             " remains; wipe only a minority at a time, or use start=False in the marker to test a first start"
         )
     started = [node for node in nodes if node in backend.nodes and backend.processes.faults.states[node].may_start]
@@ -69,7 +69,7 @@ def _reaches_majority(backend: Backend, node: str) -> bool:
     """Return whether the node reaches a majority of each role."""
     members = backend.plan.members
     cut = backend.blockers().cut
-    running = filter(backend.processes.is_running, set(members) - backend.roster().damaged)
+    running = filter(backend.processes.is_running, set(members) - backend.membership().damaged)
     reached = [peer for peer in running if Link(node, peer) not in cut and Link(peer, node) not in cut]
     roles = (with_same_role(backend, member, members) for member in members)
     return all(2 * len(set(role).intersection(reached)) > len(role) for role in roles)

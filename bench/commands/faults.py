@@ -286,7 +286,7 @@ def isolate_command(nodes: tuple[str, ...], clients: bool, mode: str, port: str,
     NODES may also name applications and `client`.
     """
     group = ",".join(nodes)
-    sides = _from_all_parties(name, group) if clients else _sides(name, [group])
+    sides = _from_all_endpoints(name, group) if clients else _sides(name, [group])
     _inject(name, Cut(**sides, mode=Mode(mode), port=port))
 
 
@@ -480,13 +480,13 @@ def _sides(cluster: str, sides: Sequence[str], *, both_ways: bool = True) -> dic
     return {"sources": names, "both_ways": both_ways}
 
 
-def _from_all_parties(cluster: str, group: str) -> dict[str, Any]:
+def _from_all_endpoints(cluster: str, group: str) -> dict[str, Any]:
     """Return the fields of a fault on the links between a group and all other nodes, applications and clients."""
     near = _resolved(cluster, [group])
     names = send_command(cluster, "nodes")
-    far = [party for party in (*names["all"], *names["applications"], CLIENT) if party not in near]
+    far = [endpoint for endpoint in (*names["all"], *names["applications"], CLIENT) if endpoint not in near]
     if ANY in near or not far:
-        raise UserError(f"cannot isolate {group} with --clients: name the nodes, and leave some party outside")
+        raise UserError(f"cannot isolate {group} with --clients: name the nodes, and leave some endpoint outside")
     meta = click.get_current_context().meta
     if "trigger" in meta and len(near) == 1:  # Otherwise the trigger would also watch the far side.
         meta["trigger"] = msgspec.structs.replace(meta["trigger"], node=near[0])

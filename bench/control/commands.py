@@ -84,7 +84,7 @@ class Commands:
         return msgspec.defstruct(name, fields, kw_only=True, forbid_unknown_fields=True), perform
 
     def status(self, *, scan_bypasses: bool = True) -> dict[str, Any]:
-        """Return the state of parties, links, alerts and background activity. `scan_bypasses` makes it slower."""
+        """Return the state of endpoints, links, alerts and background activity. `scan_bypasses` makes it slower."""
         cluster = self._cluster
         links = self._backend.links
         since_s = cluster.now_s
@@ -132,7 +132,7 @@ class Commands:
 
     def _disagreements(self) -> list[dict[str, Any]]:
         """Return how the nodes' views differ, and since when."""
-        found = views.with_starts(self._cluster.timeline, self._backend.roster().with_clients)
+        found = views.with_starts(self._cluster.timeline, self._backend.membership().with_clients)
         now_s = self._cluster.now_s
         return [
             {"words": disagreement.sentence, "since_s": round(since_s, 1), "for_s": round(now_s - since_s)}

@@ -30,7 +30,7 @@ if TYPE_CHECKING:
 SUGGESTED_COMMANDS = ("status", "stacks", "logs", "status --open", "heal", "down")
 
 
-class Keeper:
+class KeepCluster:
     """The `OnFailure` that keeps a cluster until the user stops it. `paused` silences other output meanwhile.
 
     Raises UserError if the state folder is not writable.
@@ -62,16 +62,16 @@ def replay_until_kept(
     record: Callable[[OnFailure], Run], attempts: int, on_miss: Callable[[Run], None]
 ) -> Iterator[Run]:
     """Yield the runs of `record` until one fails, and keep that cluster. Exit if SIGTERM or SIGHUP ends it."""
-    keeper = Keeper()
+    keep_cluster = KeepCluster()
     # A case in which no request was acknowledged cannot run here.
     for run in retry(
-        lambda: record(keeper), attempts, until=lambda run: keeper.has_kept or not run.coverage.acknowledged
+        lambda: record(keep_cluster), attempts, until=lambda run: keep_cluster.has_kept or not run.coverage.acknowledged
     ):
         write_report(run.folder)
-        if keeper.exit_signal:
+        if keep_cluster.exit_signal:
             print_last(f"{run.verdict}; evidence in\n  {run.folder}")
-            sys.exit(SIGNAL_EXIT_BASE + keeper.exit_signal)
-        if not keeper.has_kept:
+            sys.exit(SIGNAL_EXIT_BASE + keep_cluster.exit_signal)
+        if not keep_cluster.has_kept:
             on_miss(run)
         yield run
 

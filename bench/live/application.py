@@ -1,7 +1,7 @@
 """A program of the user's that runs beside the nodes.
 
 As for a node, the syscall interceptor redirects its connections to links of its own, whichever of a node's addresses it
-dials. It is no member: it has records of its own in the timeline, so the roster and the checks never see it.
+dials. It is no member: it has records of its own in the timeline, so the membership and the checks never see it.
 """
 
 import logging
@@ -24,7 +24,7 @@ from faults.errors import UserError
 from faults.kinds.mechanisms import Launch
 from faults.links import Address
 from faults.nodes import NodeState
-from faults.processes import keeper, proc
+from faults.processes import proc, supervisor
 from faults.processes.managed import STOP_DEADLINE_S
 from faults.syscalls import seccomp
 from faults.syscalls.interceptor import SyscallInterceptor
@@ -97,7 +97,7 @@ class LiveApplication(LiveProgram):
         if stopped:
             with self._faults.lock:
                 if not self.faults.paused:
-                    keeper.send_signal(stopped, signal.SIGCONT)
+                    supervisor.send_signal(stopped, signal.SIGCONT)
         self.reap()
 
     def enforce_on_process(self, previous: NodeState, state: NodeState) -> None:

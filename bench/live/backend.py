@@ -51,10 +51,10 @@ from bench.live.connections import Connections
 from bench.live.disks import LiveDisks
 from bench.live.external_clients import ExternalClients
 from bench.live.files import RunFiles
+from bench.live.joins import JoinManager
 from bench.live.layout import API_BASE, OWN_API_BASE, lay_out
 from bench.live.links import LiveLinks
 from bench.live.log import ErrorScanner, last_lines, log_warning, merged_log_handler, reports_received_snapshot
-from bench.live.membership import Membership
 from bench.live.memory import MemoryLimit
 from bench.live.monitoring.prometheus import Prometheus
 from bench.live.node import LiveNode
@@ -156,16 +156,16 @@ class LiveBackend(Backend):
         applications: dict[str, LiveApplication] = {}
         self._errors = ErrorScanner(system.definition.log_patterns, state.expected, timeline)
         self._statuses = StatusLog(timeline, lambda node, index: system.digest(nodes[node].plan, index))
-        self._membership = Membership(state, joins_before_start=system.definition.joins_before_start)
+        self._joins = JoinManager(state, joins_before_start=system.definition.joins_before_start)
         self.external = ExternalClients(state.history, timeline, system.definition.http_api)
         self.links: LiveLinks = LiveLinks(nodes, applications, system, timeline, state.plan.seed, self.external)
         factory = ApplicationFactory(
             state, system, files, self._log, self._ports, self.links, self.external, self._toxiproxy_binary
         )
         self.processes: LiveProcesses = LiveProcesses(
-            state, nodes, applications, factory, self._spec, self.links, self._membership, self._log
+            state, nodes, applications, factory, self._spec, self.links, self._joins, self._log
         )
-        self.disks: LiveDisks = LiveDisks(state, nodes, system, self._membership.on_wipe)
+        self.disks: LiveDisks = LiveDisks(state, nodes, system, self._joins.on_wipe)
         self.stacks: LiveStacks = LiveStacks(state, self.processes, nodes, system, files.folder)
         self.memory_limit = MemoryLimit(state.history, timeline, nodes, files.folder)
         return Mechanisms(self.processes, self.disks, self.links)
@@ -191,7 +191,7 @@ class LiveBackend(Backend):
             exited_helpers = exits.enter_context(system.running_helpers(plans[self.nodes[0]]))
             exits.callback(stop_all, self.client_groups)
             exits.enter_context(self._setup)
-            exits.enter_context(self.processes.opened(partial(self._membership.add_if_wiped, self), self.statuses))
+            exits.enter_context(self.processes.opened(partial(self._joins.add_if_wiped, self), self.statuses))
             exits.callback(self.links.proxies.close)
             exits.callback(self._connections.close)
             start_servers(servers.values())
@@ -245,7 +245,7 @@ class LiveBackend(Backend):
             if not self.supports("terms"):
                 record = msgspec.structs.replace(record, term=None, key="" if self.supports("one_leader") else key)
             self._statuses.note(record, incarnation)
-            self._membership.note(status)
+            self._joins.note(status)
         return status
 
     def read_status(self, node: str, key: str = "") -> NodeStatus | None:
@@ -364,7 +364,7 @@ class LiveBackend(Backend):
         number = self.history.invoked(client, node, request, self.now_s)
         if self.is_forming and not self.processes.exists(node):  # An adapter can connect only after a first start.
             return self.history.completed(number, Response(Outcome.FAILED, f"{node} is not running"), self.now_s)
-        response = self._membership.call(self, request, lambda step: self._connections.call(client, node, step))
+        response = self._joins.call(self, request, lambda step: self._connections.call(client, node, step))
         if isinstance(request, Join) and request.node in self._nodes:
             self._nodes[request.node].watch()  # An exit that is noticed after the join would count as a member's.
         return self.history.completed(number, response, self.now_s)
@@ -435,7 +435,7 @@ class LiveBackend(Backend):
     def await_started(self) -> float:
         began_s = self.clock.awake_s
         self._form_cluster()
-        await_healthy_nodes(self, held_back=self._membership.waiting)
+        await_healthy_nodes(self, held_back=self._joins.waiting)
         self._on_ready()
         return self.clock.awake_s - began_s
 

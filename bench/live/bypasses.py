@@ -10,7 +10,7 @@ from typing import NamedTuple
 
 from faults.host import host
 from faults.links import CLIENT, LOCALHOST, Link, Route
-from faults.network.sockets import FIRST_EPHEMERAL_PORT, Endpoint
+from faults.network.sockets import FIRST_EPHEMERAL_PORT, SocketAddress
 
 FIXED_PORT = "; if its number cannot change, add it to fixed_ports"
 GOSSIPED_PROXY = "make the nodes pass on only the addresses that they are configured with, not those of connections"
@@ -47,7 +47,7 @@ class Bypasses:
     def links(self) -> frozenset[Link]:
         return frozenset(link for link, _ in self._seen.copy())
 
-    def scan(self, pids: Mapping[str, Collection[int]], destinations: Mapping[str, set[Endpoint]]) -> list[Bypass]:
+    def scan(self, pids: Mapping[str, Collection[int]], destinations: Mapping[str, set[SocketAddress]]) -> list[Bypass]:
         """Return the bypasses that no earlier scan found, one per link and protocol.
 
         Checks and empties the nodes' `destinations`. For a node that never had any, checks its open TCP connections.
@@ -60,7 +60,7 @@ class Bypasses:
             protocols = {to.protocol for _, to in sent if not self._is_known(to)}
             if set(owners.values()) - self._intercepted:
                 protocols.add("TCP")
-            receivers: dict[Endpoint, set[str]] = defaultdict(set)
+            receivers: dict[SocketAddress, set[str]] = defaultdict(set)
             if protocols:
                 for pid, local, remote in host.open_sockets(owners, protocols):
                     if remote:
@@ -69,11 +69,13 @@ class Bypasses:
                         receivers[local].add(owners[pid])
             return self._note_new(sent, receivers)
 
-    def _is_known(self, to: Endpoint) -> bool:
+    def _is_known(self, to: SocketAddress) -> bool:
         """Return whether the destination is the TCP port of a proxy or of its upstream."""
         return to.protocol == "TCP" and to.port in self._known_ports
 
-    def _note_new(self, sent: set[tuple[str, Endpoint]], receivers: Mapping[Endpoint, set[str]]) -> list[Bypass]:
+    def _note_new(
+        self, sent: set[tuple[str, SocketAddress]], receivers: Mapping[SocketAddress, set[str]]
+    ) -> list[Bypass]:
         """Remember and return the new bypasses among these pairs of a node and its destination."""
         new = []
         # Sorting by port puts requests before their responses, which go to ephemeral ports.
@@ -85,7 +87,7 @@ class Bypasses:
                     new.append(bypass)
         return new
 
-    def _bypasses(self, node: str, to: Endpoint, receivers: Mapping[Endpoint, set[str]]) -> Iterator[Bypass]:
+    def _bypasses(self, node: str, to: SocketAddress, receivers: Mapping[SocketAddress, set[str]]) -> Iterator[Bypass]:
         name = self._assigned.get(to.port)
         is_tcp = to.protocol == "TCP"
         for route in self._routes:  # A peer's real port, or another node's link.
@@ -106,7 +108,7 @@ class Bypasses:
             yield Bypass(Link(node, peer), f"{to}; {_advice(to, name, is_declared=name in self._udp_ports)}")
 
 
-def _drain(destinations: Mapping[str, set[Endpoint]]) -> set[tuple[str, Endpoint]]:
+def _drain(destinations: Mapping[str, set[SocketAddress]]) -> set[tuple[str, SocketAddress]]:
     """Empty the nodes' sets, and return each node with each of its destinations."""
     sent = set()
     for node, endpoints in destinations.items():
@@ -115,7 +117,7 @@ def _drain(destinations: Mapping[str, set[Endpoint]]) -> set[tuple[str, Endpoint
     return sent
 
 
-def _advice(destination: Endpoint, name: str | None, *, is_declared: bool) -> str:
+def _advice(destination: SocketAddress, name: str | None, *, is_declared: bool) -> str:
     """Say what to write in the system config. `name` is the name of the destination's port, if it has one."""
     if destination.protocol != "UDP":
         advice = 'add NAME = "peers" to [ports], and use TCP at {NAME} in place of that address'

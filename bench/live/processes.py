@@ -20,9 +20,9 @@ from bench.core.steps import Inject, command_of_signal
 from bench.core.timeline import Exited, HeldBack, Signalled, VersionSet
 from bench.live.application import LiveApplication
 from bench.live.application_factory import ApplicationFactory
+from bench.live.joins import JoinManager
 from bench.live.links import LiveLinks
 from bench.live.log import last_lines
-from bench.live.membership import Membership
 from bench.live.node import LiveNode
 from bench.live.node_output import NodeOutput
 from bench.live.program import LiveProgram
@@ -61,7 +61,7 @@ class LiveProcesses(Processes):
         application_factory: ApplicationFactory,
         system: SystemSpec,
         links: LiveLinks,
-        membership: Membership,
+        joins: JoinManager,
         log: logging.Handler,
     ) -> None:
         super().__init__(state.plan.nodes, state.plan.members)
@@ -71,7 +71,7 @@ class LiveProcesses(Processes):
         self._system = system
         self._timeline = state.timeline
         self._links = links
-        self._membership = membership
+        self._joins = joins
         self._state = state
         self._log = log
         self._outputs: dict[str, NodeOutput] = {}
@@ -113,7 +113,7 @@ class LiveProcesses(Processes):
         if is_ready:
             self._links.proxies.open_links_to(node)
             self[node].watch()
-        return is_ready or node in self._membership.waiting
+        return is_ready or node in self._joins.waiting
 
     def address(self, node: str) -> str:
         return str(self[node].plan.peer)
@@ -136,7 +136,7 @@ class LiveProcesses(Processes):
             self._timeline.record(HeldBack(self._state.now_s, node, "the system cannot restart a node"))
             return
         self._before_start(node)
-        if node in self._membership.waiting:
+        if node in self._joins.waiting:
             return
         with self.faults.lock:
             if self.exists(node) or not self.faults.states[node].may_start:
@@ -379,13 +379,13 @@ class LiveProcesses(Processes):
                 exited = self._kill_or_reap(node) if self[node].has_exited else None
                 if exited is None:
                     continue
-                if self._state.roster().awaits_removal(exited.at_s):
+                if self._state.membership().awaits_removal(exited.at_s):
                     self._poll_statuses()  # The leader's members show whether another client has removed the node.
-                roster = self._state.roster()
-                if node not in roster.members or roster.was_asked_to_leave(node, exited.at_s):
+                membership = self._state.membership()
+                if node not in membership.members or membership.was_asked_to_leave(node, exited.at_s):
                     continue  # The recovery phase starts it if it turns out to be a member.
                 evidence = self._state.evidence()
-                may_be_requested = stop_requests(exited, evidence) or roster.awaits_removal(exited.at_s)
+                may_be_requested = stop_requests(exited, evidence) or membership.awaits_removal(exited.at_s)
                 if self._on_crash != "restart" and may_be_requested:
                     continue  # It stays down, as after `shut_down`. The checks decide whether it has crashed.
                 if self._on_crash != "restart" and is_crash(exited, evidence):

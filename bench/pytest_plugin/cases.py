@@ -156,7 +156,7 @@ def _run_once(
     precondition: Precondition | None = None,
 ) -> Run:
     config = item.config
-    keeper = runs.keeper_of(config) if _keeps(config, backend) else None
+    keep_cluster = runs.keep_cluster_of(config) if _keeps(config, backend) else None
     until: Callable[[Run], object] | None = None
     if case.violation:
         until = partial(find_in, wanted=case.violation)
@@ -169,13 +169,13 @@ def _run_once(
             backend=backend,
             name=name,
             round_file=round_file,
-            on_failure=keeper,
+            on_failure=keep_cluster,
             precondition=precondition,
             recovery=config.stash[OPTIONS].recovery,
             announce=announce,
             until=until,
         )
-    runs.exit_if_terminated(keeper, run)
+    runs.exit_if_terminated(keep_cluster, run)
     return run
 
 

@@ -41,7 +41,7 @@ from faults.processes.syscall_probe import why_unavailable
 from faults.unpatched import existing_folder
 
 if TYPE_CHECKING:
-    from bench.control.keep import Keeper
+    from bench.control.keep import KeepCluster
 
 STDERR = 2
 MARKER = "the cluster marker"
@@ -142,7 +142,7 @@ class ClusterRun:
         self._reported: list[CheckResult] = []
         """The failures and warnings of the earlier tests on a shared cluster."""
         self._is_for_pdb = self._spec.manifest.backend == "live" and owner.config.getoption("usepdb")
-        self._keeper = keeper_of(owner.config) if self._options.keep and not self._is_for_pdb else None
+        self._keep_cluster = keep_cluster_of(owner.config) if self._options.keep and not self._is_for_pdb else None
 
     @property
     def has_ended(self) -> bool:
@@ -151,7 +151,9 @@ class ClusterRun:
     @contextlib.contextmanager
     def started(self) -> Iterator[Self]:
         """Start the cluster, and stop it when the block ends at the latest. Raises UserError."""
-        on_failure = (lambda *_: None) if self._is_for_pdb else self._keeper  # `after_test` keeps it for the prompt.
+        on_failure = (
+            (lambda *_: None) if self._is_for_pdb else self._keep_cluster
+        )  # `after_test` keeps it for the prompt.
         with mute_drivers(), self._life:
             announce = self._life.enter_context(announcing(self._owner, self._spec.manifest.backend))
             spec = replace(self._spec, recovery=self._options.recovery, announce=announce)
@@ -286,7 +288,7 @@ class ClusterRun:
         """Stop the cluster, and return its checked run."""
         self._stage = "stopped"
         self._life.close()
-        exit_if_terminated(self._keeper, self._session.run)
+        exit_if_terminated(self._keep_cluster, self._session.run)
         return self._session.run
 
 
@@ -310,18 +312,18 @@ def announcing(owner: pytest.Item | pytest.Module, backend: str) -> Iterator[Ann
         yield announce
 
 
-def keeper_of(config: pytest.Config) -> "Keeper":
-    from bench.control.keep import Keeper  # Slow to import.
+def keep_cluster_of(config: pytest.Config) -> "KeepCluster":
+    from bench.control.keep import KeepCluster  # Slow to import.
 
     def pause() -> contextlib.AbstractContextManager[None]:
         config.stash[TIME_LIMITS].cancel()
         return _uncaptured(config)
 
-    return Keeper(pause)
+    return KeepCluster(pause)
 
 
-def exit_if_terminated(keeper: "Keeper | None", run: Run) -> None:
-    if keeper and keeper.exit_signal:
+def exit_if_terminated(keep_cluster: "KeepCluster | None", run: Run) -> None:
+    if keep_cluster and keep_cluster.exit_signal:
         pytest.exit(f"terminated; evidence in {run.folder}")
 
 

@@ -178,7 +178,7 @@ class RecoveryAttempt:
     def _down(self) -> list[str]:
         """Return the members that are down, although this attempt has started them."""
         down = self._processes.reap()
-        return [node for node in down if node in self._started and node in self._backend.roster().members]
+        return [node for node in down if node in self._started and node in self._backend.membership().members]
 
     def _stall_at(self, rows: Sequence[ChecklistRow]) -> StallError:
         is_about_views = rows[0].check in (RecoveryCheck.RUNNING, *VIEW_CHECKS) and not self._down()
@@ -196,7 +196,7 @@ class RecoveryAttempt:
         if not found:
             return None
         nodes = tuple(dict.fromkeys(node for disagreement in found for node in disagreement.nodes))
-        details = views.describe_starts(backend.timeline, backend.roster().with_clients)
+        details = views.describe_starts(backend.timeline, backend.membership().with_clients)
         return StallError(Stall(backend.now_s, views.summary(found), nodes, details, is_about_views=True))
 
     def _stall(self, reason: str, nodes: Sequence[str] = ()) -> StallError:
@@ -248,7 +248,7 @@ class RecoveryAttempt:
         if not down:
             return False
         backend.statuses()  # The leader's members show whether a node that has exited was removed.
-        members = [node for node in backend.roster().members if node in down]
+        members = [node for node in backend.membership().members if node in down]
         for node in members:
             self._started.add(node)
             self._processes.start(node)
@@ -258,11 +258,11 @@ class RecoveryAttempt:
     def _check_enough_members_run(self) -> None:
         """Raise StallError if too many nodes stay down for a wait to help."""
         last = {record.node: record for record in select(self._backend.timeline, HeldBack)}
-        if last:  # This runs at every poll, and a roster takes several passes over the timeline.
-            roster = self._backend.roster()
-            if roster.lacks_majority():
-                reasons = "; ".join(f"{node} {last[node].phrase}" for node in roster.held_back)
-                raise self._stall(f"too few nodes remain to test the recovery: {reasons}", roster.held_back)
+        if last:  # This runs at every poll, and a membership takes several passes over the timeline.
+            membership = self._backend.membership()
+            if membership.lacks_majority():
+                reasons = "; ".join(f"{node} {last[node].phrase}" for node in membership.held_back)
+                raise self._stall(f"too few nodes remain to test the recovery: {reasons}", membership.held_back)
         down = self._down()
         if 2 * len(down) >= len(self._backend.nodes):
             raise self._stall(f"{listed(down)} exited again after a restart", down)
@@ -273,7 +273,7 @@ class RecoveryAttempt:
         if backend.clock.awake_s < self._deadline_s:
             return
         statuses = running_statuses(backend)
-        if silent := [node for node in backend.roster().members if node in statuses and not statuses[node]]:
+        if silent := [node for node in backend.membership().members if node in statuses and not statuses[node]]:
             raise self._stall(f"{listed(silent)} did not respond", silent)
         if "workload" in self._began.lacks and (stall := self._stall_of_views()):
             raise stall
@@ -308,7 +308,7 @@ class RecoveryAttempt:
     def _write_on_bare_majority(self, followers: Sequence[str], table: RecoveryChecklist) -> None:
         """Pause all voters but the leader and as few of these followers as a majority takes, and write."""
         backend = self._backend
-        leader = table.roster.leader
+        leader = table.membership.leader
         assert leader is not None
         order = list(dict.fromkeys((leader.node, *followers, *leader.voters)))
         quorum = len(leader.voters) // 2 + 1

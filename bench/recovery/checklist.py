@@ -1,6 +1,6 @@
 """The table of recovery checks: what a run must show to earn VALID. A pure function of the evidence.
 
-Since the last fault, each member of the roster must be running, take part in a new write, and serve every acknowledged
+Since the last fault, each member of the membership must be running, take part in a new write, and serve every acknowledged
 object. All members must list each other, and name one leader. After rounds, all of that follows a restart of all nodes.
 Every client function must have succeeded once, and every round of the case must have been run. The recovery phase works off
 the open rows, and `recovery_checks_pass` checks them afterwards.
@@ -16,8 +16,8 @@ from functools import cached_property
 from typing import NamedTuple
 
 from bench.analysis import views
+from bench.analysis.membership import Membership, MemberState
 from bench.analysis.periods import awake_between, down_periods
-from bench.analysis.roster import Roster, Standing
 from bench.analysis.views import Disagreement
 from bench.backend.shards import shard_keys
 from bench.checkers.followers import followers_serve, leaders_between
@@ -101,7 +101,7 @@ class RecoveryChecklist:
         self._down = {period.target for period in down_periods(evidence) if math.isinf(period.until_s)}
         self._unread: dict[tuple[str, ...], Sequence[Request]] = {}
         self._stalls = list(evidence.records(timeline.BenchStalled))
-        self.roster = Roster.of(evidence)
+        self.membership = Membership.of(evidence)
         self.since_s = max(began.at_s, healed_s(evidence))
         recent = [op for op in _sent_for_rows(began, evidence) if op.invoked_s >= self.since_s]
         self._writes = [op for op in recent if workload.write and op.request.access is Access.WRITE]
@@ -109,28 +109,30 @@ class RecoveryChecklist:
         self._reads = [op for op in recent if op.request.access not in not_reads]
         self.servers = [
             node
-            for node, standing in self.roster.items()
-            if standing in (Standing.MEMBER, Standing.DAMAGED) and self._has_clients(node) and node not in self._down
+            for node, member_state in self.membership.items()
+            if member_state in (MemberState.MEMBER, MemberState.DAMAGED)
+            and self._has_clients(node)
+            and node not in self._down
         ]
         """The nodes to which the recovery phase sends requests."""
 
     def rows(self) -> list[ChecklistRow]:
         """Return the whole table."""
         rows = list(self.service_rows)
-        rows += [ChecklistRow(node, RecoveryCheck.RESTART, *self._restart(node)) for node in self.roster.members]
-        for node, standing in self.roster.items():
-            if standing is not Standing.MEMBER:
-                rows.append(ChecklistRow(node, RecoveryCheck.RUNNING, CheckState.SKIPPED, f"is {standing}"))
+        rows += [ChecklistRow(node, RecoveryCheck.RESTART, *self._restart(node)) for node in self.membership.members]
+        for node, member_state in self.membership.items():
+            if member_state is not MemberState.MEMBER:
+                rows.append(ChecklistRow(node, RecoveryCheck.RUNNING, CheckState.SKIPPED, f"is {member_state}"))
         called = {op.request.function for op in self._evidence.history}
         for function in self._began.functions:
             if function not in called:
                 rows.append(ChecklistRow(function, RecoveryCheck.FUNCTION, CheckState.SKIPPED, "no client called it"))
-        return [*rows, *_function_rows(self._evidence, self.roster), *_round_rows(self._evidence)]
+        return [*rows, *_function_rows(self._evidence, self.membership), *_round_rows(self._evidence)]
 
     @cached_property
     def service_rows(self) -> list[ChecklistRow]:
         """The rows that requests and waits can work off."""
-        members = self.roster.members
+        members = self.membership.members
         return [
             *(ChecklistRow(node, RecoveryCheck.RUNNING, *self._running(node)) for node in members),
             ChecklistRow(CLUSTER, RecoveryCheck.WRITE, *self._cluster_write()),
@@ -184,7 +186,7 @@ class RecoveryChecklist:
                 return CheckState.MET, f"{op.node} acknowledged one at {op.completed_s:.4f}"
         if not self._writes:
             return CheckState.INCONCLUSIVE, "was sent no new write"
-        leader = self.roster.leader and self.roster.leader.node
+        leader = self.membership.leader and self.membership.leader.node
         last = max(self._writes, key=lambda op: (op.node == leader, op.invoked_s))
         return CheckState.REFUSED, f"acknowledged no new write ({last.node}: {last.reason})"
 
@@ -200,7 +202,7 @@ class RecoveryChecklist:
         evidence = self._evidence
         if part in self._began.lacks:
             return CheckState.SKIPPED, f"the system config has no `{part}`"
-        members = [node for node in self.roster.with_clients if node not in self._down]
+        members = [node for node in self.membership.with_clients if node not in self._down]
         needed_s = agreement_s(evidence, self._began)
         result = CheckState.INCONCLUSIVE, f"did not report its {part} on every member"
         agreed: ViewsPolled | None = None
@@ -242,10 +244,10 @@ class RecoveryChecklist:
     # The rows of a member
 
     def _running(self, node: str) -> Result:
-        leader = self.roster.leader
+        leader = self.membership.leader
         if node in self._down:
             return CheckState.REFUSED, "exited again after a restart"
-        is_unlisted = bool(self.roster.listed) and node not in self.roster.listed and self._has_clients(node)
+        is_unlisted = bool(self.membership.listed) and node not in self.membership.listed and self._has_clients(node)
         if leader and is_unlisted and node != leader.node:
             return (
                 CheckState.REFUSED,
@@ -280,10 +282,10 @@ class RecoveryChecklist:
 
     def _needs_bare_majority(self, node: str) -> bool:
         """Return whether only a write that needs the node shows that it replicates: it may refuse or forward reads."""
-        leader = self.roster.leader
+        leader = self.membership.leader
         if {"leader", "one_leader", "identical_nodes"}.intersection(self._began.lacks) or leader is None:
             return False
-        can_pause = node in leader.voters and set(leader.voters) <= set(self.roster.members)
+        can_pause = node in leader.voters and set(leader.voters) <= set(self.membership.members)
         if not can_pause or not any(self._evidence.records(timeline.FaultBegan)):
             return False
         was_restarted = any(stop.node == node for stop in self._evidence.records(timeline.Stopped))
@@ -305,7 +307,7 @@ class RecoveryChecklist:
                 return CheckState.MET, f"the majority of the write at {op.completed_s:.4f} needed it"
         if not tried:
             return CheckState.INCONCLUSIVE, "was not needed for the majority of a new write"
-        leader = self.roster.leader
+        leader = self.membership.leader
         assert leader is not None
         running = sorted(majorities[-1].nodes)
         failure = f"{listed(running)} acknowledged no write"
@@ -354,7 +356,7 @@ class RecoveryChecklist:
 
     def _must_serve(self, refused: Operation) -> bool:
         """Return whether a node must serve a request that it has refused. In many systems, only a leader does."""
-        leader = self.roster.leader
+        leader = self.membership.leader
         is_learner = leader is not None and refused.node in leader.learners
         if refused.response.redirect_to or is_learner or "one_leader" in self._began.lacks:
             return False
@@ -388,7 +390,7 @@ def _unserved(unread: Sequence[Request], sent: Sequence[Operation]) -> Result:
 # The rows of the whole run
 
 
-def _function_rows(evidence: Evidence, roster: Roster) -> Iterator[ChecklistRow]:
+def _function_rows(evidence: Evidence, membership: Membership) -> Iterator[ChecklistRow]:
     """Yield a row for each client function that was called. One that is broken would switch its checks off."""
     calls: dict[str, list[Operation]] = defaultdict(list)
     for op in evidence.history:
@@ -407,7 +409,7 @@ def _function_rows(evidence: Evidence, roster: Roster) -> Iterator[ChecklistRow]
             )
     digested = {digest.node for digest in evidence.records(timeline.StateDigest)}
     for failure in evidence.records(timeline.DigestFailed):
-        if failure.node in roster.members and failure.node not in digested:
+        if failure.node in membership.members and failure.node not in digested:
             yield ChecklistRow(
                 "digest",
                 RecoveryCheck.FUNCTION,

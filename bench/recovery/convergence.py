@@ -34,13 +34,13 @@ def _may_have_old_leader(backend: Backend, statuses: Mapping[str, NodeStatus | N
     listed = (leader.name, *leader.members) if leader else ()
     may_lead = {node for node, status in statuses.items() if status is None or status.role == "Leader"}
     unlisted = may_lead.difference(listed)
-    return bool(unlisted) and not unlisted.isdisjoint(backend.roster().members)
+    return bool(unlisted) and not unlisted.isdisjoint(backend.membership().members)
 
 
 def differing_views(backend: Backend) -> list[Disagreement]:
     """Poll the nodes, and return how the views of the running members differ."""
     polled = backend.poll_views()
-    return disagreements(polled, list(filter(backend.processes.is_running, backend.roster().with_clients)))
+    return disagreements(polled, list(filter(backend.processes.is_running, backend.membership().with_clients)))
 
 
 def running_statuses(backend: Backend) -> dict[str, NodeStatus | None]:

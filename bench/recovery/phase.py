@@ -95,7 +95,7 @@ class RecoveryPhase:
                 outcome = self._escalate(stall) if stall else None
             except TimeLimitError:
                 # The time limit makes the run an ERROR. A damaged node may stay out.
-                if not (backend.roster().damaged or self._began.is_short):
+                if not (backend.membership().damaged or self._began.is_short):
                     finished = RecoveryFinished(backend.now_s, self._began.at_s, stall, StallOutcome.TIME_LIMIT)
                     backend.timeline.record(finished)
                 raise
@@ -144,14 +144,14 @@ class RecoveryPhase:
     def _escalate(self, stall: Stall) -> StallOutcome:
         """Read what a stalled cluster serves, and take the further steps that the verdict or the user needs."""
         backend = self._backend
-        if backend.roster().lacks_majority():
+        if backend.membership().lacks_majority():
             self._last_attempt.read_what_is_served()
             return StallOutcome.NO_MAJORITY
         if self._began.is_short:
             self._last_attempt.read_what_is_served()
             return StallOutcome.CUT_SHORT
         backend.stacks.dump(Occasion.OUTAGE)
-        if damaged := sorted(filter(self._processes.is_running, backend.roster().damaged)):
+        if damaged := sorted(filter(self._processes.is_running, backend.membership().damaged)):
             self._last_attempt.read_what_is_served()
             self._await_write()  # A damaged node may stay out, but the history must show if it blocks the others.
             for node in damaged:
@@ -193,7 +193,7 @@ class RecoveryPhase:
         if not all(map(backend.supports, RESTART_OF_ALL)):
             return StallOutcome.GAVE_UP_WITHOUT_RESTART
         backend.timeline.record(Remark(backend.now_s, "restarted all nodes, because waiting had not helped"))
-        members = backend.roster().members
+        members = backend.membership().members
         nodes = [node for node in backend.nodes if self._processes.exists(node) or node in members]
         self._processes.halt(nodes)
         self._processes.restart(nodes)

@@ -113,7 +113,7 @@ def _is_cut_off(backend: Backend, node: str) -> bool:
     broken = [link for link, state in states if node in link and (state.cut or state.latency_ms >= hung_ms)]
     if not broken:
         return False
-    members = backend.roster().members
+    members = backend.membership().members
     unreachable = {peer for link in broken for peer in link if peer != node and peer in members}
     return 2 * len(unreachable) >= len(members)
 

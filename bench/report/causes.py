@@ -167,7 +167,7 @@ def _relevant(result: CheckResult, events: Sequence[Event]) -> Iterator[Event]:
 
 
 def _with_faults(events: Sequence[Event], kept: Sequence[Event], outside: set[str]) -> Iterator[Event]:
-    """Yield the kept events, those of `outside` parties, and each node's faults between its first and last one.
+    """Yield the kept events, those of `outside` endpoints, and each node's faults between its first and last one.
 
     For a leader, that period extends until its successor is elected.
     """

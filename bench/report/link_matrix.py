@@ -18,7 +18,7 @@ CORNER = "from/to"
 
 
 def groups_of(nodes: Sequence[str], cut: Collection[Link]) -> tuple[tuple[str, ...], ...]:
-    """Return the sides of the partition, or () if the cuts are not exactly a partition. Ignores other parties."""
+    """Return the sides of the partition, or () if the cuts are not exactly a partition. Ignores other endpoints."""
     between = {link for link in cut if set(link).issubset(nodes)}
     remaining = list(nodes)
     groups = []
@@ -53,10 +53,10 @@ def summarize_links(nodes: Sequence[str], faulty: Mapping[Link, Sequence[str]], 
 
     Applications and `CLIENT` appear only if one of their links is faulty.
     """
-    applications = {party for link in faulty for party in link} - {*nodes, CLIENT}
+    applications = {endpoint for link in faulty for endpoint in link} - {*nodes, CLIENT}
     outside = [*sorted(applications), CLIENT]
     cuts = {link: labels[0] for link, labels in faulty.items() if labels[0] in CUT_LABELS.values()}
-    cut_off = [party for party in outside if any(party in link for link in cuts)]
+    cut_off = [endpoint for endpoint in outside if any(endpoint in link for link in cuts)]
     groups = groups_of([*nodes, *cut_off], cuts) or groups_of(nodes, cuts)
     partition = split(*groups)
     modes = sorted({cuts[link] for link in partition})
@@ -71,15 +71,15 @@ def summarize_links(nodes: Sequence[str], faulty: Mapping[Link, Sequence[str]], 
     yield from _matrix([*nodes, *outside], cells, width)
 
 
-def _matrix(parties: Sequence[str], cells: Mapping[Link, str], width: int) -> Iterator[str]:
+def _matrix(endpoints: Sequence[str], cells: Mapping[Link, str], width: int) -> Iterator[str]:
     """Yield a matrix with senders as rows and receivers as columns. Columns beyond `width` continue below."""
-    rows = [name for name in parties if any(link.source == name for link in cells)]
+    rows = [name for name in endpoints if any(link.source == name for link in cells)]
     margin = _padded([CORNER, *rows])
     remaining = []
-    for party in parties:
-        if any(link.target == party for link in cells):
-            column = [SELF if row == party else cells.get(Link(row, party), UP) for row in rows]
-            remaining.append(_padded([party, *column]))
+    for endpoint in endpoints:
+        if any(link.target == endpoint for link in cells):
+            column = [SELF if row == endpoint else cells.get(Link(row, endpoint), UP) for row in rows]
+            remaining.append(_padded([endpoint, *column]))
     while remaining:
         right_edges = itertools.accumulate(len(GAP + column[0]) for column in remaining)
         fits = max(1, sum(len(margin[0]) + edge <= width for edge in right_edges))

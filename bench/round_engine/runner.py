@@ -190,7 +190,7 @@ class RoundRunner:
         if is_in_service and can_restart:
             self._lookout.look()
             self._cluster.annotate("restarting all nodes, to read again what is on their disks")
-            self._cluster.begin(Crash(tuple(self._backend.roster().members)))
+            self._cluster.begin(Crash(tuple(self._backend.membership().members)))
             recovery.run()
 
     # One round
@@ -288,8 +288,8 @@ class RoundRunner:
             self._cluster.background_clients.pop().stop()
         self._cluster.end_faults()
         backend.deferred_start.finish()
-        roster = backend.roster()
-        members = [node for node in roster.members if not roster.was_asked_to_leave(node, backend.now_s)]
+        membership = backend.membership()
+        members = [node for node in membership.members if not membership.was_asked_to_leave(node, backend.now_s)]
         timeout_s = SHORT_SETTLING_ELECTIONS * self._election_s if is_short else None
         try:
             has_written = self._cluster.writes_condition(1)

@@ -415,7 +415,7 @@ class Session:
             return backend.lifecycle.has_been_ready or backend.is_forming  # The recovery phase completes the start.
         if self._keeps_faults:  # The user inspects the cluster as it has failed.
             return False
-        return backend.lifecycle.has_been_ready and bool(backend.roster())
+        return backend.lifecycle.has_been_ready and bool(backend.membership())
 
     def mark_end(self) -> None:
         """Record the time at which the run ends, and the hits of the faults that are still active."""

@@ -116,7 +116,7 @@ class _Writer:
         self._statements: list[_Statement] = []
         self._parts: set[str] = set()
         self._outside = {CLIENT}
-        """The parties that are no nodes."""
+        """The endpoints that are no nodes."""
         self._writes: dict[str, list[_Write]] = defaultdict(list)
         self._named_writes = 0
 
@@ -133,7 +133,7 @@ class _Writer:
                 step = msgspec.structs.replace(step, command=tuple(map(self._word, command)))
             case steps.Wait(shortened_from_s=pause_s) if pause_s:
                 comment = f"by hand: {pause_s:g} s"
-        call = call_of(step, self._party)
+        call = call_of(step, self._endpoint)
         if isinstance(step, steps.Send):
             self._add_request(step, self._code_of(call))
         elif isinstance(step, steps.Spawn) and step.status is not None:
@@ -160,7 +160,7 @@ class _Writer:
         self._statements.append(_Statement(code, variable, comment))
         return self._statements[-1]
 
-    def _party(self, name: str) -> str:
+    def _endpoint(self, name: str) -> str:
         """Return the variable for a part, or else the name."""
         return _Code(name) if name in self._parts else name
 
@@ -200,20 +200,20 @@ class _Writer:
         fields = {name: self._argument(value) for name, value in changed_fields(fault).items()}
         for name in fields.keys() & fault.NAMES:
             named = getattr(fault, name)
-            fields[name] = self._party(named) if isinstance(named, str) else list(map(self._party, named))
+            fields[name] = self._endpoint(named) if isinstance(named, str) else list(map(self._endpoint, named))
         if fault.on and fault.on.node:
-            fields["on"] = _call("Trigger", **(changed_fields(fault.on) | {"node": self._party(fault.on.node)}))
+            fields["on"] = _call("Trigger", **(changed_fields(fault.on) | {"node": self._endpoint(fault.on.node)}))
         nodes = [fields.pop(name) for name in fault.NAMES] if isinstance(fault, NodeFault) else []
         return _call(type(fault).__name__, *nodes, **fields)
 
     def _links(self, links: Sequence[Link]) -> _Code:
-        links = [link.renamed(self._party) for link in links]
+        links = [link.renamed(self._endpoint) for link in links]
         if set(links) != {Link(link.target, link.source) for link in links}:
             return _Code(_literal([_call("Link", *link) for link in links]))
-        parties = list(dict.fromkeys(link.source for link in links))
-        if self._outside.intersection(parties):
-            far = [party for party in parties if Link(parties[0], party) in links]
-            near = [party for party in parties if party not in far]
+        endpoints = list(dict.fromkeys(link.source for link in links))
+        if self._outside.intersection(endpoints):
+            far = [endpoint for endpoint in endpoints if Link(endpoints[0], endpoint) in links]
+            near = [endpoint for endpoint in endpoints if endpoint not in far]
             if len(links) > 2 and set(links) == cuts.split(near, far):
                 return _call("cuts.split", *sorted((near, far), key=len))
         elif len(links) == self._nodes * (self._nodes - 1):

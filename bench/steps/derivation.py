@@ -6,8 +6,8 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 
 from msgspec.structs import replace
 
+from bench.analysis.membership import Membership
 from bench.analysis.periods import Period, disturbances
-from bench.analysis.roster import Roster
 from bench.core import steps
 from bench.core.case import Plan
 from bench.core.evidence import Evidence
@@ -101,10 +101,10 @@ def _as_command(signalled: Signalled, evidence: Evidence) -> Commanded:
 
 def with_state(record: Commanded, evidence: Evidence, known_s: float) -> Commanded:
     """Add the leader to a command that nobody has typed, from the statuses until `known_s`."""
-    roster = Roster.of(evidence.until(known_s))
-    faults = _Faults(disturbances(evidence), record.since_s, roster.members)
-    leader = roster.leader.node if roster.leader and faults.may_lead(roster.leader.node) else None
-    return replace(record, leader=leader, claimants=tuple(roster))
+    membership = Membership.of(evidence.until(known_s))
+    faults = _Faults(disturbances(evidence), record.since_s, membership.members)
+    leader = membership.leader.node if membership.leader and faults.may_lead(membership.leader.node) else None
+    return replace(record, leader=leader, claimants=tuple(membership))
 
 
 def _never_fired(record: Commanded, evidence: Evidence) -> bool:
@@ -364,7 +364,7 @@ def _is_write(command: Command) -> bool:
 def _isolated_side(links: Collection[Link], nodes: Sequence[str]) -> tuple[str, ...]:
     """Return the smaller side if these are exactly the links between two sides of the cluster, or else nothing.
 
-    Parties outside the cluster are a side if all nodes are the other.
+    Endpoints outside the cluster are a side if all nodes are the other.
     """
     if outside := sorted({link.source for link in links}.difference(nodes)):
         return tuple(outside) if set(links) == cuts.split(outside, nodes) else ()

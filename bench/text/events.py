@@ -294,7 +294,7 @@ def of_faults(records: Iterable[Record]) -> Iterator[Event]:
     changes = (record for record in records if isinstance(record, FaultBegan | FaultEnded))
     for at_s, group in itertools.groupby(changes, key=lambda record: record.at_s):
         for (words, kind), links in _update_links(active, group).items():
-            for nodes, peers in _by_party(links, outside):
+            for nodes, peers in _by_endpoint(links, outside):
                 direction = peers.split()[0]
                 phrase = ONE_WAY_CUTS.get((words, direction), words)
                 yield Event(at_s, nodes, f"{phrase} {peers}", kind)
@@ -390,18 +390,18 @@ def _update_links(
     return dict(sorted(changed.items()))
 
 
-def _by_party(links: set[Link], outside: Collection[str]) -> Iterator[tuple[tuple[str, ...], str]]:
-    """Do what `_by_node` does, but name a link of a party from `outside` the cluster as that party's, not a node's."""
+def _by_endpoint(links: set[Link], outside: Collection[str]) -> Iterator[tuple[tuple[str, ...], str]]:
+    """Do what `_by_node` does, but name a link of an endpoint from `outside` the cluster as that endpoint's, not a node's."""
     yield from _by_node({link for link in links if set(link).isdisjoint(outside)})
     remaining = {link for link in links if not set(link).isdisjoint(outside)}
-    for party in sorted(outside):
-        reached = {link.target for link in remaining if link.source == party}
-        reaching = {link.source for link in remaining if link.target == party}
+    for endpoint in sorted(outside):
+        reached = {link.target for link in remaining if link.source == endpoint}
+        reaching = {link.source for link in remaining if link.target == endpoint}
         groups = (reached & reaching, reached - reaching, reaching - reached)
         for direction, others in zip(DIRECTIONS, groups, strict=True):
             if others:
-                yield (party,), f"{direction} {listed(sorted(others))}"
-        remaining = {link for link in remaining if party not in link}
+                yield (endpoint,), f"{direction} {listed(sorted(others))}"
+        remaining = {link for link in remaining if endpoint not in link}
 
 
 def _by_node(links: set[Link]) -> Iterator[tuple[tuple[str, ...], str]]:

@@ -13,8 +13,8 @@ from random import Random
 from typing import NamedTuple
 
 from bench.analysis.backoff import backoff_end_s
+from bench.analysis.membership import Membership, MemberState
 from bench.analysis.periods import after_awake, cluster_fault_periods
-from bench.analysis.roster import Roster, Standing
 from bench.checkers.calls import violation
 from bench.checkers.liveness import first_unwaived, healed_s, settling_s
 from bench.checkers.symptoms import Outage
@@ -68,7 +68,7 @@ def _unread(evidence: Evidence, nodes: Collection[str], since_s: float) -> list[
     """
     order = _write_order(evidence)
     ties_until_s = after_awake(evidence.timeline, since_s, settling_s(evidence.settings) / 2)  # A tie is no outage.
-    members = Roster.of(evidence).members
+    members = Membership.of(evidence).members
 
     def have_agreed(history: KeyHistory, reads: Sequence[Operation]) -> bool:
         if any(read.value != reads[0].value for read in reads) or _is_lost(history, reads):
@@ -186,7 +186,7 @@ def _final_states(evidence: Evidence) -> Iterator[_FinalState]:
     wait_s = settling_s(evidence.settings)
     backoff_s = backoff_end_s(evidence.timeline)
     stalls = list(evidence.records(BenchStalled))
-    removed = {node for node, standing in Roster.of(evidence).items() if standing is Standing.REMOVED}
+    removed = {node for node, member_state in Membership.of(evidence).items() if member_state is MemberState.REMOVED}
     for history in key_histories(evidence).values():
         if not history.effects:
             continue

@@ -14,7 +14,7 @@ from typing import NamedTuple
 import psutil
 
 from faults.links import Address
-from faults.network.sockets import ConnectionEnd, Endpoint, OpenSocket
+from faults.network.sockets import ConnectionEnd, OpenSocket, SocketAddress
 from faults.processes import proc
 from faults.unpatched import time
 
@@ -105,11 +105,11 @@ def open_sockets(pids: Iterable[int], protocols: Collection[str]) -> Iterator[Op
         with contextlib.suppress(psutil.Error, ProcessLookupError):  # It has exited.
             for tcp in psutil.Process(pid).net_connections("tcp4"):
                 if tcp.laddr:
-                    remote = Endpoint("TCP", *tcp.raddr) if tcp.raddr else None
-                    yield OpenSocket(pid, Endpoint("TCP", *tcp.laddr), remote)
+                    remote = SocketAddress("TCP", *tcp.raddr) if tcp.raddr else None
+                    yield OpenSocket(pid, SocketAddress("TCP", *tcp.laddr), remote)
 
 
-def listeners(pid: int) -> list[Endpoint]:
+def listeners(pid: int) -> list[SocketAddress]:
     return [local for _, local, remote in open_sockets([pid], ["TCP"]) if remote is None]
 
 

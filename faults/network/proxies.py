@@ -72,7 +72,7 @@ class ToxiproxyNetwork:
         self.faults = ActiveFaults(_links_of(self.routes), UP, lambda _: self._update())
         self._servers = dict(servers)
         self._clients = {CLIENT}
-        """The parties that only open connections."""
+        """The endpoints that only open connections."""
         self._on_restart = on_restart
         self._get_down_nodes = down
         self._both_ways = both_ways
@@ -103,12 +103,12 @@ class ToxiproxyNetwork:
         """False after an update that must wait, or failed for lack of descriptors. The next poll repeats it."""
 
     def add_client(self, name: str, server: ToxiproxyServer) -> None:
-        """Start the server for the routes of a new party that only opens connections, and add its links."""
+        """Start the server for the routes of a new endpoint that only opens connections, and add its links."""
         with self.faults.lock:
             self._servers[name] = server  # First, so that `close` stops it.
             server.start()
             self._toxics.add_server(server)
-            # No connection runs over these, but a partition may put two such parties on different sides.
+            # No connection runs over these, but a partition may put two such endpoints on different sides.
             to_others = [link for other in sorted(self._clients) for link in (Link(name, other), Link(other, name))]
             self.faults.extend([*_links_of(server.routes), *to_others])
             self._clients.add(name)

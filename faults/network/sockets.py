@@ -87,7 +87,7 @@ HOST_SLICE: Mapping[int, slice] = {socket.AF_INET: slice(4, 8), socket.AF_INET6:
 """The position of the host in a sockaddr. The port is always at offset 2."""
 
 
-class Endpoint(NamedTuple):
+class SocketAddress(NamedTuple):
     """The address of a socket."""
 
     protocol: str
@@ -111,8 +111,8 @@ class OpenSocket(NamedTuple):
     """A bound socket of a process."""
 
     pid: int
-    local: Endpoint
-    remote: Endpoint | None
+    local: SocketAddress
+    remote: SocketAddress | None
     """None unless the socket is a TCP connection."""
 
 
@@ -148,7 +148,7 @@ def is_this_machine(host: IPv4Address | IPv6Address) -> bool:
     return kind not in END_TYPES and route_type == LOCAL_ROUTE
 
 
-def parse_sockaddr(protocol: str, sockaddr: bytes, pid: int) -> Endpoint | None:
+def parse_sockaddr(protocol: str, sockaddr: bytes, pid: int) -> SocketAddress | None:
     """Return the endpoint in a sockaddr of the process `pid`, or None if it has none that reaches another process."""
     family = int.from_bytes(sockaddr[:2], sys.byteorder)
     path = sockaddr[2:]
@@ -161,19 +161,19 @@ def parse_sockaddr(protocol: str, sockaddr: bytes, pid: int) -> Endpoint | None:
     return None
 
 
-def _unix_endpoint(name: str, pid: int) -> Endpoint:
+def _unix_endpoint(name: str, pid: int) -> SocketAddress:
     if name.startswith("@"):
-        return Endpoint("UNIX", name)
-    return Endpoint("UNIX", os.path.realpath(Path(f"/proc/{pid}/cwd", name)))
+        return SocketAddress("UNIX", name)
+    return SocketAddress("UNIX", os.path.realpath(Path(f"/proc/{pid}/cwd", name)))
 
 
-def _ip_endpoint(protocol: str, packed: bytes, port: int) -> Endpoint:
+def _ip_endpoint(protocol: str, packed: bytes, port: int) -> SocketAddress:
     host = ip_address(packed)
     host = getattr(host, "ipv4_mapped", None) or host
-    return Endpoint(protocol, "" if host.is_unspecified else str(host), port)
+    return SocketAddress(protocol, "" if host.is_unspecified else str(host), port)
 
 
-def _table_endpoint(protocol: str, field: str) -> Endpoint:
+def _table_endpoint(protocol: str, field: str) -> SocketAddress:
     """Parse an address in /proc/net, whose host consists of 32-bit numbers."""
     host, port = field.split(":")
     words = struct.unpack(f"!{len(host) // 8}I", bytes.fromhex(host))
@@ -196,7 +196,7 @@ def open_sockets(pids: Iterable[int], protocols: Collection[str]) -> Iterator[Op
         yield from _unix_sockets_in_table(owners)
 
 
-def listeners(pid: int) -> list[Endpoint]:
+def listeners(pid: int) -> list[SocketAddress]:
     """Return the TCP endpoints at which a process listens, without reading all connections of the machine."""
     return [local for _, local, remote in _open_tcp_sockets(_open_files([pid]), 1 << LISTEN) if remote is None]
 
@@ -398,7 +398,7 @@ def _inode(message: bytes) -> int:
     return int(SOCKET.unpack_from(message)[-1])
 
 
-def _ends(message: bytes) -> tuple[Endpoint, Endpoint]:
+def _ends(message: bytes) -> tuple[SocketAddress, SocketAddress]:
     """Return the local and the remote end of a TCP socket."""
     family, local_port, remote_port, local_host, remote_host, _ = SOCKET.unpack_from(message)
     host_bytes = 4 if family == socket.AF_INET else 16

@@ -32,7 +32,7 @@ from faults.unpatched import private_import, time
 START_DEADLINE_S = 15.0
 START_POLL_S = 0.002
 ORPHAN_EXIT_S = 2.0
-"""The wait for a killed server that has no keeper. If it still has its port then, the next start fails."""
+"""The wait for a killed server that has no supervisor. If it still has its port then, the next start fails."""
 ENVIRONMENT = {"LOG_LEVEL": "warn", "GODEBUG": "multipathtcp=0", "GOMAXPROCS": "1"}
 """Go's listeners use Multipath TCP by default, whose sockets cannot be made deaf.
 
@@ -65,7 +65,7 @@ class ToxiproxyServer:
     is_stopped: bool = False
     _process: ManagedProcess | None = None
     _program: psutil.Process | None = None
-    """The server without its keeper. On the portable host, it outlives a keeper that was killed."""
+    """The server without its supervisor. On the portable host, it outlives a supervisor that was killed."""
     _discard: DiscardServer | None = None
     _log_offset: int = 0
 

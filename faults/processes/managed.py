@@ -4,7 +4,7 @@ A forkserver preloads the node's modules, so a start costs only a fork. Terminal
 groups, so each child gets its own group and the forkserver blocks those signals.
 
 A program and its descendants count as one node: signals go to all of them, and the rest is killed when the program
-exits. `faults.processes.keeper` holds them together.
+exits. `faults.processes.supervisor` holds them together.
 """
 
 from __future__ import annotations
@@ -29,7 +29,7 @@ import psutil
 
 from faults import stalls
 from faults.host import host
-from faults.processes import keeper, proc
+from faults.processes import proc, supervisor
 from faults.processes.private_multiprocessing import CONTEXT, Finalize, start_forkserver, wait
 from faults.processes.senders import SHELL_OFFSET, Senders
 from faults.processes.signals import postponed
@@ -57,8 +57,8 @@ DEFAULT_OPEN_FILES = 1024
 """The usual soft limit on open files. Not higher, because some programs scan all possible descriptors at startup."""
 EXIT_CANNOT_EXECUTE = 126
 """The shell's exit status for a command that cannot be executed."""
-_KEEPERS: set[int] = set()
-"""The IDs of the keepers that this process has launched."""
+_SUPERVISORS: set[int] = set()
+"""The IDs of the supervisors that this process has launched."""
 
 
 @contextlib.contextmanager
@@ -94,7 +94,7 @@ def launch(
 ) -> ManagedProcess:
     """Run the importable function `target(*args)` in a child that dies with this process.
 
-    A syscall interceptor cannot be shared between children. Unless the child `shares_memory`, its keeper does not poll
+    A syscall interceptor cannot be shared between children. Unless the child `shares_memory`, its supervisor does not poll
     for shared memory to remove.
     """
     intercepting = interceptor.installer() if interceptor else contextlib.nullcontext()
@@ -144,7 +144,7 @@ def run_program(
 def was_launched(pid: int) -> bool:
     """Return whether the process belongs to a program that this process has launched, such as a node or Toxiproxy."""
     try:
-        return not _KEEPERS.isdisjoint(parent.pid for parent in psutil.Process(pid).parents())
+        return not _SUPERVISORS.isdisjoint(parent.pid for parent in psutil.Process(pid).parents())
     except psutil.Error:
         return False
 
@@ -154,8 +154,8 @@ class ManagedProcess:
 
     def __init__(self, process: Any, control: socket.socket, interceptor: SyscallInterceptor | None = None) -> None:
         self.interceptor = interceptor
-        self._keeper = process
-        _KEEPERS.add(process.pid)
+        self._supervisor = process
+        _SUPERVISORS.add(process.pid)
         self._control = control
         self._pid_lock = threading.Lock()
         self._pid: int | None = None
@@ -170,9 +170,9 @@ class ManagedProcess:
         self._tree_due_s = 0.0
         self._exit_code: int | None = None
         self._exit = select.poll()
-        """Ready once the keeper has exited. Asking `multiprocessing` each time costs ten times as much."""
+        """Ready once the supervisor has exited. Asking `multiprocessing` each time costs ten times as much."""
         self._exit.register(process.sentinel, select.POLLIN)
-        # At exit, multiprocessing waits for the keeper, which waits for EOF.
+        # At exit, multiprocessing waits for the supervisor, which waits for EOF.
         self._close_control = Finalize(None, _hang_up, (control,), exitpriority=0)
 
     @property
@@ -180,9 +180,9 @@ class ManagedProcess:
         """The pid of the program itself."""
         with self._pid_lock:
             if self._pid is None:
-                message = self._control.recv(keeper.PID_BYTES)
-                # EOF means that the keeper failed before it started the program.
-                self._pid = int.from_bytes(message) if message else int(self._keeper.pid)
+                message = self._control.recv(supervisor.PID_BYTES)
+                # EOF means that the supervisor failed before it started the program.
+                self._pid = int.from_bytes(message) if message else int(self._supervisor.pid)
             return self._pid
 
     @property
@@ -194,7 +194,7 @@ class ManagedProcess:
         # The status can be read from its pipe only once, and `multiprocessing` polls every child during a start.
         with SPAWN_LOCK:
             if self._exit_code is None and self._exit.poll(0):
-                self._exit_code = self._keeper.exitcode
+                self._exit_code = self._supervisor.exitcode
         return self._exit_code
 
     @property
@@ -210,28 +210,28 @@ class ManagedProcess:
     @property
     def is_exiting(self) -> bool:
         """Whether the program has begun to exit, or this process has sent it a signal to that end."""
-        return host.is_exiting(self.pid) or self._senders.sent_from_here(self._keeper.pid) is not None
+        return host.is_exiting(self.pid) or self._senders.sent_from_here(self._supervisor.pid) is not None
 
     def wait_while_exiting(self) -> None:
         """Wait until the program has exited or has survived its signal, for at most `STOP_DEADLINE_S`."""
         deadline_s = stalls.awake_s() + STOP_DEADLINE_S
         while self.alive and self.is_exiting and stalls.awake_s() < deadline_s:
             self.follow_signal()
-            self.wait(keeper.KILL_POLL_S)
+            self.wait(supervisor.KILL_POLL_S)
 
     def follow_signal(self) -> None:
         """Kill a shell that outlives a child which this process has ended with a signal. Call this periodically.
 
         After ``a & b & wait``, nothing would start that child again. Any other parent handles the loss by itself.
         """
-        sent = self._senders.sent_from_here(self._keeper.pid)
+        sent = self._senders.sent_from_here(self._supervisor.pid)
         if sent is None or is_alive(sent.pid) or not self.alive or not is_alive(self.pid):
             return
         lost_s = self._lost_s.setdefault(sent.pid, stalls.awake_s())
         if stalls.awake_s() < lost_s + WRAPPER_EXIT_S:
             return
         if sent.is_under_shell:
-            keeper.send_signal([self.pid], signal.SIGKILL)
+            supervisor.send_signal([self.pid], signal.SIGKILL)
         else:
             self._senders.disregard(sent)
 
@@ -239,7 +239,7 @@ class ManagedProcess:
         """Return the signal from outside that has ended the program, or None unless there is evidence of one."""
         code = self.exit_code
         assert code is not None
-        if sent := self._senders.sent_from_here(self._keeper.pid):
+        if sent := self._senders.sent_from_here(self._supervisor.pid):
             has_died_of_it = code in (-sent.number, SHELL_OFFSET + sent.number)
             has_handled_it = code >= 0 and sent.number is not signal.SIGKILL
             has_followed_child = sent.pid != self.pid and code >= 0 and code - SHELL_OFFSET not in set(signal.Signals)
@@ -284,8 +284,8 @@ class ManagedProcess:
 
     def pids(self) -> list[int]:
         """Return the program and all its descendants, parents first."""
-        _ = self.pid  # This waits until the keeper has forked.
-        return keeper.descendants(self._keeper.pid) if self.alive else []
+        _ = self.pid  # This waits until the supervisor has forked.
+        return supervisor.descendants(self._supervisor.pid) if self.alive else []
 
     def kill(self) -> None:
         """Send SIGKILL to all processes, wait until they are gone, and close the interceptor."""
@@ -293,7 +293,7 @@ class ManagedProcess:
         self.join()
 
     def begin_kill(self) -> None:
-        """Make the keeper send SIGKILL to all processes, without waiting for that."""
+        """Make the supervisor send SIGKILL to all processes, without waiting for that."""
         with contextlib.suppress(OSError):  # The socket is closed once the processes are gone.
             self._control.shutdown(socket.SHUT_WR)
 
@@ -309,8 +309,8 @@ class ManagedProcess:
             if pids == halted and is_alive(self.pid):
                 break
             if not self.alive or stalls.awake_s() > deadline:
-                raise ProcessLookupError(f"{self._keeper.name} is not running, so it cannot be paused")
-            keeper.send_signal(pids, signal.SIGSTOP)
+                raise ProcessLookupError(f"{self._supervisor.name} is not running, so it cannot be paused")
+            supervisor.send_signal(pids, signal.SIGSTOP)
             time.sleep(POLL_S)
             halted = list(filter(_is_halted, pids))
         self._is_paused = True
@@ -330,7 +330,7 @@ class ManagedProcess:
         if self.interceptor:
             self.interceptor.own_signals.discard(signal.SIGSTOP)
         # Children go first: a parent with job control would notice a stopped child.
-        keeper.send_signal(reversed(pids), signal.SIGCONT)
+        supervisor.send_signal(reversed(pids), signal.SIGCONT)
 
     def stop(
         self,
@@ -343,11 +343,11 @@ class ManagedProcess:
         If `request_exit` returns True, the program first gets another `grace_s` to exit by itself.
         """
         with contextlib.suppress(OSError):  # The processes may be gone.
-            self._control.sendall(keeper.DRAIN)
+            self._control.sendall(supervisor.DRAIN)
         exits_by_itself = request_exit()
         if exits_by_itself and self.pids():
             _wait_for(self._control, grace_s)
-        keeper.send_signal(self.pids(), signal.SIGTERM)
+        supervisor.send_signal(self.pids(), signal.SIGTERM)
         deadline = stalls.awake_s() + grace_s
         while self.alive:
             left_s = deadline - stalls.awake_s()
@@ -371,9 +371,9 @@ class ManagedProcess:
                 self.interceptor.close()
 
     def wait(self, timeout_s: float | None) -> None:
-        """Wait for the keeper to exit, without reading its status."""
+        """Wait for the supervisor to exit, without reading its status."""
         if self.alive:
-            _wait_for(self._keeper.sentinel, timeout_s)
+            _wait_for(self._supervisor.sentinel, timeout_s)
 
 
 def pause_all(programs: Sequence[ManagedProcess]) -> None:
@@ -381,7 +381,7 @@ def pause_all(programs: Sequence[ManagedProcess]) -> None:
     pids = [pid for program in programs for pid in program.pids()]
     for program in programs:
         program.is_halted = True
-    keeper.send_signal(pids, signal.SIGSTOP)
+    supervisor.send_signal(pids, signal.SIGSTOP)
     for program in programs:
         with contextlib.suppress(ProcessLookupError):
             program.pause()
@@ -396,7 +396,7 @@ def pause_all_but_helpers(programs: Sequence[ManagedProcess]) -> None:
             with contextlib.suppress(psutil.NoSuchProcess):
                 if pid == program.pid or time.time() - psutil.Process(pid).create_time() > HELPER_AGE_S:
                     pids.append(pid)
-    keeper.send_signal(pids, signal.SIGSTOP)
+    supervisor.send_signal(pids, signal.SIGSTOP)
 
 
 def _hang_up(control: socket.socket) -> None:
@@ -457,7 +457,7 @@ def _run_child(
     args: tuple[Any, ...],
 ) -> None:
     gc.freeze()  # A garbage collection would otherwise copy all pages that the child shares with the forkserver.
-    keeper.fork_program(bench, shares_memory=shares_memory)
+    supervisor.fork_program(bench, shares_memory=shares_memory)
     if installer is not None:
         installer()
     target(*args)

@@ -1,7 +1,7 @@
 """The permission for a debugger to attach to a node.
 
 On Ubuntu, Yama lets only an ancestor trace a process, unless that process has allowed more with PR_SET_PTRACER. A
-keeper does so for its program. The permission survives an exec but no fork, so the bench, which is an ancestor, makes
+supervisor does so for its program. The permission survives an exec but no fork, so the bench, which is an ancestor, makes
 the program's descendants call `prctl` themselves.
 """
 

@@ -30,7 +30,7 @@ Limits
 * 32-bit programs are not intercepted.
 * setuid programs such as `sudo` and `ping` gain no privileges.
 * A program that rereads the address it passed to `connect` sees the link's address.
-* When the bench exits, pending calls fail with ENOSYS just before the program is killed (`faults.processes.keeper`).
+* When the bench exits, pending calls fail with ENOSYS just before the program is killed (`faults.processes.supervisor`).
 """
 
 import contextlib
@@ -51,7 +51,7 @@ from faults.disk.power_loss import SyncTracker
 from faults.links import LOCALHOST, Address
 from faults.network.sockets import (
     HOST_SLICE,
-    Endpoint,
+    SocketAddress,
     has_own_udp_port,
     inode_of,
     is_this_machine,
@@ -59,7 +59,7 @@ from faults.network.sockets import (
     protocol_of,
 )
 from faults.processes import launcher, proc
-from faults.processes.keeper import descendants
+from faults.processes.supervisor import descendants
 from faults.syscalls import seccomp, synchronous
 from faults.syscalls.aio import AioErrors
 from faults.syscalls.breakpoints import Breakpoint, FileWatcher
@@ -140,7 +140,7 @@ class SyscallInterceptor:
         self._dialled: dict[int, tuple[int, int]] = {}
         """The socket's inode and that port, for the latest TCP connection of each descriptor."""
         self.install_error: str | None = None
-        self.destinations: set[Endpoint] = set()
+        self.destinations: set[SocketAddress] = set()
         """The destinations of connections and datagrams, after redirection. Another thread may remove them."""
         self.own_signals: set[int] = set()
         """The `seccomp.STOP_SIGNALS` that may have reached the program from its own processes, or from a breakpoint."""

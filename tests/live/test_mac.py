@@ -71,14 +71,14 @@ def test_refusal(cluster):
     cluster.network.cut(Link("n1", "n2"), Mode.REFUSE)
     cluster.start("n2")
 """
-KILL_A_KEEPER = """
+KILL_A_SUPERVISOR = """
 import psutil, signal
 from bench.live.waiting import wait_until
 from faults.host import host
 from faults.processes.managed import launch
 
 program = psutil.Process(launch(signal.pause, (), name="n1").pid)
-wait_until(lambda: program.num_threads() > 1, "the program watches its keeper")
+wait_until(lambda: program.num_threads() > 1, "the program watches its supervisor")
 program.parent().kill()
 wait_until(lambda: host.is_exiting(program.pid), "the program has exited")
 """
@@ -171,8 +171,8 @@ def test_a_users_own_signals_are_faults_and_no_crash(python: Python) -> None:
     assert "1 passed" in done.stdout
 
 
-def test_a_node_dies_with_its_keeper(python: Python) -> None:
-    done = python("-c", KILL_A_KEEPER)
+def test_a_node_dies_with_its_supervisor(python: Python) -> None:
+    done = python("-c", KILL_A_SUPERVISOR)
     assert done.returncode == 0, done.stderr
 
 
@@ -183,7 +183,7 @@ def test_a_run_whose_tests_all_need_linux_is_no_success(workers: str, python: Py
     assert ADVICE in done.stdout
 
 
-def test_a_toxiproxy_without_its_keeper_is_replaced_and_the_run_is_an_error(python: Python) -> None:
+def test_a_toxiproxy_without_its_supervisor_is_replaced_and_the_run_is_an_error(python: Python) -> None:
     done = python(*PYTEST, "-s", "test_links.py::test_orphaned_proxy")
     assert "has exited: True" in done.stdout
     assert "ERROR no_bench_failure" in done.stdout

@@ -30,8 +30,8 @@ from bench.core.status import DEFAULT_KEY, UNKNOWN_ROLE, NodeStatus, to_record
 from bench.core.timeline import BenchStalled, Exited, HeldBack, Killed, Ready, ShutDown, Started
 from bench.core.workload import ClientState, Rate
 from bench.live.external_clients import ExternalClients
+from bench.live.joins import JoinManager
 from bench.live.log import ErrorScanner
-from bench.live.membership import Membership
 from bench.live.statuses import MAX_PAUSE_S, StatusLog
 from bench.runs import runner
 from bench.simulated.clients import SimulatedClientGroup
@@ -99,7 +99,7 @@ class ModelBackend(Backend):
         self.deferred_start = _DeferredStart(self)
         self._errors = ErrorScanner(definition.log_patterns, self.expected, timeline)
         self._statuses = StatusLog(timeline, self._digest)
-        self._membership = Membership(state, joins_before_start=False)
+        self._joins = JoinManager(state, joins_before_start=False)
         self._external = ExternalClients(history, timeline, definition.http_api)
 
     @contextmanager
@@ -176,7 +176,7 @@ class ModelBackend(Backend):
         if not self.supports("one_leader"):
             record = replace(record, term=None, key=key or DEFAULT_KEY)
         self._statuses.note(record, self.processes.starts[node])
-        self._membership.note(status)
+        self._joins.note(status)
         return status
 
     def read_status(self, node: str, key: str = "") -> NodeStatus | None:

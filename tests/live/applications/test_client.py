@@ -1,4 +1,4 @@
-"""`client` is a party too: its links have two directions, and a process that avoids them is named."""
+"""`client` is an endpoint too: its links have two directions, and a process that avoids them is named."""
 
 import socket
 import subprocess

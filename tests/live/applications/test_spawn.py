@@ -1,4 +1,4 @@
-"""A spawned program is a party of the network, with links and faults of its own, and no member."""
+"""A spawned program is an endpoint of the network, with links and faults of its own, and no member."""
 
 import re
 import sys

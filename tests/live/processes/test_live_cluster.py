@@ -290,7 +290,7 @@ def forkserver() -> None:
 def test_leaving_the_block_leaves_no_process(tmp_path: Path, toxiproxy: Path) -> None:
     before = forked()
     with unopened(plan(2), tmp_path, toxiproxy) as cluster, cluster:
-        assert len(forked() - before) == 10, "two nodes, a Toxiproxy for each and for clients, and their keepers"
+        assert len(forked() - before) == 10, "two nodes, a Toxiproxy for each and for clients, and their supervisors"
     assert forked() <= before
 
 

@@ -17,8 +17,8 @@ from bench.core.history import History
 from bench.core.timeline import Exited, FileDamaged, Killed, Started, Timeline, Triggered, select
 from bench.live.disks import LiveDisks
 from bench.live.external_clients import ExternalClients
+from bench.live.joins import JoinManager
 from bench.live.links import LiveLinks
-from bench.live.membership import Membership
 from bench.live.node import LiveNode
 from bench.live.ports import Ports
 from bench.live.processes import MAX_RESTARTS, LiveProcesses
@@ -61,10 +61,10 @@ class OneNode:
         self.state = ClusterState(plan(1), History(), self.timeline, lambda _: None, guarantees={})
 
     def processes(self) -> LiveProcesses:
-        membership = Membership(self.state, joins_before_start=False)
+        joins = JoinManager(self.state, joins_before_start=False)
         links = MagicMock(datagram_filters=lambda _: {})
         processes = LiveProcesses(
-            self.state, self.nodes, {}, MagicMock(), DEFAULT_SYSTEM, links, membership, logging.NullHandler()
+            self.state, self.nodes, {}, MagicMock(), DEFAULT_SYSTEM, links, joins, logging.NullHandler()
         )
         processes.opened(before_start=MagicMock(), poll_statuses=MagicMock())  # The fixture kills the node.
         return processes

@@ -16,7 +16,7 @@ def test_old_evidence_leaves_the_memory_and_stays_on_disk(tmp_path: Path, toxipr
         for key in "abc":
             cluster.put(key, "v")
         cluster.wait_until(lambda: not list(cluster.history), "the history has left the memory")
-        assert cluster.backend.roster().members == ["n1"]
+        assert cluster.backend.membership().members == ["n1"]
         evidence = store.read(cluster.backend.recording.folder).evidence()
         assert [op.request.objects for op in evidence.history if op.ok] == [("a",), ("b",), ("c",)]
         assert any(evidence.records(Status))

@@ -29,12 +29,12 @@ def test_a_passing_test_of_etcd_imports_nothing_unneeded_in_any_process(tmp_path
     except UserError as error:
         pytest.skip(str(error))
     (tmp_path / "test_first.py").write_text(TEST)
-    # The forkserver inherits -X, and the keepers are its forks.
+    # The forkserver inherits -X, and the supervisors are its forks.
     argv = [sys.executable, "-X", "importtime", "-m", "pytest", "-s", "-p", "bench.pytest_plugin"]
     env = {**os.environ, "PYTHONPATH": str(ROOT), "PYTEST_DISABLE_PLUGIN_AUTOLOAD": "1"}
     env.pop("BENCH_RUNS", None)  # A stored run gets a report.
     result = subprocess.run(argv, cwd=tmp_path, env=env, capture_output=True, text=True, check=False)
     assert "1 passed" in result.stdout
     imported = re.findall(r"(?m)^import time:.*\| +(\S+)$", result.stderr)
-    assert imported.count("faults.processes.keeper") == 2, "both pytest and the forkserver list their imports"
+    assert imported.count("faults.processes.supervisor") == 2, "both pytest and the forkserver list their imports"
     assert not UNNEEDED.intersection(imported)

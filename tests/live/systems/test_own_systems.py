@@ -239,7 +239,7 @@ def here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 def left_behind() -> list[psutil.Process]:
-    """Return the keepers and their processes. A keeper is a child of the forkserver, and outlives its descendants."""
+    """Return the supervisors and their processes. A supervisor is a child of the forkserver, and outlives its descendants."""
     children = [child for child in psutil.Process().children() if not has_exited(child.pid)]
     servers = [child for child in children if "forkserver" in " ".join(child.cmdline())]
     return [process for server in servers for process in server.children(recursive=True)]
@@ -424,7 +424,7 @@ def test_a_node_that_joins_again_is_a_member_and_must_keep_running(tmp_path: Pat
         assert client.join("n1").ok
         found.restart("n1")
         assert no_node_crashes(found.backend.evidence())[0].verdict is Verdict.VALID
-        assert "n1" in found.backend.roster().members
+        assert "n1" in found.backend.membership().members
         crash()
         with pytest.raises(NodeCrashedError, match="n1 exited with status -1"):
             found.wait_until(lambda: False, "the crash ends this wait")

@@ -33,7 +33,7 @@ async function command(name, args = {}) {
 
 let cluster = null, last = 0;
 const names = () => cluster.nodes.map((row) => row.node);
-const parties = () => [...names(), ...cluster.applications.map((row) => row.name), "client"];
+const endpoints = () => [...names(), ...cluster.applications.map((row) => row.name), "client"];
 const groups = () => (cluster.groups.length ? cluster.groups : [names()]);
 const linkFaults = (from, to) => (cluster.link_labels[`${from}->${to}`] ?? []).join(" ");
 const role = (row) => row.role ?? (row.state === "running" ? "no response" : row.state);
@@ -44,7 +44,7 @@ function show(newer) {
   if (workload && workload !== cluster?.clients.workload) $("#workload select").value = workload;
   cluster = newer;
   if (first) build();
-  if ($("#matrix tbody").rows.length !== parties().length) buildParties();
+  if ($("#matrix tbody").rows.length !== endpoints().length) buildEndpoints();
   $("#leader").textContent = headline();
   document.title = `${$("#leader").textContent} · Raft bench`;
   showActivity(cluster.clients);
@@ -89,19 +89,19 @@ function build() {
 }
 
 /** Create the link table, and the elements for new applications. Runs again after each `spawn`. */
-function buildParties() {
+function buildEndpoints() {
   const rows = $("#applications tbody");
   for (const { name } of cluster.applications.slice(rows.rows.length)) {
     rows.append($("#application").content.cloneNode(true));
     $("#source").append(new Option(name));
   }
   $("#applications").hidden = !rows.rows.length;
-  // Only nodes accept connections, so nothing passes between two other parties.
+  // Only nodes accept connections, so nothing passes between two other endpoints.
   const carriesTraffic = (from, to) => from !== to && (names().includes(from) || names().includes(to));
   const cell = (from, to) => (carriesTraffic(from, to) ? linked(create("button", { title: `${from} to ${to}` }), from, to) : "");
-  $("#matrix thead").replaceChildren(tableRow("th", ["from/to", ...parties()]));
-  $("#matrix tbody").replaceChildren(...parties().map((from) =>
-    tableRow("td", [create("b", { textContent: from }), ...parties().map((to) => cell(from, to))])));
+  $("#matrix thead").replaceChildren(tableRow("th", ["from/to", ...endpoints()]));
+  $("#matrix tbody").replaceChildren(...endpoints().map((from) =>
+    tableRow("td", [create("b", { textContent: from }), ...endpoints().map((to) => cell(from, to))])));
 }
 
 function tableRow(tag, parts) {

@@ -225,8 +225,8 @@ def test_exits_with_different_errors_stay_apart_and_are_expected_one_by_one(form
     assert [result.rule for result in check(exits, suggested(lease))] == [entry.rule]
 
 
-@pytest.mark.parametrize(("party", "verdict"), [("n1", "VALID"), ("alice", "CRASH")])
-def test_a_cut_of_an_application_is_not_the_fault_that_an_entry_expects(party: str, verdict: str) -> None:
-    records = [ApplicationStarted(0, "alice", "worker"), *active(Cut(sources=(party,)), 1), Exited(2, "n2", 1)]
+@pytest.mark.parametrize(("endpoint", "verdict"), [("n1", "VALID"), ("alice", "CRASH")])
+def test_a_cut_of_an_application_is_not_the_fault_that_an_entry_expects(endpoint: str, verdict: str) -> None:
+    records = [ApplicationStarted(0, "alice", "worker"), *active(Cut(sources=(endpoint,)), 1), Exited(2, "n2", 1)]
     (result,) = check(records, entries("expected = [{ exit = 1, fault = 'cut' }]"))
     assert result.verdict == verdict

@@ -21,7 +21,7 @@ from bench.live.bypasses import Bypasses
 from faults.kinds import Cut
 from faults.kinds.mechanisms import Hits
 from faults.links import CLIENT, Address, Link, Route, client_links, peer_links
-from faults.network.sockets import Endpoint
+from faults.network.sockets import SocketAddress
 from tests.runs import run_test
 from tests.unit.bench.records import active
 
@@ -58,13 +58,13 @@ ROUTES = tuple(
     ],
 )
 def test_any_other_route_to_a_peer_is_a_bypass(host: str, port: int, target: str | None) -> None:
-    found = Bypasses(ROUTES).scan({}, {"ada": {Endpoint("TCP", host, port)}})
+    found = Bypasses(ROUTES).scan({}, {"ada": {SocketAddress("TCP", host, port)}})
     assert [bypass.link for bypass in found] == ([] if target is None else [Link("ada", target)])
 
 
 def test_a_bypass_through_another_link_says_whose_proxy_the_port_is() -> None:
     port = LISTEN[Link("cy", "bo")]
-    (bypass,) = Bypasses(ROUTES).scan({}, {"ada": {Endpoint("TCP", "127.0.0.1", port)}})
+    (bypass,) = Bypasses(ROUTES).scan({}, {"ada": {SocketAddress("TCP", "127.0.0.1", port)}})
     assert bypass.detail.startswith(f"TCP 127.0.0.1:{port}, the bench's proxy for cy->bo; ")
 
 
@@ -87,8 +87,8 @@ def test_only_datagrams_from_another_node_bypass_a_link(udp_ports: list[str], ad
         bo.bind(("127.0.0.1", 0))
         address = Address(*bo.getsockname())
         tracker = Bypasses([Route(Link("ada", "bo"), Address("127.0.0.1", 1), address, "serf")], udp_ports)
-        assert tracker.scan(pids, {"bo": {Endpoint("UDP", *address)}}) == []
-        (bypass,) = tracker.scan(pids, {"ada": {Endpoint("UDP", *address)}})
+        assert tracker.scan(pids, {"bo": {SocketAddress("UDP", *address)}}) == []
+        (bypass,) = tracker.scan(pids, {"ada": {SocketAddress("UDP", *address)}})
     assert advice in bypass.detail
     assert set(tracker.links) == {Link("ada", "bo")}
 
@@ -96,7 +96,7 @@ def test_only_datagrams_from_another_node_bypass_a_link(udp_ports: list[str], ad
 def test_a_datagram_to_the_relay_of_another_link_is_a_bypass() -> None:
     relay = Address("127.0.0.1", 1)
     tracker = Bypasses([Route(Link("ada", "bo"), relay, Address("127.0.0.1", 2), "serf")], ["serf"])
-    found = tracker.scan({}, {node: {Endpoint("UDP", *relay)} for node in ("ada", "cy")})
+    found = tracker.scan({}, {node: {SocketAddress("UDP", *relay)} for node in ("ada", "cy")})
     assert [bypass.link for bypass in found] == [Link("cy", "bo")]
 
 

@@ -127,5 +127,5 @@ def test_the_last_lines_of_an_application_lead_the_log_of_a_failed_test(tmp_path
         ),
     ],
 )
-def test_the_link_summary_has_the_parties_with_faulty_links(cut: Collection[Link], summary: list[str]) -> None:
+def test_the_link_summary_has_the_endpoints_with_faulty_links(cut: Collection[Link], summary: list[str]) -> None:
     assert list(summarize_links(NODES, {link: ["cut"] for link in cut}, 80)) == summary

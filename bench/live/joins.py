@@ -17,8 +17,8 @@ from bench.live.waiting import wait_until
 from faults.nodes import DOWN
 
 
-class Membership:
-    """Adds nodes to the cluster, and notes those that it evicts. `bench.analysis.roster` decides who is a member."""
+class JoinManager:
+    """Adds nodes to the cluster, and notes those that it evicts. `bench.analysis.membership` decides who is a member."""
 
     def __init__(self, state: ClusterState, *, joins_before_start: bool) -> None:
         self._state = state
@@ -33,7 +33,7 @@ class Membership:
         """The members that the leader's last status omits, although no request has removed them."""
 
     def _may_have_to_join(self, node: str) -> bool:
-        return node in self._unconfirmed or self._state.roster().was_asked_to_leave(node, self._state.now_s)
+        return node in self._unconfirmed or self._state.membership().was_asked_to_leave(node, self._state.now_s)
 
     def note(self, status: NodeStatus) -> None:
         """Record the members that a leader has removed without a request, and their return."""
@@ -99,7 +99,7 @@ class Membership:
         if node not in self._wiped or not backend.processes.faults.states[node].may_start:
             return
         self._wiped.discard(node)
-        if backend.roster().lacks_majority():
+        if backend.membership().lacks_majority():
             return
         client = next(backend.client_numbers)
 

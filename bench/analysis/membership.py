@@ -1,6 +1,6 @@
-"""The roster: the nodes that are members, and must therefore return to service. A pure function of the evidence.
+"""The membership: the nodes that are members, and must therefore return to service. A pure function of the evidence.
 
-Only a request or an action of the bench takes a node off the roster. Another client's request must be decoded and
+Only a request or an action of the bench takes a node off the membership. Another client's request must be decoded and
 acknowledged. A node that the system has evicted remains a member.
 """
 
@@ -34,8 +34,8 @@ REMOVAL_SHOWS_S = 15.0
 OTHER_CLIENT = -1
 
 
-class Standing(StrEnum):
-    """A node's entry in the roster. Each value completes "n1 is"."""
+class MemberState(StrEnum):
+    """A node's entry in the membership. Each value completes "n1 is"."""
 
     MEMBER = "a member"
     SPARE = "a spare that has not joined"
@@ -45,8 +45,8 @@ class Standing(StrEnum):
     HELD_BACK = "not started again by the bench"
 
 
-class Roster(dict[str, Standing]):
-    """The standing of each node that has run, by name. `requests` include those of operators."""
+class Membership(dict[str, MemberState]):
+    """The state of each node that has run, by name. `requests` include those of operators."""
 
     def __init__(self, timeline: Sequence[Record], requests: Iterable[Operation], spares: Collection[str]) -> None:
         self._timeline = timeline
@@ -59,20 +59,20 @@ class Roster(dict[str, Standing]):
         self.damaged = _damaged(timeline)
         last_starts = {record.node: record for record in timeline if isinstance(record, (Started, HeldBack))}
         for node, start in sorted(last_starts.items()):
-            self[node] = self._standing(node, is_held_back=isinstance(start, HeldBack))
+            self[node] = self._member_state(node, is_held_back=isinstance(start, HeldBack))
 
     @classmethod
-    def of(cls, evidence: Evidence) -> "Roster":
-        """Return the roster at the end of the evidence. All callers share it, so do not change it."""
+    def of(cls, evidence: Evidence) -> "Membership":
+        """Return the membership at the end of the evidence. All callers share it, so do not change it."""
         return evidence.derive(cls._from_evidence)
 
     @classmethod
-    def _from_evidence(cls, evidence: Evidence) -> "Roster":
+    def _from_evidence(cls, evidence: Evidence) -> "Membership":
         return cls(evidence.timeline, evidence.history, evidence.spares)
 
     @property
     def members(self) -> list[str]:
-        return [node for node, standing in self.items() if standing is Standing.MEMBER]
+        return [node for node, member_state in self.items() if member_state is MemberState.MEMBER]
 
     @property
     def with_clients(self) -> list[str]:
@@ -82,7 +82,7 @@ class Roster(dict[str, Standing]):
 
     @property
     def held_back(self) -> list[str]:
-        return [node for node, standing in self.items() if standing is Standing.HELD_BACK]
+        return [node for node, member_state in self.items() if member_state is MemberState.HELD_BACK]
 
     def lacks_majority(self) -> bool:
         """Return whether the nodes that the bench holds back may leave some role or some shard without a majority."""
@@ -106,7 +106,7 @@ class Roster(dict[str, Standing]):
 
     def was_removed(self, node: str, at_s: float) -> bool:
         """Return whether the evidence of the whole run confirms that the node was not a member at this time."""
-        if self.get(node) is Standing.SPARE:
+        if self.get(node) is MemberState.SPARE:
             return True
         joins = self._changes(node, Join)
         if any(join.invoked_s <= at_s <= join.completed_s for join in joins) and self._is_removed_before_joins(node):
@@ -116,29 +116,29 @@ class Roster(dict[str, Standing]):
         # A node that the bench has added again is listed at the end, although it may have left in between.
         is_undone = any(join.ok and join.completed_s > at_s for join in joins)
         is_confirmed = any(leave.ok for leave in self._changes(node, Leave))
-        return is_undone or is_confirmed or self.get(node) is not Standing.MEMBER
+        return is_undone or is_confirmed or self.get(node) is not MemberState.MEMBER
 
     def _is_removed_before_joins(self, node: str) -> bool:
-        """Return whether a join of the node begins with its removal (`bench.live.membership`)."""
+        """Return whether a join of the node begins with its removal (`bench.live.joins`)."""
         return any(record.node == node for record in select(self._timeline, HeldBack))
 
-    def _standing(self, node: str, *, is_held_back: bool) -> Standing:
+    def _member_state(self, node: str, *, is_held_back: bool) -> MemberState:
         joins = self._changes(node, Join)
         leaves = self._changes(node, Leave)
         left_s = max((leave.invoked_s for leave in leaves if leave.ok), default=math.inf)
         may_be_back = any(join.outcome is Outcome.UNKNOWN or join.completed_s > left_s for join in joins)
         if math.isfinite(left_s) and not may_be_back:
-            return Standing.REMOVED
+            return MemberState.REMOVED
         if node not in self.listed:
             # A request without a response can take effect at any time, even after a later join.
             joined_s = max((join.invoked_s for join in joins if join.ok), default=-math.inf)
             if any(not leave.ok or leave.completed_s > joined_s for leave in leaves):
-                return Standing.REMOVED
+                return MemberState.REMOVED
             if node in self._spares and math.isinf(joined_s):
-                return Standing.SPARE
+                return MemberState.SPARE
         if is_held_back:
-            return Standing.HELD_BACK
-        return Standing.DAMAGED if node in self.damaged else Standing.MEMBER
+            return MemberState.HELD_BACK
+        return MemberState.DAMAGED if node in self.damaged else MemberState.MEMBER
 
     def _changes(self, node: str, kind: type[Join | Leave]) -> list[Operation]:
         """Return the joins or leaves of the node that have taken effect, or may have."""

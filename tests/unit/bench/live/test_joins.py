@@ -3,7 +3,7 @@
 from bench.core.operations import Join, Leave, Outcome, Request, Response
 from bench.core.status import NodeStatus
 from bench.core.timeline import Evicted, select
-from bench.live.membership import Membership
+from bench.live.joins import JoinManager
 from bench.simulated.backend import SimulatedBackend
 from tests.plans import plan
 
@@ -15,19 +15,19 @@ def test_a_spare_may_start_only_after_a_leave_and_a_join_that_succeeds() -> None
 
     sent: list[Request] = []
     backend = SimulatedBackend(plan(1, spare=1))
-    membership = Membership(backend.state, joins_before_start=True)
-    assert membership.call(backend, Join("n2"), refuse_join).outcome is Outcome.FAILED
+    joins = JoinManager(backend.state, joins_before_start=True)
+    assert joins.call(backend, Join("n2"), refuse_join).outcome is Outcome.FAILED
     assert sent == [Leave("n2"), Join("n2")]
-    assert membership.waiting == {"n2"}
+    assert joins.waiting == {"n2"}
 
 
 def test_a_request_to_remove_an_evicted_member_is_not_its_return() -> None:
     backend = SimulatedBackend(plan(2))
     backend.state.plan = plan(2, system="etcd")
-    membership = Membership(backend.state, joins_before_start=False)
+    joins = JoinManager(backend.state, joins_before_start=False)
     without_n2 = NodeStatus("n1", "Leader", addresses={"n1": "n1:1"})
-    membership.note(without_n2)
+    joins.note(without_n2)
     backend.history.invoked(0, "n1", Leave("n2"), backend.now_s)
-    membership.note(without_n2)
-    assert backend.roster().was_asked_to_leave("n2", backend.now_s)
+    joins.note(without_n2)
+    assert backend.membership().was_asked_to_leave("n2", backend.now_s)
     assert [(eviction.node, eviction.is_back) for eviction in select(backend.timeline, Evicted)] == [("n2", False)]

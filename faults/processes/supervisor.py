@@ -1,10 +1,10 @@
-"""The keeper: a process that holds one program and all its descendants together.
+"""The supervisor: a process that holds one program and all its descendants together.
 
-The keeper is the program's parent and a subreaper (PR_SET_CHILD_SUBREAPER), so orphans become its children. The
-program's processes are therefore exactly the keeper's descendants, even after a double fork or `setsid`.
+The supervisor is the program's parent and a subreaper (PR_SET_CHILD_SUBREAPER), so orphans become its children. The
+program's processes are therefore exactly the supervisor's descendants, even after a double fork or `setsid`.
 
 It kills them all when the program exits, or when its socket to the bench reaches EOF. The bench causes EOF to kill a
-node, and so does the bench's death, even by kill -9. The keeper then removes their shared memory and exits with the
+node, and so does the bench's death, even by kill -9. The supervisor then removes their shared memory and exits with the
 program's status.
 """
 
@@ -29,9 +29,9 @@ MAX_POLL_S = 1.0
 KILL_POLL_S = 0.05
 """The longest pause before SIGKILL is sent again, to processes that were forked meanwhile."""
 PID_BYTES = 4
-"""The size of the keeper's first message, the program's pid."""
+"""The size of the supervisor's first message, the program's pid."""
 EXITED = b"x"
-"""The keeper's second message: the program has exited."""
+"""The supervisor's second message: the program has exited."""
 DRAIN = b"d"
 """The bench's message that a graceful stop begins: the other processes may now outlive the program."""
 CATCHABLE = signal.valid_signals() - {signal.SIGKILL, signal.SIGSTOP}
@@ -53,7 +53,7 @@ def send_signal(pids: Iterable[int], number: signal.Signals) -> None:
 
 
 def fork_program(bench: socket.socket, *, shares_memory: bool) -> None:
-    """Make this process a keeper, and return only in its child.
+    """Make this process a supervisor, and return only in its child.
 
     The child has its own process group, and default signal handlers except for the two signals that Python ignores.
     """
@@ -64,7 +64,7 @@ def fork_program(bench: socket.socket, *, shares_memory: bool) -> None:
     memory = SharedMemory() if shares_memory else None
     program = os.fork()
     if program:
-        exit_code = _Keeper(program, bench, memory).run()
+        exit_code = _Supervisor(program, bench, memory).run()
         _exit_with(exit_code)
     bench.close()
     os.setpgid(0, 0)
@@ -75,7 +75,7 @@ def fork_program(bench: socket.socket, *, shares_memory: bool) -> None:
     signal.pthread_sigmask(signal.SIG_SETMASK, ())
 
 
-class _Keeper:
+class _Supervisor:
     def __init__(self, program: int, bench: socket.socket, memory: SharedMemory | None) -> None:
         self._program = program
         self._bench = bench
