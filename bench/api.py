@@ -9,7 +9,7 @@ A pytest test needs no import, because the fixture `cluster` is a `Cluster`. Sta
 * Links: `Link`, `CLIENT`, `Mode`, and the sets of links from `peer_links` and `cuts`.
 * Requests, for `Cluster.send`: `Put`, `Get`, `Delete`, `Join`, `Leave`, `Transfer` and `Perform`. Their result is an
   `Operation` with an `Outcome`.
-* What nodes report and do: `NodeStatus` and `FileCall`.
+* What nodes report and do: `NodeStatus` and `FileSyscall`.
 * Errors: `UserError`, and its subclasses `WaitTimeoutError` and `DidNotStartError`.
 * Your own checks: functions from `Evidence` to a `CheckResult` with a `Verdict`, or `linearizable_as` with your model.
 
@@ -33,7 +33,7 @@ from bench.round_engine.load import Load
 from bench.workloads.key_value.requests import Delete, Get, Put
 from bench.workloads.own import linearizable_as
 from faults import cuts
-from faults.disk.file_calls import FileCall
+from faults.disk.file_syscalls import FileSyscall
 from faults.errors import UserError
 from faults.kinds import (
     Bandwidth,
@@ -79,7 +79,7 @@ __all__ = [
     "DiskLoss",
     "Evidence",
     "FailedFsync",
-    "FileCall",
+    "FileSyscall",
     "FullDisk",
     "Get",
     "Join",

@@ -17,7 +17,7 @@ from bench.backend.protocol import Backend, Watch, with_same_role
 from bench.core.errors import NoSuchNodeError, WaitTimeoutError
 from bench.core.status import members_of
 from bench.core.timeline import FaultArmed, FaultBegan, FaultEnded, ScenarioEnded, ScenarioFailed
-from faults.disk.file_calls import FileCall
+from faults.disk.file_syscalls import FileSyscall
 from faults.errors import UserError
 from faults.keep_on_failure import KeepOnFailure
 from faults.kinds import (
@@ -41,7 +41,7 @@ from faults.links import CLIENT, Link
 from faults.phrases import counted, listed
 
 MAX_CALLS_SHOWN = 12
-"""The kinds of file calls that the message of a missed trigger lists. More would not fit a line."""
+"""The kinds of file syscalls that the message of a missed trigger lists. More would not fit a line."""
 
 F = TypeVar("F", bound=Fault)
 Resolve = Callable[[str], str]
@@ -321,8 +321,8 @@ class Injector:
             links = list(backend.links.faults.states)
             fault.check(backend.mechanisms, links)
 
-        def accepts(node: str, event: FileCall | str) -> bool:
-            if isinstance(event, FileCall) and len(seen_calls) < MAX_CALLS_SHOWN:
+        def accepts(node: str, event: FileSyscall | str) -> bool:
+            if isinstance(event, FileSyscall) and len(seen_calls) < MAX_CALLS_SHOWN:
                 seen_calls[event.pattern] = None
             return node in watched and trigger.matches(event)
 

@@ -24,7 +24,7 @@ from bench.core.status import UNKNOWN_ROLE, NodeStatus, leader_among
 from bench.core.timeline import Occasion, Record, StacksDumped, Timeline, ViewsPolled
 from bench.core.workload import FULL_SPEED, ClientGenerator, ClientState, Rate, Workload, until_done
 from bench.text.phrases import Blockers, no_node_has_role
-from faults.disk.file_calls import FileCall
+from faults.disk.file_syscalls import FileSyscall
 from faults.kinds.base import ANY, ROLES, Trigger
 from faults.kinds.mechanisms import Mechanisms
 from faults.links import CLIENT
@@ -100,7 +100,7 @@ class Watch:
     """A wait for an event of the kind of `trigger`. `accepts` must be fast, and `fire` gets the event's node."""
 
     trigger: Trigger
-    accepts: Callable[[str, FileCall | str], bool]
+    accepts: Callable[[str, FileSyscall | str], bool]
     fire: Callable[[str], None]
     holds: bool = True
     """Whether the call first waits for the program's other threads (`faults.syscalls.breakpoints`)."""

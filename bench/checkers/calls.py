@@ -23,14 +23,14 @@ def violation(check: str, reason: str, *operations: Operation) -> CheckResult:
 
 
 def as_calls(operations: Iterable[Operation], duplicated: Callable[[Operation], bool] | None = None) -> Iterator[Call]:
-    """Yield a call for each fresh read that succeeded, and for each write that took effect or may have.
+    """Yield a call for each linearizable read that succeeded, and for each write that took effect or may have.
 
     A write that the state machine refused has observed the state, and gets the response False. A write that the network
     may have `duplicated` adds a second call of unknown outcome. A call's value is the only argument, or else all.
     """
     for op in operations:
         is_write = op.request.access is Access.WRITE
-        is_observed_read = op.request.access is Access.FRESH_READ and op.ok
+        is_observed_read = op.request.access is Access.LINEARIZABLE_READ and op.ok
         if not is_write and not is_observed_read:
             continue
         call = _as_call(op)
@@ -66,7 +66,7 @@ def describe_call(call: Call) -> str:
 def check_calls(check: str, calls: Sequence[Call], model: Model) -> CheckResult:
     """Return the result of the named check: whether calls from `as_calls` are linearizable under the model."""
     if not calls:
-        return CheckResult(check, Verdict.UNKNOWN, "the history has no write or fresh read")
+        return CheckResult(check, Verdict.UNKNOWN, "the history has no write or linearizable read")
     budget = replace(BUDGET, steps=BUDGET.steps + STEPS_PER_CALL * len(calls))
     result = check_linearizable(calls, model, budget)
     found = result.counterexample

@@ -73,7 +73,7 @@ LIMIT_MARGIN = 1.2
 """A suggested `outage` limit is this much longer than the outage, because the next one may last a little longer."""
 LIMIT_STEP_S = 10
 """A suggested limit is rounded up to a multiple of this."""
-ACCESSES = (Access.WRITE, Access.FRESH_READ)
+ACCESSES = (Access.WRITE, Access.LINEARIZABLE_READ)
 """The kinds of request that must make progress."""
 OUTAGES_OF_STALLS: dict[StallOutcome | None, tuple[str, str]] = {
     StallOutcome.SERVED_AFTER_LONGER_WAIT: ("late", "{recovered} only after {seconds} s"),
@@ -100,7 +100,7 @@ class _Attempt(NamedTuple):
 
 
 def healthy_majority_is_available(evidence: Evidence) -> list[CheckResult]:
-    """Check that a healthy majority has a leader, and serves some writes and fresh reads, within the deadline.
+    """Check that a healthy majority has a leader, and serves some writes and linearizable reads, within the deadline.
 
     Return a result for each kind of outage, or else one that passes. The first lists the waivers.
     """

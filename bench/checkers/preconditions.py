@@ -24,9 +24,13 @@ from bench.core.verdict import CheckResult, Verdict, signature
 from bench.core.violation import Precondition, Requests, StoredViolation
 from faults.kinds import Cut, FailedFsync, FullDisk, Pause, Stop
 
-LOADS: dict[str, Requests] = {"no writes": "write load", "no leader": "write load", "no fresh reads": "read load"}
+LOADS: dict[str, Requests] = {
+    "no writes": "write load",
+    "no leader": "write load",
+    "no linearizable reads": "read load",
+}
 """The requests that show each kind of outage. The recovery phase shows the other kinds."""
-READS = (Access.FRESH_READ, Access.STALE_READ)
+READS = (Access.LINEARIZABLE_READ, Access.STALE_READ)
 
 
 class _Interval(NamedTuple):
@@ -196,7 +200,7 @@ def _has_served_load(precondition: Precondition, windows: set[_Interval], eviden
 
 
 def _requests_of_load(precondition: Precondition, evidence: Evidence) -> list[Operation]:
-    access = Access.FRESH_READ if precondition.requests == "read load" else Access.WRITE
+    access = Access.LINEARIZABLE_READ if precondition.requests == "read load" else Access.WRITE
     return sorted((op for op in evidence.history if op.request.access is access), key=lambda op: op.invoked_s)
 
 

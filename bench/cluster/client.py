@@ -123,7 +123,7 @@ def _as_workload_request(request: Invoke, backend: Backend) -> Request:
     has_keys = backend.supports("put")
     match request.function, request.arguments:
         case "get", (key,) if has_keys:
-            return Get(key, Freshness.LINEARIZABLE if request.access is Access.FRESH_READ else Freshness.STALE)
+            return Get(key, Freshness.LINEARIZABLE if request.access is Access.LINEARIZABLE_READ else Freshness.STALE)
         case "delete", (key,) if has_keys:
             return DeleteAll((Item(key),))  # A `Delete` would also claim that the key existed.
     for access in (request.access, *Access):

@@ -33,7 +33,7 @@ from bench.recovery.service_probes import PROOF_DEADLINES, healthy_for_s
 from bench.text.phrases import describe_blockers
 from bench.workloads import FUNCTIONS, default_workload, find_workload, make_generator, needs_of
 from faults.arguments import converts_method_arguments
-from faults.disk.file_calls import FileCall
+from faults.disk.file_syscalls import FileSyscall
 from faults.errors import UserError, require_known
 from faults.kinds import (
     AnyFault,
@@ -306,7 +306,7 @@ class Cluster:
 
     def watch_files(
         self,
-        selects: Callable[[str, FileCall], bool],
+        selects: Callable[[str, FileSyscall], bool],
         action: Callable[[str], object] | None = None,
         *,
         after: bool = False,
@@ -319,8 +319,8 @@ class Cluster:
         it. `needs` names the faults that `action` may begin, such as ``"power_loss"``, which must be prepared.
         """
 
-        def accepts(node: str, event: FileCall | str) -> bool:
-            return isinstance(event, FileCall) and selects(node, event)
+        def accepts(node: str, event: FileSyscall | str) -> bool:
+            return isinstance(event, FileSyscall) and selects(node, event)
 
         def fire(node: str) -> None:
             if action:

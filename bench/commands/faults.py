@@ -14,7 +14,7 @@ from bench.control import handover
 from bench.control.client import find, send_command
 from bench.systems.spec import SystemSpec
 from faults import cuts
-from faults.disk.file_calls import CALL_KINDS
+from faults.disk.file_syscalls import CALL_KINDS
 from faults.errors import UserError
 from faults.kinds import (
     AnyFault,
@@ -77,7 +77,7 @@ def _set_trigger(context: click.Context, option: click.Parameter, value: str | N
 
 
 BEFORE_HELP = (
-    f"Wait, and begin right before this file call, as in 'rename snap/*'. CALL is one of {', '.join(CALL_KINDS)}."
+    f"Wait, and begin right before this file syscall, as in 'rename snap/*'. CALL is one of {', '.join(CALL_KINDS)}."
 )
 TRIGGERS = [
     click.option(name, metavar=metavar, help=text, expose_value=False, callback=_set_trigger)

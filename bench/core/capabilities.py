@@ -22,8 +22,8 @@ CAPABILITIES = {
     "restart": "a node keeps its state on a disk, and can start again",
     "packet_drops": "a cut or a power loss drops packets, so that TCP's own timers fire",
     "port_cuts": "one port of a node is cut",
-    "file_calls": "a fault begins at a call that changes a node's files",
-    "after_file_calls": "a fault begins right after such a call",
+    "file_syscalls": "a fault begins at a call that changes a node's files",
+    "after_file_syscalls": "a fault begins right after such a call",
     "log_lines": "a fault begins at a line in a node's log",
     "bootstrap_faults": "faults begin while a new cluster is still forming",
     "self_bootstrap": "new nodes form their cluster without an operator",
@@ -55,8 +55,8 @@ STOPS = tuple(name for name, kind in KINDS.items() if kind.stops)
 """The capabilities that stop a node."""
 NEEDS_INTERCEPTOR = (
     *(name for name, kind in KINDS.items() if kind.needs_interceptor),
-    "file_calls",
-    "after_file_calls",
+    "file_syscalls",
+    "after_file_syscalls",
     "applications",
 )
 """Capabilities for which a live node needs the syscall interceptor (`faults.syscalls.interceptor`)."""
@@ -69,8 +69,8 @@ NOT_SIMULATED = {
     **{name: kind.why_not_simulated for name, kind in KINDS.items() if kind.why_not_simulated},
     "packet_drops": NO_TCP,
     "port_cuts": "simulated nodes have no ports",
-    "file_calls": NO_FILES,
-    "after_file_calls": NO_FILES,
+    "file_syscalls": NO_FILES,
+    "after_file_syscalls": NO_FILES,
     "log_lines": "simulated nodes write no log",
     "applications": "a real program cannot run in virtual time",
     "drops_peers": NEVER_DROPS_PEERS,

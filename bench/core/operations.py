@@ -39,12 +39,12 @@ class Outcome(StrEnum):
 class Access(StrEnum):
     """The effect of a request on the system's state.
 
-    An argument of this type also accepts the value as a string, such as ``"fresh read"``.
+    An argument of this type also accepts the value as a string, such as ``"linearizable read"``.
     """
 
     WRITE = "write"
     """A request that may change the state."""
-    FRESH_READ = "fresh read"
+    LINEARIZABLE_READ = "linearizable read"
     """A read that must reflect every write acknowledged before its invocation."""
     STALE_READ = "stale read"
     """A read that may return an older state."""
@@ -146,7 +146,7 @@ class Invoke(Request, frozen=True, gc=False):
     Example::
 
         client.call(Invoke("add", (1,)))
-        total = client.call(Invoke("read", access=Access.FRESH_READ)).value
+        total = client.call(Invoke("read", access=Access.LINEARIZABLE_READ)).value
     """
 
     function: str

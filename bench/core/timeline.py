@@ -63,7 +63,7 @@ class FaultArmed(Record, frozen=True):
 
 
 class Triggered(NodeRecord, frozen=True):
-    """The file call or log line at which a fault begins."""
+    """The file syscall or log line at which a fault begins."""
 
     trigger: Trigger
     what: str

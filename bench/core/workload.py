@@ -66,7 +66,7 @@ class Workload:
 
     Example, for a client with the functions ``add`` and ``read``, and a model `Counter`::
 
-        READ = Invoke("read", access=Access.FRESH_READ)
+        READ = Invoke("read", access=Access.LINEARIZABLE_READ)
 
         def generator(client: int, rng: random.Random) -> OpGenerator:
             while True:
@@ -109,7 +109,7 @@ class Workload:
     It is given the name, a text or None for a deletion, and that last write or None for an absent name.
     """
     read: Callable[[str], Request] | None = None
-    """Returns a fresh read, given the name of a `write`. Its result is the text."""
+    """Returns a linearizable read, given the name of a `write`. Its result is the text."""
     read_copy: Callable[[Sequence[str]], Request] | None = None
     """Returns a read of one or several names from the node's own copy, which may be stale."""
     despite_other_clients: Callable[[Check, Evidence, WasWritten], CheckResult | None] = lambda *_: None

@@ -13,7 +13,7 @@ Read from the top. `backend` connects the parts, and none imports it.
 * `links`: Toxiproxy and datagrams, with `bypasses`. `disks`: the data folders.
 * `toxiproxy_api`: the user's own changes to Toxiproxy.
 * `application_factory`: a new application and its links.
-* `joins`: joins. `triggers`: faults at a file call or a log line.
+* `joins`: joins. `triggers`: faults at a file syscall or a log line.
 * `processes`: the starts, stops and exits of all nodes.
 * `connections`, `clients`: the bench's clients. `external_clients`: all others. `waiting`, `startup`: waits.
 * `statuses`, `log`, `stacks`, `watchdog`: the observers of statuses, output, threads and the bench itself.

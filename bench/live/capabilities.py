@@ -37,8 +37,8 @@ def why_no_interceptor(need: str) -> str | None:
     why = syscall_probe.why_unavailable() if need in NEEDS_INTERCEPTOR else None
     if why is not None:
         return f"disk faults and applications need the syscall interceptor: {why}"
-    if need == "after_file_calls" and not seccomp.can_stop_after_call():
-        return "a fault after a file call needs Linux 5.19 or newer; faults before a call still work"
+    if need == "after_file_syscalls" and not seccomp.can_stop_after_call():
+        return "a fault after a file syscall needs Linux 5.19 or newer; faults before a call still work"
     return None
 
 

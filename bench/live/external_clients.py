@@ -79,7 +79,7 @@ class ExternalClients:
             is_command = (
                 link.source == CLIENT and self.record_command and self.record_command(link.target, decoded, number)
             )
-            if decoded.access in (Access.FRESH_READ, Access.STALE_READ):
+            if decoded.access in (Access.LINEARIZABLE_READ, Access.STALE_READ):
                 return partial(self._complete, number) if is_command else ignore
         request = UnrecordedRequest(
             self._timeline.clock(),

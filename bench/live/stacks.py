@@ -94,7 +94,7 @@ class LiveStacks(Stacks):
                 self.dump(Occasion.OUTAGE)
 
     def _do_requests_fail(self) -> bool:
-        """Return whether all writes or all fresh reads have failed for nearly a deadline. This is cheap."""
+        """Return whether all writes or all linearizable reads have failed for nearly a deadline. This is cheap."""
         state = self._state
         since_s = state.now_s - state.plan.settings.deadline_s + POLL_S
         waiting = [op for op in state.history.in_flight() if op.invoked_s < since_s]

@@ -1,4 +1,4 @@
-"""The events at which faults can begin: the nodes' file calls, and the lines in their logs."""
+"""The events at which faults can begin: the nodes' file syscalls, and the lines in their logs."""
 
 import contextlib
 import threading
@@ -9,7 +9,7 @@ from bench.backend.protocol import Watch
 from bench.core.timeline import Timeline, Triggered
 from bench.live.node import LiveNode
 from faults.active import ActiveFaults
-from faults.disk.file_calls import FileCall
+from faults.disk.file_syscalls import FileSyscall
 from faults.nodes import NodeState
 from faults.syscalls.breakpoints import Breakpoint
 
@@ -47,12 +47,12 @@ class Triggers:
             raise error
 
     def _connect(self) -> None:
-        """Look up the paths of file calls only while a watch needs them."""
+        """Look up the paths of file syscalls only while a watch needs them."""
         is_needed = any(watch.trigger.call for watch in self._armed)
         for name, node in self._nodes.items():
             node.watcher.on_call = partial(self.on_event, name) if is_needed else None
 
-    def on_event(self, node: str, event: FileCall | str) -> Breakpoint | None:
+    def on_event(self, node: str, event: FileSyscall | str) -> Breakpoint | None:
         """Fire the first watch that waits for this call or log line, and return the breakpoint for a call."""
         with self._lock:
             waiting = (watch for watch in self._armed if watch not in self._firing)

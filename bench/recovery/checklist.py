@@ -160,7 +160,7 @@ class RecoveryChecklist:
     def unread_by_cluster(self) -> Sequence[Request]:
         """Return the reads that no node has served yet. One must be fresh, which a read of a replica is not."""
         unread = self.unread(*self.servers)
-        has_fresh = any(op.ok and op.request.access is Access.FRESH_READ for op in self._reads)
+        has_fresh = any(op.ok and op.request.access is Access.LINEARIZABLE_READ for op in self._reads)
         if unread or has_fresh or self._workload.read is None:
             return unread
         name = next((op.request.objects[0] for op in self._writes if op.ok), "end")

@@ -20,7 +20,7 @@ from bench.round_engine.cluster import RoundCluster
 from bench.round_engine.load import Load
 from faults import cuts
 from faults.arguments import converts_method_arguments
-from faults.disk.file_calls import FileCall
+from faults.disk.file_syscalls import FileSyscall
 from faults.kinds import Crash, Cut, PowerLoss
 from faults.links import Link, Mode
 
@@ -59,7 +59,7 @@ class Sides(NamedTuple):
 
 @dataclass
 class CrashPoints:
-    """The kinds of file calls, such as ``rename snap/*.tmp snap/*.snap``, at which a round can begin its fault."""
+    """The kinds of file syscalls, such as ``rename snap/*.tmp snap/*.snap``, at which a round can begin its fault."""
 
     chosen: str
     """The point of this round, as a wildcard. The case stores it, and a replay begins with it set."""
@@ -102,8 +102,8 @@ class RoundContext:
         mode: The `Mode` of `partition`, which the seed has chosen. A round that needs one kind of cut may set it.
         loses_bytes: Whether a blackhole of `partition` also resets the connections. It may be set too.
         needs: The round's `needs`, as a set. The faults among them must hit, so discard one that may miss.
-        file_calls: The time, node and `FileCall` of each change of a file in this round, if the cluster reports them.
-        crash_points: The file calls at which this round has been tried, for a round that aims at one.
+        file_syscalls: The time, node and `FileSyscall` of each change of a file in this round, if the cluster reports them.
+        crash_points: The file syscalls at which this round has been tried, for a round that aims at one.
     """
 
     def __init__(
@@ -120,7 +120,7 @@ class RoundContext:
         self.observations: dict[str, bool] = {}
         self.has_stand_in = False
         self.failovers_s: list[float] = []
-        self.file_calls: list[tuple[float, str, FileCall]] = []
+        self.file_syscalls: list[tuple[float, str, FileSyscall]] = []
         self.crash_points = CrashPoints(planned.point, experience.crash_points[planned.name])
 
     @property
@@ -129,7 +129,7 @@ class RoundContext:
         return usual_election_s(self._cluster, self._experience.failovers_s)
 
     def observe(self, what: str, seen: bool = True) -> None:
-        """Record whether a part of the round's state was `seen` in a status, a file call or a response.
+        """Record whether a part of the round's state was `seen` in a status, a file syscall or a response.
 
             context.observe("the old leader still claims to lead", cluster.leads(old))
 

@@ -37,7 +37,7 @@ from bench.round_engine.context import Experience, RoundContext, usual_election_
 from bench.round_engine.load import BackgroundClients, Load, Mix
 from bench.round_engine.modifiers import with_modifier
 from bench.user_code.tracebacks import without_pytest
-from faults.disk.file_calls import FileCall
+from faults.disk.file_syscalls import FileSyscall
 from faults.errors import UserError
 from faults.kinds import Crash
 from faults.phrases import listed
@@ -228,7 +228,7 @@ class RoundRunner:
     def _call(self, planned: PlannedRound, function: RoundFunction, context: RoundContext) -> str:
         """Call the round's function, and return why it did not complete, or ""."""
         try:
-            with self._collecting_file_calls(context), with_modifier(planned.modifier, self._cluster, context):
+            with self._collecting_file_syscalls(context), with_modifier(planned.modifier, self._cluster, context):
                 function.call(self._cluster, context)
         except BaseException as raised:
             error = without_pytest(raised)
@@ -257,12 +257,12 @@ class RoundRunner:
         self._backend.timeline.record(self._end_of(planned, context, why))
         self._backend.timeline.record(RoundsStopped(self._cluster.now_s, f"in {planned.name}, {why}", StopCause.ERROR))
 
-    def _collecting_file_calls(self, context: RoundContext) -> contextlib.AbstractContextManager[None]:
-        def collect(node: str, call: FileCall) -> bool:
-            context.file_calls.append((self._cluster.now_s, node, call))
+    def _collecting_file_syscalls(self, context: RoundContext) -> contextlib.AbstractContextManager[None]:
+        def collect(node: str, call: FileSyscall) -> bool:
+            context.file_syscalls.append((self._cluster.now_s, node, call))
             return False
 
-        if not self._cluster.supports("file_calls"):
+        if not self._cluster.supports("file_syscalls"):
             return contextlib.nullcontext()
         return self._cluster.watch_files(collect)
 

@@ -15,7 +15,7 @@ from fnmatch import fnmatchcase
 from bench.api import (
     Cluster,
     Crash,
-    FileCall,
+    FileSyscall,
     FullDisk,
     Mode,
     PowerLoss,
@@ -67,7 +67,7 @@ class Trap:
         `prepare` runs before each attempt, while no call is watched. Raises WaitTimeoutError if the call does not come.
         """
         cluster = self._cluster
-        after = self._fault != "power_loss" and cluster.supports("after_file_calls")
+        after = self._fault != "power_loss" and cluster.supports("after_file_syscalls")
         for _ in range(2):
             if prepare:
                 prepare()
@@ -82,13 +82,13 @@ class Trap:
         if not self._has_fired:
             raise WaitTimeoutError(f"the node made no call {self._wanted or 'that changes its files in {data}'}")
         self._points.tried[self._points.chosen] += 1
-        self._context.observe("the fault begins at a file call of the node")
+        self._context.observe("the fault begins at a file syscall of the node")
         if self._fault == "full_disk":
             cluster.wait(0.5)  # The time for the node to handle the error.
             self._context.needs.discard("crash")  # The node may have exited.
             cluster.begin(Crash(self._node))
 
-    def _selects(self, node: str, call: FileCall) -> bool:
+    def _selects(self, node: str, call: FileSyscall) -> bool:
         if node != self._node:
             return False
         if self._fault == "crash" and call.kind == "sync":  # A kill leaves the same files before and after a sync.
@@ -127,7 +127,7 @@ class Trap:
 def crash_point_round(sources: str, **weights: int) -> Callable[[Callable[..., None]], Callable[..., None]]:
     """Return the decorator for a round with one variant for each fault in `weights`."""
     return fault_round(
-        needs=lambda fault: ["cut", "crash", "file_calls", "odd_size", fault],
+        needs=lambda fault: ["cut", "crash", "file_syscalls", "odd_size", fault],
         each={"fault": list(weights)},
         sources=sources,
         weight=lambda fault: weights[fault],
@@ -136,7 +136,7 @@ def crash_point_round(sources: str, **weights: int) -> Callable[[Callable[..., N
 
 @crash_point_round("ZOOKEEPER-2332, redisraft#43, PySyncObj's compaction", crash=3, power_loss=2)
 def crash_while_serving(cluster: Cluster, context: RoundContext, fault: str) -> None:
-    """Stop a node at one of the file calls of a compaction, and make the majority depend on it."""
+    """Stop a node at one of the file syscalls of a compaction, and make the majority depend on it."""
     sides = context.divide()
     context.partition(sides.far)
     cluster.wait_for_writes(10)
@@ -149,7 +149,7 @@ def crash_while_serving(cluster: Cluster, context: RoundContext, fault: str) -> 
 
 @crash_point_round("VelesDB#898, ZooKeeper's purge", crash=6, power_loss=3, full_disk=1)
 def crash_while_starting(cluster: Cluster, context: RoundContext, fault: str) -> None:
-    """Restart a node, stop it again at one of the file calls of its recovery, and make the majority depend on it."""
+    """Restart a node, stop it again at one of the file syscalls of its recovery, and make the majority depend on it."""
     sides = context.divide()
     context.partition(sides.far)
     cluster.wait_for_writes(10)
@@ -164,7 +164,7 @@ def crash_while_starting(cluster: Cluster, context: RoundContext, fault: str) ->
     "ZOOKEEPER-2872 (with a power loss), ZOOKEEPER-3104, etcd#7628, RATIS-2507", crash=2, power_loss=4, full_disk=1
 )
 def crash_while_catching_up(cluster: Cluster, context: RoundContext, fault: str) -> None:
-    """Keep a node away until it needs a snapshot, and stop it at a file call while it installs that snapshot.
+    """Keep a node away until it needs a snapshot, and stop it at a file syscall while it installs that snapshot.
 
     Sometimes the leader crashes too. The node then restarts, and leads.
     """
@@ -189,7 +189,7 @@ def crash_while_catching_up(cluster: Cluster, context: RoundContext, fault: str)
     lags[-1].observe_snapshot()
 
 
-@fault_round(needs=["cut", "crash", "file_calls", "power_loss"], sources="etcd's old database", weight=4)
+@fault_round(needs=["cut", "crash", "file_syscalls", "power_loss"], sources="etcd's old database", weight=4)
 def power_loss_when_idle(cluster: Cluster, context: RoundContext) -> None:
     """Let a node install a snapshot while no client writes, and then cut its power.
 
@@ -198,7 +198,7 @@ def power_loss_when_idle(cluster: Cluster, context: RoundContext) -> None:
     node = context.divide().shared[0]
     changes_s: list[float] = []
 
-    def note_change(caller: str, call: FileCall) -> bool:
+    def note_change(caller: str, call: FileSyscall) -> bool:
         if caller == node and call.kind != "sync":
             changes_s.append(cluster.now_s)
         return False
@@ -216,9 +216,11 @@ def power_loss_when_idle(cluster: Cluster, context: RoundContext) -> None:
     lag.observe_snapshot()
 
 
-@fault_round(needs=["crash", "cut", "file_calls"], sources="redisraft#43, redisraft#654, etcd#17780", weight=2, nodes=1)
+@fault_round(
+    needs=["crash", "cut", "file_syscalls"], sources="redisraft#43, redisraft#654, etcd#17780", weight=2, nodes=1
+)
 def all_crash_while_compacting(cluster: Cluster, context: RoundContext) -> None:
-    """Kill all nodes at a file call of the leader's compaction, and again during their start."""
+    """Kill all nodes at a file syscall of the leader's compaction, and again during their start."""
     sides = context.divide()
     context.partition(sides.far)
     cluster.wait_for_writes()

@@ -25,7 +25,7 @@ def choose_victim(context: RoundContext, victim: str) -> str:
     return context.choose_leader() if victim == "leader" else context.divide().followers[0]
 
 
-@fault_round(needs=["power_loss", "file_calls"], sources="Apache Ratis's torn entry", weight=4)
+@fault_round(needs=["power_loss", "file_syscalls"], sources="Apache Ratis's torn entry", weight=4)
 def torn_write(cluster: Cluster, context: RoundContext) -> None:
     """Cut the power of two nodes, each while a write of several pages waits for its fsync.
 

@@ -39,7 +39,7 @@ def depose(cluster: Cluster, context: RoundContext, leader: str) -> None:
 
 def cut_at_vote(cluster: Cluster, candidates: list[str], voters: list[str]) -> None:
     """Arm a cut that stops the candidates before their first append. A voter's fsync is the sign of its vote."""
-    if cluster.supports("file_calls"):
+    if cluster.supports("file_syscalls"):
         vote = Trigger("sync", node=voters[0])
         cluster.begin(Cut(sources=tuple(candidates), targets=tuple(voters), both_ways=False, on=vote))
 
@@ -90,7 +90,7 @@ def two_votes(cluster: Cluster, context: RoundContext, *, loses_power: bool = Fa
     cluster.wait_for_writes()
 
 
-@fault_round(needs=[*ELECTS, "pause", "crash", "power_loss", "file_calls"], weight=2)
+@fault_round(needs=[*ELECTS, "pause", "crash", "power_loss", "file_syscalls"], weight=2)
 def unsynced_vote(cluster: Cluster, context: RoundContext) -> None:
     """Run `two_votes`, but cut the voter's power at its first fsync.
 

@@ -1,4 +1,4 @@
-"""The signs of a round's state in statuses, file calls and responses, for `RoundContext.observe`.
+"""The signs of a round's state in statuses, file syscalls and responses, for `RoundContext.observe`.
 
 A sign that the system cannot give, such as a term that its status lacks, counts as not seen.
 """
@@ -6,7 +6,7 @@ A sign that the system cannot give, such as a term that its status lacks, counts
 import re
 from collections.abc import Collection
 
-from bench.api import Access, Cluster, FileCall, NodeStatus, Operation, Outcome, RoundContext
+from bench.api import Access, Cluster, FileSyscall, NodeStatus, Operation, Outcome, RoundContext
 
 SLOW_WRITE_S = 0.75
 """On a busy machine, a burst of writes can stay open for this long although the node is committing them."""
@@ -52,9 +52,9 @@ def unrefused_requests(cluster: Cluster, node: str, since_s: float) -> list[Oper
     return [op for op in requests if op.outcome is not Outcome.FAILED]
 
 
-def file_calls(context: RoundContext, nodes: Collection[str], since_s: float) -> list[FileCall]:
+def file_syscalls(context: RoundContext, nodes: Collection[str], since_s: float) -> list[FileSyscall]:
     """Return the calls by which these nodes have changed their files since then."""
-    return [call for at_s, node, call in context.file_calls if at_s >= since_s and node in nodes]
+    return [call for at_s, node, call in context.file_syscalls if at_s >= since_s and node in nodes]
 
 
 def has_tail(cluster: Cluster, context: RoundContext, node: str, since_s: float) -> bool:
@@ -66,7 +66,7 @@ def has_tail(cluster: Cluster, context: RoundContext, node: str, since_s: float)
     if status.last_index > status.commit_index > 0:
         return True
     cluster.wait(since_s + SLOW_WRITE_S - cluster.now_s)
-    has_synced = any(call.kind == "sync" for call in file_calls(context, [node], since_s))
+    has_synced = any(call.kind == "sync" for call in file_syscalls(context, [node], since_s))
     has_acknowledged = any(write.node == node and write.invoked_s >= since_s for write in cluster.history.writes)
     return has_synced and not has_acknowledged and bool(open_writes(cluster, context, node, since_s))
 
@@ -99,6 +99,6 @@ class Lag:
 
     def _snapshot_indexes(self, node: str, since_s: float) -> list[set[str]]:
         """Return the possible indexes in the name of each snapshot file that the node has completed since then."""
-        calls = file_calls(self._context, [node], since_s)
+        calls = file_syscalls(self._context, [node], since_s)
         names = [call.paths[-1].lower() for call in calls if call.kind == "rename"]
         return [set(INDEX_IN_NAME.findall(name)) for name in names if "snap" in name]

@@ -150,7 +150,7 @@ def observe_early_reads(cluster: Cluster, context: RoundContext, nodes: Collecti
 def lagging_follower(cluster: Cluster, context: RoundContext, slow: str) -> None:
     """Let a follower catch up over a slow disk or link, while clients read the newest write on it.
 
-    This finds a follower that responds to a fresh read before it has applied enough of the log.
+    This finds a follower that responds to a linearizable read before it has applied enough of the log.
     """
     node = context.divide().followers[0]
     context.partition(node)

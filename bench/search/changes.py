@@ -22,7 +22,7 @@ FEATURES = {
     "cas": "compare-and-set",
     "delete": "deletions",
     "terms": "two leaders in one term",
-    "after_file_calls": "kills right after a file call",
+    "after_file_syscalls": "kills right after a file syscall",
 }
 """Further capabilities, each with what is skipped without it."""
 FEATURE_WEIGHT = 4

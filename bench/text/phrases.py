@@ -23,7 +23,7 @@ def operation(op: Operation) -> str:
     attempts = f", in {len(op.merged_attempts)} attempts" if op.merged_attempts else ""
     took_s = op.completed_s - op.invoked_s
     took = f" after {took_s:.4f} s" if math.isfinite(took_s) and took_s >= SLOW_S else ""
-    is_read = op.request.access in (Access.FRESH_READ, Access.STALE_READ)
+    is_read = op.request.access in (Access.LINEARIZABLE_READ, Access.STALE_READ)
     found_nothing = is_read and op.ok and op.value is None
     result = "ok, no value" if found_nothing else outcome(op.response, with_result=True)
     return f"to {op.node}: {op.request.describe_with_sequence()}: {result}{took}{attempts}"

@@ -52,7 +52,7 @@ class Dequeue(Request, frozen=True, tag_field="ask", tag=str.lower, gc=False):
     """A request to take a message. It counts as a read, because a response from an empty queue is no progress."""
 
     function: ClassVar[str] = "dequeue"
-    access: ClassVar[Access] = Access.FRESH_READ
+    access: ClassVar[Access] = Access.LINEARIZABLE_READ
 
     def response_to(self, result: Any, functions: Collection[str]) -> Response:
         if not isinstance(result, str | bytes | None):

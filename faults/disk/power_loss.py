@@ -174,7 +174,7 @@ class SyncTracker:
                 self.not_followed[interface] = "such writes are never lost or torn, and have no crash points"
 
     def record_name(self, kind: str, paths: Sequence[Path]) -> None:
-        """Record a `FileCall` that is about to change a name. The paths are real ones, the changed name last."""
+        """Record a `FileSyscall` that is about to change a name. The paths are real ones, the changed name last."""
         with self._lock:
             is_inside = [path.is_relative_to(self.folder.resolve()) for path in paths]
             if is_inside == [False, True]:  # Files from elsewhere may have been synced long ago.

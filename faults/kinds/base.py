@@ -8,7 +8,7 @@ from typing import Annotated, Any, ClassVar, NamedTuple, Self
 import msgspec
 
 from faults.arguments import convert_fields
-from faults.disk.file_calls import CALL_KINDS, FileCall
+from faults.disk.file_syscalls import CALL_KINDS, FileSyscall
 from faults.errors import UserError
 from faults.kinds.mechanisms import Hits, Mechanisms
 from faults.links import Link
@@ -55,13 +55,13 @@ class Handle(NamedTuple):
 
 
 class Trigger(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True, repr_omit_defaults=True):
-    """An event at which a fault begins: a file call in a node's data folder, or a line in its log.
+    """An event at which a fault begins: a file syscall in a node's data folder, or a line in its log.
 
     Pass it to any fault as `on`. The fault begins once, at the first matching event, and may name the node of that
     event as ``"any"``. At a call, the process is stopped until the fault has begun. A line takes up to 50 ms to reach
     the bench, and the node runs on meanwhile. If the event never comes, the fault has missed.
 
-    Needs ``file_calls``, with `after` also ``after_file_calls``, or ``log_lines``; the simulator has none of them.
+    Needs ``file_syscalls``, with `after` also ``after_file_syscalls``, or ``log_lines``; the simulator has none of them.
     Raises UserError unless exactly one of `call` and `log` is set, and for an unknown call or an absolute path.
 
     Example: ``with cluster.inject(Crash("any", on=Trigger("rename", "snap/*", after=True))):``
@@ -83,13 +83,13 @@ class Trigger(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defa
         is_call = self.call and not self.log
         is_log_line = self.log and not (self.call or self.after or self.path != "*")
         if not (is_call or is_log_line):
-            raise UserError("a trigger is either a file call with its path, or a log line; give one of them")
+            raise UserError("a trigger is either a file syscall with its path, or a log line; give one of them")
         if self.path.startswith("/"):
             raise UserError(
                 f"the path {self.path!r} is absolute; give a file's name, or its path within the data folder"
             )
         if self.call not in ("", "*", *CALL_KINDS):
-            raise UserError(f"there is no file call {self.call!r}; there are {', '.join(CALL_KINDS)}, or * for any")
+            raise UserError(f"there is no file syscall {self.call!r}; there are {', '.join(CALL_KINDS)}, or * for any")
 
     def __str__(self) -> str:
         if self.log:
@@ -98,7 +98,7 @@ class Trigger(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defa
         when = "after" if self.after else "before"
         of_node = f" of {describe_target(self.node)}" if self.node else ""
         call = self.call if self.path == "*" else f"{self.call} {self.path}"
-        event = "file call" if call == "*" else f"`{call}`"
+        event = "file syscall" if call == "*" else f"`{call}`"
         return f"{when} the next {event}{of_node}"
 
     @property
@@ -106,10 +106,10 @@ class Trigger(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defa
         if self.log:
             return ("log_lines",)
         if self.after:
-            return ("file_calls", "after_file_calls")
-        return ("file_calls",)
+            return ("file_syscalls", "after_file_syscalls")
+        return ("file_syscalls",)
 
-    def matches(self, event: FileCall | str) -> bool:
+    def matches(self, event: FileSyscall | str) -> bool:
         """Return whether a call or a log line is this trigger's event."""
         if isinstance(event, str):
             return bool(self.log) and (self.log in event or fnmatchcase(event, f"*{self.log}*"))

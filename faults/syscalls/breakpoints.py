@@ -1,4 +1,4 @@
-"""Breakpoints at the file calls of an unmodified program: its process stops just before or just after a call.
+"""Breakpoints at the file syscalls of an unmodified program: its process stops just before or just after a call.
 
 The call first waits for `HOLD_S`, as if its thread had lost its core. The program's other threads can then acknowledge
 more writes, which a faulty recovery loses. The process stays stopped until it gets SIGCONT or SIGKILL.
@@ -11,7 +11,7 @@ from functools import lru_cache
 from pathlib import Path
 
 from faults import stalls
-from faults.disk.file_calls import FileCall
+from faults.disk.file_syscalls import FileSyscall
 from faults.processes import proc
 from faults.syscalls import seccomp
 from faults.syscalls.seccomp import Syscall
@@ -65,10 +65,10 @@ class Breakpoint:
 
 
 class FileWatcher:
-    """The observer of the file calls within `data`, through all incarnations of a node."""
+    """The observer of the file syscalls within `data`, through all incarnations of a node."""
 
     def __init__(self, data: Path) -> None:
-        self.on_call: Callable[[FileCall], Breakpoint | None] | None = None
+        self.on_call: Callable[[FileSyscall], Breakpoint | None] | None = None
         """Runs in the interceptor's thread before each call, and returns a breakpoint to stop at it."""
         self._data = str(data.resolve())
 
@@ -83,7 +83,7 @@ class FileWatcher:
         relative = tuple(_relative(str(path), self._data) for path in paths)
         if all(f"{name}/".startswith("../") for name in relative):
             return None
-        return on_call(FileCall(kind, relative))
+        return on_call(FileSyscall(kind, relative))
 
 
 @lru_cache(maxsize=1024)

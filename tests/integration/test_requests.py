@@ -1,4 +1,4 @@
-"""The guarantees for clients: redirects, fresh reads, compare-and-set, batches and retries."""
+"""The guarantees for clients: redirects, linearizable reads, compare-and-set, batches and retries."""
 
 import itertools
 from collections.abc import Callable, Sequence

@@ -54,7 +54,7 @@ TEST_PREFIX = "test-"
 MAX_WAITS = 100
 """The limit on a run, in deadlines and client timeouts. The time limits of the bench count real seconds."""
 TIMED_OUT = Response(Outcome.UNKNOWN, "timeout")
-UNSUPPORTED = NOT_LIVE | {"file_calls": "the model has no files"}
+UNSUPPORTED = NOT_LIVE | {"file_syscalls": "the model has no files"}
 
 
 @contextmanager

@@ -98,7 +98,7 @@ def test_an_outage_of_reads_and_then_of_writes_is_announced_once(tmp_path: Path)
 
     names = []
     run_with(scenario, tmp_path, announce=lambda _, __, found: names.append(str(found.signature)))
-    assert names == ["no fresh reads"]
+    assert names == ["no linearizable reads"]
 
 
 def test_a_failed_run_lists_no_recovery_check_that_did_not_apply(tmp_path: Path) -> None:

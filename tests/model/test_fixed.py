@@ -27,7 +27,7 @@ DESIGN = Design(Shape.FORWARDING, fields=frozenset({"leader"}))
 LOAD = StartClients("keys", 2, 2)
 ISOLATE = Inject(Cut(sources=("n3",)))
 WRITE = Send("n1", Invoke("put", ("x", "1")), how="in the background")
-READ = Send("n3", Invoke("get", ("x", "linearizable"), Access.FRESH_READ))
+READ = Send("n3", Invoke("get", ("x", "linearizable"), Access.LINEARIZABLE_READ))
 STEPS: dict[Bug, tuple[Step, ...]] = {
     Bug.NEEDS_EVERY_NODE: (LOAD, Wait(0.5), ISOLATE, Wait(3.5), Heal()),
     Bug.STALE_READS: (ISOLATE, Wait(0.5), WRITE, Wait(0.2), READ),

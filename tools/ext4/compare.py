@@ -1,4 +1,4 @@
-"""Compare the ext4 model with a real kernel: run generated sequences of file calls on both, and cut the power.
+"""Compare the ext4 model with a real kernel: run generated sequences of file syscalls on both, and cut the power.
 
 Run `python -m tools.ext4.compare VMLINUZ`. It needs gcc, cpio, mkfs.ext4 and qemu-system-x86_64, but neither
 root nor KVM. The kernel must have ext4 and NVMe built in, as that of Debian's linux-image-cloud-amd64 has.

@@ -61,14 +61,14 @@ SECTIONS = {
         "PlannedRound",
         "Precondition",
     ],
-    "Faults": ["Fault", *_subclasses(Fault), "Damage", "Trigger", "FileCall"],
+    "Faults": ["Fault", *_subclasses(Fault), "Damage", "Trigger", "FileSyscall"],
     "Links": ["Link", "LinkProxy", "CLIENT", "Mode", "peer_links", "cuts"],
     "Requests and their results": [*_subclasses(Request), "Freshness", "Operation", "Outcome", "Access"],
     "Your own checks": ["Evidence", "CheckResult", "Verdict", "linearizable_as", "ILLEGAL"],
     "Errors": _subclasses(Exception),
 }
 GIVEN = {"Cluster", "Network", "Client", "Process", "RoundContext", "Load", "Fault", *SECTIONS["Errors"]}
-GIVEN |= {"NodeStatus", "Sides", "FileCall", "Operation", "Evidence"}
+GIVEN |= {"NodeStatus", "Sides", "FileSyscall", "Operation", "Evidence"}
 """Classes whose instances come from the bench, so their constructors are left out."""
 FOR_THE_BENCH = {"Link.renamed", "Rate.wait_s"}
 """Public methods that only the bench calls."""

@@ -35,7 +35,7 @@ LOOK_AGAIN_S = 2.0
 LATE_VALUE = (
     "the system config addresses the right key, and the read was stale. If the store promises linearizable reads, "
     "that is its bug: it acknowledges a write before applying it, or reads an old copy. Otherwise make `get` ask "
-    'for a fresh read, or set consistency = "linearizable-writes" or "eventual"'
+    'for a linearizable read, or set consistency = "linearizable-writes" or "eventual"'
 )
 NOT_REPLICATED = "another node has the value, and it did not reach this one; check that the nodes form one cluster"
 NOT_FLUSHED = "the store does not flush each write before it acknowledges it; unless a setting does, that is its bug"

@@ -277,7 +277,7 @@ class _MissedWrite:
 
 
 def _reads_since(since_s: float, history: KeyHistory, wrong: KeyRead) -> list[KeyRead]:
-    """Return the reads invoked from `since_s` on. If the wrong read is fresh, only fresh reads count."""
+    """Return the reads invoked from `since_s` on. If the wrong read is fresh, only linearizable reads count."""
     reads = [read for read in history.reads if read.operation.invoked_s >= since_s]
     if wrong.is_fresh:
         return [read for read in reads if read.is_fresh]

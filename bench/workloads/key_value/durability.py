@@ -32,9 +32,9 @@ KEYS_PER_READ = 500
 
 
 def acknowledged_writes_survive(evidence: Evidence) -> CheckResult:
-    """Check that each fresh read returns the last acknowledged write of its key, or a possibly later one.
+    """Check that each linearizable read returns the last acknowledged write of its key, or a possibly later one.
 
-    Reports UNKNOWN if a key has no fresh read after its last acknowledged write.
+    Reports UNKNOWN if a key has no linearizable read after its last acknowledged write.
     """
     written = [history for history in key_histories(evidence).values() if history.acknowledged]
     if not written:
@@ -74,7 +74,7 @@ def _readers(history: KeyHistory, replicas: Replicas) -> set[str]:
 def count_verified(evidence: Evidence) -> tuple[int, int]:
     """Return the number of acknowledged writes whose loss would have shown, and the number of all.
 
-    Such a write met the condition of the next one, or a fresh read returned it when it was no longer the newest write.
+    Such a write met the condition of the next one, or a linearizable read returned it when it was no longer the newest write.
     """
     histories = key_histories(evidence).values()
     replicas = evidence.derive(Replicas)
@@ -93,7 +93,7 @@ def count_verified(evidence: Evidence) -> tuple[int, int]:
 
 
 def unread_keys(evidence: Evidence, nodes: Collection[str], since_s: float) -> Sequence[Request]:
-    """Return reads of the keys that may have been written, and that have no fresh read on these nodes since then.
+    """Return reads of the keys that may have been written, and that have no linearizable read on these nodes since then.
 
     Nodes that are known to have converged are read in batches, and from their own copies.
     """
@@ -102,7 +102,7 @@ def unread_keys(evidence: Evidence, nodes: Collection[str], since_s: float) -> S
     replicas = evidence.derive(Replicas)
     for op in evidence.history:
         if op.invoked_s >= since_s and op.ok and op.node in nodes and isinstance(op.request, (Get, GetAll)):
-            fresh_s = op.invoked_s if op.request.access is Access.FRESH_READ else replicas.converged_since(op)
+            fresh_s = op.invoked_s if op.request.access is Access.LINEARIZABLE_READ else replicas.converged_since(op)
             for key in op.request.objects:
                 read_s[key] = max(read_s.get(key, -math.inf), fresh_s)
     keys = tuple(key for key in due_s if read_s.get(key, -math.inf) < due_s[key])

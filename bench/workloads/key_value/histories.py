@@ -68,7 +68,7 @@ def key_histories(evidence: Evidence) -> Mapping[str, KeyHistory]:
 
 
 def _split_history(evidence: Evidence) -> dict[str, KeyHistory]:
-    is_fresh = fresh_reads(evidence)
+    is_fresh = linearizable_reads(evidence)
     duplicated = duplicated_writes(evidence)
     histories: dict[str, KeyHistory] = {}
     for operation in evidence.history:
@@ -83,7 +83,7 @@ def _split_history(evidence: Evidence) -> dict[str, KeyHistory]:
     return histories
 
 
-def fresh_reads(evidence: Evidence) -> Callable[[Operation], bool]:
+def linearizable_reads(evidence: Evidence) -> Callable[[Operation], bool]:
     """Return a predicate for reads that must reflect all earlier acknowledged writes.
 
     A lease read qualifies only if it completed while clock drift was bounded.

@@ -13,7 +13,7 @@ from bench.core.operations import Operation
 from bench.core.verdict import Anomaly, CheckResult, Verdict
 from bench.workloads.key_value.anomalies import name_wrong_read
 from bench.workloads.key_value.durability import wrong_reads
-from bench.workloads.key_value.histories import fresh_reads, key_histories
+from bench.workloads.key_value.histories import key_histories, linearizable_reads
 from bench.workloads.key_value.log_order import inversions, linearizes_in_log_order
 from bench.workloads.key_value.model import DELETES, observed_indexes, step_with_strict_deletes, store, write_index
 from bench.workloads.key_value.requests import NO_KEY, Cas, Delete, Get, Put, WriteRequest
@@ -29,7 +29,7 @@ MODELS: Mapping[str, Model] = {
 
 
 def linearizable(evidence: Evidence) -> CheckResult:
-    """Check that writes and fresh reads are linearizable, with the writes in log order."""
+    """Check that writes and linearizable reads are linearizable, with the writes in log order."""
     result = _check_order(evidence)
     if result.verdict is not Verdict.INVALID:
         return result
@@ -59,7 +59,7 @@ def _with_anomaly(result: CheckResult, evidence: Evidence) -> CheckResult | None
 
 
 def _check_order(evidence: Evidence) -> CheckResult:
-    is_fresh = fresh_reads(evidence)
+    is_fresh = linearizable_reads(evidence)
     operations = (op for op in evidence.history if isinstance(op.request, WriteRequest) or is_fresh(op))
     strict_deletes = evidence.guarantees.get("deletes") == "strict"
     calls = list(calls_of(operations, duplicated_writes(evidence), strict_deletes=strict_deletes))

@@ -181,7 +181,7 @@ class Get(_OnKeys, frozen=True, gc=False):
 
     @property
     def access(self) -> Access:
-        return Access.STALE_READ if self.freshness is Freshness.STALE else Access.FRESH_READ
+        return Access.STALE_READ if self.freshness is Freshness.STALE else Access.LINEARIZABLE_READ
 
     @property
     def objects(self) -> tuple[str, ...]:
@@ -191,7 +191,7 @@ class Get(_OnKeys, frozen=True, gc=False):
         return f"{self.freshness} get {self.key}".removeprefix("stale ")
 
     def client_arguments(self) -> Iterable[Any]:
-        return self.key, self.access is Access.FRESH_READ
+        return self.key, self.access is Access.LINEARIZABLE_READ
 
     def response_to(self, result: Any, functions: Collection[str]) -> Response:
         has_index = "cas" in functions and isinstance(result, tuple)

@@ -103,7 +103,7 @@ def reads_never_go_back(evidence: Evidence) -> CheckResult:
     if claim == "none":
         return CheckResult(check, Verdict.SKIPPED, "the system config does not claim monotonic_reads")
     reads = list(_bounded_reads(evidence, Get, GetAll))
-    if claim == "stale":  # A node may forward a fresh read, whose result then says nothing about its own state.
+    if claim == "stale":  # A node may forward a linearizable read, whose result then says nothing about its own state.
         reads = [read for read in reads if read.operation.request.access is Access.STALE_READ]
     replicas = evidence.derive(Replicas)
     by_completion = iter(sorted(reads, key=lambda read: read.operation.completed_s))

@@ -18,7 +18,7 @@ from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome
 from bench.core.verdict import Check, CheckResult, Verdict
 from bench.core.workload import KeyState, WasWritten
-from bench.workloads.key_value.histories import Replicas, fresh_reads, key_histories
+from bench.workloads.key_value.histories import Replicas, key_histories, linearizable_reads
 from bench.workloads.key_value.requests import Delete, DeleteAll, Get, GetAll, Item, SetAll, WriteRequest
 
 MAX_KEYS_NAMED = 3
@@ -85,7 +85,7 @@ class _Observations:
         self._was_written = was_written
         self._histories = key_histories(evidence)
         self._replicas = evidence.derive(Replicas)
-        self._is_fresh = fresh_reads(evidence)
+        self._is_fresh = linearizable_reads(evidence)
         self._acknowledged = {
             key: sorted((effect.write for effect in history.acknowledged), key=lambda write: write.completed_s)
             for key, history in self._histories.items()

@@ -1,6 +1,6 @@
 """The final pass: append a marker, and read the log on every node from its start until the marker.
 
-A node that returns the marker has caught up, so the loss of an entry shows without a fresh read or a timeout.
+A node that returns the marker has caught up, so the loss of an entry shows without a linearizable read or a timeout.
 """
 
 from collections import defaultdict

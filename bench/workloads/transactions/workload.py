@@ -51,7 +51,7 @@ class Transact(Request, frozen=True, gc=False):
 
     @property
     def access(self) -> Access:
-        return Access.WRITE if any(isinstance(step, MicroAppend) for step in self.steps) else Access.FRESH_READ
+        return Access.WRITE if any(isinstance(step, MicroAppend) for step in self.steps) else Access.LINEARIZABLE_READ
 
     @property
     def objects(self) -> tuple[str, ...]:

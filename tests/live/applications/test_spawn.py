@@ -213,7 +213,7 @@ def test_it_gets_a_wrong_clock(cluster: Cluster) -> None:
         assert int(alice.wait_for_line().split()[-1]) > time.time() + 3600
 
 
-@pytest.mark.cluster(needs=["clock_jump", "after_file_calls"])
+@pytest.mark.cluster(needs=["clock_jump", "after_file_syscalls"])
 def test_a_wrong_clock_holds_from_the_first_instruction_of_each_program(cluster: Cluster) -> None:
     alice = cluster.spawn("alice", ["true"])
     alice.wait_for_exit()

@@ -1,4 +1,4 @@
-"""Faults that begin at a file call or a log line, and the search for crash points, on the toy store."""
+"""Faults that begin at a file syscall or a log line, and the search for crash points, on the toy store."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
 
 
 @pytest.mark.parametrize(("after", "files"), [(False, {"log", "new"}), (True, {"log"})])
-@pytest.mark.usefixtures("after_file_calls")
+@pytest.mark.usefixtures("after_file_syscalls")
 def test_a_crash_falls_right_before_or_after_its_call(after: bool, files: set[str], tmp_path: Path) -> None:
     def scenario(cluster: Cluster) -> None:
         write(cluster, "a")
@@ -32,7 +32,7 @@ def test_a_crash_falls_right_before_or_after_its_call(after: bool, files: set[st
     assert run.verdict is Verdict.VALID, explain(run.stored)
 
 
-@pytest.mark.usefixtures("after_file_calls")
+@pytest.mark.usefixtures("after_file_syscalls")
 def test_a_call_runs_once_if_its_process_survives_the_fault(tmp_path: Path) -> None:
     def scenario(cluster: Cluster) -> None:
         with cluster.run_clients(clients=1) as load:
@@ -76,7 +76,7 @@ def search(folder: Path, arguments: str, *points: str) -> Run:
     return run_case(case, runs=folder / "runs", backend="live")
 
 
-@pytest.mark.usefixtures("after_file_calls")
+@pytest.mark.usefixtures("after_file_syscalls")
 def test_crash_points_find_a_file_that_is_replaced_in_two_steps(tmp_path: Path) -> None:
     run = search(tmp_path, "--layout Renamed --bug removes_first", "remove *")
     assert run.verdict is Verdict.INVALID, explain(run.stored)

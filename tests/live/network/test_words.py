@@ -36,7 +36,7 @@ def test_a_follower_serves_only_stale_reads(cluster: Cluster, freshness: Any, is
     cluster.wait_until_converged()
     read = cluster.client("follower").call(Get("x", freshness))
     assert read.ok == is_served
-    assert read.request.access == ("stale read" if is_served else "fresh read")
+    assert read.request.access == ("stale read" if is_served else "linearizable read")
 
 
 @pytest.mark.parametrize("damage", ["flip", "zero", "truncate"])

@@ -24,7 +24,7 @@ def deletes(cluster: Cluster) -> None:
 def records_its_requests(cluster: Cluster) -> None:
     with cluster.record("put", "order", "paid", node="n1"):
         requests.put(url(cluster), json={"value": "paid"}, timeout=10)
-    with cluster.record("get", "order", node="n1", access=Access.FRESH_READ) as read:
+    with cluster.record("get", "order", node="n1", access=Access.LINEARIZABLE_READ) as read:
         read.result = requests.get(url(cluster), timeout=10).json()["value"]
     with cluster.record("delete", "order", node="n1"):
         requests.delete(url(cluster), timeout=10)

@@ -21,7 +21,7 @@ from bench.checkers.models import counter
 from bench.core.operations import Access, Invoke
 from bench.core.workload import Workload, each_served
 
-READ = Invoke("read", access=Access.FRESH_READ)
+READ = Invoke("read", access=Access.LINEARIZABLE_READ)
 
 def generator(client, rng):
     while True:

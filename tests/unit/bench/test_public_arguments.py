@@ -34,7 +34,7 @@ NOT_CONSTRUCTED = (
     api.Operation,
     api.UserError,
     api.Sides,
-    api.FileCall,
+    api.FileSyscall,
     api.WaitTimeoutError,
 )
 """The bench returns or raises these."""

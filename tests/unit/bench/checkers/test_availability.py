@@ -52,7 +52,9 @@ def test_a_gap_lasts_while_writes_wait_for_a_result(history: list[Operation], ga
 )
 def test_a_run_needs_enough_successes(served: int, failed: int, reads: int, results: int) -> None:
     put, ok, lost = Invoke("put"), Response(Outcome.OK), Response(Outcome.UNKNOWN, "status 500")
-    calls = [(put, ok)] * served + [(put, lost)] * failed + [(Invoke("get", access=Access.FRESH_READ), ok)] * reads
+    calls = (
+        [(put, ok)] * served + [(put, lost)] * failed + [(Invoke("get", access=Access.LINEARIZABLE_READ), ok)] * reads
+    )
     history = tuple(Operation(0, "n1", request, response, 0.0, 1.0) for request, response in calls)
     found = enough_operations_succeed(Evidence(history, {}, ()))
     assert [(result.verdict, "1 of 100 writes" in result.reason) for result in found] == [

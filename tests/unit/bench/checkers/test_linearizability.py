@@ -502,7 +502,7 @@ def test_budget_grows_with_the_history(monkeypatch: pytest.MonkeyPatch) -> None:
     assert check_run(*(done(at_s, Put("k", "v"), at_s) for at_s in range(1, 100))).verdict is Verdict.VALID
 
 
-def test_run_without_writes_or_fresh_reads_is_unknown() -> None:
+def test_run_without_writes_or_linearizable_reads_is_unknown() -> None:
     assert check_run().verdict is Verdict.UNKNOWN
     assert check_run(got(1, "a", Freshness.STALE)).verdict is Verdict.UNKNOWN
 

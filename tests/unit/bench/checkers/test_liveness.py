@@ -334,7 +334,7 @@ def check_history(history: Iterable[Operation], *timeline: Record, expected: tup
     return availability(Evidence(tuple(history), {}, records, expected=expected))
 
 
-@pytest.mark.parametrize(("request_", "name"), [(PUT, "writes"), (FRESH, "fresh reads")])
+@pytest.mark.parametrize(("request_", "name"), [(PUT, "writes"), (FRESH, "linearizable reads")])
 def test_history_alone_shows_an_outage_and_its_length(request_: Request, name: str) -> None:
     history = requests(2, 16, LOST, request_) + requests(16, 30, OK, request_)
     result = check_history(history)
@@ -649,7 +649,7 @@ class CampaignsOnce(Raft):
         return self.current_term < 2 and super()._may_campaign()
 
 
-def fresh_reads() -> OpGenerator:
+def linearizable_reads() -> OpGenerator:
     while True:
         yield FRESH
 
@@ -661,7 +661,7 @@ def check_core(core: type[Raft], disturb: Callable[[SimulatedCluster, str], None
         leader = cluster.put("before", "kept")
         cluster.wait_until_converged()
         disturb(cluster, leader)
-        workers = cluster.backend.client_group([distinct_writes(1, 0), fresh_reads()], cluster.nodes, Rate(0.25))
+        workers = cluster.backend.client_group([distinct_writes(1, 0), linearizable_reads()], cluster.nodes, Rate(0.25))
         workers.start()
         cluster.backend.pass_time(cluster.now_s + 15)
     cluster.backend.timeline.record(ScenarioEnded(cluster.now_s))
@@ -681,7 +681,7 @@ VIOLATION = {
     "no second campaign": (CampaignsOnce, kill_leader, "no leader"),
     "a deaf leader never steps down": (load("deaf_leader").raft, cut_inbound, "no leader"),
     "nothing more is committed": (StopsCommitting, lambda *_: None, "writes for"),
-    "no read is confirmed": (load("unconfirmed_reads").raft, lambda *_: None, "fresh reads for"),
+    "no read is confirmed": (load("unconfirmed_reads").raft, lambda *_: None, "linearizable reads for"),
 }
 
 

@@ -18,7 +18,7 @@ from bench.workloads.log import LOG_WORKLOAD
 from bench.workloads.log.requests import Append, Read
 from tests.plans import plan
 from tests.unit.bench.operations import as_evidence
-from tests.unit.bench.workloads.key_value.histories import MISMATCH, at, done, fresh_read, stale_read
+from tests.unit.bench.workloads.key_value.histories import MISMATCH, at, done, linearizable_read, stale_read
 
 OLD = done(10, Put("k", "old"), 4)
 NEW = done(20, Put("k", "new"), 6)
@@ -49,12 +49,12 @@ def worst_result(history: list[Operation], timeline: list[Record]) -> CheckResul
 @pytest.mark.parametrize(
     ("last", "timeline"),
     [
-        pytest.param(fresh_read(30, "theirs"), other_client(25), id="their value"),
+        pytest.param(linearizable_read(30, "theirs"), other_client(25), id="their value"),
         pytest.param(stale_read(30, "theirs"), other_client(5), id="their old value, in a stale read"),
-        pytest.param(fresh_read(30, None), other_client(25), id="their deletion"),
+        pytest.param(linearizable_read(30, None), other_client(25), id="their deletion"),
         pytest.param(read_with_index(30, "old", 7), other_client(25), id="the old value, written again"),
-        pytest.param(fresh_read(30, None), other_client(5)[:1], id="a request without a response"),
-        pytest.param(fresh_read(30, None), writes(25, "prefix:k"), id="a key that our client may have prefixed"),
+        pytest.param(linearizable_read(30, None), other_client(5)[:1], id="a request without a response"),
+        pytest.param(linearizable_read(30, None), writes(25, "prefix:k"), id="a key that our client may have prefixed"),
         pytest.param(at(30, Cas("k", "newer", 6), MISMATCH), other_client(25), id="a refused compare-and-set"),
         pytest.param(done(30, Delete("theirs"), 9), other_client(5), id="the deletion of their key"),
     ],
@@ -77,7 +77,7 @@ def test_a_violation_that_they_could_explain_is_an_error(last: Operation, timeli
     ],
 )
 def test_a_key_that_they_have_written_is_skipped(timeline: list[Record]) -> None:
-    results = check_all(CLIENTS, Evidence((OLD, NEW, fresh_read(30, None)), {}, tuple(timeline)))
+    results = check_all(CLIENTS, Evidence((OLD, NEW, linearizable_read(30, None)), {}, tuple(timeline)))
     assert {result.verdict for result in results} <= {Verdict.VALID, Verdict.SKIPPED}
     assert "'k'" in next(result.reason for result in results if result.check == "keys_of_other_clients")
 
@@ -93,17 +93,17 @@ def test_a_key_that_they_have_written_is_skipped(timeline: list[Record]) -> None
     ],
 )
 def test_writes_that_cannot_reach_the_key_cast_no_doubt(timeline: list[Record]) -> None:
-    assert worst_result([OLD, NEW, fresh_read(30, "old")], timeline).verdict is Verdict.INVALID
+    assert worst_result([OLD, NEW, linearizable_read(30, "old")], timeline).verdict is Verdict.INVALID
 
 
 def test_the_doubt_begins_with_what_was_seen() -> None:
-    history = [OLD, NEW, fresh_read(30, "old")]
+    history = [OLD, NEW, linearizable_read(30, "old")]
     assert worst_result(history, other_client(25)).reason.startswith(worst_result(history, []).reason)
 
 
 def test_a_call_that_no_workload_knows_may_write_anything() -> None:
     increment = at(25, Invoke("incr", ("k",)), Response(Outcome.OK, result=1))
-    result = worst_result([OLD, NEW, increment, fresh_read(30, "1")], [])
+    result = worst_result([OLD, NEW, increment, linearizable_read(30, "1")], [])
     assert result.verdict is Verdict.ERROR
     assert "such as incr" in result.reason
 
@@ -117,11 +117,15 @@ def test_an_eventual_store_leaves_them_only_their_keys(key: str, verdict: Verdic
 @pytest.mark.parametrize(
     ("reads", "other_s"),
     [
-        pytest.param([fresh_read(30, "old")], 35, id="they came after the read"),
-        pytest.param([fresh_read(30, None)], 15, id="they came before the write"),
-        pytest.param([fresh_read(30, "theirs")], 15, id="their value was overwritten"),
+        pytest.param([linearizable_read(30, "old")], 35, id="they came after the read"),
+        pytest.param([linearizable_read(30, None)], 15, id="they came before the write"),
+        pytest.param([linearizable_read(30, "theirs")], 15, id="their value was overwritten"),
         pytest.param([read_with_index(30, "old", 4)], 25, id="the index is the old write's"),
-        pytest.param([fresh_read(16, "theirs"), fresh_read(30, "old")], 15, id="after a violation that they explain"),
+        pytest.param(
+            [linearizable_read(16, "theirs"), linearizable_read(30, "old")],
+            15,
+            id="after a violation that they explain",
+        ),
     ],
 )
 def test_a_violation_that_they_cannot_explain_stays(reads: list[Operation], other_s: float) -> None:
@@ -140,7 +144,7 @@ def read_of_both_keys(at_s: float, ours: str) -> Operation:
 
 @pytest.mark.parametrize("read", [read_of_their_key(30), read_of_both_keys(30, "new")])
 def test_a_key_that_only_they_write_is_left_out_with_a_record(read: Operation) -> None:
-    evidence = Evidence((OLD, NEW, read, fresh_read(35, "new")), {}, tuple(other_client(5)))
+    evidence = Evidence((OLD, NEW, read, linearizable_read(35, "new")), {}, tuple(other_client(5)))
     results = {result.check: result for result in check_all(CLIENTS, evidence)}
     assert {results[check.__name__].verdict for check in CLIENTS} <= {Verdict.VALID, Verdict.SKIPPED}
     assert results["linearizable"].verdict is Verdict.VALID
@@ -152,7 +156,7 @@ def test_a_key_that_only_they_write_is_left_out_with_a_record(read: Operation) -
     ("reads", "other_s"),
     [
         pytest.param([read_of_their_key(30)], 35, id="they came after the read"),
-        pytest.param([read_of_their_key(30), fresh_read(35, "old")], 5, id="another key is stale"),
+        pytest.param([read_of_their_key(30), linearizable_read(35, "old")], 5, id="another key is stale"),
     ],
 )
 def test_a_key_that_only_they_write_hides_no_violation(reads: list[Operation], other_s: float) -> None:

@@ -45,7 +45,7 @@ EXCHANGES: list[tuple[Request, Response]] = [
     (Transfer("n3"), Response(Outcome.UNKNOWN, "not in time")),
     (TakeSnapshot(), Response(Outcome.OK)),
     (Invoke("perform", ([["append", "x", 1]],), sequence=1), Response(Outcome.OK, result=[{"x": [1]}])),
-    (Invoke("get", ("k", "stale"), Access.FRESH_READ), Response(Outcome.OK, result=0)),
+    (Invoke("get", ("k", "stale"), Access.LINEARIZABLE_READ), Response(Outcome.OK, result=0)),
     (Invoke("put", (1, 2)), Response(Outcome.OK)),
 ]
 

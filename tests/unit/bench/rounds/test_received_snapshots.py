@@ -4,7 +4,7 @@ from unittest.mock import Mock
 
 import pytest
 
-from bench.api import FileCall
+from bench.api import FileSyscall
 from bench.live.log import reports_received_snapshot
 from bench.rounds.observations import Lag
 
@@ -29,11 +29,13 @@ def test_only_the_log_line_of_a_receiver_counts(line: str, *, is_received: bool)
 
 @pytest.mark.parametrize(("indexes", "is_received"), [([300, 400], True), ([303], False), ([100, 200, 300], False)])
 def test_a_silent_node_must_skip_to_the_snapshot_of_a_peer(indexes: list[int], *, is_received: bool) -> None:
-    def snapshot(index: int) -> FileCall:
-        return FileCall("rename", ("tmp", f"snapshot-2-{index}-1798776559000"))
+    def snapshot(index: int) -> FileSyscall:
+        return FileSyscall("rename", ("tmp", f"snapshot-2-{index}-1798776559000"))
 
     cluster = Mock(now_s=2, others=lambda _: ["n1"])
-    context = Mock(received_snapshots=lambda _: 0, file_calls=[(1, "n1", snapshot(index)) for index in (100, 200, 300)])
+    context = Mock(
+        received_snapshots=lambda _: 0, file_syscalls=[(1, "n1", snapshot(index)) for index in (100, 200, 300)]
+    )
     lag = Lag(cluster, context, "n2", since_s=0)
-    context.file_calls += [(3, "n2", snapshot(index)) for index in indexes]
+    context.file_syscalls += [(3, "n2", snapshot(index)) for index in indexes]
     assert lag.got_snapshot() == is_received

@@ -53,7 +53,7 @@ def test_follower_serves_only_stale_reads() -> None:
 
 
 @pytest.mark.parametrize("freshness", [Freshness.LINEARIZABLE, Freshness.LEASE])
-def test_leader_serves_fresh_reads(freshness: Freshness) -> None:
+def test_leader_serves_linearizable_reads(freshness: Freshness) -> None:
     simulator = start_cluster()
     put(simulator, leader_of(simulator))
     assert call(simulator, leader_of(simulator), Get("x", freshness)).value == "1"

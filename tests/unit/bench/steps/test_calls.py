@@ -15,7 +15,7 @@ from bench.steps.runner import run_steps
 from tests.plans import plan
 
 PUT = Invoke("put", ("leader", "follower"))
-GET = Invoke("get", ("x", "linearizable"), Access.FRESH_READ)
+GET = Invoke("get", ("x", "linearizable"), Access.LINEARIZABLE_READ)
 STEPS: list[steps.Step] = [
     steps.AwaitLeader("leader"),
     steps.PickFollower("follower", ("leader",)),

@@ -1,4 +1,4 @@
-"""Runs sequences of file calls on the ext4 model, as tools/ext4/init.c does on a real kernel.
+"""Runs sequences of file syscalls on the ext4 model, as tools/ext4/init.c does on a real kernel.
 
 ``write l 4 1 x`` fills 1 KiB at an offset of 4 KiB with x. It uses the descriptor of the last ``create l``, whatever
 name that file has by now. A call that fails is skipped. A state shows one character for each KiB, and _ for zeros.

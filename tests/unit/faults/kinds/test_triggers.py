@@ -1,4 +1,4 @@
-"""The names of file calls, and the events that a trigger matches."""
+"""The names of file syscalls, and the events that a trigger matches."""
 
 from __future__ import annotations
 
@@ -7,11 +7,11 @@ from typing import Any
 import pytest
 
 from bench.core.schedule import Schedule
-from faults.disk.file_calls import FileCall
+from faults.disk.file_syscalls import FileSyscall
 from faults.errors import UserError
 from faults.kinds import Crash, Trigger
 
-RENAME = FileCall("rename", ("snap/tmp123", "snap/7.snap"))
+RENAME = FileSyscall("rename", ("snap/tmp123", "snap/7.snap"))
 
 
 @pytest.mark.parametrize(
@@ -26,7 +26,7 @@ RENAME = FileCall("rename", ("snap/tmp123", "snap/7.snap"))
     ],
 )
 def test_a_pattern_drops_what_varies_between_runs(path: str, pattern: str) -> None:
-    assert FileCall("create", (path,)).pattern == f"create {pattern}"
+    assert FileSyscall("create", (path,)).pattern == f"create {pattern}"
 
 
 @pytest.mark.parametrize(
@@ -41,7 +41,7 @@ def test_a_pattern_drops_what_varies_between_runs(path: str, pattern: str) -> No
         (Trigger(log="rename"), RENAME, False),
     ],
 )
-def test_a_trigger_matches_its_event_only(trigger: Trigger, event: FileCall | str, matches: bool) -> None:
+def test_a_trigger_matches_its_event_only(trigger: Trigger, event: FileSyscall | str, matches: bool) -> None:
     assert trigger.matches(event) is matches
 
 

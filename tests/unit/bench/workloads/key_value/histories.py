@@ -18,11 +18,11 @@ def done(at_s: float, request: Request, index: int | None, *, node: str = "n1", 
     return at(at_s, request, Response(Outcome.OK, modify_index=index), node=node, lasts_s=lasts_s)
 
 
-def fresh_read(
+def linearizable_read(
     at_s: float, value: str | None, *, node: str = "n2", by: Freshness = Freshness.LINEARIZABLE
 ) -> Operation:
     return at(at_s, Get("k", by), Response(Outcome.OK, result=value), node=node)
 
 
 def stale_read(at_s: float, value: str | None, node: str = "n2") -> Operation:
-    return fresh_read(at_s, value, node=node, by=Freshness.STALE)
+    return linearizable_read(at_s, value, node=node, by=Freshness.STALE)

@@ -31,34 +31,40 @@ from faults.disk.data_loss import DataLoss
 from faults.kinds import Cut, Pause, SlowDisk
 from faults.links import Link
 from tests.unit.bench.records import active
-from tests.unit.bench.workloads.key_value.histories import NOT_KNOWN, at, done, fresh_read
+from tests.unit.bench.workloads.key_value.histories import NOT_KNOWN, at, done, linearizable_read
 
 OLD, NEW = done(1, Put("k", "old"), None), done(30, Put("k", "new"), None)
-STALE = [OLD, NEW, fresh_read(30.12, "old"), fresh_read(31, "new")]
+STALE = [OLD, NEW, linearizable_read(30.12, "old"), linearizable_read(31, "new")]
 HISTORIES = {
     "stale read: n2 returned an old value of k, 20 ms after n1 had acknowledged a newer one": STALE,
-    "stale read: n2 returned no value": [OLD, fresh_read(2, None), NEW, fresh_read(31, "new")],
-    "lost write: k = 'new'": [OLD, NEW, fresh_read(31, "old"), fresh_read(32, "old", node="n1")],
+    "stale read: n2 returned no value": [OLD, linearizable_read(2, None), NEW, linearizable_read(31, "new")],
+    "lost write: k = 'new'": [OLD, NEW, linearizable_read(31, "old"), linearizable_read(32, "old", node="n1")],
     "lost write: k = 'second'": [
         done(1, Put("k", "first"), 4),
         at(2, Get("k", Freshness.LINEARIZABLE), Response(Outcome.OK, result="first", modify_index=4), node="n1"),
         done(3, Put("k", "second"), 7),
         at(4, Get("k", Freshness.LINEARIZABLE), Response(Outcome.OK, result="first", modify_index=7), node="n1"),
     ],
-    "replicas differ": [OLD, NEW, fresh_read(31, "old"), fresh_read(32, "new", node="n1"), fresh_read(40, "old")],
+    "replicas differ": [
+        OLD,
+        NEW,
+        linearizable_read(31, "old"),
+        linearizable_read(32, "new", node="n1"),
+        linearizable_read(40, "old"),
+    ],
     "replicas differ: k = 'new'": [
         OLD,
         NEW,
-        fresh_read(31, "old"),
+        linearizable_read(31, "old"),
         done(32, Put("k", "newer"), None),
-        fresh_read(33, "newer", node="n1"),
-        fresh_read(40, "old"),
+        linearizable_read(33, "newer", node="n1"),
+        linearizable_read(40, "old"),
     ],
     "write took effect twice: n2": [
         at(1, Put("k", "old"), NOT_KNOWN),
-        fresh_read(2, "old"),
+        linearizable_read(2, "old"),
         NEW,
-        fresh_read(31, "old"),
+        linearizable_read(31, "old"),
     ],
     "write took effect twice: n1 returned 'new' for k at 3.1000, which n1 had refused (cas mismatch) although": [
         done(1, Put("k", "old"), 4),
@@ -84,13 +90,21 @@ HISTORIES = {
         at(2, Cas("k", "new", 3), Response(Outcome.FAILED, "cas mismatch"), node="n1"),
         at(3, Get("k", Freshness.LINEARIZABLE), Response(Outcome.OK, result="new", modify_index=5), node="n1"),
     ],
-    "failed write took effect: n2": [OLD, at(2, Put("k", "no"), Response(Outcome.FAILED, "409")), fresh_read(3, "no")],
+    "failed write took effect: n2": [
+        OLD,
+        at(2, Put("k", "no"), Response(Outcome.FAILED, "409")),
+        linearizable_read(3, "no"),
+    ],
     "write changed its index: n1": [
         done(1, Put("k", "old"), 4),
         at(2, Get("k", Freshness.LINEARIZABLE), Response(Outcome.OK, result="old", modify_index=7), node="n1"),
     ],
-    "corrupt read: n2": [OLD, fresh_read(2, "olf")],
-    "non-monotonic read: n2": [at(1, Put("k", "old"), NOT_KNOWN), fresh_read(2, "old"), fresh_read(3, None)],
+    "corrupt read: n2": [OLD, linearizable_read(2, "olf")],
+    "non-monotonic read: n2": [
+        at(1, Put("k", "old"), NOT_KNOWN),
+        linearizable_read(2, "old"),
+        linearizable_read(3, None),
+    ],
 }
 
 
@@ -110,27 +124,27 @@ def test_the_headline_names_the_anomaly(headline: str) -> None:
     [RecoveryFinished(42, 40, None, StallOutcome.RESTART_DID_NOT_HELP), RoundEnded(40, 0, PlannedRound("last"))],
 )
 def test_reads_after_the_last_fault_decide_whether_a_write_is_lost(healed: Record) -> None:
-    split_brain = fresh_read(31, "old"), fresh_read(32, "new", node="n1")
-    (result,) = results_of([OLD, NEW, *split_brain, fresh_read(41, "old")], healed)
+    split_brain = linearizable_read(31, "old"), linearizable_read(32, "new", node="n1")
+    (result,) = results_of([OLD, NEW, *split_brain, linearizable_read(41, "old")], healed)
     assert result.reason.startswith("lost write: ")
 
 
 @pytest.mark.parametrize("n1_read_s", [41, 41.95, 43])
 @pytest.mark.parametrize(("n1_value", "name"), [("new", "replicas differ: "), ("old", "lost write: ")])
 def test_the_order_of_the_final_reads_does_not_change_the_name(n1_read_s: float, n1_value: str, name: str) -> None:
-    reads = fresh_read(n1_read_s, n1_value, node="n1"), fresh_read(42, "old")
+    reads = linearizable_read(n1_read_s, n1_value, node="n1"), linearizable_read(42, "old")
     (result,) = results_of([OLD, NEW, *sorted(reads, key=lambda read: read.invoked_s)], RecoveryFinished(44, 40))
     assert result.reason.startswith(name)
 
 
 def test_a_read_before_a_write_of_the_recovery_is_not_held_against_its_node() -> None:
-    history = [OLD, fresh_read(20, "old", node="n3"), NEW, fresh_read(31, "old")]
+    history = [OLD, linearizable_read(20, "old", node="n3"), NEW, linearizable_read(31, "old")]
     (result,) = results_of(history, RecoveryFinished(44, 10))
     assert "but n2 read 'old'" in result.reason
 
 
 def test_a_read_before_a_restart_in_the_recovery_is_not_final() -> None:
-    reads = fresh_read(41, "new", node="n1"), fresh_read(43, "old")
+    reads = linearizable_read(41, "new", node="n1"), linearizable_read(43, "old")
     (result,) = results_of([OLD, NEW, *reads], Killed(42, "n1"), Started(42.5, "n1"), RecoveryFinished(44, 40))
     assert result.reason.startswith("lost write: ")
 
@@ -146,19 +160,19 @@ def test_a_read_before_a_restart_in_the_recovery_is_not_final() -> None:
 )
 def test_one_read_in_an_unfinished_round_proves_no_lost_write(events: list[Record], name: str) -> None:
     timeline = RoundEnded(28, 0, PlannedRound("first")), *active(Pause("n2"), 29, 30.9), *events
-    (result,) = results_of([OLD, NEW, fresh_read(31, "old")], *timeline)
+    (result,) = results_of([OLD, NEW, linearizable_read(31, "old")], *timeline)
     assert result.reason.startswith(name)
 
 
 def test_a_local_read_in_the_recovery_shows_that_an_old_value_did_not_stay() -> None:
     local_read = at(41, Get("k", Freshness.STALE), Response(Outcome.OK, result="new"), node="n2")
-    (result,) = results_of([OLD, NEW, fresh_read(31, "old"), local_read], RecoveryFinished(42, 40))
+    (result,) = results_of([OLD, NEW, linearizable_read(31, "old"), local_read], RecoveryFinished(42, 40))
     assert result.reason.startswith("stale read: ")
 
 
 def test_a_later_deletion_does_not_turn_a_stale_read_into_a_lost_write() -> None:
-    reads = fresh_read(2, None), fresh_read(3, "old")
-    (result,) = results_of([OLD, *reads, done(4, Delete("k"), None), fresh_read(5, None)])
+    reads = linearizable_read(2, None), linearizable_read(3, "old")
+    (result,) = results_of([OLD, *reads, done(4, Delete("k"), None), linearizable_read(5, None)])
     assert result.reason.startswith("stale read")
     assert "the write is not lost: n2 returned it later" in result.notes
 

@@ -327,7 +327,7 @@ def test_malformed_history_error_names_the_line(name: str) -> None:
 OURS_ASKED = '{"event":"invoked","at_s":%s,"number":%d,"client":0,"node":"n1","request":%s}\n'
 OURS_TOLD = '{"event":"completed","at_s":%s,"number":%d,"outcome":"ok","result":%s,"modify_index":%s}\n'
 PUT = '{"function":"put","arguments":["k","a"]}'
-GET = '{"function":"get","arguments":["k","linearizable"],"access":"fresh read"}'
+GET = '{"function":"get","arguments":["k","linearizable"],"access":"linearizable read"}'
 WROTE = OURS_ASKED % (1, 0, PUT) + OURS_TOLD % (2, 0, "null", 5)
 OURS = WROTE + OURS_ASKED % (3, 1, GET) + OURS_TOLD % (4, 1, '"a"', "null")
 

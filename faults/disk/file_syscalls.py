@@ -17,7 +17,7 @@ VARYING = re.compile(
 """The parts of file names that differ between runs."""
 
 
-class FileCall(NamedTuple):
+class FileSyscall(NamedTuple):
     """A call of one of the `CALL_KINDS`. Its paths are relative to the data folder; only rename and link have two."""
 
     kind: str
