@@ -30,8 +30,8 @@ from bench.core.workload import Rate
 from bench.round_engine.context import RoundContext, Sides
 from bench.round_engine.fault_round import fault_round
 from bench.round_engine.load import Load
+from bench.workloads.custom import linearizable_as
 from bench.workloads.key_value.requests import Delete, Get, Put
-from bench.workloads.own import linearizable_as
 from faults import cuts
 from faults.disk.file_syscalls import FileSyscall
 from faults.errors import UserError

@@ -17,11 +17,11 @@ from bench.core.timeline import (
     Evicted,
     FaultBegan,
     FileDamaged,
-    HeldBack,
     Record,
     RequestEffect,
     ShardsFound,
     Started,
+    StartSuppressed,
     Status,
     UnrecordedRequest,
     UnrecordedResponse,
@@ -57,9 +57,9 @@ class Membership(dict[str, MemberState]):
         """The newest status of a leader. Its members settle each request of unknown outcome."""
         self.listed = {*self.leader.voters, *self.leader.learners} if self.leader else set()
         self.damaged = _damaged(timeline)
-        last_starts = {record.node: record for record in timeline if isinstance(record, (Started, HeldBack))}
+        last_starts = {record.node: record for record in timeline if isinstance(record, (Started, StartSuppressed))}
         for node, start in sorted(last_starts.items()):
-            self[node] = self._member_state(node, is_held_back=isinstance(start, HeldBack))
+            self[node] = self._member_state(node, is_held_back=isinstance(start, StartSuppressed))
 
     @classmethod
     def of(cls, evidence: Evidence) -> "Membership":
@@ -120,7 +120,7 @@ class Membership(dict[str, MemberState]):
 
     def _is_removed_before_joins(self, node: str) -> bool:
         """Return whether a join of the node begins with its removal (`bench.live.joins`)."""
-        return any(record.node == node for record in select(self._timeline, HeldBack))
+        return any(record.node == node for record in select(self._timeline, StartSuppressed))
 
     def _member_state(self, node: str, *, is_held_back: bool) -> MemberState:
         joins = self._changes(node, Join)

@@ -13,7 +13,7 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Protocol, TypeVar, runtime_checkable
 
-from bench.backend.lookout import Lookout
+from bench.backend.fail_fast import FailFastMonitor
 from bench.backend.state import ClusterState, Lifecycle
 from bench.backend.view_log import ViewLog
 from bench.core.case import UP_DEADLINE_S
@@ -21,9 +21,9 @@ from bench.core.errors import NoSuchNodeError, UnknownNodeError, UnsupportedErro
 from bench.core.history import History, HistoryRecord
 from bench.core.operations import Access, Operation, Request
 from bench.core.status import UNKNOWN_ROLE, NodeStatus, leader_among
-from bench.core.timeline import Occasion, Record, StacksDumped, Timeline, ViewsPolled
+from bench.core.timeline import DumpReason, Record, StacksDumped, Timeline, ViewsPolled
 from bench.core.workload import FULL_SPEED, ClientGenerator, ClientState, Rate, Workload, until_done
-from bench.text.phrases import Blockers, no_node_has_role
+from bench.text.phrases import ElectionBlockers, no_node_has_role
 from faults.disk.file_syscalls import FileSyscall
 from faults.kinds.base import ANY, ROLES, Trigger
 from faults.kinds.mechanisms import Mechanisms
@@ -145,7 +145,7 @@ class DeadlineClock:
 class Stacks:
     """The dumps of the nodes' stacks. Simulated nodes have none."""
 
-    def dump(self, occasion: Occasion, nodes: Sequence[str] = ()) -> list[StacksDumped]:
+    def dump(self, dump_reason: DumpReason, nodes: Sequence[str] = ()) -> list[StacksDumped]:
         """Record the stacks of those of `nodes` (default: all) that run. A run has only one dump for HEALTH."""
         return []
 
@@ -215,7 +215,7 @@ class Backend(abc.ABC):
         self.membership = state.membership
         self.with_clients = state.with_clients
         self.clock = clock or DeadlineClock(lambda: (state.now_s, 0.0))
-        self.lookout = Lookout(state.timeline, state.evidence)
+        self.fail_fast = FailFastMonitor(state.timeline, state.evidence)
         self.views = ViewLog(state)
         self.mechanisms = mechanisms
         self.processes = mechanisms.processes
@@ -349,10 +349,10 @@ class Backend(abc.ABC):
                 return status.name
         raise NoSuchNodeError(no_node_has_role(name, self.nodes, self.blockers()))
 
-    def blockers(self) -> Blockers:
+    def blockers(self) -> ElectionBlockers:
         """Return the faults that may prevent an election."""
         cut = [link for link, state in self.links.faults.states.items() if state.cut]
-        return Blockers(
+        return ElectionBlockers(
             paused=tuple(node for node in self.nodes if self.processes.faults.states[node].paused),
             down=tuple(node for node in self.nodes if not self.processes.exists(node)),
             cut=tuple(link for link in cut if set(link).issubset(self.nodes)),

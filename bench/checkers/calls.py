@@ -6,7 +6,7 @@ from dataclasses import replace
 from bench.checkers.linearizability import Budget, check_linearizable
 from bench.checkers.models import Call, Model
 from bench.core.operations import Access, Operation, Outcome
-from bench.core.verdict import CheckResult, Cited, Verdict
+from bench.core.verdict import CheckResult, OperationRef, Verdict
 from bench.text import phrases
 from bench.text.event_listing import line
 
@@ -79,7 +79,7 @@ def check_calls(check: str, calls: Sequence[Call], model: Model) -> CheckResult:
     involved = (*found.order[-1:], *found.overlapping, found.call)
     check_result = violation(check, reason, *(call.source for call in involved))
     shown = (call for _, section, _ in found.sections() for call in section)
-    cited = tuple(Cited(call.source.client, call.invoked_s, found.note_on(call)) for call in shown)
+    cited = tuple(OperationRef(call.source.client, call.invoked_s, found.note_on(call)) for call in shown)
     return replace(
         check_result, at_s=found.call.completed_s, details=tuple(found.lines(describe_call)), operations=cited
     )

@@ -21,11 +21,11 @@ from bench.core.timeline import (
     FaultEnded,
     HalfClosed,
     NoPacketDrops,
-    NotFollowed,
     PortTaken,
     RoundEnded,
     Started,
     UnsyncedDataLost,
+    UntrackedSyscall,
     VersionRan,
     VersionSet,
 )
@@ -109,7 +109,9 @@ def unreached_rounds(evidence: Evidence) -> list[CheckResult]:
 
 def unfollowed_calls(evidence: Evidence) -> list[CheckResult]:
     """Return a line under "skipped" for each interface of the kernel whose calls the bench does not follow."""
-    return [CheckResult(record.interface, Verdict.SKIPPED, record.effect) for record in evidence.records(NotFollowed)]
+    return [
+        CheckResult(record.interface, Verdict.SKIPPED, record.effect) for record in evidence.records(UntrackedSyscall)
+    ]
 
 
 def without_packet_drops(evidence: Evidence) -> list[CheckResult]:

@@ -14,10 +14,10 @@ from typing import Any
 from bench.checkers.models import Call, Model, format_value
 from bench.checkers.order_search import (
     Cost,
+    DeadEnd,
     ModelFailedError,
     ObjectHistory,
     OrderSearch,
-    Stuck,
     breadth_first,
     depth_first,
 )
@@ -52,7 +52,7 @@ class Budget:
 class Counterexample:
     """The shortest non-linearizable prefix of one object's calls. It ends with the completion of `call`."""
 
-    def __init__(self, name: str, part: ObjectHistory, stuck: Stuck) -> None:
+    def __init__(self, name: str, part: ObjectHistory, stuck: DeadEnd) -> None:
         self.part = name
         call = part.calls[stuck.position]
         self.call = call

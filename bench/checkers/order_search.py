@@ -10,7 +10,7 @@ the open calls already linearized, and the calls of unknown outcome already used
   the most options. It is fast if many outcomes are unknown.
 
 Neither is always fast (the problem is NP-complete: Gibbons and Korach, "Testing Shared Memories", 1997), so the
-caller interleaves them. Each is a generator that yields its cost, and returns None on success or else `Stuck`.
+caller interleaves them. Each is a generator that yields its cost, and returns None on success or else `DeadEnd`.
 
 Three pruning rules save most of the work without changing the result. A read-only call is linearized as soon as it
 is legal. An unknown call that would change nothing is skipped. Identical unknown calls are used in order of
@@ -51,7 +51,7 @@ Configuration = tuple[int, int, Any, LegalOrder]
 """The mask of linearized open calls, the mask of used unknown calls, the state, and an order that reaches it."""
 
 
-class Stuck(NamedTuple):
+class DeadEnd(NamedTuple):
     """The point beyond which no order is legal."""
 
     position: int
@@ -62,7 +62,7 @@ class Stuck(NamedTuple):
     """The state after `order`."""
 
 
-OrderSearch = Generator[Cost, None, Stuck | None]
+OrderSearch = Generator[Cost, None, DeadEnd | None]
 
 
 class ObjectHistory:
@@ -197,7 +197,7 @@ def _is_hashable(value: object) -> bool:
 def depth_first(part: ObjectHistory) -> OrderSearch:
     """Search one order at a time. Raises ModelFailedError."""
     seen: set[tuple[int, int, int, Any]] = set()
-    farthest = Stuck(0, EMPTY_ORDER, part.initial)
+    farthest = DeadEnd(0, EMPTY_ORDER, part.initial)
     stack: list[tuple[int, Iterator[Configuration]]] = [(0, iter([(0, 0, part.initial, EMPTY_ORDER)]))]
     while stack:
         if part.steps >= STEPS_PER_YIELD:
@@ -218,7 +218,7 @@ def depth_first(part: ObjectHistory) -> OrderSearch:
         else:
             return None
         if (position, order[0]) > (farthest.position, farthest.order[0]):
-            farthest = Stuck(position, order, state)
+            farthest = DeadEnd(position, order, state)
         if (position, mask, used, state) not in seen:
             seen.add((position, mask, used, state))
             stack.append((position, part.children(position, mask, used, state, order)))
@@ -237,7 +237,7 @@ def breadth_first(part: ObjectHistory) -> OrderSearch:
         next_frontier: Frontier = {}
         visited: Frontier = {}
         kept = len(frontier)
-        farthest = Stuck(position, EMPTY_ORDER, part.initial)
+        farthest = DeadEnd(position, EMPTY_ORDER, part.initial)
         waiting = deque(
             (mask, used, state, order) for (state, mask), orders in frontier.items() for used, order in orders.items()
         )
@@ -252,7 +252,7 @@ def breadth_first(part: ObjectHistory) -> OrderSearch:
             elif _keep_minimal(visited, (state, mask), used, order):
                 kept += 1
                 if order[0] >= farthest.order[0]:
-                    farthest = Stuck(position, order, state)
+                    farthest = DeadEnd(position, order, state)
                 waiting.extend(part.children(position, mask, used, state, order))
         if not next_frontier:
             return farthest

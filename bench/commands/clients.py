@@ -6,8 +6,8 @@ from bench.commands.common.options import cluster_command
 from bench.control.client import send_command
 from bench.text.phrases import short
 from bench.workloads import WORKLOADS
+from bench.workloads.custom import OWN
 from bench.workloads.key_value.requests import Freshness, Put, check_key
-from bench.workloads.own import OWN
 from faults.phrases import counted
 
 CONSISTENCIES = {"default": Freshness.STALE, "leader": Freshness.LEASE, "consistent": Freshness.LINEARIZABLE}

@@ -22,7 +22,7 @@ from bench.systems.spec import NAMES, SystemSpec
 from faults.errors import UserError
 from faults.install.download import installed_server
 from faults.install.go_build import UnavailableError
-from faults.network.borrowed import why_no_packet_drops
+from faults.network.child_sockets import why_no_packet_drops
 from faults.processes import syscall_probe, wall_clock
 
 PROMETHEUS = "Prometheus"

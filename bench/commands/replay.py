@@ -34,7 +34,7 @@ from bench.report.console import console, print_lines, write_report
 from bench.report.progress import showing
 from bench.runs import case_file
 from bench.runs.folders import runs_folder
-from bench.runs.recurrence import REPRODUCTION_ATTEMPTS, Answer, Recurrence, with_repeat
+from bench.runs.reproduction import REPRODUCTION_ATTEMPTS, ReplayOutcome, Reproduction, with_repeat
 from bench.runs.runner import Run, run_case, worst_run
 from bench.scenarios.known_bugs import BUGS, FINDINGS, THIRD_PARTY_BUGS
 from bench.search.case_result import CaseResult
@@ -96,7 +96,7 @@ def replay_command(options: CaseOptions, source: str, wants_json: bool, **choice
         for version, runs in done.items():
             runs.extend(replay.run(options._replace(system=version)))
             replay.print_result(runs, is_brief=wants_json)
-        is_answered = replay.recurrence is not None
+        is_answered = replay.reproduction is not None
     finally:
         has_several_attempts = (replay.attempts or 1) > 1 or any(len(runs) > 1 for runs in done.values())
         if bug or (has_several_attempts and not is_answered):
@@ -104,7 +104,7 @@ def replay_command(options: CaseOptions, source: str, wants_json: bool, **choice
         if wants_json:
             results = [{**replay.as_json(runs), "system": str(version)} for version, runs in done.items()]
             click.echo(json.dumps(results if bug else replay.as_json(done[options.system]), indent=2))
-    sys.exit(exit_status(chain(*done.values()), replay.recurrence, is_known_to_fail=replay.is_known_to_fail))
+    sys.exit(exit_status(chain(*done.values()), replay.reproduction, is_known_to_fail=replay.is_known_to_fail))
 
 
 @dataclass
@@ -121,10 +121,10 @@ class _Replay:
     repeat: int | None
     ignored: tuple[str, ...]
     round_file: str | None
-    recurrence: Recurrence | None = None
+    reproduction: Reproduction | None = None
     """The attempts of a live case that stores its violation."""
     is_known_to_fail: bool = False
-    """Whether the source has failed on real processes. Only a `recurrence` can then show a fix."""
+    """Whether the source has failed on real processes. Only a `reproduction` can then show a fix."""
 
     def run(self, options: CaseOptions) -> Iterator[Run]:
         source = self.source
@@ -152,8 +152,8 @@ class _Replay:
             if str(case.violation.signature) in self.ignored:
                 advice = "the case was kept for it; name only others"
                 raise UserError(f"cannot ignore {case.violation.signature}: {advice}")
-            self.recurrence = Recurrence(case, self.ignored)
-            return decide(self.out, runner, case, self.recurrence, self.attempts)
+            self.reproduction = Reproduction(case, self.ignored)
+            return decide(self.out, runner, case, self.reproduction, self.attempts)
         click.get_current_context().with_resource(stack_hooks(self.out, case, earlier))
         if self.keep:
             print_lines(self.out, "replaying until the violation shows")
@@ -185,21 +185,22 @@ class _Replay:
 
     def print_result(self, runs: list[Run], *, is_brief: bool) -> None:
         """Print the answer for the case's violation, if it has one. Unless `is_brief`, explain the worst run."""
-        if self.recurrence:
-            print_lines(self.out, "\n".join(self.recurrence.lines()))
+        if self.reproduction:
+            print_lines(self.out, "\n".join(self.reproduction.lines()))
         elif self.is_known_to_fail and not worst_run(runs).verdict.is_violation:
             attempts = counted(len(runs), "attempt", "attempts")
             print_lines(
-                self.out, f"{Answer.INCONCLUSIVE}: the failure reproduced in 0 of {attempts}, which proves no fix"
+                self.out,
+                f"{ReplayOutcome.INCONCLUSIVE}: the failure reproduced in 0 of {attempts}, which proves no fix",
             )
-        shown = worst_run((self.recurrence and self.recurrence.failed) or runs)
-        is_answered = self.recurrence and shown.verdict is Verdict.VALID
+        shown = worst_run((self.reproduction and self.reproduction.failed) or runs)
+        is_answered = self.reproduction and shown.verdict is Verdict.VALID
         if not is_brief and not is_answered and shown.folder.exists():
             print_run(self.out, shown)
 
     def as_json(self, runs: list[Run]) -> dict[str, object]:
         result = as_json(worst_run(runs)) if runs else {"verdict": Verdict.ERROR}
-        answer = {"answer": self.recurrence.answer} if self.recurrence else {}
+        answer = {"answer": self.reproduction.answer} if self.reproduction else {}
         return {**result, **answer, "attempts": Counter(run.verdict for run in runs)}
 
 

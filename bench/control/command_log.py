@@ -12,7 +12,7 @@ from bench.cluster import Cluster
 from bench.core.operations import AdminRequest, Invoke, Join, Leave, Request, Transfer
 from bench.core.status import elected_leader, have_converged
 from bench.core.steps import Administer, Command, Send
-from bench.core.timeline import Commanded
+from bench.core.timeline import UserCommand
 from bench.live.backend import LiveCluster
 from bench.systems.protocol import NodePlan
 
@@ -81,7 +81,7 @@ def with_fields(words: Iterable[str], plans: Mapping[str, NodePlan]) -> tuple[st
     return tuple(ADDRESS_OR_PORT.sub(lambda found: unique.get(found[0], found[0]), word) for word in words)
 
 
-def _state(cluster: Cluster) -> Commanded:
+def _state(cluster: Cluster) -> UserCommand:
     has_one_leader = cluster.backend.supports("leader") and cluster.backend.supports("one_leader")
     statuses = {node: cluster.status(node) for node in cluster.nodes if has_one_leader and cluster.is_running(node)}
     responding = [status for status in statuses.values() if status]
@@ -89,7 +89,7 @@ def _state(cluster: Cluster) -> Commanded:
     followers = []
     if leader:
         followers = [status.name for status in responding if status.leader == leader and status.name != leader]
-    return Commanded(
+    return UserCommand(
         at_s=cluster.now_s,
         since_s=cluster.now_s,
         leader=leader,

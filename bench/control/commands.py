@@ -17,7 +17,7 @@ from bench.control.event_feed import EventFeed
 from bench.core import steps
 from bench.core.operations import AdminRequest, Invoke, Join, Leave, Operation, Outcome, TakeSnapshot, Transfer
 from bench.core.status import NodeStatus, leader_among, members_of
-from bench.core.timeline import FaultEnded, FileDamaged, Occasion, StacksDumped, Triggered, UnsyncedDataLost, select
+from bench.core.timeline import DumpReason, FaultEnded, FileDamaged, StacksDumped, Triggered, UnsyncedDataLost, select
 from bench.live.backend import LiveCluster
 from bench.report.link_matrix import groups_of, link_label
 from bench.report.stacks import stack_lines
@@ -186,7 +186,7 @@ class Commands:
         """Dump the stacks of one node or of all. Return the unusual ones as lines, and the files that have all."""
         backend = self._backend
         nodes = [self._cluster.resolve(node)] if node else []
-        dumps = backend.stacks.dump(Occasion.COMMAND, nodes)
+        dumps = backend.stacks.dump(DumpReason.COMMAND, nodes)
         if not dumps:
             raise UserError(f"cannot dump {listed(nodes) or 'any node'}: it is paused or down; start it with `heal`")
         return {

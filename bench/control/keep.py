@@ -11,7 +11,7 @@ from bench import PROGRAM
 from bench.cluster import Cluster
 from bench.control import registry
 from bench.control.registry import DEFAULT_NAME, name_suffix
-from bench.core.timeline import Occasion
+from bench.core.timeline import DumpReason
 from bench.core.verdict import CheckResult, Verdict
 from bench.live.backend import LiveCluster
 from bench.live.node import LiveNode
@@ -19,7 +19,7 @@ from bench.report import terminal
 from bench.report.console import cluster_table, console, print_last, print_lines, write_report
 from bench.report.stacks import stuck_nodes
 from bench.runs import store
-from bench.runs.recurrence import retry
+from bench.runs.reproduction import retry
 from bench.runs.runner import OnFailure, Run
 from bench.systems.stacks.runtimes import attach_commands
 from faults.processes.signals import SIGNAL_EXIT_BASE, handled
@@ -85,7 +85,7 @@ def kept(cluster: Cluster, failure: CheckResult, stop_requests: "StopRequests") 
     backend = cluster.backend
     cluster.injector.keep_on_failure.keep_faults()
     if failure.verdict is Verdict.OUTAGE and not stuck_nodes([failure], backend.evidence()):
-        backend.stacks.dump(Occasion.OUTAGE)  # The test has stopped before the bench's own watch saw the outage.
+        backend.stacks.dump(DumpReason.OUTAGE)  # The test has stopped before the bench's own watch saw the outage.
     for group in backend.client_groups:
         group.stop()
     backend.stop_recording()

@@ -19,7 +19,7 @@ from bench.control.commands import Commands
 from bench.control.dashboard.pages import cluster_blueprint, shared
 from bench.control.dashboard.recent import WINDOW_S, RecentActivity
 from bench.control.dashboard.violations import RunningChecks
-from bench.core.timeline import Occasion
+from bench.core.timeline import DumpReason
 from bench.live.backend import LiveCluster
 from faults.unpatched import time
 
@@ -68,7 +68,7 @@ def serving(
     commands = Commands(cluster, lambda by: stop_requests.put(f"taken down by: {by}"))
     server = ControlServer(control_app(token, commands.table, _dashboard(cluster, commands)), listener)
     server.start()
-    threading.Thread(target=cluster.backend.stacks.dump, args=(Occasion.HEALTH,), name="stacks", daemon=True).start()
+    threading.Thread(target=cluster.backend.stacks.dump, args=(DumpReason.HEALTH,), name="stacks", daemon=True).start()
     try:
         folder = str(cluster.backend.recording.folder)
         with cluster.backend.processes.unsupervised():

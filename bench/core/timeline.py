@@ -175,7 +175,7 @@ class UnsyncedDataLost(NodeRecord, frozen=True):
         return f"{', and '.join(effects)} [{self.model} model]"
 
 
-class NotFollowed(NodeRecord, frozen=True):
+class UntrackedSyscall(NodeRecord, frozen=True):
     """A node's first use of a system call or a kind of write that the bench refuses, or that escapes some faults."""
 
     interface: str
@@ -255,7 +255,7 @@ class Signalled(NodeRecord, frozen=True):
         return f"got {self.signal} from outside the bench"
 
 
-class HeldBack(NodeRecord, frozen=True):
+class StartSuppressed(NodeRecord, frozen=True):
     """The bench's decision not to start a node, which holds until the node's next `Started`."""
 
     why: str
@@ -404,7 +404,7 @@ class Stack(msgspec.Struct, frozen=True, array_like=True):
     count: int
 
 
-class Occasion(StrEnum):
+class DumpReason(StrEnum):
     """The reason for a dump of a node's stacks."""
 
     HEALTH = auto()
@@ -418,7 +418,7 @@ class Occasion(StrEnum):
 class StacksDumped(NodeRecord, frozen=True):
     """A node's distinct stacks, and any `problem` that has prevented the dump or a part of it."""
 
-    occasion: Occasion
+    dump_reason: DumpReason
     stacks: tuple[Stack, ...] = ()
     file: str = ""
     """The whole dump, relative to the run's folder."""
@@ -626,7 +626,7 @@ class RecoveryFinished(Record, frozen=True):
 # The bench itself
 
 
-class Commanded(Record, frozen=True):
+class UserCommand(Record, frozen=True):
     """A person's command or click that began at `since_s`, with the state of the cluster at that moment.
 
     The last one of a run has no commands. Without a single leader, the state is empty.
@@ -750,7 +750,7 @@ FREQUENT = (
     UnrecordedResponse,
     AddressDiscovered,
     Overloaded,
-    Commanded,
+    UserCommand,
 )
 """The records whose number grows with the time or with the requests, even without faults."""
 

@@ -101,7 +101,7 @@ class Anomaly(StrEnum):
     DECREASING_TERM = "term went back"
 
 
-class Cited(NamedTuple):
+class OperationRef(NamedTuple):
     """A reference from a result to an operation of the history."""
 
     client: int
@@ -118,8 +118,8 @@ class Edge(NamedTuple):
     sentence: str
 
 
-def cite(operations: Iterable[Operation]) -> tuple[Cited, ...]:
-    return tuple(Cited(operation.client, operation.invoked_s) for operation in operations)
+def cite(operations: Iterable[Operation]) -> tuple[OperationRef, ...]:
+    return tuple(OperationRef(operation.client, operation.invoked_s) for operation in operations)
 
 
 @dataclass(frozen=True)
@@ -170,7 +170,7 @@ class CheckResult:
     """The objects (`Request.objects`) for which `nodes[0]` gave a wrong response."""
     since_s: float | None = field(default=None, compare=False)
     """For an outage, the time from which progress was due."""
-    operations: tuple[Cited, ...] = field(default=(), compare=False)
+    operations: tuple[OperationRef, ...] = field(default=(), compare=False)
     """The operations that reproduce the violation; the HTML page gives each a lane."""
     cycle: tuple[Edge, ...] = field(default=(), compare=False)
     """The dependencies that contradict each other; the HTML page draws them."""

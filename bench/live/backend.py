@@ -31,11 +31,11 @@ from bench.core.timeline import (
     BenchFailed,
     BenchStalled,
     Bypassed,
+    DumpReason,
     Exited,
     FaultBegan,
     FaultEnded,
     NoPacketDrops,
-    Occasion,
     Overloaded,
     Ready,
     Record,
@@ -213,7 +213,7 @@ class LiveBackend(Backend):
     def _create_nodes(self, plans: Mapping[str, NodePlan]) -> None:
         for name in self.nodes:
             plan = replace(plans[name], disk_can_fill="full_disk" in self.state.needs)
-            on_hang = partial(self.stacks.dump_node, Occasion.STOP, name)
+            on_hang = partial(self.stacks.dump_node, DumpReason.STOP, name)
             self._nodes[name] = LiveNode(
                 plan, self.plan, self.system, self.timeline, self.processes.faults, lambda: self.lifecycle, on_hang
             )
@@ -405,7 +405,7 @@ class LiveBackend(Backend):
         time.sleep(max(0.0, until_s - self.now_s))
         self.deferred_start.poll()
         self.processes.reap()
-        self.lookout.raise_if_wanted()
+        self.fail_fast.raise_if_wanted()
 
     def wait_until(self, condition: Callable[[], T | None], what: str, timeout_s: float = 20.0) -> T:
         def describe_nodes() -> str:
@@ -414,7 +414,7 @@ class LiveBackend(Backend):
             return "".join(f"\n  {name}: {state}" for name, state in states.items())
 
         def poll() -> T | None:
-            self.lookout.raise_if_wanted()
+            self.fail_fast.raise_if_wanted()
             self.deferred_start.poll()
             result = self.processes.poll(condition, what)
             is_plain_start = not (self.lifecycle.has_been_ready or self.is_forming)  # A fault resembles a mistake.

@@ -6,7 +6,7 @@ from bench.systems.spec import SystemSpec
 from bench.workloads import FUNCTIONS
 from faults.errors import UserError
 from faults.host import host
-from faults.network.borrowed import why_no_packet_drops
+from faults.network.child_sockets import why_no_packet_drops
 from faults.processes import syscall_probe, wall_clock
 from faults.syscalls import seccomp
 

@@ -6,7 +6,7 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 
 from bench.backend.state import ClusterState
-from bench.core.timeline import FileDamaged, NotFollowed, UnsyncedDataLost, select
+from bench.core.timeline import FileDamaged, UnsyncedDataLost, UntrackedSyscall, select
 from bench.live.node import LiveNode
 from bench.systems.protocol import System
 from faults.disk.damage import damage_file
@@ -60,7 +60,7 @@ class LiveDisks(Disks):
             for interface, effect in node.synced.not_followed.copy().items():
                 if interface not in self._not_followed:
                     self._not_followed.add(interface)
-                    self._timeline.record(NotFollowed(self._timeline.clock(), name, interface, effect))
+                    self._timeline.record(UntrackedSyscall(self._timeline.clock(), name, interface, effect))
 
     def compacts_after(self) -> int | None:
         return self._system.definition.compacts_after(self._plan)

@@ -12,7 +12,7 @@ from bench.backend.state import ClusterState
 from bench.core.errors import WaitTimeoutError
 from bench.core.operations import Join, Leave, Outcome, Request, Response
 from bench.core.status import NodeStatus
-from bench.core.timeline import Evicted, HeldBack, Remark
+from bench.core.timeline import Evicted, Remark, StartSuppressed
 from bench.live.waiting import wait_until
 from faults.nodes import DOWN
 
@@ -85,7 +85,7 @@ class JoinManager:
         return status is not None and bool(status.leader) and node in status.members
 
     def _hold_back(self, node: str) -> None:
-        self._state.timeline.record(HeldBack(self._state.now_s, node, "it must first be added again"))
+        self._state.timeline.record(StartSuppressed(self._state.now_s, node, "it must first be added again"))
         self.waiting.add(node)
         self._unconfirmed.add(node)
 

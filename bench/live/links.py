@@ -29,7 +29,7 @@ from faults.active import ActiveFaults
 from faults.host import host
 from faults.kinds.mechanisms import Hits, Links
 from faults.links import CLIENT, UP, Address, Link, LinkProxy, LinkState, Mode, Route
-from faults.network.borrowed import why_no_packet_drops
+from faults.network.child_sockets import why_no_packet_drops
 from faults.network.datagrams import DatagramRelay
 from faults.network.proxies import ToxiproxyNetwork
 from faults.network.toxiproxy import ToxiproxyServer

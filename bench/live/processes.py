@@ -17,7 +17,7 @@ from bench.backend.state import ClusterState
 from bench.checkers.crashes import is_crash
 from bench.core.errors import NodeCrashedError
 from bench.core.steps import Inject, command_of_signal
-from bench.core.timeline import Exited, HeldBack, Signalled, VersionSet
+from bench.core.timeline import Exited, Signalled, StartSuppressed, VersionSet
 from bench.live.application import LiveApplication
 from bench.live.application_factory import ApplicationFactory
 from bench.live.joins import JoinManager
@@ -133,7 +133,7 @@ class LiveProcesses(Processes):
             self._start_application(self._applications[node])
             return
         if self._cannot_restart(node):
-            self._timeline.record(HeldBack(self._state.now_s, node, "the system cannot restart a node"))
+            self._timeline.record(StartSuppressed(self._state.now_s, node, "the system cannot restart a node"))
             return
         self._before_start(node)
         if node in self._joins.waiting:

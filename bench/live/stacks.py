@@ -10,7 +10,7 @@ from pathlib import Path
 from bench.backend.protocol import Stacks
 from bench.backend.state import ClusterState
 from bench.checkers.liveness import ACCESSES, healthy_majority_is_available
-from bench.core.timeline import Occasion, StacksDumped, select
+from bench.core.timeline import DumpReason, StacksDumped, select
 from bench.core.verdict import Verdict
 from bench.live.node import LiveNode
 from bench.systems.protocol import System
@@ -41,31 +41,31 @@ class LiveStacks(Stacks):
         self._outages_s: set[float | None] = set()
         """The starts of the outages that have their stacks."""
 
-    def dump(self, occasion: Occasion, nodes: Sequence[str] = ()) -> list[StacksDumped]:
-        is_known = any(dumped.occasion is occasion for dumped in select(self._state.timeline, StacksDumped))
-        if occasion is Occasion.HEALTH and is_known:
+    def dump(self, dump_reason: DumpReason, nodes: Sequence[str] = ()) -> list[StacksDumped]:
+        is_known = any(dumped.dump_reason is dump_reason for dumped in select(self._state.timeline, StacksDumped))
+        if dump_reason is DumpReason.HEALTH and is_known:
             return []
         # A dump may stop a process for a moment, which must not end a pause or look like the user's signal.
         with self._processes.faults.lock, ThreadPoolExecutor(thread_name_prefix="stacks") as threads:
             running = [node for node in nodes or self._nodes if self._processes.is_running(node)]
-            return list(threads.map(partial(self.dump_node, occasion), running))
+            return list(threads.map(partial(self.dump_node, dump_reason), running))
 
-    def dump_node(self, occasion: Occasion, name: str) -> StacksDumped:
+    def dump_node(self, dump_reason: DumpReason, name: str) -> StacksDumped:
         """Dump one node, while some thread holds the lock of the faults."""
         node = self._nodes[name]
         at_s = self._state.now_s
         try:
             text = self._system.stacks(node.plan)
-            may_stop = occasion is not Occasion.HEALTH
+            may_stop = dump_reason is not DumpReason.HEALTH
             threads = threads_of(node.pids(), may_stop=may_stop) if text is None else from_text(text)
         except NoStacksError as error:
-            dumped = StacksDumped(at_s, name, occasion, problem=str(error))
+            dumped = StacksDumped(at_s, name, dump_reason, problem=str(error))
         else:
-            file = node.plan.folder / f"stacks-{at_s:.1f}-{occasion}.txt"
+            file = node.plan.folder / f"stacks-{at_s:.1f}-{dump_reason}.txt"
             file.write_text(text or as_text(threads))
             problem = why_no_hook() if has_event_loop(threads) and not hooks_requested() else ""
             path = str(file.relative_to(self._folder))
-            dumped = StacksDumped(at_s, name, occasion, counted_stacks(threads), path, problem)
+            dumped = StacksDumped(at_s, name, dump_reason, counted_stacks(threads), path, problem)
         self._state.timeline.record(dumped)
         return dumped
 
@@ -91,7 +91,7 @@ class LiveStacks(Stacks):
             outages_s = {result.since_s for result in results if result.verdict is Verdict.OUTAGE}
             if outages_s - self._outages_s:
                 self._outages_s |= outages_s
-                self.dump(Occasion.OUTAGE)
+                self.dump(DumpReason.OUTAGE)
 
     def _do_requests_fail(self) -> bool:
         """Return whether all writes or all linearizable reads have failed for nearly a deadline. This is cheap."""

@@ -16,7 +16,7 @@ from bench.core.violation import Precondition
 from bench.pytest_plugin import reporting, runs
 from bench.pytest_plugin.options import OPTIONS
 from bench.runs import case_file
-from bench.runs.recurrence import REPRODUCTION_ATTEMPTS, Answer, Recurrence, find_in, retry, why_inconclusive
+from bench.runs.reproduction import REPRODUCTION_ATTEMPTS, ReplayOutcome, Reproduction, find_in, retry, why_inconclusive
 from bench.runs.runner import Run, run_case, worst_run
 from bench.runs.specs import LEFT_OUT
 from bench.systems.config.threads import mute_drivers
@@ -46,15 +46,15 @@ def replay_case(item: pytest.Item, system: str | Path) -> None:
         if backend != "live" or not case.violation:
             _conclude(item, list(retry(partial(run_once, case), attempts, until=_ends_test)))
             return
-        recurrence = Recurrence(case)
-        for run in recurrence.settle(run_once, at_least=attempts):
+        reproduction = Reproduction(case)
+        for run in reproduction.settle(run_once, at_least=attempts):
             if keeps and _ends_test(run):
                 break
-        answer = "\n".join(recurrence.lines())
+        answer = "\n".join(reproduction.lines())
         if case.violation.attempts:
             item.add_report_section("call", "replay", answer)
-        _conclude(item, recurrence.runs, recurrence.failed)
-        if recurrence.answer is Answer.INCONCLUSIVE:
+        _conclude(item, reproduction.runs, reproduction.failed)
+        if reproduction.answer is ReplayOutcome.INCONCLUSIVE:
             raise UnsupportedError(answer)
 
 

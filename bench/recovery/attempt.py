@@ -16,7 +16,7 @@ from bench.checkers.liveness import recovery_deadline_s
 from bench.core.errors import WaitTimeoutError
 from bench.core.operations import Join, Request
 from bench.core.status import UNKNOWN_ROLE, divergence, lagging, leader_among
-from bench.core.timeline import BareMajority, HeldBack, RecoveryBegan, Stall, select
+from bench.core.timeline import BareMajority, RecoveryBegan, Stall, StartSuppressed, select
 from bench.core.workload import NextRead, OpGenerator, Rate, Workload, until_done
 from bench.recovery.checklist import (
     CLUSTER,
@@ -59,7 +59,7 @@ def new_recovery(backend: Backend, workload: Workload, *, precedes_restart: bool
         lacks.append("workload")
     functions = tuple(filter(backend.supports, dict.fromkeys(str(kind.function) for kind in workload.request_types)))
     first_client = next(backend.client_numbers)
-    is_short = backend.lookout.has_failed and not backend.diagnoses
+    is_short = backend.fail_fast.has_failed and not backend.diagnoses
     return RecoveryBegan(
         backend.now_s, workload.name, first_client, tuple(lacks), precedes_restart, functions, is_short
     )
@@ -257,7 +257,7 @@ class RecoveryAttempt:
 
     def _check_enough_members_run(self) -> None:
         """Raise StallError if too many nodes stay down for a wait to help."""
-        last = {record.node: record for record in select(self._backend.timeline, HeldBack)}
+        last = {record.node: record for record in select(self._backend.timeline, StartSuppressed)}
         if last:  # This runs at every poll, and a membership takes several passes over the timeline.
             membership = self._backend.membership()
             if membership.lacks_majority():

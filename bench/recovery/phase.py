@@ -13,8 +13,8 @@ from bench.checkers.majorities import majorities
 from bench.core.errors import FailFastError
 from bench.core.timeline import (
     ApplicationStarted,
+    DumpReason,
     FaultBegan,
-    Occasion,
     RecoveryFinished,
     Remark,
     StacksDumped,
@@ -102,7 +102,7 @@ class RecoveryPhase:
             ended_s = backend.now_s if self._served_s is None else self._served_s
             backend.timeline.record(RecoveryFinished(ended_s, self._began.at_s, stall, outcome))
         if self._served_s is not None and any(select(backend.timeline, StacksDumped)):
-            backend.stacks.dump(Occasion.HEALTH)  # A short test has saved itself the time for one at its start.
+            backend.stacks.dump(DumpReason.HEALTH)  # A short test has saved itself the time for one at its start.
         return self._served_s is not None
 
     def _heal(self) -> None:
@@ -150,7 +150,7 @@ class RecoveryPhase:
         if self._began.is_short:
             self._last_attempt.read_what_is_served()
             return StallOutcome.CUT_SHORT
-        backend.stacks.dump(Occasion.OUTAGE)
+        backend.stacks.dump(DumpReason.OUTAGE)
         if damaged := sorted(filter(self._processes.is_running, backend.membership().damaged)):
             self._last_attempt.read_what_is_served()
             self._await_write()  # A damaged node may stay out, but the history must show if it blocks the others.
@@ -163,11 +163,11 @@ class RecoveryPhase:
             return self._diagnose()
         given_up = RecoveryFinished(backend.now_s, self._began.at_s, stall, StallOutcome.GAVE_UP_WITHOUT_RESTART)
         try:
-            backend.lookout.look(given_up)  # Before the reads, which may wait long for a stalled node.
+            backend.fail_fast.look(given_up)  # Before the reads, which may wait long for a stalled node.
         except FailFastError:
             backend.timeline.record(given_up)
             raise
-        may_be_expected = any(entry.outage for entry in backend.expected) and not backend.lookout.has_failed
+        may_be_expected = any(entry.outage for entry in backend.expected) and not backend.fail_fast.has_failed
         self._last_attempt.read_what_is_served()
         return self._diagnose() if backend.diagnoses or may_be_expected else StallOutcome.GAVE_UP_WITHOUT_RESTART
 

@@ -15,7 +15,7 @@ import msgspec
 from bench.checkers.availability import skips_of
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome
-from bench.core.verdict import CheckResult, Cited
+from bench.core.verdict import CheckResult, OperationRef
 from bench.report.shapes import Column, Group, Lane, Level, Span
 from bench.text import phrases
 from bench.text.event_listing import MAX_LISTED
@@ -174,7 +174,7 @@ def _notes_of_cited(violations: Iterable[CheckResult]) -> dict[tuple[int, float]
     return notes
 
 
-def _key(op: Operation | Cited) -> tuple[int, float]:
+def _key(op: Operation | OperationRef) -> tuple[int, float]:
     return op.client, round(op.invoked_s, 4)
 
 

@@ -5,7 +5,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 
 from bench.core.evidence import Evidence
-from bench.core.timeline import Occasion, Stack, StacksDumped
+from bench.core.timeline import DumpReason, Stack, StacksDumped
 from bench.core.verdict import CheckResult, Verdict
 from bench.systems.stacks.threads import OWN_FRAMES
 from faults.phrases import listed
@@ -30,7 +30,7 @@ def stuck_nodes(
     for result in results:
         if dumps := _dumps_of(result, evidence):
             heading = f"threads at {dumps[0].at_s:.4f} that a healthy node does not have"
-            if all(dumped.occasion is not Occasion.HEALTH for dumped in evidence.records(StacksDumped)):
+            if all(dumped.dump_reason is not DumpReason.HEALTH for dumped in evidence.records(StacksDumped)):
                 heading = f"threads at {dumps[0].at_s:.4f}, with no healthy node to compare"
             if dumps[0].file:
                 heading += f" (all are in files such as {dumps[0].file})"
@@ -48,8 +48,8 @@ def _dumps_of(result: CheckResult, evidence: Evidence) -> list[StacksDumped]:
     until_s = result.at_s + deadline_s + len(result.nodes) * evidence.settings.client_timeout_s
     first: dict[str, StacksDumped] = {}
     for dumped in evidence.records(StacksDumped):
-        is_of_outage = result.verdict is Verdict.OUTAGE and dumped.occasion is Occasion.OUTAGE
-        is_of_stop = dumped.occasion is Occasion.STOP and dumped.node in result.nodes
+        is_of_outage = result.verdict is Verdict.OUTAGE and dumped.dump_reason is DumpReason.OUTAGE
+        is_of_stop = dumped.dump_reason is DumpReason.STOP and dumped.node in result.nodes
         if (is_of_outage or is_of_stop) and since_s <= dumped.at_s <= until_s:
             first.setdefault(dumped.node, dumped)
     return sorted(first.values(), key=lambda dumped: (not dumped.file, dumped.node))
@@ -57,7 +57,7 @@ def _dumps_of(result: CheckResult, evidence: Evidence) -> list[StacksDumped]:
 
 def stack_lines(dumps: Sequence[StacksDumped], earlier: Iterable[StacksDumped], most: int | None) -> list[str]:
     """Return the unusual stacks of `dumps`, each once with its nodes. `earlier` may have those of healthy nodes."""
-    healthy_dumps = [dumped for dumped in earlier if dumped.occasion is Occasion.HEALTH and dumped.file]
+    healthy_dumps = [dumped for dumped in earlier if dumped.dump_reason is DumpReason.HEALTH and dumped.file]
     counts: dict[Place, dict[str, int]] = defaultdict(dict)
     idle = set()
     for dumped in dumps:

@@ -70,7 +70,7 @@ class CrashPoints:
 
 
 @dataclass
-class Experience:
+class RoundStats:
     """What earlier rounds have shown."""
 
     failovers_s: list[float] = field(default_factory=list)
@@ -107,11 +107,11 @@ class RoundContext:
     """
 
     def __init__(
-        self, cluster: RoundCluster, load: Load, planned: PlannedRound, needs: Collection[str], experience: Experience
+        self, cluster: RoundCluster, load: Load, planned: PlannedRound, needs: Collection[str], stats: RoundStats
     ) -> None:
         self._cluster = cluster
         self._seed = planned.seed
-        self._experience = experience
+        self._stats = stats
         self.load = load
         self.began_s = cluster.now_s
         self.rng = random.Random(planned.seed)
@@ -121,12 +121,12 @@ class RoundContext:
         self.has_stand_in = False
         self.failovers_s: list[float] = []
         self.file_syscalls: list[tuple[float, str, FileSyscall]] = []
-        self.crash_points = CrashPoints(planned.point, experience.crash_points[planned.name])
+        self.crash_points = CrashPoints(planned.point, stats.crash_points[planned.name])
 
     @property
     def election_s(self) -> float:
         """The usual time from the loss of a leader to the next write: measured, or else guessed from the settings."""
-        return usual_election_s(self._cluster, self._experience.failovers_s)
+        return usual_election_s(self._cluster, self._stats.failovers_s)
 
     def observe(self, what: str, seen: bool = True) -> None:
         """Record whether a part of the round's state was `seen` in a status, a file syscall or a response.
@@ -294,7 +294,7 @@ class RoundContext:
         self.wait_for_service(others, writes=1)
         took_s = self._cluster.backend.clock.awake_s - since_s
         self.failovers_s.append(took_s)
-        self._experience.failovers_s.append(max(took_s, self.load.timeout_s))
+        self._stats.failovers_s.append(max(took_s, self.load.timeout_s))
         return self.choose_leader(others)
 
     def continue_without(self, nodes: Collection[str]) -> None:

@@ -3,7 +3,7 @@
     start the load -> for each round: run, heal, wait for service and views, compare
                    -> recovery phase -> restart all nodes -> recovery phase
 
-The checks also run meanwhile (`bench.backend.lookout`).
+The checks also run meanwhile (`bench.backend.fail_fast`).
 """
 
 import contextlib
@@ -26,14 +26,14 @@ from bench.core.errors import (
     WaitTimeoutError,
 )
 from bench.core.operations import Access
-from bench.core.timeline import Occasion, RoundEnded, RoundsPlanned, RoundsStopped, StopCause
+from bench.core.timeline import DumpReason, RoundEnded, RoundsPlanned, RoundsStopped, StopCause
 from bench.core.verdict import Verdict
 from bench.core.workload import Workload
 from bench.recovery.checklist import RESTART_OF_ALL
 from bench.recovery.convergence import differing_views
 from bench.recovery.phase import RecoveryPhase
 from bench.round_engine.cluster import RoundCluster
-from bench.round_engine.context import Experience, RoundContext, usual_election_s
+from bench.round_engine.context import RoundContext, RoundStats, usual_election_s
 from bench.round_engine.load import BackgroundClients, Load, Mix
 from bench.round_engine.modifiers import with_modifier
 from bench.user_code.tracebacks import without_pytest
@@ -69,11 +69,11 @@ class RoundRunner:
 
     def __init__(self, cluster: Cluster, workload: Workload, size: LoadSize) -> None:
         self._backend = cluster.backend
-        self._lookout = cluster.backend.lookout
+        self._fail_fast = cluster.backend.fail_fast
         self._workload = workload
         self._clients = BackgroundClients(cluster, workload, size)
         self._cluster = RoundCluster(cluster, self._clients)
-        self._experience = Experience()
+        self._stats = RoundStats()
         self.why_not_serving = ""
         """Why the cluster can run no further round, or ""."""
         self._starts_nodes = self._backend.is_forming
@@ -87,7 +87,7 @@ class RoundRunner:
     def _warm_up(self) -> None:
         if self._cluster.supports("workload"):
             self._start_load()
-        self._backend.stacks.dump(Occasion.HEALTH)
+        self._backend.stacks.dump(DumpReason.HEALTH)
 
     def _start_load(self) -> None:
         clients = self._clients
@@ -118,7 +118,7 @@ class RoundRunner:
 
     @property
     def _election_s(self) -> float:
-        return usual_election_s(self._cluster, self._experience.failovers_s)
+        return usual_election_s(self._cluster, self._stats.failovers_s)
 
     # A case
 
@@ -132,9 +132,9 @@ class RoundRunner:
                 break
             missed = self.run(planned, rounds[planned.name])
             if missed or self.why_not_serving:
-                self._lookout.look()
+                self._fail_fast.look()
             else:
-                self._lookout.look_if_due()
+                self._fail_fast.look_if_due()
             why_stop = self.why_not_serving
             if self._verdict and (self._is_decided(missed) or body.repeat > 1):
                 why_stop = f"the run was already {self._verdict}"
@@ -143,13 +143,13 @@ class RoundRunner:
         ):  # The recovery phase reads a node's own copy only if statuses show that the node has caught up.
             with self._clients.mixed(Mix(fast=False)):  # These many reads would each queue behind the fast clients.
                 self._clients.compare_replicas(0.0, LAST_COMPARISON)
-        self._lookout.look()
+        self._fail_fast.look()
         self._end_case(why_skipped)
 
     @property
     def _verdict(self) -> Verdict | None:
         """The verdict of the worst violation so far, if there is one."""
-        return next((found.verdict for found in self._lookout.violations), None)
+        return next((found.verdict for found in self._fail_fast.violations), None)
 
     # The decisions that a subclass may override
 
@@ -165,7 +165,7 @@ class RoundRunner:
 
     def _settles_briefly(self, missed: str) -> bool:
         """Return whether a long wait for the healed cluster would prove nothing new."""
-        return bool(missed) and self._lookout.has_failed and self._verdict is not Verdict.CRASH
+        return bool(missed) and self._fail_fast.has_failed and self._verdict is not Verdict.CRASH
 
     def _end_case(self, why_skipped: str) -> None:
         """Run the whole recovery phase, or only its reads after a proof."""
@@ -188,7 +188,7 @@ class RoundRunner:
         can_restart = is_allowed and all(map(self._backend.supports, RESTART_OF_ALL))
         is_in_service = recovery.run(precedes_restart=can_restart)
         if is_in_service and can_restart:
-            self._lookout.look()
+            self._fail_fast.look()
             self._cluster.annotate("restarting all nodes, to read again what is on their disks")
             self._cluster.begin(Crash(tuple(self._backend.membership().members)))
             recovery.run()
@@ -201,15 +201,15 @@ class RoundRunner:
         Any error of the round ends the case, unless it only shows that the cluster was not in the round's state.
         """
         cluster = self._cluster
-        context = RoundContext(cluster, Load(cluster, self._clients), planned, function.needs, self._experience)
+        context = RoundContext(cluster, Load(cluster, self._clients), planned, function.needs, self._stats)
         cluster.annotate(f"the round {planned.pair} begins")
         missed = STOPPED_AT_VIOLATION
-        self._lookout.open_round = lambda: self._end_of(planned, context, missed)
+        self._fail_fast.open_round = lambda: self._end_of(planned, context, missed)
         try:
             with self._backend.processes.supervised():
                 missed = self._call(planned, function, context)
                 if missed:  # A wait that has timed out may have proven an outage.
-                    self._lookout.look()
+                    self._fail_fast.look()
                 self._settle(planned.name, context.began_s, is_short=self._settles_briefly(missed))
         except FailFastError:
             self._backend.timeline.record(self._end_of(planned, context, missed))
@@ -218,7 +218,7 @@ class RoundRunner:
             self._backend.timeline.record(self._end_of(planned, context, missed and "it was interrupted"))
             raise
         finally:
-            self._lookout.open_round = None
+            self._fail_fast.open_round = None
         self._backend.timeline.record(self._end_of(planned, context, missed))
         if self._starts_nodes and not self.why_not_serving:
             self._starts_nodes = False

@@ -47,7 +47,7 @@ Provoke = Callable[[Callable[[], bool]], None]
 """Makes a node change its files, until the given condition holds or the phase is over."""
 
 
-class Trap:
+class CrashPointTrigger:
     """A fault that waits for one crash point of a node: the case's, or else one that it draws as the calls come."""
 
     def __init__(self, cluster: Cluster, context: RoundContext, node: str, fault: str) -> None:
@@ -142,7 +142,7 @@ def crash_while_serving(cluster: Cluster, context: RoundContext, fault: str) -> 
     cluster.wait_for_writes(10)
     if context.chance(0.3):
         sides = sides.sharing_leader()
-    trap = Trap(cluster, context, sides.shared[0], fault)
+    trap = CrashPointTrigger(cluster, context, sides.shared[0], fault)
     trap.spring(lambda has_fired: context.load.compact(TWO_COMPACTIONS, until=has_fired))
     context.continue_without(sides.near)
 
@@ -155,7 +155,7 @@ def crash_while_starting(cluster: Cluster, context: RoundContext, fault: str) ->
     cluster.wait_for_writes(10)
     context.load.compact(context.rng.choice((0, 0, 1.3, 5)))
     node = sides.shared[0]
-    trap = Trap(cluster, context, node, fault)
+    trap = CrashPointTrigger(cluster, context, node, fault)
     trap.spring(lambda has_fired: rejoin(cluster, node, has_fired), prepare=lambda: cluster.begin(Crash(node)))
     context.continue_without(sides.near)
 
@@ -175,7 +175,7 @@ def crash_while_catching_up(cluster: Cluster, context: RoundContext, fault: str)
         context.partition(context.divide(node).far)
         rejoin(cluster, node, has_fired)
 
-    trap = Trap(cluster, context, node, fault)
+    trap = CrashPointTrigger(cluster, context, node, fault)
     lags: list[Lag] = []
     trap.spring(catch_up, prepare=lambda: lags.append(fall_behind(cluster, context, node)))
     if fault == "power_loss" and context.chance(0.75, "reset"):
@@ -224,7 +224,7 @@ def all_crash_while_compacting(cluster: Cluster, context: RoundContext) -> None:
     sides = context.divide()
     context.partition(sides.far)
     cluster.wait_for_writes()
-    trap = Trap(cluster, context, sides.leader, "crash")
+    trap = CrashPointTrigger(cluster, context, sides.leader, "crash")
     trap.spring(lambda has_fired: context.load.compact(TWO_COMPACTIONS, until=has_fired))
     cluster.begin(Crash(cluster.nodes))
     up_to_date = [*sides.shared, *sides.near[1:]]  # They could hide what the leader has lost.

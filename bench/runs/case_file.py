@@ -14,7 +14,7 @@ from bench.runs.manifest import RunKind
 from bench.scenarios.known_bugs import BUGS
 from bench.systems.spec import SystemSpec
 from bench.workloads import WORKLOADS
-from bench.workloads.own import OWN
+from bench.workloads.custom import OWN
 from faults.errors import UserError, require_known
 
 

@@ -19,7 +19,7 @@ AnyCheck = Callable[[Evidence], CheckResult | list[CheckResult]]
 """A built-in check may return a list of results, such as one for each kind of crash. A user's check returns one."""
 
 
-class Use(Enum):
+class CheckScope(Enum):
     EVERY_RUN = auto()
     ON_REQUEST = auto()
     """Only a test that names the check in its `checks` has it."""
@@ -29,7 +29,7 @@ class Use(Enum):
 
 class CheckRow(NamedTuple):
     check: AnyCheck
-    use: Use = Use.EVERY_RUN
+    use: CheckScope = CheckScope.EVERY_RUN
     visibility: Visibility = Visibility.BLACK_BOX
     """The access to the nodes that the check needs."""
 
@@ -47,18 +47,18 @@ def table(of_workload: Iterable[Check], of_test: Iterable[Check]) -> list[CheckR
         CheckRow(views.views_converge),
         CheckRow(operators.operator_requests_succeed),
         *map(CheckRow, of_test),
-        CheckRow(fault_coverage.some_fault_hit, Use.ON_REQUEST),
+        CheckRow(fault_coverage.some_fault_hit, CheckScope.ON_REQUEST),
         CheckRow(fault_coverage.faults_hit),
         CheckRow(fault_coverage.no_bench_failure),
         CheckRow(checklist.recovery_checks_pass),
         CheckRow(availability.enough_operations_succeed),
-        CheckRow(fault_coverage.unfollowed_calls, Use.LISTS_SKIPPED),
-        CheckRow(unrecorded.keys_of_other_clients, Use.LISTS_SKIPPED),
-        CheckRow(client_errors.client_errors, Use.LISTS_SKIPPED),
-        CheckRow(fault_coverage.without_packet_drops, Use.LISTS_SKIPPED),
-        CheckRow(fault_coverage.half_closes, Use.LISTS_SKIPPED),
-        CheckRow(liveness.stalls_of_the_bench, Use.LISTS_SKIPPED),
-        CheckRow(fault_coverage.unreached_rounds, Use.LISTS_SKIPPED),
+        CheckRow(fault_coverage.unfollowed_calls, CheckScope.LISTS_SKIPPED),
+        CheckRow(unrecorded.keys_of_other_clients, CheckScope.LISTS_SKIPPED),
+        CheckRow(client_errors.client_errors, CheckScope.LISTS_SKIPPED),
+        CheckRow(fault_coverage.without_packet_drops, CheckScope.LISTS_SKIPPED),
+        CheckRow(fault_coverage.half_closes, CheckScope.LISTS_SKIPPED),
+        CheckRow(liveness.stalls_of_the_bench, CheckScope.LISTS_SKIPPED),
+        CheckRow(fault_coverage.unreached_rounds, CheckScope.LISTS_SKIPPED),
     ]
 
 

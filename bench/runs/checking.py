@@ -24,15 +24,15 @@ from bench.core.operations import Access, Operation
 from bench.core.timeline import FaultArmed, FaultBegan, FaultEnded
 from bench.core.verdict import Check, CheckResult, Verdict, Visibility, by_precedence, combined
 from bench.core.workload import Workload
-from bench.runs.check_table import BUILT_IN_CHECKS, OF_WORKLOADS, AnyCheck, Use, table
+from bench.runs.check_table import BUILT_IN_CHECKS, OF_WORKLOADS, AnyCheck, CheckScope, table
 from bench.runs.manifest import RunKind
 from bench.runs.store import CheckResults, RunState, StoredRun
 from bench.user_code.timeouts import Limit, TimeLimitError, time_limit, time_limits
 from bench.user_code.tracebacks import line_of, user_traceback
 from bench.workloads import WORKLOADS, Provider, default_workload, supported_workloads
+from bench.workloads.custom import OWN_CHECK
 from bench.workloads.key_value import CLIENTS
 from bench.workloads.key_value.unrecorded import without_foreign_reads
-from bench.workloads.own import OWN_CHECK
 from bench.workloads.queue import no_message_is_lost
 
 LIMIT_S = 120.0
@@ -64,7 +64,7 @@ def checks_of_run(own: Iterable[Check], visibility: Visibility, workload: Worklo
     """
     own = tuple(own)
     rows = table(workload.all_checks if workload else (), own)
-    checks = list(dict.fromkeys(row.check for row in rows if row.use is Use.EVERY_RUN))
+    checks = list(dict.fromkeys(row.check for row in rows if row.use is CheckScope.EVERY_RUN))
     if some_fault_hit in own and faults_hit not in own:
         checks.remove(faults_hit)
     if visibility is Visibility.BLACK_BOX:
@@ -97,7 +97,7 @@ def check_all(checks: Iterable[AnyCheck], evidence: Evidence, run: RunCheck | No
     without_data = [NO_DATA] if is_without_data(evidence) else []
     if without_data:
         checks = tuple(check for check in checks if check not in CHECKS_OF_DATA)
-    skipped = [row.check for row in BUILT_IN_CHECKS.values() if row.use is Use.LISTS_SKIPPED]
+    skipped = [row.check for row in BUILT_IN_CHECKS.values() if row.use is CheckScope.LISTS_SKIPPED]
     results = [
         *_results_of(checks, evidence, run),
         *_other_workloads(evidence, checks),

@@ -10,19 +10,19 @@ from bench.checkers.fault_coverage import coverage_of
 from bench.core.case import PROFILES, Case, Rounds, Settings
 from bench.core.evidence import Evidence
 from bench.core.steps import Administer, Inject, Restart, Send, Spawn, Step, Steps
-from bench.core.timeline import Commanded, UnrecordedRequest
+from bench.core.timeline import UnrecordedRequest, UserCommand
 from bench.core.verdict import CheckResult, Verdict, first_violation
 from bench.core.violation import StoredViolation
 from bench.round_engine.modifiers import MODIFIERS
 from bench.rounds import ROUNDS
 from bench.runs import case_file, checking, interactive, store
 from bench.runs.manifest import Manifest, RunKind
-from bench.runs.recurrence import stored_violation
+from bench.runs.reproduction import stored_violation
 from bench.runs.store import StoredRun
-from bench.steps.as_test import write_rounds, write_steps, write_test
+from bench.steps.codegen import write_rounds, write_steps, write_test
 from bench.systems.spec import DEFAULT_SYSTEM
+from bench.workloads.custom import OWN
 from bench.workloads.key_value.linearizability import linearizable
-from bench.workloads.own import OWN
 from faults.errors import UserError
 from faults.phrases import counted
 
@@ -115,7 +115,7 @@ def as_test(run: StoredRun, file: Path | None = None) -> GeneratedTest:
 
 
 def _lacks_requests(evidence: Evidence) -> bool:
-    recorded = {command.request_number for command in evidence.records(Commanded)}
+    recorded = {command.request_number for command in evidence.records(UserCommand)}
     return any(request.number not in recorded for request in evidence.records(UnrecordedRequest))
 
 

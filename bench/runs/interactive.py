@@ -8,7 +8,7 @@ from bench.core.steps import Steps
 from bench.core.verdict import first_violation
 from bench.runs import checking, store
 from bench.runs.manifest import RunKind
-from bench.runs.recurrence import stored_violation
+from bench.runs.reproduction import stored_violation
 from bench.runs.store import StoredRun
 from bench.steps.derivation import derive_steps
 from faults.errors import UserError

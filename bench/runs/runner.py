@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from bench import PROGRAM
-from bench.backend import lookout
+from bench.backend import fail_fast
 from bench.checkers.client_errors import unless_client_error
 from bench.checkers.fault_coverage import coverage_of
 from bench.checkers.notes import with_notes
@@ -23,7 +23,16 @@ from bench.core.case import Case, Rounds
 from bench.core.coverage import Coverage
 from bench.core.errors import FailFastError, UnsupportedError, WaitTimeoutError
 from bench.core.evidence import Evidence
-from bench.core.timeline import Occasion, Record, RecoveryBegan, Remark, RoundsStopped, StacksDumped, StopCause, select
+from bench.core.timeline import (
+    DumpReason,
+    Record,
+    RecoveryBegan,
+    Remark,
+    RoundsStopped,
+    StacksDumped,
+    StopCause,
+    select,
+)
 from bench.core.verdict import (
     CheckResult,
     Verdict,
@@ -282,7 +291,7 @@ class Session:
                 self._probes = ServiceProbes(self._backend, workload, self._cluster.background_clients)
                 self._running.enter_context(self._backend.repeating(self._probes.poll_s, self._probes.poll))
             if self._keeps_faults:
-                self._backend.stacks.dump(Occasion.HEALTH)
+                self._backend.stacks.dump(DumpReason.HEALTH)
             self._watch()
 
     def _report_slow_start(self, record: Record) -> None:
@@ -307,11 +316,13 @@ class Session:
     def _watch(self) -> None:
         spec = self._spec
         backend = self._backend
-        policy = lookout.Policy(self._find, self._is_wanted, self._announce, self._decides, self._keeps_faults)
-        backend.lookout.watch(policy)
+        policy = fail_fast.FailFastPolicy(
+            self._find, self._is_wanted, self._announce, self._decides, self._keeps_faults
+        )
+        backend.fail_fast.watch(policy)
         if spec.manifest.backend == "live" and (spec.announce or spec.is_wanted or self._keeps_faults):
-            self._running.enter_context(backend.repeating(lookout.POLL_S, backend.lookout.look_if_due))
-        self._running.callback(backend.lookout.stop)
+            self._running.enter_context(backend.repeating(fail_fast.POLL_S, backend.fail_fast.look_if_due))
+        self._running.callback(backend.fail_fast.stop)
 
     def _find(self, evidence: Evidence, since_s: float) -> list[CheckResult]:
         spec = self._spec
@@ -341,7 +352,7 @@ class Session:
             return []
         with backend.processes.faults.lock:  # A dump that is under way holds it.
             dumps = [dump for dump in select(backend.timeline, StacksDumped) if dump.at_s >= (found.at_s or 0.0)]
-            return dumps or backend.stacks.dump(Occasion.OUTAGE)
+            return dumps or backend.stacks.dump(DumpReason.OUTAGE)
 
     def _decides(self, found: CheckResult) -> bool:
         if self._spec.is_wanted:  # That violation may still come.
@@ -397,7 +408,7 @@ class Session:
                 elif self._probes and not outcome.verdict.exit_status:
                     self._probes.outwait_patience()
                 if not backend.diagnoses:  # A certain failure shortens the recovery phase.
-                    backend.lookout.look()
+                    backend.fail_fast.look()
                 recovery.run()
             backend.check_clients()
         self._is_recovery_due = (
@@ -419,7 +430,7 @@ class Session:
 
     def mark_end(self) -> None:
         """Record the time at which the run ends, and the hits of the faults that are still active."""
-        self._backend.lookout.stop()
+        self._backend.fail_fast.stop()
         self._is_recovery_due = False
         if not self._start_error:
             with self._phase(Phase.STOP):

@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from bench.runs import store
-from bench.runs.recurrence import retry
+from bench.runs.reproduction import retry
 from bench.runs.runner import Run
 from bench.systems.spec import SystemSpec
 from faults.errors import UserError

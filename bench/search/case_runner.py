@@ -16,7 +16,7 @@ from bench.core.violation import StoredViolation
 from bench.recovery.phase import RecoveryMode
 from bench.report.brief import early_brief
 from bench.runs import store
-from bench.runs.recurrence import REPRODUCTION_ATTEMPTS, find_in, retry
+from bench.runs.reproduction import REPRODUCTION_ATTEMPTS, find_in, retry
 from bench.runs.runner import OnFailure, Run, run_case
 from bench.search.case_result import CaseResult
 from bench.search.context import CHECKS, CaseEvent, SearchContext

@@ -14,7 +14,7 @@ from bench.live.capabilities import why_unsupported_here
 from bench.rounds import ROUNDS, Round
 from bench.rounds.observations import GETS_SNAPSHOT
 from bench.search.selection import faults_of
-from bench.systems.protocol import Obstacle
+from bench.systems.protocol import MissingCapability
 from bench.systems.spec import SystemSpec
 from faults.phrases import counted, listed
 
@@ -158,12 +158,12 @@ def impossible(system: SystemSpec, name: str, needs: Collection[str], left_out: 
     is_in_config = True
     for need in needs:
         if reason := why_unsupported_here(need, system):
-            obstacles.append(Obstacle(reason, _change_outside_config(need)))
+            obstacles.append(MissingCapability(reason, _change_outside_config(need)))
             is_in_config = False
         elif obstacle := definition.obstacle(need):
             obstacles.append(obstacle)
     if any(need in left_out for need in needs):
-        obstacles.append(Obstacle("left out by --faults", "search without --faults"))
+        obstacles.append(MissingCapability("left out by --faults", "search without --faults"))
         is_in_config = False
     if not obstacles:
         return None

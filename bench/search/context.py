@@ -164,7 +164,7 @@ class SearchRoundRunner(RoundRunner):
         self._cluster.on_long_wait = self._on_long_wait
         self._backend.timeline.record(RoundsPlanned(self._cluster.now_s, 1))
         for name, point in search.points:
-            self._experience.crash_points[name][point] += 1
+            self._stats.crash_points[name][point] += 1
         # The recovery phase kills all nodes, and waits for their start, their election and the final reads.
         recovery_s = 1 + self._start_s + 2 * self._election_s + self._clients.final_reads_s
         worthwhile_s = (self._start_s + recovery_s) / OVERHEAD_SHARE
@@ -214,18 +214,18 @@ class SearchRoundRunner(RoundRunner):
     @property
     def _is_ignored(self) -> bool:
         """Whether there are violations, and the search has ignored all of them."""
-        names = {str(found.signature) for found in self._lookout.violations}
+        names = {str(found.signature) for found in self._fail_fast.violations}
         return bool(names and names.issubset(self._search.ignored))
 
     def _on_long_wait(self) -> None:
-        self._lookout.look_if_due()
+        self._fail_fast.look_if_due()
         may_have_failed = self._verdict or not self._cluster.injector.active()
         if may_have_failed and not self._is_ignored and time.time() >= self._search.ends_at:
             self._report(
                 RECOVERY
             )  # No round follows. A search that is overdue interrupts a round, but no recovery phase.
         # After an outage, the cluster must get its time to return, or nothing would be read back.
-        is_final = self._lookout.certain == self._lookout.violations and self._verdict is not Verdict.OUTAGE
+        is_final = self._fail_fast.certain == self._fail_fast.violations and self._verdict is not Verdict.OUTAGE
         if is_final and self._is_ignored:
             self._cluster.on_long_wait = None
             raise WaitTimeoutError(f"gave up a wait, because the run was already {self._verdict}")
@@ -234,7 +234,7 @@ class SearchRoundRunner(RoundRunner):
         """Report to the search that an activity begins, or has taken `seconds`."""
         search = self._search
         event = CaseEvent(self._backend.plan.seed, activity, seconds=seconds, pair=pair)
-        counting = (found for found in self._lookout.violations if str(found.signature) not in search.ignored)
+        counting = (found for found in self._fail_fast.violations if str(found.signature) not in search.ignored)
         if worst := next(counting, None):
             event = event._replace(verdict=worst.verdict, is_known=search.has_found(str(worst.signature)))
         search.report(event)

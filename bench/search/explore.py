@@ -24,7 +24,7 @@ from bench.search.context import CaseEvent, SearchContext
 from bench.search.dask_cluster import dask_workers, why_incompatible
 from bench.search.order import Order
 from bench.search.pool import POLL_S, WorkerPool
-from bench.search.progress import Activities, Totals
+from bench.search.progress import RoundProgress, Totals
 from bench.search.remote import RemoteRunner, receive
 from bench.search.search_result import SearchResult, read
 from bench.search.seeds import Ranges, count, difference, ranges_of, union
@@ -81,7 +81,7 @@ class Search:
 
         self.done_earlier = self.result.done
         self.to_run = () if self.has_stopped else difference(self.result.seeds, self.done_earlier)
-        self.activities = Activities(dict(self.result.rounds_run))
+        self.activities = RoundProgress(dict(self.result.rounds_run))
         self.totals = Totals()
         self.proven: dict[str, CaseEvent] = {}
         """The violations that running cases have reported, by name. Their results come later."""

@@ -13,7 +13,7 @@ LONG_RUN_S = 20.0
 """Progress shows the time of a round that takes longer than this, because its cluster may have stalled."""
 
 
-class Activities:
+class RoundProgress:
     """The rounds of the cases, as far as their events have been read. `earlier` are those before --resume."""
 
     def __init__(self, earlier: Executions) -> None:

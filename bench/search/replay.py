@@ -12,7 +12,7 @@ from bench.report.console import console, print_lines, write_report
 from bench.report.progress import showing
 from bench.runs import case_file
 from bench.runs.folders import runs_path
-from bench.runs.recurrence import SKIP, Recurrence
+from bench.runs.reproduction import SKIP, Reproduction
 from bench.runs.runner import Run
 from bench.search.case_result import CaseResult
 from bench.search.case_runner import CaseRunner
@@ -41,7 +41,9 @@ def stack_hooks(out: Console, case: Case, earlier: Verdict | None) -> Iterator[b
         yield is_added
 
 
-def decide(out: Console, runner: CaseRunner, case: Case, recurrence: Recurrence, attempts: int | None) -> Iterator[Run]:
+def decide(
+    out: Console, runner: CaseRunner, case: Case, reproduction: Reproduction, attempts: int | None
+) -> Iterator[Run]:
     """Yield the attempts for an answer. One with stack hooks cannot show a fix, so only an extra first one gets them."""
 
     def run_once(tried: Case) -> Run:
@@ -55,17 +57,17 @@ def decide(out: Console, runner: CaseRunner, case: Case, recurrence: Recurrence,
     assert case.violation is not None
     with stack_hooks(out, case, None if attempts else Verdict(case.violation.verdict)) as is_added:
         if is_added:
-            yield recurrence.add(run_once(case))
+            yield reproduction.add(run_once(case))
     if attempts:
-        yield from map(recurrence.add, try_case(out, runner, case, attempts))
-        yield from recurrence.confirm(run_once)
+        yield from map(reproduction.add, try_case(out, runner, case, attempts))
+        yield from reproduction.confirm(run_once)
     else:
-        yield from recurrence.settle(run_once)
+        yield from reproduction.settle(run_once)
 
 
-def exit_status(runs: Iterable[Run], recurrence: Recurrence | None, *, is_known_to_fail: bool) -> int:
-    if recurrence:
-        return recurrence.exit_status
+def exit_status(runs: Iterable[Run], reproduction: Reproduction | None, *, is_known_to_fail: bool) -> int:
+    if reproduction:
+        return reproduction.exit_status
     verdict = worst(run.verdict for run in runs)
     if is_known_to_fail and not verdict.is_failure:
         return SKIP

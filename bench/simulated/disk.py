@@ -28,7 +28,7 @@ class DiskError(Exception):
     """A failed write. Nothing was persisted, and the node must stop."""
 
 
-class Save(msgspec.Struct, frozen=True):
+class DiskWrite(msgspec.Struct, frozen=True):
     hard_state: HardState | None
     entries: tuple[Entry, ...]
     snapshot: Snapshot | None = None
@@ -44,7 +44,7 @@ class Content:
     base_index: int = 0
     base_term: int = 0
 
-    def apply(self, write: Save) -> None:
+    def apply(self, write: DiskWrite) -> None:
         if write.hard_state is not None:
             self.hard_state = write.hard_state
         if write.snapshot is not None:
@@ -70,7 +70,7 @@ class SimulatedDisk:
     def __init__(self, rng: random.Random) -> None:
         self._rng = rng
         self._synced = Content()
-        self._pending: Save | None = None
+        self._pending: DiskWrite | None = None
         self.extra_s = 0.0
         """Latency added to every fsync."""
         self.full = False
@@ -79,7 +79,7 @@ class SimulatedDisk:
         self.transactional = True
         """If False, a torn write stores a prefix of its entries but not its hard state. Snapshots stay atomic."""
 
-    def begin(self, write: Save) -> float:
+    def begin(self, write: DiskWrite) -> float:
         """Start a write and return its duration in seconds. Raises DiskError."""
         if self.full:
             raise DiskError(NO_SPACE)
@@ -94,7 +94,7 @@ class SimulatedDisk:
             latency_s += MAX_SPIKE_S * self._rng.random()
         return self.extra_s + latency_s
 
-    def sync(self) -> Save:
+    def sync(self) -> DiskWrite:
         """Complete the pending write and return it."""
         write, self._pending = self._pending, None
         assert write is not None
@@ -113,7 +113,7 @@ class SimulatedDisk:
     def compact(self, first_kept: int) -> None:
         self._synced.compact(first_kept)
 
-    def crash(self, *, torn: bool = False) -> Save | None:
+    def crash(self, *, torn: bool = False) -> DiskWrite | None:
         """Crash and return the part of the pending write that became durable, if any.
 
         Without `torn`, the whole write survives with probability 1/2.
@@ -126,7 +126,7 @@ class SimulatedDisk:
             if self.transactional or write.snapshot is not None:
                 return None
             kept = self._rng.randint(0, len(write.entries))
-            write = Save(None, write.entries[:kept])
+            write = DiskWrite(None, write.entries[:kept])
         elif is_lost:
             return None
         self._synced.apply(write)

@@ -7,7 +7,7 @@ from bench.core.operations import Response
 from bench.simulated import requests
 from bench.simulated.digest import RunDigest
 from bench.simulated.engine import Engine
-from bench.simulated.network import Bounds, SimulatedNetwork
+from bench.simulated.network import BufferLimits, SimulatedNetwork
 from bench.simulated.observer import Observer
 from bench.simulated.requests import ClientCall
 from bench.text.events import Event
@@ -33,7 +33,7 @@ class Environment:
         """The node for each current or former HTTP address."""
         self.addresses: dict[str, frozenset[str]] = {}
         """The Raft addresses that route to each node."""
-        bounds = Bounds(settings.node.unanswered_bytes, settings.node.waiting_messages)
+        bounds = BufferLimits(settings.node.unanswered_bytes, settings.node.waiting_messages)
         self.network = SimulatedNetwork(self.engine, names, self._on_fault, bounds)
         self._outstanding: dict[int, ClientCall] = {}
 

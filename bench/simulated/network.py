@@ -54,7 +54,7 @@ class Envelope(msgspec.Struct, frozen=True, gc=False):
     messages: tuple[AnyMessage]
 
 
-class Bounds(NamedTuple):
+class BufferLimits(NamedTuple):
     """A link's buffer limits, as in `node.transport`."""
 
     unanswered_bytes: int = 1024 * 1024
@@ -120,7 +120,7 @@ class SimulatedLink:
     engine: Engine
     link: Link
     random: Callable[[], float]
-    bounds: Bounds | None = None
+    bounds: BufferLimits | None = None
     receive: Receive = field(init=False)
     notify_sender: Receive = _ignore
     """Delivers `ConnectionChanged` and `PeerUnreachable` to the sending node."""
@@ -250,7 +250,7 @@ class SimulatedNetwork:
         engine: Engine,
         nodes: Iterable[str],
         on_change: Callable[[Collection[str]], None],
-        bounds: Bounds | None = None,
+        bounds: BufferLimits | None = None,
     ) -> None:
         """Create all links. `bounds` limits the peer links, which are unbounded by default.
 

@@ -9,7 +9,7 @@ from collections.abc import Sequence
 from bench.core.evidence import TraceRecord
 from bench.core.operations import Response
 from bench.simulated.clock import DriftingClock
-from bench.simulated.disk import Content, Save
+from bench.simulated.disk import Content, DiskWrite
 from bench.simulated.requests import ClientCall
 from node.client_requests import ClientResponse
 from node.machine.kv import KeyValueStore, Result
@@ -47,7 +47,7 @@ class Observer:
     def stepped(self, name: str, raft: Raft, effects: Effects, at_s: float, inbox: Sequence[PeerItem] = ()) -> None:
         """Handle a step before its effects are persisted or sent. `inbox` is its input from peers, in order."""
 
-    def saved(self, name: str, write: Save, at_s: float) -> None:
+    def saved(self, name: str, write: DiskWrite, at_s: float) -> None:
         """Handle a completed fsync. Its `entries` replace the log from their first index on.
 
         With a `snapshot` from the leader, `entries` replace the whole log.

@@ -13,7 +13,7 @@ from dataclasses import dataclass, field
 from typing import Any, Protocol
 
 from bench.simulated.clock import DriftingClock
-from bench.simulated.disk import DiskError, Save, SimulatedDisk
+from bench.simulated.disk import DiskError, DiskWrite, SimulatedDisk
 from bench.simulated.environment import Environment
 from bench.simulated.network import Envelope
 from bench.simulated.observer import PeerItem
@@ -151,7 +151,7 @@ class SimulatedProcess:
     def _start_fsync(self, effects: Effects) -> None:
         self._busy = True
         try:
-            took_s = self.disk.begin(Save(effects.hard_state, effects.entries, effects.snapshot))
+            took_s = self.disk.begin(DiskWrite(effects.hard_state, effects.entries, effects.snapshot))
         except DiskError as error:
             self._end(str(error))
             return

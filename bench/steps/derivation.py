@@ -15,7 +15,6 @@ from bench.core.operations import Access
 from bench.core.steps import Command, Step
 from bench.core.timeline import (
     ApplicationStopped,
-    Commanded,
     FaultArmed,
     FaultEnded,
     Signalled,
@@ -23,8 +22,9 @@ from bench.core.timeline import (
     Status,
     Stopped,
     UnrecordedResponse,
+    UserCommand,
 )
-from bench.steps.parts import Parts, renamed
+from bench.steps.node_aliases import NodeAliases, renamed
 from faults import cuts
 from faults.kinds import Cut, Pause, Shutdown, Stop, Target, Toxic
 from faults.kinds.links import OnLinks
@@ -59,7 +59,7 @@ def derive_steps(
     if not any(record.commands for record in records):
         return ()
     if records[-1].commands:  # The cluster still runs, or its bench was killed.
-        records.append(Commanded(evidence.end_s, evidence.end_s, claimants=plan.nodes))
+        records.append(UserCommand(evidence.end_s, evidence.end_s, claimants=plan.nodes))
     if shown_s <= records[-2].at_s:
         records.pop()
     derivation = _Derivation(evidence, plan, records[0].since_s, typing_s)
@@ -68,10 +68,10 @@ def derive_steps(
     return derivation.finish()
 
 
-def _with_responses(evidence: Evidence) -> Iterator[Commanded]:
+def _with_responses(evidence: Evidence) -> Iterator[UserCommand]:
     """Yield the commands, and add the outcome and its time to each request of another client."""
     responses = {response.number: response for response in evidence.records(UnrecordedResponse)}
-    for record in evidence.records(Commanded):
+    for record in evidence.records(UserCommand):
         if record.request_number is None:
             yield record
             continue
@@ -86,20 +86,20 @@ def _with_responses(evidence: Evidence) -> Iterator[Commanded]:
         yield replace(record, at_s=response.at_s if response else record.at_s, commands=(command,))
 
 
-def _as_command(signalled: Signalled, evidence: Evidence) -> Commanded:
+def _as_command(signalled: Signalled, evidence: Evidence) -> UserCommand:
     """Return a signal from outside as the command with the same effect, and with the last leader before it."""
     command = steps.command_of_signal(signalled.node, signalled.signal)
-    commanded = list(evidence.records(Commanded))
+    commanded = list(evidence.records(UserCommand))
     sent_s = signalled.at_s
     if isinstance(command, steps.Inject) and isinstance(command.fault, Shutdown):
         earlier_s = [record.at_s for record in commanded if record.at_s < sent_s]
         sent_s = max([sent_s - HANDOVER_S, *earlier_s])
-    observed = with_state(Commanded(signalled.at_s, signalled.at_s, (command,)), evidence, sent_s)
+    observed = with_state(UserCommand(signalled.at_s, signalled.at_s, (command,)), evidence, sent_s)
     has_one_leader = any(record.leader for record in commanded)
     return observed if has_one_leader else replace(observed, leader=None)
 
 
-def with_state(record: Commanded, evidence: Evidence, known_s: float) -> Commanded:
+def with_state(record: UserCommand, evidence: Evidence, known_s: float) -> UserCommand:
     """Add the leader to a command that nobody has typed, from the statuses until `known_s`."""
     membership = Membership.of(evidence.until(known_s))
     faults = _Faults(disturbances(evidence), record.since_s, membership.members)
@@ -107,7 +107,7 @@ def with_state(record: Commanded, evidence: Evidence, known_s: float) -> Command
     return replace(record, leader=leader, claimants=tuple(membership))
 
 
-def _never_fired(record: Commanded, evidence: Evidence) -> bool:
+def _never_fired(record: UserCommand, evidence: Evidence) -> bool:
     """Return whether the command armed a fault that was cancelled before its trigger."""
     armed = {fault.number for fault in evidence.records(FaultArmed) if record.since_s <= fault.at_s <= record.at_s}
     ends = (end for end in evidence.records(FaultEnded) if end.number in armed and end.targets)
@@ -116,7 +116,7 @@ def _never_fired(record: Commanded, evidence: Evidence) -> bool:
 
 def _fixed_nodes(evidence: Evidence, plan: Plan) -> list[str]:
     """Return the spares and the nodes of another role than the leader's. Without a single leader, return all nodes."""
-    leader = next((record.leader for record in evidence.records(Commanded) if record.leader), None)
+    leader = next((record.leader for record in evidence.records(UserCommand) if record.leader), None)
     if leader is None:
         return list(plan.nodes)
     roles = {start.node: start.role for start in evidence.records(Started)}
@@ -167,8 +167,8 @@ class _Derivation:
         self._statuses = list(evidence.records(Status))
         self._reports_progress = any(status.applied_index for status in self._statuses)
         self._steps: list[Step] = []
-        self._parts = Parts(plan.nodes, _fixed_nodes(evidence, plan), self._steps.append)
-        self._previous = Commanded(since_s, since_s)
+        self._parts = NodeAliases(plan.nodes, _fixed_nodes(evidence, plan), self._steps.append)
+        self._previous = UserCommand(since_s, since_s)
         self._leader: str | None = None
         """The last node that got a leader's part."""
         self._is_vacant = False
@@ -191,7 +191,7 @@ class _Derivation:
     def _has_clients(self) -> bool:
         return self._load is not None or self._has_application
 
-    def add(self, record: Commanded, next_s: float) -> None:
+    def add(self, record: UserCommand, next_s: float) -> None:
         """Add the waits before a command, and then the command. The next one began at `next_s`."""
         faults = _Faults(self._periods, record.since_s, self._plan.members)
         pause_s = max(0.0, record.since_s - self._previous.at_s)
@@ -218,7 +218,7 @@ class _Derivation:
 
     # Pauses
 
-    def _await_leadership(self, record: Commanded, faults: _Faults, pause_s: float) -> None:
+    def _await_leadership(self, record: UserCommand, faults: _Faults, pause_s: float) -> None:
         old = self._leader
         if any(stop.node == old and self._previous.since_s <= stop.at_s < record.since_s for stop in self._stops):
             self._is_vacant = True
@@ -243,13 +243,13 @@ class _Derivation:
         self._is_vacant = False
         self._singled_out.add(leader)
 
-    def _since_election_s(self, record: Commanded) -> float:
+    def _since_election_s(self, record: UserCommand) -> float:
         """Return the time for which the leader before a command had been reporting that role."""
         own = [status for status in self._statuses if status.node == record.leader and status.at_s <= record.since_s]
         leading = list(itertools.takewhile(lambda status: status.role == "Leader", reversed(own)))
         return record.since_s - leading[-1].at_s if leading else math.inf
 
-    def _await_followers(self, record: Commanded, faults: _Faults) -> None:
+    def _await_followers(self, record: UserCommand, faults: _Faults) -> None:
         # Behind a cut or a toxic, or under load, the nodes agree only by chance.
         if record.has_converged and not (faults.cut or faults.has_toxic or self._has_clients):
             if self._is_recovering or (self._awaits_replication(record) and self._reports_progress):
@@ -261,10 +261,10 @@ class _Derivation:
                 if node not in self._previous.followers and faults.is_unaffected(node):
                     self._steps.append(steps.AwaitCatchUp(self._parts.of(node)))
 
-    def _awaits_replication(self, record: Commanded) -> bool:
+    def _awaits_replication(self, record: UserCommand) -> bool:
         return self._is_replicating and not all(map(_is_write, record.commands))
 
-    def _wait(self, record: Commanded, faults: _Faults, pause_s: float) -> None:
+    def _wait(self, record: UserCommand, faults: _Faults, pause_s: float) -> None:
         is_quiet = not (faults.targets or self._has_clients or self._is_recovering)
         if is_quiet and (pause_s < MAX_WAIT_S or not record.commands):
             if not self._awaits_replication(record):
@@ -278,7 +278,7 @@ class _Derivation:
         elif round(pause_s, 1):
             self._steps.append(steps.Wait(round(pause_s, 1), writes=self._writes_due(record, faults, pause_s)))
 
-    def _writes_due(self, record: Commanded, faults: _Faults, pause_s: float) -> int:
+    def _writes_due(self, record: UserCommand, faults: _Faults, pause_s: float) -> int:
         """Return the writes of the pause before a command that any correct system acknowledges, sooner or later."""
         if self._load is None or not any(map(faults.is_unaffected, self._plan.members)):
             return 0
@@ -287,7 +287,7 @@ class _Derivation:
             return min(made, 1)
         return min(made, math.ceil(self._load.clients * self._load.rate_per_s * pause_s))
 
-    def _times_a_command(self, record: Commanded) -> bool:
+    def _times_a_command(self, record: UserCommand) -> bool:
         """Return whether even a short pause matters: it is all the time that a fault or a pending request gets."""
         if self._has_application:  # It takes time to start, and to notice each fault.
             return True
@@ -327,7 +327,7 @@ class _Derivation:
                 return parts.__getitem__
         return self._parts.of
 
-    def _generalized(self, command: Command, record: Commanded, faults: _Faults) -> Command:
+    def _generalized(self, command: Command, record: UserCommand, faults: _Faults) -> Command:
         """Return the command in the form that depends least on this run's nodes and timing."""
         match command:
             case steps.Inject(fault=fault):

@@ -20,7 +20,7 @@ from bench.core.case import Case
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, AdminRequest, Invoke, Operation
 from bench.core.steps import Command, Step
-from bench.core.timeline import Commanded, FaultArmed, FaultBegan, FaultEnded, RoundEnded, Status, Triggered
+from bench.core.timeline import FaultArmed, FaultBegan, FaultEnded, RoundEnded, Status, Triggered, UserCommand
 from bench.core.verdict import Anomaly, CheckResult, Verdict, signature
 from bench.steps.derivation import REPLICATION_S, derive_steps, with_state
 from bench.workloads.key_value.requests import Freshness, Get, Put
@@ -75,7 +75,7 @@ def candidate_steps(result: CheckResult, evidence: Evidence, case: Case) -> Iter
     if result.verdict is Verdict.INVALID:
         loads[RACE_S] = structs.replace(clients, rate_per_s=max(clients.rate_per_s, RACE_RATE_PER_S))
     for lead_s, start in loads.items():
-        load = Commanded(first_s - lead_s, first_s - lead_s, (start,))
+        load = UserCommand(first_s - lead_s, first_s - lead_s, (start,))
         if signature(result).symptom in LOADS:
             stalled_s = result.since_s or until_s
             yield (*_timed_steps([load, *faults], stalled_s, evidence, case), steps.AwaitDeadline())
@@ -83,21 +83,21 @@ def candidate_steps(result: CheckResult, evidence: Evidence, case: Case) -> Iter
             yield _steps([load, *faults], until_s, evidence, case)
 
 
-def _faults(evidence: Evidence) -> Iterator[Commanded]:
+def _faults(evidence: Evidence) -> Iterator[UserCommand]:
     """Yield the start and the end of each fault. One that a trigger has begun now begins at that time."""
     began: dict[int, AnyFault] = {}
     periods = fault_periods(evidence.timeline)
     for record in evidence.timeline:
         if isinstance(record, FaultBegan):
             began[record.number] = _with_nodes(record)
-            yield Commanded(record.at_s, record.at_s, (steps.Inject(began[record.number]),))
+            yield UserCommand(record.at_s, record.at_s, (steps.Inject(began[record.number]),))
         elif isinstance(record, FaultEnded) and record.number in began and not began[record.number].IS_INSTANT:
             fault = began[record.number]
             lasting = (period for period in periods if period.since_s <= record.at_s < period.until_s)
             replaced = {period.target for period in lasting if type(period.fault) is type(fault)}
             if targets := [target for target in record.targets if target not in replaced]:
                 since_s = _restart_began_s(record, evidence) if isinstance(fault, Stop) else record.at_s
-                yield Commanded(record.at_s, since_s, _ends(fault, targets))
+                yield UserCommand(record.at_s, since_s, _ends(fault, targets))
 
 
 def _restart_began_s(ended: FaultEnded, evidence: Evidence) -> float:
@@ -107,13 +107,13 @@ def _restart_began_s(ended: FaultEnded, evidence: Evidence) -> float:
     return min([ended.at_s, *started_s.values()])
 
 
-def _armed(evidence: Evidence) -> Iterator[Commanded]:
+def _armed(evidence: Evidence) -> Iterator[UserCommand]:
     for record in evidence.records(FaultArmed):
-        yield Commanded(record.at_s, record.at_s, (steps.Inject(record.fault),))
+        yield UserCommand(record.at_s, record.at_s, (steps.Inject(record.fault),))
 
 
 def _up_to_trigger(
-    faults: Sequence[Commanded], armed: Sequence[Commanded], fired: Triggered, evidence: Evidence, case: Case
+    faults: Sequence[UserCommand], armed: Sequence[UserCommand], fired: Triggered, evidence: Evidence, case: Case
 ) -> tuple[Step, ...]:
     """Return the steps for the faults that were active or armed at a trigger, and for the write that fired it."""
 
@@ -129,7 +129,7 @@ def _up_to_trigger(
     if largest is None:
         return _steps(commands, at_s + TRIGGER_S, evidence, case)
     large = Put(KEY, "." * max(1, round(size(largest), -2)))
-    commands.append(Commanded(at_s, at_s, (steps.Send(largest.node, _stored(large), how="in the background"),)))
+    commands.append(UserCommand(at_s, at_s, (steps.Send(largest.node, _stored(large), how="in the background"),)))
     # A node that has never synced loses everything in a power loss, so its first write cannot be torn.
     first = steps.Send(largest.node, _stored(Put(KEY, "1")), was_served=True, how="until a leader serves it")
     return (first, steps.Wait(REPLICATION_S), *_steps(commands, at_s + TRIGGER_S, evidence, case))
@@ -156,23 +156,23 @@ def _ends(fault: AnyFault, targets: Sequence[str | Link]) -> tuple[Command, ...]
     return (steps.Heal(links=links, only=only),) if links else tuple(steps.Heal(node, only=only) for node in nodes)
 
 
-def _operators(evidence: Evidence) -> Iterator[Commanded]:
+def _operators(evidence: Evidence) -> Iterator[UserCommand]:
     """Yield the operators' requests. One that has failed may have done harm too, but its retries are left out."""
     requests = (op for op in evidence.history if isinstance(op.request, AdminRequest))
     for _, same in itertools.groupby(requests, key=lambda op: (op.request, op.ok)):
         first, *retries = same
         for op in (first, *retries) if first.ok else (first,):
             assert isinstance(op.request, AdminRequest)
-            yield Commanded(op.completed_s, op.invoked_s, (steps.Administer(op.node, op.request, op.ok),))
+            yield UserCommand(op.completed_s, op.invoked_s, (steps.Administer(op.node, op.request, op.ok),))
 
 
-def _requests(cited: Sequence[Operation]) -> Iterator[Commanded]:
+def _requests(cited: Sequence[Operation]) -> Iterator[UserCommand]:
     """Yield the requests with a short key and short values. Any write becomes a `put`."""
     for number, op in enumerate(cited, 1):
         freshness = op.request.freshness if isinstance(op.request, Get) else Freshness.STALE
         request = Put(KEY, str(number)) if op.request.access is Access.WRITE else Get(KEY, freshness)
         send = steps.Send(op.node, _stored(request), op.ok)
-        yield Commanded(min(op.completed_s, op.invoked_s + LATE_PROOF_S), op.invoked_s, (send,))
+        yield UserCommand(min(op.completed_s, op.invoked_s + LATE_PROOF_S), op.invoked_s, (send,))
 
 
 def _clients(result: CheckResult, evidence: Evidence, case: Case, since_s: float, until_s: float) -> steps.StartClients:
@@ -185,7 +185,7 @@ def _clients(result: CheckResult, evidence: Evidence, case: Case, since_s: float
     return steps.StartClients("keys" if is_lost_key else case.workload, CLIENTS, rounded_per_s)
 
 
-def _steps(commands: Sequence[Commanded], until_s: float, evidence: Evidence, case: Case) -> tuple[Step, ...]:
+def _steps(commands: Sequence[UserCommand], until_s: float, evidence: Evidence, case: Case) -> tuple[Step, ...]:
     """Return the `_timed_steps` without the last heals, which the recovery phase makes anyway."""
     ordered = sorted(commands, key=lambda record: record.since_s)
     while ordered and all(isinstance(command, steps.Heal | steps.Restart) for command in ordered[-1].commands):
@@ -193,7 +193,7 @@ def _steps(commands: Sequence[Commanded], until_s: float, evidence: Evidence, ca
     return _timed_steps(ordered, until_s, evidence, case)
 
 
-def _timed_steps(commands: Sequence[Commanded], until_s: float, evidence: Evidence, case: Case) -> tuple[Step, ...]:
+def _timed_steps(commands: Sequence[UserCommand], until_s: float, evidence: Evidence, case: Case) -> tuple[Step, ...]:
     """Return the steps of the commands, and a wait until `until_s` unless the last one has got its response."""
     ordered = sorted(commands, key=lambda record: record.since_s)
     statuses = list(evidence.records(Status))
@@ -210,7 +210,7 @@ def _timed_steps(commands: Sequence[Commanded], until_s: float, evidence: Eviden
     return derived if has_response or wait_s <= 0 else (*derived, steps.Wait(wait_s))
 
 
-def _with_leader(record: Commanded, evidence: Evidence) -> Commanded:
+def _with_leader(record: UserCommand, evidence: Evidence) -> UserCommand:
     """Add the leader. A node that has served a write may be polled, and report that it leads, only afterwards."""
     command = record.commands[0]
     if isinstance(command, steps.Send) and command.was_served:

@@ -19,7 +19,7 @@ from bench.systems.konsul_http import (
     redirect_target,
 )
 from bench.systems.module import NodeProcess
-from bench.systems.protocol import NodePlan, Obstacle, System, SystemDefinition
+from bench.systems.protocol import MissingCapability, NodePlan, System, SystemDefinition
 from bench.systems.sessions import HttpConnection, ThreadLocalSession
 from faults.network.http_client import HttpResponse
 
@@ -55,9 +55,9 @@ class KonsulDefinition(SystemDefinition):
         "by_design": "nothing-else",
     }
 
-    def obstacle(self, need: str) -> Obstacle | None:
+    def obstacle(self, need: str) -> MissingCapability | None:
         reason = NEVER_DROPS_PEERS if need == "drops_peers" else konsul_http.why_no_function(need)
-        return Obstacle(reason) if reason else None
+        return MissingCapability(reason) if reason else None
 
 
 class KonsulSystem(System):

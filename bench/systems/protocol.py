@@ -99,7 +99,7 @@ class NodeLaunch(NamedTuple):
     """The arguments, variables and files, by a name to display."""
 
 
-class Obstacle(NamedTuple):
+class MissingCapability(NamedTuple):
     """The reason why a capability is missing."""
 
     reason: str
@@ -209,7 +209,7 @@ class SystemDefinition(abc.ABC):
         """Raise UserError if the system config lists a name as unsupported that is not `known`."""
 
     @abc.abstractmethod
-    def obstacle(self, need: str) -> Obstacle | None:
+    def obstacle(self, need: str) -> MissingCapability | None:
         """Return why live nodes lack `need` (see `bench.core.capabilities`), or None if they support it."""
 
     def why_unsupported(self, need: str) -> str | None:

@@ -71,29 +71,31 @@ class Event(NamedTuple):
         return f"{listed(sorted(self.who))} {predicate}"
 
 
-class Wording(NamedTuple):
+class EventFormat(NamedTuple):
     """A format string over a record's fields, and the kind of its event."""
 
     phrase: str
     kind: EventKind = EventKind.OTHER
 
 
-EVENTS: Mapping[str, Wording] = {
-    "start": Wording("started in term {term} with entries up to {last_index} and a vote for {voted_for}", EventKind.UP),
-    "stop": Wording("stopped", EventKind.DOWN),
-    "term": Wording("entered term {term}"),
-    "vote": Wording("voted for {candidate} in term {term}", EventKind.VOTE),
-    "role": Wording("became {role} in term {term}", EventKind.ELECTED),
-    "lease": Wording("held a lease in term {term}"),
-    "transfer": Wording("transferred leadership to {to} in term {term}"),
-    "commit": Wording("committed entries up to {commit_index} in term {term}", EventKind.COMMIT),
-    "applied": Wording("applied entries up to {index}"),
-    "membership": Wording("adopted the configuration of entry {index} (voters: {voters})"),
-    "snapshot_taken": Wording("took a snapshot of entries up to {index}"),
-    "snapshot_installed": Wording("installed a snapshot of entries up to {index}"),
+EVENTS: Mapping[str, EventFormat] = {
+    "start": EventFormat(
+        "started in term {term} with entries up to {last_index} and a vote for {voted_for}", EventKind.UP
+    ),
+    "stop": EventFormat("stopped", EventKind.DOWN),
+    "term": EventFormat("entered term {term}"),
+    "vote": EventFormat("voted for {candidate} in term {term}", EventKind.VOTE),
+    "role": EventFormat("became {role} in term {term}", EventKind.ELECTED),
+    "lease": EventFormat("held a lease in term {term}"),
+    "transfer": EventFormat("transferred leadership to {to} in term {term}"),
+    "commit": EventFormat("committed entries up to {commit_index} in term {term}", EventKind.COMMIT),
+    "applied": EventFormat("applied entries up to {index}"),
+    "membership": EventFormat("adopted the configuration of entry {index} (voters: {voters})"),
+    "snapshot_taken": EventFormat("took a snapshot of entries up to {index}"),
+    "snapshot_installed": EventFormat("installed a snapshot of entries up to {index}"),
     # Derived from several records
-    "stands": Wording("stood for election in term {term}", EventKind.CAMPAIGN),
-    "diverged": Wording("had applied a different log up to entry {index} than {nodes}", EventKind.DIVERGED),
+    "stands": EventFormat("stood for election in term {term}", EventKind.CAMPAIGN),
+    "diverged": EventFormat("had applied a different log up to entry {index} than {nodes}", EventKind.DIVERGED),
 }
 """The events of the nodes' traces."""
 CLAUSES: Mapping[str, str] = {

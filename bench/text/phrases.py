@@ -67,7 +67,7 @@ def xml_safe(text: str) -> str:
     return NOT_IN_XML.sub(lambda match: match[0].encode("unicode_escape").decode(), text)
 
 
-class Blockers(NamedTuple):
+class ElectionBlockers(NamedTuple):
     """Active faults that may prevent an election."""
 
     paused: Sequence[str] = ()
@@ -78,7 +78,7 @@ class Blockers(NamedTuple):
 HEAL_COMMANDS = {"paused": "resume", "down": "restart", "cut": "heal"}
 
 
-def no_node_has_role(role: str, nodes: Sequence[str], blockers: Blockers) -> str:
+def no_node_has_role(role: str, nodes: Sequence[str], blockers: ElectionBlockers) -> str:
     """Return the error message for a role that no node has, with likely causes and the commands that end them."""
     problem = f"there is no {role} right now"
     if causes := describe_blockers(blockers):
@@ -87,7 +87,7 @@ def no_node_has_role(role: str, nodes: Sequence[str], blockers: Blockers) -> str
     return f"{problem}; {listed(commands, 'or')}, or name one of {', '.join(nodes)}"
 
 
-def describe_blockers(blockers: Blockers) -> str:
+def describe_blockers(blockers: ElectionBlockers) -> str:
     """Describe the paused, down and partitioned nodes, grouped by state. Each cut pair appears once."""
     states: dict[str, list[str]] = defaultdict(list)
     for node in blockers.paused:

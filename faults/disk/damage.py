@@ -13,7 +13,7 @@ BLOCK_BYTES = 4096
 ZEROS = bytes(BLOCK_BYTES)
 
 
-class Damaged(NamedTuple):
+class DamagedRange(NamedTuple):
     """The damaged bytes of a file. `file` is relative to the folder."""
 
     file: str
@@ -21,7 +21,7 @@ class Damaged(NamedTuple):
     length: int
 
 
-def damage_file(folder: Path, damage: Damage, pattern: str, rng: random.Random) -> Damaged | None:
+def damage_file(folder: Path, damage: Damage, pattern: str, rng: random.Random) -> DamagedRange | None:
     """Damage one file whose name, or path within `folder`, matches the wildcard. Return None if none has any data.
 
     The damage always hits a byte that is not zero, because most of a preallocated log is never read. Larger files are
@@ -52,7 +52,7 @@ def damage_file(folder: Path, damage: Damage, pattern: str, rng: random.Random) 
             replacement = bytes([block[within] ^ bit]) if damage is Damage.FLIP else bytes(len(block))
             length = file.write(replacement)
     path.chmod(status.st_mode)
-    return Damaged(str(path.relative_to(folder)), offset, length)
+    return DamagedRange(str(path.relative_to(folder)), offset, length)
 
 
 def _matching_files(folder: Path, pattern: str) -> list[Path]:

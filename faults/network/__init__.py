@@ -1,7 +1,7 @@
 """Link faults on Toxiproxy, and the observation of sockets.
 
 * `proxies` keeps the links in the state of their faults, by two mechanisms. `firewall` drops packets, on sockets that
-  it has `borrowed` from Toxiproxy. `toxics` delays, limits, holds and refuses with Toxiproxy's own features.
+  it has `child_sockets` from Toxiproxy. `toxics` delays, limits, holds and refuses with Toxiproxy's own features.
   `backlogs` decides when it is safe to change them.
 * `datagrams` carries the UDP of connected sockets, which Toxiproxy cannot.
 * `toxiproxy` runs the servers, and `batched_http` sends them several calls at once.

@@ -22,7 +22,7 @@ from dataclasses import dataclass
 
 from faults import stalls
 from faults.links import Route
-from faults.network.borrowed import ESTABLISHED, LISTEN, SYN_SENT, TcpInfo, TcpSocket, borrow_sockets
+from faults.network.child_sockets import ESTABLISHED, LISTEN, SYN_SENT, TcpInfo, TcpSocket, borrow_sockets
 from faults.network.sockets import keepalives_due_s
 from faults.network.toxiproxy import ToxiproxyError, ToxiproxyServer
 from faults.unpatched import time

@@ -21,7 +21,7 @@ from faults.active import ActiveFaults
 from faults.host import host
 from faults.links import CLIENT, UP, Activity, Link, LinkState, Mode, Route
 from faults.network.backlogs import Backlogs
-from faults.network.borrowed import reset_on_exit
+from faults.network.child_sockets import reset_on_exit
 from faults.network.firewall import SETTLE_POLL_S, Firewall, Rules
 from faults.network.sockets import accept_queue
 from faults.network.toxics import (

@@ -9,7 +9,7 @@ from collections.abc import Callable, Iterator
 from typing import Protocol
 
 from faults.links import LOCALHOST, Address
-from faults.network.borrowed import TcpSocket
+from faults.network.child_sockets import TcpSocket
 from faults.network.listening import BACKLOG, stop_accepting
 
 CHUNK_BYTES = 1 << 16

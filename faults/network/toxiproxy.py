@@ -21,7 +21,7 @@ from faults.errors import UserError
 from faults.host import host
 from faults.links import Address, Route
 from faults.network.batched_http import HTTP_ERRORS, RESPONSE_TIMEOUT_S, Requests
-from faults.network.borrowed import LISTEN, SYN_SENT, TcpSocket, borrow_sockets, why_no_packet_drops
+from faults.network.child_sockets import LISTEN, SYN_SENT, TcpSocket, borrow_sockets, why_no_packet_drops
 from faults.network.listening import DiscardServer
 from faults.network.sockets import dialled_ports
 from faults.processes import proc

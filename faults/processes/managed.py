@@ -31,7 +31,7 @@ from faults import stalls
 from faults.host import host
 from faults.processes import proc, supervisor
 from faults.processes.private_multiprocessing import CONTEXT, Finalize, start_forkserver, wait
-from faults.processes.senders import SHELL_OFFSET, Senders
+from faults.processes.signal_monitor import SHELL_OFFSET, SignalMonitor
 from faults.processes.signals import postponed
 from faults.syscalls import seccomp
 from faults.syscalls.interceptor import SyscallInterceptor
@@ -163,7 +163,7 @@ class ManagedProcess:
         self._is_paused_by_user = False
         self.is_halted = False
         """Whether the bench has sent SIGSTOP, and has not resumed the program since."""
-        self._senders = Senders()
+        self._senders = SignalMonitor()
         self._lost_s: dict[int, float] = {}
         """When each descendant to which this process has sent a signal was first seen dead."""
         self._tree: list[int] = []

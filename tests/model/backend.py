@@ -27,7 +27,7 @@ from bench.core.case import Plan
 from bench.core.errors import WaitTimeoutError
 from bench.core.operations import Operation, Outcome, Request, Response
 from bench.core.status import DEFAULT_KEY, UNKNOWN_ROLE, NodeStatus, to_record
-from bench.core.timeline import BenchStalled, Exited, HeldBack, Killed, Ready, ShutDown, Started
+from bench.core.timeline import BenchStalled, Exited, Killed, Ready, ShutDown, Started, StartSuppressed
 from bench.core.workload import ClientState, Rate
 from bench.live.external_clients import ExternalClients
 from bench.live.joins import JoinManager
@@ -156,7 +156,7 @@ class ModelBackend(Backend):
 
     def pass_time(self, until_s: float) -> None:
         self.engine.run(max(until_s - self._stalled_s, self.engine.now + TICK_S))
-        self.lookout.raise_if_wanted()
+        self.fail_fast.raise_if_wanted()
 
     def wait_until(self, condition: Callable[[], T | None], what: str, timeout_s: float = 20.0) -> T:
         deadline_s = self.deadline_s(timeout_s * self.plan.settings.wait_factor)
@@ -290,7 +290,9 @@ class _Processes(Processes):
         if self.exists(node) or not self.faults.states[node].may_start:
             return
         if self.starts[node] and not self._backend.supports("restart"):
-            self._backend.timeline.record(HeldBack(self._backend.now_s, node, "the system cannot restart a node"))
+            self._backend.timeline.record(
+                StartSuppressed(self._backend.now_s, node, "the system cannot restart a node")
+            )
         else:
             self._nodes[node].is_up = True
             self.starts[node] += 1

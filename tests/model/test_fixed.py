@@ -13,7 +13,7 @@ from bench.core.case import Case, Settings
 from bench.core.operations import Access, Invoke
 from bench.core.steps import AwaitDeadline, Heal, Inject, Send, StartClients, Step, Steps, Wait
 from bench.recovery.phase import RecoveryMode
-from bench.runs.recurrence import SKIP, Answer, Recurrence, stored_violation, with_rate
+from bench.runs.reproduction import SKIP, ReplayOutcome, Reproduction, stored_violation, with_rate
 from bench.runs.runner import Run, run_case
 from bench.systems.stacks.hook_files import SWITCH
 from faults.kinds import Crash, Cut, FailedFsync
@@ -67,10 +67,10 @@ def kept(bug: Bug, steps: tuple[Step, ...], folder: Path) -> Case:
     return with_rate(case.with_violation(stored_violation(run.decisive, run.coverage)), [run] * 20)
 
 
-def answer(case: Case, bug: Bug | None, timing: Timing = AS_FOUND) -> Answer:
-    recurrence = Recurrence(case)
-    recurrence.add(run_once(case, bug, timing))
-    return recurrence.answer
+def answer(case: Case, bug: Bug | None, timing: Timing = AS_FOUND) -> ReplayOutcome:
+    reproduction = Reproduction(case)
+    reproduction.add(run_once(case, bug, timing))
+    return reproduction.answer
 
 
 @pytest.mark.parametrize("scale", [1, pytest.param(LONG, marks=pytest.mark.long)])
@@ -81,11 +81,11 @@ def test_only_a_fix_gives_fixed_whatever_the_timing(bug: Bug, scale: int, tmp_pa
     @sample(2, scale)
     @given(timings)
     def check(timing: Timing) -> None:
-        assert answer(case, bug, timing) is not Answer.FIXED
+        assert answer(case, bug, timing) is not ReplayOutcome.FIXED
 
     check()
-    assert answer(case, bug, Timing(timeout_scale=2 * AS_FOUND.timeout_scale)) is not Answer.FIXED
-    assert answer(case, None) is Answer.FIXED
+    assert answer(case, bug, Timing(timeout_scale=2 * AS_FOUND.timeout_scale)) is not ReplayOutcome.FIXED
+    assert answer(case, None) is ReplayOutcome.FIXED
 
 
 @pytest.mark.parametrize(
@@ -99,14 +99,14 @@ def test_only_a_fix_gives_fixed_whatever_the_timing(bug: Bug, scale: int, tmp_pa
 )
 def test_a_wait_follows_the_timing(bug: Bug, steps: tuple[Step, ...], timing: Timing, tmp_path: Path) -> None:
     case = kept(bug, steps, tmp_path)
-    assert answer(case, bug, timing) is Answer.REPRODUCED
-    assert answer(case, None, timing) is Answer.FIXED
+    assert answer(case, bug, timing) is ReplayOutcome.REPRODUCED
+    assert answer(case, None, timing) is ReplayOutcome.FIXED
 
 
 def test_an_attempt_with_stack_hooks_is_inconclusive(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     case = kept(Bug.LOSES_WRITES, STEPS[Bug.LOSES_WRITES], tmp_path)
     monkeypatch.setenv(SWITCH, "1")
-    assert answer(case, None) is Answer.INCONCLUSIVE
+    assert answer(case, None) is ReplayOutcome.INCONCLUSIVE
 
 
 @pytest.mark.parametrize("file", ["", "case.json"])

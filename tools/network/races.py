@@ -20,7 +20,7 @@ import click
 import psutil
 
 from faults.install.download import find_server
-from faults.network.borrowed import IP_MINTTL, borrow_sockets
+from faults.network.child_sockets import IP_MINTTL, borrow_sockets
 from tools.network.bench_backend import HOSTS, BenchBackend
 
 MESSAGE = struct.Struct("id")

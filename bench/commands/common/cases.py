@@ -18,7 +18,7 @@ from bench.report.console import print_lines, write_report
 from bench.report.run_view import view_of
 from bench.runs import case_file, store
 from bench.runs.folders import runs_folder, runs_path
-from bench.runs.recurrence import without_rate
+from bench.runs.reproduction import without_rate
 from bench.runs.runner import Run
 from bench.scenarios.known_bugs import FINDINGS
 from bench.search.case_runner import CaseRunner

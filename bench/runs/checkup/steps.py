@@ -12,7 +12,7 @@ from bench.core.errors import DidNotStartError, UnsupportedError, WaitTimeoutErr
 from bench.core.operations import Access
 from bench.core.status import NodeStatus, leader_among
 from bench.core.steps import Restart, StartClients, Step, Steps, StopClients, Wait
-from bench.core.timeline import NotFollowed, Record, Remark, select
+from bench.core.timeline import Record, Remark, UntrackedSyscall, select
 from bench.core.verdict import CheckResult, Verdict, by_precedence, distinct_violations, first_violation, signature
 from bench.live.backend import LiveCluster
 from bench.live.log import LAST_LINES
@@ -22,7 +22,7 @@ from bench.runs.check_table import AnyCheck
 from bench.runs.checkup.keys import KeyProbe
 from bench.runs.checkup.results import StepError, StepResult
 from bench.runs.manifest import RunKind
-from bench.runs.recurrence import find_in, retry, stored_violation, with_rate
+from bench.runs.reproduction import find_in, retry, stored_violation, with_rate
 from bench.runs.runner import Run, open_run, run_case
 from bench.runs.specs import Requirements, spec_of
 from bench.systems.config.system import ConfiguredSystem, Stage
@@ -89,7 +89,7 @@ def check_up(
                 failure = UserError(f"{result.step}: {result.summary}")
                 break
         outcome = session.end_test(failure)
-    notes = [f"{record.interface}: {record.effect}" for record in select(cluster.timeline, NotFollowed)]
+    notes = [f"{record.interface}: {record.effect}" for record in select(cluster.timeline, UntrackedSyscall)]
     replay = None
     other = None if result.violation else first_violation(session.results)
     found = result.violation or other

@@ -7,12 +7,12 @@ from typing import NamedTuple, Protocol
 from bench.core.capabilities import NEEDS_INTERCEPTOR, STOPS
 from bench.systems.config.http import templates_of
 from bench.systems.config.schema import SystemConfig
-from bench.systems.protocol import Obstacle
+from bench.systems.protocol import MissingCapability
 from bench.workloads import FUNCTIONS
 from faults.phrases import listed
 
 
-class Defined(Protocol):
+class CapabilitySource(Protocol):
     """The parts of a `Definition` that decide its capabilities."""
 
     config: SystemConfig
@@ -32,7 +32,7 @@ class Requirement(NamedTuple):
     enables: tuple[str, ...]
     advice: str
     """The message if the requirement is not met."""
-    is_met: Callable[[Defined], object] = lambda _: False
+    is_met: Callable[[CapabilitySource], object] = lambda _: False
     change: str = ""
     """The instruction that meets the requirement. Empty if it concerns the system's design."""
 
@@ -70,19 +70,19 @@ def _request(name: str) -> Requirement:
     table = f"[{name}] for HTTP, or " if hasattr(SystemConfig, name) else ""
     change = f"add {table}a function {name} in a client file"
 
-    def is_met(definition: Defined) -> bool:
+    def is_met(definition: CapabilitySource) -> bool:
         return name in templates_of(definition.config) or name in definition.functions
 
     return Requirement(f"`{name}`", (name,), f"the system config does not cover {name}; {change}", is_met, change)
 
 
-def _has_only_commands(definition: Defined) -> bool:
+def _has_only_commands(definition: CapabilitySource) -> bool:
     """Return whether the system config has nothing for which the bench must wait when it starts a cluster."""
     config = definition.config
     return not (config.client or config.put or config.actions or config.ready)
 
 
-def _may_drop_peers(definition: Defined) -> bool:
+def _may_drop_peers(definition: CapabilitySource) -> bool:
     """Return whether it is worth a wait. The members of a store with a leader are usually a fixed configuration."""
     if definition.config.forgets_after:
         return bool(definition.covered & {"members", "leader"})
@@ -208,12 +208,12 @@ REQUIREMENTS = (
 """A capability needs every row that names it. The first unmet row gives the advice."""
 
 
-def find_obstacle(definition: Defined, *needs: str) -> Obstacle | None:
+def find_obstacle(definition: CapabilitySource, *needs: str) -> MissingCapability | None:
     """Return the obstacle to the first of these capabilities that the system config lacks, or None if it has all."""
     for need in needs:
         if need in definition.config.unsupported:
-            return Obstacle(f"the system config lists {need} as unsupported")
+            return MissingCapability(f"the system config lists {need} as unsupported")
         for row in REQUIREMENTS:
             if need in row.enables and not row.is_met(definition):
-                return Obstacle(row.advice, row.change)
+                return MissingCapability(row.advice, row.change)
     return None

@@ -22,7 +22,7 @@ from bench.systems.config.schema import ACTIONS, GUARANTEES, NodeAction, SystemC
 from bench.systems.config.status import NUMBERS, QUERIES
 from bench.systems.config.templates import fields_in, fill, settings_fields
 from bench.systems.files import with_mentioned
-from bench.systems.protocol import Obstacle, SystemDefinition
+from bench.systems.protocol import MissingCapability, SystemDefinition
 from bench.systems.spec import NODE_ARGUMENTS, NODE_CONFIG, PICKS_WORKLOAD, SHIPPED
 from bench.systems.wire.http_api import HttpApi, HttpTemplate
 from bench.workloads import FUNCTIONS, VARIANTS, WORKLOADS, default_workload, served_workloads, supported_workloads
@@ -160,18 +160,18 @@ class Definition(SystemDefinition):
             )
         return known[self._picked]
 
-    def obstacle(self, need: str) -> Obstacle | None:
+    def obstacle(self, need: str) -> MissingCapability | None:
         if need == "workload":
             return None if supported_workloads(self) else find_obstacle(self, "put", "get")
         if need == "single_writes":
             workload = default_workload(self)
             if workload.write is None:
-                return Obstacle(f"the workload {workload.name} has no single writes")
+                return MissingCapability(f"the workload {workload.name} has no single writes")
             return self.obstacle("workload")
         if self._picked and need in FUNCTIONS:
             chosen = self.chosen_workload
             if chosen and need not in chosen.needs:
-                return Obstacle(f"the workload {chosen.name} does not use {need}")
+                return MissingCapability(f"the workload {chosen.name} does not use {need}")
         return find_obstacle(self, need)
 
     def follows(self, setting: str) -> bool:

@@ -20,7 +20,7 @@ from bench.core.errors import UnsupportedError
 from bench.core.operations import Outcome, Request, Response
 from bench.systems.config.threads import in_thread
 from bench.text.phrases import without_middle
-from bench.workloads.own import own_workload
+from bench.workloads.custom import own_workload
 from faults import stalls
 from faults.errors import UserCodeError, UserError
 from faults.links import Address

@@ -44,8 +44,8 @@ from bench.systems.protocol import Connection, NodeLaunch, NodePlan, System
 from bench.systems.stacks.threads import TIMEOUT_S as STACKS_TIMEOUT_S
 from bench.systems.stacks.threads import NoStacksError
 from bench.workloads import supported_workloads
+from bench.workloads.custom import OWN
 from bench.workloads.key_value.requests import Get, Put
-from bench.workloads.own import OWN
 from faults import stalls
 from faults.errors import UserError, require_known
 from faults.unpatched import time

@@ -19,7 +19,7 @@ from bench.analysis.other_clients import unrecorded_writes
 from bench.analysis.periods import fault_periods
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Outcome, Request
-from bench.core.timeline import Commanded, Converged, FaultBegan, RecoveryFinished, RoundEnded
+from bench.core.timeline import Converged, FaultBegan, RecoveryFinished, RoundEnded, UserCommand
 from bench.core.verdict import Anomaly, CheckResult, Verdict, by_precedence
 from bench.workloads.key_value.anomalies import name_wrong_read
 from bench.workloads.key_value.histories import Effect, KeyHistory, KeyRead, Replicas, key_histories
@@ -150,7 +150,7 @@ def _recovery_s(evidence: Evidence) -> float:
 def _healed_by_user_s(evidence: Evidence) -> float:
     """Return when a person's command first found the cluster converged after all faults had ended, or infinity."""
     ended_s = max((period.until_s for period in fault_periods(evidence.timeline)), default=math.inf)
-    later = (command for command in evidence.records(Commanded) if command.since_s > ended_s)
+    later = (command for command in evidence.records(UserCommand) if command.since_s > ended_s)
     return min((command.since_s for command in later if command.has_converged), default=math.inf)
 
 

@@ -30,7 +30,7 @@ ANOMALIES = {
 """The anomaly of each rule that has one."""
 
 
-class Claim(NamedTuple):
+class ObservedEntry(NamedTuple):
     """The value that an acknowledgement or a read has reported at a position."""
 
     op: Operation
@@ -49,12 +49,12 @@ class Claim(NamedTuple):
         return f"{self.op.node} {verb} {short(self.value)!r} at position {self.position}"
 
 
-def _claims_of(op: Operation) -> list[Claim]:
+def _claims_of(op: Operation) -> list[ObservedEntry]:
     """Return the entries that an operation has reported with their positions."""
     position = position_of(op)
     if position is not None:
-        return [Claim(op, position, value_of(op))]
-    return [Claim(op, position, value) for position, value in entries_of(op)]
+        return [ObservedEntry(op, position, value_of(op))]
+    return [ObservedEntry(op, position, value) for position, value in entries_of(op)]
 
 
 def entries_were_appended(evidence: Evidence) -> CheckResult:
@@ -68,10 +68,10 @@ def entries_were_appended(evidence: Evidence) -> CheckResult:
             count += 1
             sent = [op for op in appends.get(value, ()) if op.invoked_s <= read.completed_s]
             if not sent:
-                reason = f"{Claim(read, position, value)}, but no client had sent it"
+                reason = f"{ObservedEntry(read, position, value)}, but no client had sent it"
                 return _anomaly("unsent", reason, read, check=check)
             if all(op.outcome is Outcome.FAILED and not duplicated(op) for op in sent):
-                reason = f"{Claim(read, position, value)}, but its append to {sent[0].node} failed ({sent[0].reason})"
+                reason = f"{ObservedEntry(read, position, value)}, but its append to {sent[0].node} failed ({sent[0].reason})"
                 return _anomaly("failed", reason, sent[0], read, check=check)
     reason = f"{counted(count, 'entry', 'entries')} read, each sent by a client"
     return passed(check, count, reason, "no entry was read")
@@ -97,9 +97,9 @@ class _Log:
         self._appends = appends_by_value(history)
         self._duplicated = duplicated_writes(evidence)
         self._reads = [op for op in history if entries_of(op)]
-        self.at: dict[int, list[Claim]] = defaultdict(list)
+        self.at: dict[int, list[ObservedEntry]] = defaultdict(list)
         """The claims about each position that has an entry, oldest first."""
-        self._places: dict[str | None, dict[int, Claim]] = defaultdict(dict)
+        self._places: dict[str | None, dict[int, ObservedEntry]] = defaultdict(dict)
         """The first claim of each value at each of its positions."""
         for op in history:
             for claim in _claims_of(op):
@@ -112,26 +112,26 @@ class _Log:
             least = start_of(read)
             for position, value in entries_of(read):
                 if position < least:
-                    reason = f"{Claim(read, position, value)}, when position {least} or later was due"
+                    reason = f"{ObservedEntry(read, position, value)}, when position {least} or later was due"
                     yield _anomaly("went back", reason, read)
                 least = position + 1
 
     def conflicts(self) -> Iterator[CheckResult]:
         """Yield each position whose claims disagree."""
         positions = sorted(self.at)
-        passed_over: dict[int, list[Claim]] = defaultdict(list)
+        passed_over: dict[int, list[ObservedEntry]] = defaultdict(list)
         for read in self._reads:
             first = bisect.bisect_left(positions, start_of(read))
             end = bisect.bisect_left(positions, next_start(read))
             returned = {position for position, _ in entries_of(read)}
             for position in set(positions[first:end]) - returned:
-                passed_over[position].append(Claim(read, position, None))
+                passed_over[position].append(ObservedEntry(read, position, None))
         for position in positions:
             claims = self.at[position] + passed_over.get(position, [])
             if len({claim.value for claim in claims}) > 1:
                 yield self._conflict(sorted(claims, key=lambda claim: claim.op.completed_s))
 
-    def _conflict(self, claims: Sequence[Claim]) -> CheckResult:
+    def _conflict(self, claims: Sequence[ObservedEntry]) -> CheckResult:
         """Name the anomaly. An acknowledged entry has left the position if no node's last read has it there."""
         last_read = {claim.op.node: claim.value for claim in claims if claim.is_read}
         entries = [claim for claim in claims if claim.value is not None]
@@ -160,7 +160,7 @@ class _Log:
 
     def reorderings(self) -> Iterator[CheckResult]:
         """Yield each entry that precedes one which was acknowledged to its client before it was sent."""
-        latest: dict[tuple[int, str], tuple[Operation, Claim]] = {}
+        latest: dict[tuple[int, str], tuple[Operation, ObservedEntry]] = {}
         for value, (append, *repeats) in self._appends.items():
             places = self._places.get(value, {})
             if not append.ok or repeats or len(places) != 1:
@@ -176,11 +176,13 @@ class _Log:
                     yield _anomaly("reordered", reason, earlier_append, append)
             latest[sender] = append, claim
 
-    def _acknowledgement(self, claim: Claim) -> Operation | None:
+    def _acknowledgement(self, claim: ObservedEntry) -> Operation | None:
         """Return the first acknowledged append of the claim's value, if any."""
         return next((op for op in self._appends.get(claim.value or "", ()) if op.ok), None)
 
-    def _result(self, rule: str, first: Claim, second: Claim, claims: Sequence[Claim]) -> CheckResult:
+    def _result(
+        self, rule: str, first: ObservedEntry, second: ObservedEntry, claims: Sequence[ObservedEntry]
+    ) -> CheckResult:
         """Return the violation that two claims show. `claims` has all those about their positions."""
         cited = []
         reason = str(first)
@@ -198,7 +200,9 @@ class _Log:
         return replace(_anomaly(rule, reason, *cited), details=_details([*claims, second]))
 
 
-def _last_confirmation(first: Claim, second: Claim, claims: Sequence[Claim]) -> Operation | None:
+def _last_confirmation(
+    first: ObservedEntry, second: ObservedEntry, claims: Sequence[ObservedEntry]
+) -> Operation | None:
     """Return the last operation that repeated the `first` claim on the node of the `second`, and before it."""
     agreeing = [claim.op for claim in claims if (claim.position, claim.value) == (first.position, first.value)]
     earlier = [op for op in agreeing if op.completed_s < second.op.invoked_s]
@@ -206,7 +210,7 @@ def _last_confirmation(first: Claim, second: Claim, claims: Sequence[Claim]) -> 
     return repeats[-1] if repeats else None
 
 
-def _details(claims: Sequence[Claim]) -> tuple[str, ...]:
+def _details(claims: Sequence[ObservedEntry]) -> tuple[str, ...]:
     """Return a line for each node's first claim of each kind."""
     first_by_text: dict[str, Operation] = {}
     for claim in sorted(claims, key=lambda claim: claim.op.completed_s):

@@ -68,7 +68,7 @@ class ProxiedNetwork(Network):
             nodes=("a", "b"),
             now_s=0.0,
             processes=SimpleNamespace(applications={}),
-            lookout=Mock(),
+            fail_fast=Mock(),
             mechanisms=SimpleNamespace(links=links),
             links=links,
             timeline=SimpleNamespace(record=self.timeline.append),

@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from faults.network.borrowed import why_no_packet_drops
+from faults.network.child_sockets import why_no_packet_drops
 from tools.network.races import Measurements, Span, measure
 
 

@@ -16,7 +16,7 @@ import pytest
 from bench.live.waiting import wait_until
 from faults.links import UP, Link, LinkState, Mode, PortCut
 from faults.network import backlogs
-from faults.network.borrowed import borrow_sockets, why_no_packet_drops
+from faults.network.child_sockets import borrow_sockets, why_no_packet_drops
 from faults.network.proxies import BLACKHOLED
 from faults.network.sockets import open_sockets
 from faults.network.toxics import parse_link_state
@@ -39,7 +39,7 @@ def backend(toxiproxy: Path) -> Iterator[BenchBackend]:
 
 def test_a_heal_without_descriptors_is_completed_later(backend: BenchBackend) -> None:
     backend.cut()
-    exhausted = mock.patch("faults.network.borrowed.pidfd_open", side_effect=NO_DESCRIPTORS)
+    exhausted = mock.patch("faults.network.child_sockets.pidfd_open", side_effect=NO_DESCRIPTORS)
     with backend.network.faults.lock, exhausted, pytest.raises(OSError, match="open files"):
         backend.heal()
     backend.a.send()
@@ -49,7 +49,7 @@ def test_a_heal_without_descriptors_is_completed_later(backend: BenchBackend) ->
 
 def test_a_power_loss_that_fails_to_begin_leaves_no_cut(backend: BenchBackend) -> None:
     pid = backend.b.pid()
-    exhausted = mock.patch("faults.network.borrowed.pidfd_open", side_effect=NO_DESCRIPTORS)
+    exhausted = mock.patch("faults.network.child_sockets.pidfd_open", side_effect=NO_DESCRIPTORS)
     with backend.network.faults.lock, exhausted, pytest.raises(OSError, match="open files"):
         backend.power_off("b")
     os.kill(pid, signal.SIGCONT)

@@ -14,7 +14,7 @@ from bench.api import Cluster
 from bench.commands.main import cli
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
-from bench.runs.recurrence import REPRODUCTION_ATTEMPTS
+from bench.runs.reproduction import REPRODUCTION_ATTEMPTS
 from bench.scenarios import test_basics
 from bench.scenarios.known_bugs import THIRD_PARTY_BUGS
 from bench.systems.spec import SHIPPED, SystemSpec

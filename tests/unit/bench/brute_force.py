@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator, Sequence
 from typing import Any, NamedTuple
 
 from bench.checkers.models import Call
-from bench.checkers.order_search import ObjectHistory, Stuck, breadth_first, depth_first
+from bench.checkers.order_search import DeadEnd, ObjectHistory, breadth_first, depth_first
 from bench.workloads.key_value.linearizability import MODELS
 from bench.workloads.key_value.log_order import linearizes_in_log_order
 from bench.workloads.key_value.requests import Item
@@ -246,13 +246,13 @@ def mutated(kind: str, rng: random.Random, calls: list[Call]) -> list[Call]:
     return [*calls[:number], call._replace(**rng.choice(changes)), *calls[number + 1 :]]
 
 
-def run_search(search: Any) -> Stuck | None:
+def run_search(search: Any) -> DeadEnd | None:
     """Run a search without a budget."""
     while True:
         try:
             next(search)
         except StopIteration as end:
-            stuck: Stuck | None = end.value
+            stuck: DeadEnd | None = end.value
             return stuck
 
 

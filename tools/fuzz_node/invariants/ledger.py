@@ -12,7 +12,7 @@ import msgspec
 from bench.checkers.traces.transitions import TraceChecker
 from bench.simulated import observer
 from bench.simulated.clock import DriftingClock
-from bench.simulated.disk import Content, Save
+from bench.simulated.disk import Content, DiskWrite
 from node.machine.kv import Batch, Command, DeleteKey, KeyValueStore, Result, SetKey, Value
 from node.raft import (
     AppendEntries,
@@ -55,7 +55,7 @@ class Disk:
     def holds(self, index: int, term: int) -> bool:
         return index <= self.base_index or self.terms.get(index) == term
 
-    def save(self, write: Save) -> None:
+    def save(self, write: DiskWrite) -> None:
         if write.hard_state is not None:
             self.term = write.hard_state.current_term
             self.voted_for = write.hard_state.voted_for
@@ -289,7 +289,7 @@ class Ledger:
         self.traces.lose_disk(name)
         disk = Disk(base_index=content.base_index, last_index=content.base_index)
         self.disks[name] = disk
-        disk.save(Save(content.hard_state, tuple(content.entries)))
+        disk.save(DiskWrite(content.hard_state, tuple(content.entries)))
         if content.snapshot is not None:
             disk.keep(content.snapshot)
 

@@ -8,7 +8,7 @@ from bench.checkers.traces.transitions import result_of
 from bench.core.errors import ViolationError
 from bench.core.evidence import TraceRecord
 from bench.simulated.clock import DriftingClock
-from bench.simulated.disk import Content, Save
+from bench.simulated.disk import Content, DiskWrite
 from bench.simulated.observer import Observer, PeerItem
 from bench.simulated.requests import ClientCall
 from bench.workloads.key_value.requests import Freshness, Get, GetAll
@@ -118,7 +118,7 @@ class Invariants(Observer):
         else:
             check_step(self.ledger, step)
 
-    def saved(self, name: str, write: Save, at_s: float) -> None:
+    def saved(self, name: str, write: DiskWrite, at_s: float) -> None:
         logs.only_conflicts_are_truncated(self.ledger, name, write.entries, write.snapshot)
         self.ledger.disks[name].save(write)
         if write.snapshot is not None:

@@ -4,7 +4,15 @@ import pytest
 
 from bench.analysis.membership import Membership, MemberState
 from bench.core.operations import Join, Leave, Operation, Outcome, Request, Response
-from bench.core.timeline import Evicted, HeldBack, RequestEffect, Started, Status, UnrecordedRequest, UnrecordedResponse
+from bench.core.timeline import (
+    Evicted,
+    RequestEffect,
+    Started,
+    StartSuppressed,
+    Status,
+    UnrecordedRequest,
+    UnrecordedResponse,
+)
 
 STARTS = (Started(0, "n1"), Started(0, "n2"))
 LEFT = (Leave("n2"), Outcome.OK)
@@ -45,7 +53,7 @@ def test_a_spare_is_a_member_once_it_has_joined() -> None:
 
 
 def test_a_node_that_the_bench_holds_back_is_no_member_until_it_starts() -> None:
-    timeline = [*STARTS, HeldBack(1, "n2", "it has no disk")]
+    timeline = [*STARTS, StartSuppressed(1, "n2", "it has no disk")]
 
     assert Membership(timeline, [], spares=()).members == ["n1"]
     assert Membership([*timeline, Started(2, "n2")], [], spares=()).members == ["n1", "n2"]

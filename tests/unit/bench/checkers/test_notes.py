@@ -26,7 +26,7 @@ from bench.core.timeline import (
     Record,
     RoundEnded,
 )
-from bench.core.verdict import Check, CheckResult, Cited, Verdict
+from bench.core.verdict import Check, CheckResult, OperationRef, Verdict
 from bench.runs.checking import check_all
 from bench.workloads.key_value.durability import acknowledged_writes_survive
 from bench.workloads.key_value.requests import Freshness, Get, Put
@@ -148,7 +148,9 @@ def test_a_strand_for_ever_is_noted_until_its_link_is_reset() -> None:
 
 def test_a_write_that_is_missed_much_later_has_the_faults_of_its_own_time() -> None:
     pauses = in_order(*active(Pause("n1"), 1, 3), *active(Pause("n2"), 18, 19))
-    lost = CheckResult("check", Verdict.INVALID, "lost write", 20.0, operations=(Cited(0, 2.0), Cited(1, 20.0)))
+    lost = CheckResult(
+        "check", Verdict.INVALID, "lost write", 20.0, operations=(OperationRef(0, 2.0), OperationRef(1, 20.0))
+    )
     notes = with_notes(lost, Evidence((), {}, pauses)).notes
     assert "when the request was sent at 2.0000: since 1.0000 n1 is paused" in notes
 

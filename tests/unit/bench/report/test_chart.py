@@ -23,7 +23,7 @@ from bench.core.timeline import (
     Status,
     VersionSet,
 )
-from bench.core.verdict import CheckResult, Cited, Verdict
+from bench.core.verdict import CheckResult, OperationRef, Verdict
 from bench.report.chart import MAX_OPERATIONS, chart_of
 from bench.report.drawing import svg as drawn
 from bench.report.drawing import ticks
@@ -159,7 +159,7 @@ def test_an_exit_looks_different_from_a_kill() -> None:
 
 def test_cited_operations_get_own_lanes_with_notes() -> None:
     write, read = put(1.0), Operation(3, "n2", Get("k"), Response(Outcome.OK, result=None), 2.0, 2.01)
-    cited = Cited(write.client, 1.0), Cited(read.client, 2.0, "it could have returned 'v'")
+    cited = OperationRef(write.client, 1.0), OperationRef(read.client, 2.0, "it could have returned 'v'")
     violation = CheckResult("linearizable", Verdict.INVALID, "it cannot be linearized", 2.01, operations=cited)
     result = chart(ScenarioEnded(9.0), history=(write, read, *busy(4, 3.0)), results=(violation,))
     shown = [lane.spans[0].label for lane in result.lanes if lane.group is Group.EVIDENCE]
@@ -316,7 +316,7 @@ def test_rounds_are_numbered_and_an_outage_marks_the_one_in_which_it_began() -> 
 
 
 def test_the_cited_operations_and_the_latest_fault_are_next_to_the_nodes() -> None:
-    violation = CheckResult("linearizable", Verdict.INVALID, "stale read", 5.0, operations=(Cited(0, 4.5),))
+    violation = CheckResult("linearizable", Verdict.INVALID, "stale read", 5.0, operations=(OperationRef(0, 4.5),))
     faults = *active(Cut(links=links("n1->n2")), 1.0, 2.0), *active(Pause("n2"), 3.0, 4.0)
     result = chart(*faults, history=(put(4.5),), results=(violation,))
     assert [lane.name for lane in result.lanes if lane.name] == ["n1", "n2", "client 0", "pause", "cut"]

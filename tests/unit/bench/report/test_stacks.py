@@ -1,7 +1,7 @@
 """A result shows the stacks from its own time that a healthy node does not have."""
 
 from bench.core.evidence import Evidence
-from bench.core.timeline import Occasion, Stack, StacksDumped
+from bench.core.timeline import DumpReason, Stack, StacksDumped
 from bench.core.verdict import CheckResult, Verdict
 from bench.report.stacks import stuck_nodes
 from bench.systems.stacks.threads import Frame, Thread, counted_stacks, from_text
@@ -9,11 +9,11 @@ from bench.systems.stacks.threads import Frame, Thread, counted_stacks, from_tex
 OUTAGE = CheckResult("available", Verdict.OUTAGE, "no writes", 30, since_s=20)
 IDLE = Stack(("serve (main.go:9)",), "net.Accept", 1)
 WAITING = Stack(("put (kv.go:5)", "handle (http.go:7)"), "sync.Lock", 40)
-HEALTHY = StacksDumped(1, "n1", Occasion.HEALTH, (IDLE,), "healthy.txt")
+HEALTHY = StacksDumped(1, "n1", DumpReason.HEALTH, (IDLE,), "healthy.txt")
 
 
-def stuck(at_s: float, node: str, *stacks: Stack, occasion: Occasion = Occasion.OUTAGE) -> StacksDumped:
-    return StacksDumped(at_s, node, occasion, stacks, "stuck.txt")
+def stuck(at_s: float, node: str, *stacks: Stack, dump_reason: DumpReason = DumpReason.OUTAGE) -> StacksDumped:
+    return StacksDumped(at_s, node, dump_reason, stacks, "stuck.txt")
 
 
 def lines(result: CheckResult, *dumps: StacksDumped) -> list[str]:
@@ -57,11 +57,11 @@ def test_the_stacks_of_another_outage_are_not_shown() -> None:
 
 def test_a_stop_that_hung_has_the_stacks_of_its_node() -> None:
     hang = CheckResult("no_node_crashes", Verdict.CRASH, "n2 hung", 30, nodes=("n2",))
-    assert lines(hang, stuck(29.9, "n2", WAITING, occasion=Occasion.STOP))[0].startswith("40 on n2: put")
+    assert lines(hang, stuck(29.9, "n2", WAITING, dump_reason=DumpReason.STOP))[0].startswith("40 on n2: put")
 
 
 def test_a_dump_that_failed_says_why() -> None:
-    assert lines(OUTAGE, StacksDumped(30, "n1", Occasion.OUTAGE, problem="install gdb")) == [
+    assert lines(OUTAGE, StacksDumped(30, "n1", DumpReason.OUTAGE, problem="install gdb")) == [
         "no stacks of n1: install gdb"
     ]
 
@@ -79,7 +79,7 @@ def test_the_output_of_an_action_is_counted_without_its_addresses() -> None:
 
 
 def test_an_incomplete_dump_does_not_claim_that_nothing_is_stuck() -> None:
-    dumped = StacksDumped(30, "n1", Occasion.OUTAGE, (IDLE,), "stuck.txt", "use the hook")
+    dumped = StacksDumped(30, "n1", DumpReason.OUTAGE, (IDLE,), "stuck.txt", "use the hook")
     assert lines(OUTAGE, HEALTHY, dumped) == ["incomplete stacks of n1: use the hook"]
 
 
@@ -91,10 +91,10 @@ def test_idle_loops_are_not_stuck_although_no_healthy_node_had_them() -> None:
 
 
 def test_a_node_is_compared_with_the_healthy_nodes_of_other_roles() -> None:
-    leader = stuck(1, "n2", IDLE, WAITING, occasion=Occasion.HEALTH)
+    leader = stuck(1, "n2", IDLE, WAITING, dump_reason=DumpReason.HEALTH)
     assert lines(OUTAGE, leader, stuck(30, "n1", IDLE, WAITING))[0].startswith("no thread is stuck")
 
 
 def test_threads_that_are_still_stuck_after_the_recovery_hide_no_crowd() -> None:
-    recovered = stuck(40, "n1", IDLE, Stack(WAITING.frames, WAITING.inside, 20), occasion=Occasion.HEALTH)
+    recovered = stuck(40, "n1", IDLE, Stack(WAITING.frames, WAITING.inside, 20), dump_reason=DumpReason.HEALTH)
     assert lines(OUTAGE, stuck(30, "n1", IDLE, WAITING), recovered)[0].startswith("40 on n1")

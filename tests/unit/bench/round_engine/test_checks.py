@@ -12,7 +12,7 @@ from bench.core.timeline import Overloaded, RecoveryBegan, RecoveryFinished, Sta
 from bench.core.verdict import Verdict, Visibility
 from bench.runs.runner import Run, run_case
 from bench.search.context import REST_S, CaseEvent, SearchContext
-from bench.search.progress import Activities
+from bench.search.progress import RoundProgress
 from node.raft import Raft
 from node.raft.errors import TransferError
 from tests.round_cases import FAILING, case_of, write_rounds
@@ -90,7 +90,7 @@ def test_a_search_that_is_overdue_awaits_a_round_with_an_uncertain_violation(tmp
     search = SearchContext(as_listed, ends_at=0)
     run_once(search, tmp_path, "panic[runs_on]")
     during_round = list(itertools.takewhile(lambda event: event.seconds is None, search.events))
-    activities = Activities({})
+    activities = RoundProgress({})
     activities.read(during_round, running=[during_round[0].seed])
     assert activities.await_verdict()
 

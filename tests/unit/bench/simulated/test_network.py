@@ -8,7 +8,7 @@ from types import SimpleNamespace
 import pytest
 
 from bench.simulated.engine import Engine
-from bench.simulated.network import Bounds, SimulatedNetwork
+from bench.simulated.network import BufferLimits, SimulatedNetwork
 from faults.links import CLIENT, Link, LinkState, Mode
 from node.rounds import ConnectionChanged, PeerUnreachable
 from tests.unit.bench.simulated.simulators import cutting
@@ -19,7 +19,7 @@ LINK = Link("a", "b")
 class Wire:
     """A network of a, b and c on which numbers are sent from a to b, one every millisecond."""
 
-    def __init__(self, seed: int = 1, bounds: Bounds | None = None) -> None:
+    def __init__(self, seed: int = 1, bounds: BufferLimits | None = None) -> None:
         self.engine = Engine(seed)
         self.broken: list[tuple[str, ...]] = []
         self.network = SimulatedNetwork(self.engine, "abc", self._changed, bounds)
@@ -111,7 +111,7 @@ def test_backlog_arrives_in_order_when_a_rate_limit_ends() -> None:
 
 
 def test_excess_messages_queue_and_then_drop() -> None:
-    wire = Wire(bounds=Bounds(unanswered_bytes=1024, waiting=3))
+    wire = Wire(bounds=BufferLimits(unanswered_bytes=1024, waiting=3))
     wire.network.faults.add([LINK], LinkState(latency_ms=1000))
     wire.send(9)
     assert wire.settle() == [0, 1, 2, 3, 4, 5, 6], "four of 256 bytes are in flight, three wait"
@@ -119,7 +119,7 @@ def test_excess_messages_queue_and_then_drop() -> None:
 
 
 def test_oversized_message_is_sent_alone() -> None:
-    wire = Wire(bounds=Bounds(unanswered_bytes=100, waiting=3))
+    wire = Wire(bounds=BufferLimits(unanswered_bytes=100, waiting=3))
     wire.network.faults.add([LINK], LinkState(latency_ms=1000))
     wire.send(3)
     wire.settle()
@@ -127,7 +127,7 @@ def test_oversized_message_is_sent_alone() -> None:
 
 
 def test_a_small_message_does_not_overtake_a_large_one_that_waits() -> None:
-    wire = Wire(bounds=Bounds(unanswered_bytes=1024, waiting=3))
+    wire = Wire(bounds=BufferLimits(unanswered_bytes=1024, waiting=3))
     wire.network.faults.add([LINK], LinkState(latency_ms=1000))
     large = SimpleNamespace(data=bytes(900))
     link = wire.network.from_node["a"]["b"]
@@ -137,7 +137,7 @@ def test_a_small_message_does_not_overtake_a_large_one_that_waits() -> None:
 
 
 def test_queued_messages_precede_new_ones_after_healing() -> None:
-    wire = Wire(bounds=Bounds(unanswered_bytes=256, waiting=9))
+    wire = Wire(bounds=BufferLimits(unanswered_bytes=256, waiting=9))
     with wire.network.faults.applied([LINK], LinkState(latency_ms=1000)):
         wire.send(4)
     wire.send(2)
@@ -145,7 +145,7 @@ def test_queued_messages_precede_new_ones_after_healing() -> None:
 
 
 def test_stuck_connection_is_reset_and_drops_its_queue() -> None:
-    wire = Wire(bounds=Bounds(unanswered_bytes=256, waiting=9))
+    wire = Wire(bounds=BufferLimits(unanswered_bytes=256, waiting=9))
     with wire.network.faults.applied([LINK], LinkState(cut=Mode.HOLD)):
         wire.send(3)
         wire.engine.run(6.0)
@@ -154,7 +154,7 @@ def test_stuck_connection_is_reset_and_drops_its_queue() -> None:
 
 
 def test_hold_keeps_messages_already_in_flight() -> None:
-    wire = Wire(bounds=Bounds())
+    wire = Wire(bounds=BufferLimits())
     wire.network.from_node["a"]["b"].send(-1)
     with wire.network.faults.applied([LINK], LinkState(cut=Mode.HOLD)):
         wire.send(3)

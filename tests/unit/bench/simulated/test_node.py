@@ -10,7 +10,7 @@ import pytest
 
 from bench.core.case import NodeSettings, Settings
 from bench.core.operations import Join, Leave, Outcome, TakeSnapshot, Transfer
-from bench.simulated.disk import Save
+from bench.simulated.disk import DiskWrite
 from bench.simulated.network import initial_address
 from bench.simulated.observer import Observer
 from bench.simulated.simulator import Simulator
@@ -86,7 +86,7 @@ class CrashAfterSaving(Observer):
         self.simulator: Simulator | None = None
         self.victim = ""
 
-    def saved(self, name: str, write: Save, at_s: float) -> None:
+    def saved(self, name: str, write: DiskWrite, at_s: float) -> None:
         if self.simulator is not None and name == self.victim and write.entries:
             node = self.simulator.nodes[name]
             self.simulator.engine.after(0.0, lambda _: node.crash())

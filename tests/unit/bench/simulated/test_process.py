@@ -10,7 +10,7 @@ import pytest
 
 from bench.core.case import Settings
 from bench.simulated.clock import DriftingClock
-from bench.simulated.disk import Save, SimulatedDisk
+from bench.simulated.disk import DiskWrite, SimulatedDisk
 from bench.simulated.environment import Environment
 from bench.simulated.observer import Observer
 from bench.simulated.process import SimulatedProcess
@@ -40,7 +40,7 @@ class RecordingHost(Observer):
     def fsync_started(self, took_s: float) -> None:
         self.calls.append(("saving", took_s))
 
-    def saved(self, name: str, write: Save, at_s: float) -> None:
+    def saved(self, name: str, write: DiskWrite, at_s: float) -> None:
         self.calls.append(("durable", write.entries))
 
     def trace(self, records: Sequence[Transition]) -> None:

@@ -10,7 +10,7 @@ from bench.api import Crash, Cut, Delay, Link, Mode, Pause, PowerLoss, Shutdown,
 from bench.core import steps
 from bench.core.operations import Access, Invoke, Join, Leave, TakeSnapshot
 from bench.simulated.backend import SimulatedCluster
-from bench.steps.as_test import write_steps
+from bench.steps.codegen import write_steps
 from bench.steps.runner import run_steps
 from tests.plans import plan
 

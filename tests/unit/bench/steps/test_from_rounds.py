@@ -6,7 +6,7 @@ from bench.core.operations import Operation, Outcome, Response, Transfer
 from bench.core.timeline import FaultArmed, Killed, Record, RoundEnded, Started, Status, Triggered
 from bench.core.verdict import Anomaly, CheckResult, Verdict
 from bench.core.violation import FailureSignature
-from bench.steps.as_test import write_steps
+from bench.steps.codegen import write_steps
 from bench.steps.from_rounds import candidate_steps
 from bench.workloads.key_value.requests import Cas, Freshness, Get, Put
 from faults.kinds import Crash, Cut, Pause, PowerLoss, SlowDisk, Trigger

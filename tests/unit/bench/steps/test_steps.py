@@ -17,10 +17,10 @@ from bench.core import steps
 from bench.core.case import Case
 from bench.core.operations import Invoke, Request, TakeSnapshot, Transfer
 from bench.core.steps import Steps
-from bench.core.timeline import Commanded, FaultBegan
+from bench.core.timeline import FaultBegan, UserCommand
 from bench.runs import case_file
 from bench.simulated.backend import SimulatedCluster
-from bench.steps.as_test import write_steps, write_test
+from bench.steps.codegen import write_steps, write_test
 from bench.steps.derivation import derive_steps
 from bench.steps.runner import run_steps
 from bench.workloads.key_value.requests import Freshness
@@ -306,8 +306,8 @@ def test_a_follower_that_is_stopped_after_an_election_is_never_the_leader_of_a_r
 def test_convergence_behind_a_toxic_is_not_awaited() -> None:
     link = Link("n1", "n2")
     toxic = Toxic(links=(link,), type="timeout")
-    heal = Commanded(2.0, 2.0, commands=(steps.Heal(),), leader="n1", has_converged=True)
-    restart = Commanded(1.0, 1.0, commands=(steps.Restart("n3"),), leader="n1")
+    heal = UserCommand(2.0, 2.0, commands=(steps.Heal(),), leader="n1", has_converged=True)
+    restart = UserCommand(1.0, 1.0, commands=(steps.Restart("n3"),), leader="n1")
     evidence = Evidence((), {}, (FaultBegan(0.5, 1, toxic, (link,)), restart, heal))
     assert steps.AwaitConvergence() not in derive_steps(evidence, plan(3))
 

@@ -7,7 +7,7 @@ import pytest
 from bench.core.errors import NoSuchNodeError, WaitTimeoutError
 from bench.core.operations import Operation, Outcome, Request, Response
 from bench.simulated.backend import SimulatedCluster
-from bench.text.phrases import Blockers, describe_blockers, no_node_has_role
+from bench.text.phrases import ElectionBlockers, describe_blockers, no_node_has_role
 from bench.workloads.key_value.requests import Delete, Freshness, Get, Put, not_served
 from faults.cuts import between, isolate, split
 from faults.links import Link
@@ -19,38 +19,41 @@ NODES = ("n1", "n2", "n3", "n4", "n5")
 @pytest.mark.parametrize(
     ("blockers", "expected"),
     [
-        (Blockers(), ""),
-        (Blockers(paused=["n1"], down=["n2"]), "n1 is paused, n2 is down"),
-        (Blockers(cut=sorted(isolate("n2", NODES[:3]))), "n2 is cut off from n1 and n3"),
+        (ElectionBlockers(), ""),
+        (ElectionBlockers(paused=["n1"], down=["n2"]), "n1 is paused, n2 is down"),
+        (ElectionBlockers(cut=sorted(isolate("n2", NODES[:3]))), "n2 is cut off from n1 and n3"),
         (
-            Blockers(cut=sorted(split(NODES[:2], NODES[2:]))),
+            ElectionBlockers(cut=sorted(split(NODES[:2], NODES[2:]))),
             "n1 and n2 are cut off from n3, n4 and n5",
         ),
-        (Blockers(cut=[Link("n1", "n2")]), "n1 is cut off from n2"),
-        (Blockers(down=["n1"], cut=sorted(isolate("n1", NODES[:2]))), "n1 is down and cut off from n2"),
+        (ElectionBlockers(cut=[Link("n1", "n2")]), "n1 is cut off from n2"),
+        (ElectionBlockers(down=["n1"], cut=sorted(isolate("n1", NODES[:2]))), "n1 is down and cut off from n2"),
         (
-            Blockers(["n1"], ["n2"], sorted(between("n3", "n4") | between("n3", "n5"))),
+            ElectionBlockers(["n1"], ["n2"], sorted(between("n3", "n4") | between("n3", "n5"))),
             "n1 is paused, n2 is down, n3 is cut off from n4 and n5",
         ),
     ],
 )
-def test_blockers_are_grouped_and_each_pair_appears_once(blockers: Blockers, expected: str) -> None:
+def test_blockers_are_grouped_and_each_pair_appears_once(blockers: ElectionBlockers, expected: str) -> None:
     assert describe_blockers(blockers) == expected
 
 
 @pytest.mark.parametrize(
     ("blockers", "expected"),
     [
-        (Blockers(), "there is no follower right now; try again, or name one of n1, n2"),
-        (Blockers(paused=["n1"]), "there is no follower right now: n1 is paused; resume, or name one of n1, n2"),
+        (ElectionBlockers(), "there is no follower right now; try again, or name one of n1, n2"),
         (
-            Blockers(["n1"], ["n2"], [Link("n1", "n2")]),
+            ElectionBlockers(paused=["n1"]),
+            "there is no follower right now: n1 is paused; resume, or name one of n1, n2",
+        ),
+        (
+            ElectionBlockers(["n1"], ["n2"], [Link("n1", "n2")]),
             "there is no follower right now: n1 is paused and cut off from n2, n2 is down; "
             "resume, restart or heal, or name one of n1, n2",
         ),
     ],
 )
-def test_missing_role_error_suggests_healing_commands(blockers: Blockers, expected: str) -> None:
+def test_missing_role_error_suggests_healing_commands(blockers: ElectionBlockers, expected: str) -> None:
     assert no_node_has_role("follower", NODES[:2], blockers) == expected
 
 

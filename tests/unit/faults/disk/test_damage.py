@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from faults.disk.damage import BLOCK_BYTES, Damaged, damage_file
+from faults.disk.damage import BLOCK_BYTES, DamagedRange, damage_file
 from faults.nodes import Damage
 
 RECORDS = b"r" * (2 * BLOCK_BYTES)
@@ -15,7 +15,7 @@ LOG = RECORDS + bytes(100 * BLOCK_BYTES)
 """A preallocated log."""
 
 
-def damage_log(folder: Path, damage: Damage, seed: int) -> tuple[bytes, Damaged]:
+def damage_log(folder: Path, damage: Damage, seed: int) -> tuple[bytes, DamagedRange]:
     (folder / "log").write_bytes(LOG)
     (folder / "lock").touch()
     damaged = damage_file(folder, damage, "*", random.Random(seed))

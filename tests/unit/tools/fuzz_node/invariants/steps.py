@@ -11,7 +11,7 @@ import pytest
 
 from bench.core.errors import ViolationError
 from bench.simulated.clock import DriftingClock
-from bench.simulated.disk import Save
+from bench.simulated.disk import DiskWrite
 from node.machine.state_machine import StateMachine
 from node.raft import Effects, Entry, EntryKind, FlowLimits, HardState, Log, Raft, Timing
 from node.raft.transitions import Committed, MembershipChanged, Role, RoleChanged, Transition
@@ -86,7 +86,7 @@ def disks(**terms: Sequence[int]) -> dict[str, Disk]:
     by_name = {}
     for name, log_terms in terms.items():
         by_name[name] = Disk()
-        by_name[name].save(Save(None, entries(*log_terms), None))
+        by_name[name].save(DiskWrite(None, entries(*log_terms), None))
     return by_name
 
 

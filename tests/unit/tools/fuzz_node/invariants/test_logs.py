@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from bench.simulated.disk import Save
+from bench.simulated.disk import DiskWrite
 from node.raft import Configuration, HardState, Log, Snapshot, SnapshotMeta
 from node.raft.transitions import Role
 from tests.unit.tools.fuzz_node.invariants.steps import (
@@ -108,7 +108,7 @@ def test_detects_decreasing_terms_in_a_log() -> None:
 def test_detects_truncated_entries_that_reappear() -> None:
     """etcd#22442: a replaced log tail reappeared after a restart."""
     ledger = Ledger(disks=disks(a=[1, 1, 1]))
-    ledger.disks["a"].save(Save(HardState(2), (entry(2, 2),)))
+    ledger.disks["a"].save(DiskWrite(HardState(2), (entry(2, 2),)))
     logs.restart_recovers_synced_state(ledger, "a", raft("a", Log(entries(1, 2)), HardState(2)))
     ghost = raft("a", Log([*entries(1, 2), entry(3, 2)]), HardState(2))
     assert_violated(

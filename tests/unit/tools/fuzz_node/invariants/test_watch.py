@@ -6,7 +6,7 @@ import msgspec
 import pytest
 
 from bench.core.errors import ViolationError
-from bench.simulated.disk import Save
+from bench.simulated.disk import DiskWrite
 from node.raft import Configuration
 from tests.unit.tools.fuzz_node.invariants.steps import CLOCK, INITIAL_STATUS, raft
 from tools.fuzz_node.invariants import Invariants
@@ -27,7 +27,7 @@ def test_step_is_checked_only_once_it_is_durable() -> None:
     again.bootstrap(Configuration.first([("a", "a:2")]), 2.0)
     effects = again.take_effects()
     observer.stepped("a", again, effects, 2.0)
-    observer.saved("a", Save(effects.hard_state, effects.entries), 2.1)
+    observer.saved("a", DiskWrite(effects.hard_state, effects.entries), 2.1)
     assert observer.ledger.committed == [0, 1, 2]
 
 

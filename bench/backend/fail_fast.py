@@ -26,7 +26,7 @@ CALM_BEFORE_HEAL_S = 0.2
 
 
 @dataclass(frozen=True)
-class Policy:
+class FailFastPolicy:
     """A run's checks, and its reactions to their violations."""
 
     find: Callable[[Evidence, float], list[CheckResult]] = lambda *_: []
@@ -41,13 +41,13 @@ class Policy:
     """Whether to look before each heal, and to take every violation as certain, because the user wants to see it."""
 
 
-class Lookout:
+class FailFastMonitor:
     """The violations of one run so far. Until `watch` is called, it finds none."""
 
     def __init__(self, timeline: Timeline, evidence: Callable[[], Evidence]) -> None:
         self._timeline = timeline
         self._evidence = evidence
-        self._policy = Policy()
+        self._policy = FailFastPolicy()
         self._test_thread = threading.get_ident()
         self._lock = threading.Lock()
         self._clean_until_s = 0.0
@@ -61,13 +61,13 @@ class Lookout:
         self.certain: list[CheckResult] = []
         """The violations that no later event can refute."""
 
-    def watch(self, policy: Policy) -> None:
+    def watch(self, policy: FailFastPolicy) -> None:
         self._policy = policy
 
     def stop(self) -> None:
         """Wait for a look that is under way, and find nothing from now on."""
         with self._lock:
-            self._policy = Policy()
+            self._policy = FailFastPolicy()
             self._wanted = None
 
     @property

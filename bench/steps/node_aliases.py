@@ -10,7 +10,7 @@ from bench.core import steps
 from bench.core.steps import NODE_FIELD, AwaitLeader, PickFollower, Step
 
 
-class Parts:
+class NodeAliases:
     """The part of each node at one point of a run. The `fixed` nodes are not interchangeable, and keep their names.
 
     A follower gets its part when a step first mentions it. `add_step` receives the steps that assign parts. Each part

@@ -14,7 +14,7 @@ from bench.core.verdict import CheckResult, Verdict, distinct_violations
 from bench.core.violation import FailureSignature, Precondition, StoredViolation
 from bench.round_engine.runner import STOPPED_AT_VIOLATION
 from bench.runs import case_file
-from bench.runs.recurrence import SKIP, Answer, Recurrence, stored_violation, with_rate, with_repeat
+from bench.runs.reproduction import SKIP, ReplayOutcome, Reproduction, stored_violation, with_rate, with_repeat
 from bench.runs.runner import Run
 from bench.runs.specs import LEFT_OUT
 from faults.kinds import Pause
@@ -39,11 +39,11 @@ def run(*results: CheckResult, missed: str = "", is_seen: bool = True, passes: i
     return Run("attempt", Path(), (CheckResult("outcome", Verdict.VALID, ""), *results), 0, None, coverage)
 
 
-def replayed(runs: Iterable[Run], kept: StoredViolation = KEPT, *ignored: str) -> Recurrence:
-    recurrence = Recurrence(CASE.with_violation(kept), ignored)
+def replayed(runs: Iterable[Run], kept: StoredViolation = KEPT, *ignored: str) -> Reproduction:
+    reproduction = Reproduction(CASE.with_violation(kept), ignored)
     remaining = iter(runs)
-    list(recurrence.settle(lambda _: next(remaining)))
-    return recurrence
+    list(reproduction.settle(lambda _: next(remaining)))
+    return reproduction
 
 
 @pytest.mark.parametrize(
@@ -57,38 +57,47 @@ def test_a_rarer_violation_needs_more_attempts(shown: int, attempts: int, needed
 @pytest.mark.parametrize(
     ("runs", "answer", "attempts", "status"),
     [
-        ([run(), run(STUCK), run()], Answer.REPRODUCED, 2, 3),
-        ([run()] * 9, Answer.FIXED, 2, 0),
-        ([run(is_seen=False), *[run()] * 9], Answer.FIXED, 3, 0),
-        ([*[run(is_seen=False)] * 3, run()] * 9, Answer.FIXED, 8, 0),
-        ([run(is_seen=False)] * 9, Answer.INCONCLUSIVE, 4, SKIP),
-        ([run(STUCK_EARLIER, missed="it timed out")] * 9, Answer.INCONCLUSIVE, 4, SKIP),
-        ([run(CheckResult("final reads", Verdict.UNKNOWN, ""))] * 9, Answer.INCONCLUSIVE, 4, SKIP),
-        ([run(CheckResult("without pause", Verdict.SKIPPED, "", rule=LEFT_OUT))] * 9, Answer.INCONCLUSIVE, 4, SKIP),
-        ([run(CheckResult("faults_hit", Verdict.ERROR, "")), *[run()] * 9], Answer.FIXED, 3, SKIP),
-        ([run(LOST)] * 9, Answer.INCONCLUSIVE, 4, SKIP),
-        ([run(STUCK_EARLIER)] * 9, Answer.INCONCLUSIVE, 4, SKIP),
-        ([run(CRASHED)] * 9, Answer.INCONCLUSIVE, 4, SKIP),
+        ([run(), run(STUCK), run()], ReplayOutcome.REPRODUCED, 2, 3),
+        ([run()] * 9, ReplayOutcome.FIXED, 2, 0),
+        ([run(is_seen=False), *[run()] * 9], ReplayOutcome.FIXED, 3, 0),
+        ([*[run(is_seen=False)] * 3, run()] * 9, ReplayOutcome.FIXED, 8, 0),
+        ([run(is_seen=False)] * 9, ReplayOutcome.INCONCLUSIVE, 4, SKIP),
+        ([run(STUCK_EARLIER, missed="it timed out")] * 9, ReplayOutcome.INCONCLUSIVE, 4, SKIP),
+        ([run(CheckResult("final reads", Verdict.UNKNOWN, ""))] * 9, ReplayOutcome.INCONCLUSIVE, 4, SKIP),
+        (
+            [run(CheckResult("without pause", Verdict.SKIPPED, "", rule=LEFT_OUT))] * 9,
+            ReplayOutcome.INCONCLUSIVE,
+            4,
+            SKIP,
+        ),
+        ([run(CheckResult("faults_hit", Verdict.ERROR, "")), *[run()] * 9], ReplayOutcome.FIXED, 3, SKIP),
+        ([run(LOST)] * 9, ReplayOutcome.INCONCLUSIVE, 4, SKIP),
+        ([run(STUCK_EARLIER)] * 9, ReplayOutcome.INCONCLUSIVE, 4, SKIP),
+        ([run(CRASHED)] * 9, ReplayOutcome.INCONCLUSIVE, 4, SKIP),
     ],
 )
 def test_it_is_fixed_only_after_enough_attempts_that_met_its_precondition(
-    runs: list[Run], answer: Answer, attempts: int, status: int
+    runs: list[Run], answer: ReplayOutcome, attempts: int, status: int
 ) -> None:
-    recurrence = replayed(runs)
-    assert recurrence.answer == answer
-    assert len(recurrence.runs) == attempts
-    assert recurrence.exit_status == status
+    reproduction = replayed(runs)
+    assert reproduction.answer == answer
+    assert len(reproduction.runs) == attempts
+    assert reproduction.exit_status == status
 
 
 @pytest.mark.parametrize(
     ("as_found", "answer"),
-    [(run(), Answer.FIXED), (run(STUCK), Answer.REPRODUCED), (run(is_seen=False), Answer.INCONCLUSIVE)],
+    [
+        (run(), ReplayOutcome.FIXED),
+        (run(STUCK), ReplayOutcome.REPRODUCED),
+        (run(is_seen=False), ReplayOutcome.INCONCLUSIVE),
+    ],
 )
-def test_the_case_as_it_was_found_has_the_last_word(as_found: Run, answer: Answer) -> None:
+def test_the_case_as_it_was_found_has_the_last_word(as_found: Run, answer: ReplayOutcome) -> None:
     found = CASE.with_violation(KEPT).with_body(nodes=5)
-    recurrence = Recurrence(Case.from_json(CASE.with_violation(KEPT).shrunk_from(found).to_json()))
-    list(recurrence.settle(lambda case: as_found if case == found else run()))
-    assert recurrence.answer is answer
+    reproduction = Reproduction(Case.from_json(CASE.with_violation(KEPT).shrunk_from(found).to_json()))
+    list(reproduction.settle(lambda case: as_found if case == found else run()))
+    assert reproduction.answer is answer
 
 
 def test_the_case_as_it_was_found_cannot_choose_the_system() -> None:
@@ -119,26 +128,26 @@ def test_the_next_bug_is_reported_apart() -> None:
 
 
 def test_a_violation_that_is_ignored_is_counted_but_does_not_change_the_status() -> None:
-    recurrence = replayed([run(STUCK_EARLIER)] * 9, KEPT_LOSS, "no writes after cut")
-    assert recurrence.exit_status == 0
-    assert recurrence.lines()[-1] == "ignored, in 2 of 2 attempts: no writes after cut"
+    reproduction = replayed([run(STUCK_EARLIER)] * 9, KEPT_LOSS, "no writes after cut")
+    assert reproduction.exit_status == 0
+    assert reproduction.lines()[-1] == "ignored, in 2 of 2 attempts: no writes after cut"
 
 
 def test_a_similar_violation_that_is_ignored_is_another_one() -> None:
-    assert replayed([run(LOST)] * 9, KEPT_LOSS).answer is Answer.REPRODUCED
-    assert replayed([run(LOST)] * 9, KEPT_LOSS, "lost write").answer is Answer.INCONCLUSIVE
+    assert replayed([run(LOST)] * 9, KEPT_LOSS).answer is ReplayOutcome.REPRODUCED
+    assert replayed([run(LOST)] * 9, KEPT_LOSS, "lost write").answer is ReplayOutcome.INCONCLUSIVE
 
 
 def test_a_symptom_that_another_proof_explains_is_no_repeat() -> None:
     symptom = replace(LOST, is_secondary=True)
     cause = replace(LOST, signature=FailureSignature("replicas differ"))
-    assert replayed([run(symptom)], KEPT_LOSS).answer is Answer.REPRODUCED
-    assert replayed([run(symptom, cause)] * 9, KEPT_LOSS).answer is Answer.INCONCLUSIVE
+    assert replayed([run(symptom)], KEPT_LOSS).answer is ReplayOutcome.REPRODUCED
+    assert replayed([run(symptom, cause)] * 9, KEPT_LOSS).answer is ReplayOutcome.INCONCLUSIVE
 
 
 def test_without_a_rate_nothing_is_called_fixed() -> None:
     unmeasured = StoredViolation(verdict="OUTAGE", signature=KEPT.signature, round="r")
-    assert replayed([run()] * 9, unmeasured).answer is Answer.INCONCLUSIVE
+    assert replayed([run()] * 9, unmeasured).answer is ReplayOutcome.INCONCLUSIVE
     assert replayed([run()] * 9, unmeasured).exit_status == SKIP
     never_recurred = StoredViolation(verdict="OUTAGE", signature=KEPT.signature, round="r", attempts=6)
     assert replayed([run()] * 9, never_recurred).exit_status == SKIP
@@ -171,14 +180,14 @@ def test_the_rate_does_not_hold_for_fewer_repetitions(times: int, needed: int | 
 
 
 def test_an_attempt_whose_repetitions_another_violation_has_ended_shows_no_fix() -> None:
-    recurrence = Recurrence(CASE.repeated(5).with_violation(KEPT_LOSS), ["no writes after cut"])
-    list(recurrence.settle(lambda _: run(STUCK_EARLIER)))
-    assert recurrence.answer is Answer.INCONCLUSIVE
+    reproduction = Reproduction(CASE.repeated(5).with_violation(KEPT_LOSS), ["no writes after cut"])
+    list(reproduction.settle(lambda _: run(STUCK_EARLIER)))
+    assert reproduction.answer is ReplayOutcome.INCONCLUSIVE
 
 
 def test_a_fix_need_not_reach_a_state_that_the_failure_has_not_reached() -> None:
     found = CASE.with_violation(stored_violation(STUCK, run(STUCK, is_seen=False).coverage))
     smallest = with_rate(found.with_body(nodes=1), [run(STUCK, missed=STOPPED_AT_VIOLATION)] * 6)
-    recurrence = Recurrence(smallest.shrunk_from(found))
-    list(recurrence.settle(lambda _: run(is_seen=False)))
-    assert recurrence.answer is Answer.FIXED
+    reproduction = Reproduction(smallest.shrunk_from(found))
+    list(reproduction.settle(lambda _: run(is_seen=False)))
+    assert reproduction.answer is ReplayOutcome.FIXED

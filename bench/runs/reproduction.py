@@ -56,7 +56,7 @@ def retry(
             attempts -= 1
 
 
-class Answer(StrEnum):
+class ReplayOutcome(StrEnum):
     REPRODUCED = "reproduced"
     FIXED = "fixed"
     INCONCLUSIVE = "inconclusive"
@@ -186,7 +186,7 @@ def why_inconclusive(run: Run, round_name: str, *, needs_precondition: bool = Tr
     return run.missed
 
 
-class Recurrence:
+class Reproduction:
     """The attempts of a case that stores its violation. The findings that are `ignored` do not change the status.
 
     It counts as fixed after `needed` attempts that have met the precondition; by default, as many as its rate requires.
@@ -199,7 +199,7 @@ class Recurrence:
         self._violation = replace(case.violation, ignored=(*case.violation.ignored, *ignored))
         self._ignored = ignored
         self._needed = needed or case.violation.attempts_needed
-        self._found = Recurrence(case.as_found, ignored, needed=1) if case.as_found else None
+        self._found = Reproduction(case.as_found, ignored, needed=1) if case.as_found else None
         self._runs: list[Run] = []
 
     def add(self, run: Run) -> Run:
@@ -270,19 +270,19 @@ class Recurrence:
         return not self.failed and self._needed is not None and tests >= self._needed
 
     @property
-    def answer(self) -> Answer:
+    def answer(self) -> ReplayOutcome:
         if self.failed:
-            return Answer.REPRODUCED
+            return ReplayOutcome.REPRODUCED
         if not self._has_passed:
-            return Answer.INCONCLUSIVE
-        return self._found.answer if self._found else Answer.FIXED
+            return ReplayOutcome.INCONCLUSIVE
+        return self._found.answer if self._found else ReplayOutcome.FIXED
 
     @property
     def exit_status(self) -> int:
         """The violation's status if it has shown, 0 if it is fixed and nothing else failed, and otherwise `SKIP`."""
         if self.failed:
             return Verdict(self._violation.verdict).exit_status
-        is_clean = self.answer is Answer.FIXED and self.others.keys() <= set(self._ignored)
+        is_clean = self.answer is ReplayOutcome.FIXED and self.others.keys() <= set(self._ignored)
         return 0 if is_clean else SKIP
 
     def summary(self) -> str:
@@ -305,9 +305,9 @@ class Recurrence:
             lines.append(f"  when the case was kept, it reproduced in {kept.reproduced} of {kept.attempts}")
         if self._found and self._found.runs:
             lines.append(f"  in the case as it was found, it {self._found.summary()}")
-        elif self.answer is Answer.INCONCLUSIVE and self._needed:
+        elif self.answer is ReplayOutcome.INCONCLUSIVE and self._needed:
             lines.append(f"  {counted(self._needed, 'attempt', 'attempts')} must meet its precondition")
-        elif self.answer is Answer.INCONCLUSIVE:
+        elif self.answer is ReplayOutcome.INCONCLUSIVE:
             lines.append(f"  {NO_RATE}")
         for name, count in self.others.most_common():
             label = "ignored" if name in self._ignored else "another finding"

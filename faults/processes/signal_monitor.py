@@ -44,7 +44,7 @@ _sent: dict[int, SentSignal] = {}
 """The last of the `ENDING_SIGNALS` that this process has sent to each pid, or to one of its descendants."""
 
 
-class Senders:
+class SignalMonitor:
     """The observer of the signals to one program and its descendants, from the creation of this object on."""
 
     def __init__(self) -> None:
