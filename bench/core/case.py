@@ -25,7 +25,7 @@ from faults.kinds import Damage
 from faults.kinds.base import Name
 from faults.links import Mode
 
-VERSION = 2
+VERSION = 3
 """The version of the JSON format."""
 
 VALID_VALUES = {

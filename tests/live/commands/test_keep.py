@@ -18,7 +18,7 @@ TUTORIAL = "docs/tutorials/outage.md"
 PYTEST = ("pytest", "-p", "bench.pytest_plugin", "--cluster-timeout-scale=0.3")
 IS_KEPT = "records nothing from here on"
 CASE = {
-    "version": 2,
+    "version": 3,
     "system": "quorumdb.toml",
     "workload": "plain",
     "body": {"kind": "rounds", "rounds": [{"name": "long_cut", "seed": 1}]},

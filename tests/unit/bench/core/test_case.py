@@ -103,8 +103,8 @@ def set_to(value: object, *path: str | int) -> Callable[[dict[str, Any]], None]:
         (set_to(2**64, "seed"), "seed", "int"),
         (set_to(1, "luck"), "", "luck"),
         (set_to("script", "body", "kind"), "body.kind", "there are schedule, rounds, steps"),
-        (set_to(1, "version"), "", "with version 1: this program reads version 2; rewrite it"),
-        (lambda case: case.pop("version"), "", "with no version: this program reads version 2; rewrite it"),
+        (set_to(1, "version"), "", "with version 1: this program reads version 3; rewrite it"),
+        (lambda case: case.pop("version"), "", "with no version: this program reads version 3; rewrite it"),
     ],
 )  # fmt: skip
 def test_invalid_case_is_rejected_with_path_and_reason(

@@ -121,7 +121,7 @@ def test_reserved_names_and_unknown_members_are_rejected() -> None:
 )
 def test_invalid_schedule_is_rejected_with_reason(json: bytes, message: str) -> None:
     with pytest.raises(UserError, match=message):
-        Case.from_json(b'{"version": 2, "body": {"kind": "schedule", %b}' % json.removeprefix(b"{"))
+        Case.from_json(b'{"version": 3, "body": {"kind": "schedule", %b}' % json.removeprefix(b"{"))
 
 
 @pytest.mark.parametrize("seed", range(20))

@@ -48,7 +48,7 @@ pytestmark = pytest.mark.usefixtures("light_load")
 def test_a_mistake_in_a_case_is_named(fields: dict[str, object], words: str, tmp_path: Path) -> None:
     body = {"kind": "rounds", "rounds": [{"name": "two_votes"}], **fields}
     with pytest.raises(UserError, match=words):
-        simulate(Case.from_json(json.dumps({"version": 2, "body": body}).encode()), tmp_path)
+        simulate(Case.from_json(json.dumps({"version": 3, "body": body}).encode()), tmp_path)
 
 
 @pytest.fixture(scope="module")

@@ -53,7 +53,7 @@ def test_replayed_case_is_stored_unchanged(tmp_path: Path, runs: Path) -> None:
         (b'"fault":"Crash"', b'"fault":"Crush"', "'Crush'; there are Crash, Shutdown, PowerLoss"),
         (b'"at_s":1.0', b'"at_s":-1.0', "at body.faults[1].at_s: "),
         (b'"seed":4', b'"seed":4,"sead":4', "sead"),
-        (b'"version":2', b'"version":1', "cannot read a case with version 1: this program reads version 2; rewrite"),
+        (b'"version":3', b'"version":1', "cannot read a case with version 1: this program reads version 3; rewrite"),
     ],
 )
 def test_invalid_case_is_refused_with_file_and_location(

@@ -242,7 +242,7 @@ def test_no_text_of_a_run_becomes_code(text: str) -> None:
 )
 def test_a_case_cannot_bring_code_in_a_step(step: str, tmp_path: Path) -> None:
     body = f'{{"kind": "steps", "steps": [{step}]}}'
-    (tmp_path / "case.json").write_text(f'{{"version": 2, "system": "etcd", "body": {body}}}')
+    (tmp_path / "case.json").write_text(f'{{"version": 3, "system": "etcd", "body": {body}}}')
     with pytest.raises(UserError, match=r"refusing the version|at body.steps"):
         case_file.load(tmp_path / "case.json")
 

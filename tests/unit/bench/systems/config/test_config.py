@@ -295,7 +295,7 @@ def test_case_loads_after_system_file_has_moved(tmp_path: Path) -> None:
     """The case must load so that --system can override the path."""
     case = tmp_path / "case.json"
     case.write_text(
-        '{"version": 2, "system": "/gone/mydb.toml", "body": {"kind": "rounds", "rounds": [{"name": "two_votes"}]}}'
+        '{"version": 3, "system": "/gone/mydb.toml", "body": {"kind": "rounds", "rounds": [{"name": "two_votes"}]}}'
     )
     assert load(case, SystemSpec("etcd")).system == "etcd"
     case.write_text(case.read_text().replace("/gone/mydb.toml", "mydb"))
