@@ -137,7 +137,10 @@ def awake_between(timeline: Iterable[Record], since_s: float, until_s: float) ->
 
 
 def disturbances(evidence: Evidence) -> list[Period]:
-    """Return the periods in which an endpoint or link was not healthy. Faults that stop a node count while it is down."""
+    """Return the periods in which an endpoint or link was not healthy.
+
+    Faults that stop a node count while it is down.
+    """
     faults = [
         period
         for period in fault_periods(evidence.timeline)

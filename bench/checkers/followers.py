@@ -19,7 +19,8 @@ def followers_serve(refused: Operation, evidence: Evidence, healed_s: float) -> 
     """Return whether followers with the same role as the refusing node serve this kind of request.
 
     The system config's `served_by` decides. Without it, the history does, but only from before the first fault and from
-    the recovery phases, of which the last began at `healed_s`. In between, a node may have led without a status showing it.
+    the recovery phases, of which the last began at `healed_s`. In between, a node may have led without a status showing
+    it.
     """
     if served_by := evidence.guarantees.get("served_by"):
         return served_by == "all"

@@ -58,7 +58,10 @@ NEVER_ENDED = "it had not ended when the run did"
 SETTLING_S = 10.0
 """Twice the time for which a busy machine or a real disk can stall."""
 MIN_SILENCE_S = 4.0
-"""A recovery phase polls statuses between its requests. On a busy machine, that can outlast a deadline at a low timeout scale."""
+"""A recovery phase polls statuses between its requests.
+
+On a busy machine, that can outlast a deadline at a low timeout scale.
+"""
 IDLE_SHARE = 0.35
 """The share of the deadline without any request after which the cluster counts as idle. Probes come more often."""
 WAIT_SHARE = 0.05

@@ -150,7 +150,8 @@ def with_consequences(results: Sequence[CheckResult], evidence: Evidence) -> lis
 def _cause_of_stall(stall: CheckResult, results: Sequence[CheckResult], evidence: Evidence) -> CheckResult | None:
     """Return the violation that explains an outage of the recovery phase.
 
-    That is a proof, a crash of a node that still exits during the recovery phase, or another violation of the last round.
+    That is a proof, a crash of a node that still exits during the recovery phase, or another violation of the last
+    round.
     """
     assert stall.since_s is not None
     last_round_s = max((ended.since_s for ended in evidence.records(RoundEnded)), default=0.0)

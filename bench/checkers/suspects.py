@@ -1,7 +1,7 @@
 """The suspects for a violation: what its nodes had just done, and the faults that can have touched it.
 
-The faults make up its `FailureSignature`, which tells apart two bugs with one symptom. Roles appear only in notes, because a
-poll may or may not have seen a change of role in time.
+The faults make up its `FailureSignature`, which tells apart two bugs with one symptom. Roles appear only in notes,
+because a poll may or may not have seen a change of role in time.
 """
 
 import itertools

@@ -1,6 +1,7 @@
 """OUTAGE: the nodes of a healthy cluster kept different views of its members or its leader.
 
-This check covers the time between faults. In the recovery phase, the same comparison is a recovery check, which also earns VALID.
+This check covers the time between faults. In the recovery phase, the same comparison is a recovery check, which also
+earns VALID.
 """
 
 import math

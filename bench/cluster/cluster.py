@@ -644,8 +644,8 @@ class Cluster:
     def client_address(self, node: str, port: str = "", *, recorded: bool = False) -> Address:
         """Return the host and port at which your own client reaches `node`, over its client link.
 
-        `port` names another of the system config's ports, as in ``cluster.client_address("n1", "sentinel")``. A port that
-        is not for clients has no client link, so its own address is returned. Raises UserError for an unknown one.
+        `port` names another of the system config's ports, as in ``cluster.client_address("n1", "sentinel")``. A port
+        that is not for clients has no client link, so its own address is returned. Raises UserError for an unknown one.
 
         The keys that your client writes outside `record` are skipped; see `share_keys`. With `recorded`, you vouch
         that every write is inside `record`, and the bench does not look at the bytes.
@@ -675,8 +675,8 @@ class Cluster:
         A variable whose value is None is unset.
 
         It can be cut off, delayed, paused, killed, started again and given a wrong clock like a node. It begins with
-        the cuts that `CLIENT` has, so that it cannot reach an unplugged node. It is no member, and the recovery phase kills it.
-        Raises UserError if the name is in use, or the program does not exist.
+        the cuts that `CLIENT` has, so that it cannot reach an unplugged node. It is no member, and the recovery phase
+        kills it. Raises UserError if the name is in use, or the program does not exist.
         """
         self.backend.require("applications")
         check_name(name, self.backend)
@@ -754,8 +754,8 @@ class Cluster:
     def wait(self, seconds: float, until: Callable[[], T | None] | None = None) -> T | None:
         """Let the cluster run for `seconds`, or `until` a condition is truthy, and return its value or None.
 
-        Nothing fails if the condition never holds, and ``--timeout-scale`` does not apply. For a state that must come, use
-        `wait_until`. The last poll is at the deadline, so a time that is not positive polls once.
+        Nothing fails if the condition never holds, and ``--timeout-scale`` does not apply. For a state that must come,
+        use `wait_until`. The last poll is at the deadline, so a time that is not positive polls once.
         """
         self.injector.keep_on_failure.run_deferred()
         backend = self.backend
@@ -780,8 +780,8 @@ class Cluster:
             cluster.wait_until(lambda: cluster.caught_up("n3"), "n3 has caught up")
 
         After `timeout_s`, raise a `WaitTimeoutError` with `what` and the nodes' statuses. The time counts from when
-        restarted nodes should be up, and the timeout scale of the system and of the run multiplies it. For an exact limit,
-        assert the result of `wait`. A node's crash ends the wait with NodeCrashedError, except in a round, which
+        restarted nodes should be up, and the timeout scale of the system and of the run multiplies it. For an exact
+        limit, assert the result of `wait`. A node's crash ends the wait with NodeCrashedError, except in a round, which
         restarts the node.
         """
         self.injector.keep_on_failure.run_deferred()

@@ -132,7 +132,8 @@ def kill_command(nodes: tuple[str, ...], during_fsync: bool, name: str) -> None:
 def stop_command(nodes: tuple[str, ...], name: str) -> None:
     """Shut NODES down gracefully, all at the same time.
 
-    Each gets SIGTERM or its system config's `stop`, and is killed if it has not exited after 20 s, times --timeout-scale.
+    Each gets SIGTERM or its system config's `stop`, and is killed if it has not exited after 20 s, times
+    --timeout-scale.
     """
     _inject(name, Shutdown(_victims(name, nodes)))
 

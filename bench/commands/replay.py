@@ -69,14 +69,14 @@ def replay_command(options: CaseOptions, source: str, wants_json: bool, **choice
     skips and lists the faults that it does not support. A case of your own system needs --system.
 
     A case from a search stores its violation. The answer is "reproduced", with the violation's exit status, "fixed",
-    with 0, or "inconclusive", with 125. Only attempts that meet the violation's precondition count towards a fix, and the
-    case as it was found must pass too. Another violation changes 0 into 125.
+    with 0, or "inconclusive", with 125. Only attempts that meet the violation's precondition count towards a fix, and
+    the case as it was found must pass too. Another violation changes 0 into 125.
 
     BUG is a name from `list --bugs`. A seeded bug runs on the bundled node, unless it needs the fuzzer's invariants.
     A third-party bug runs live on the affected version, and then on the fixed one, if any.
 
-    With --keep, the case runs on real processes until its violation shows, up to 10 times or --attempts. The cluster then
-    stays up with its faults, like one from `up`.
+    With --keep, the case runs on real processes until its violation shows, up to 10 times or --attempts. The cluster
+    then stays up with its faults, like one from `up`.
     """
     replay = _Replay(console(stderr=wants_json), source, **choices)
     if replay.keep:

@@ -548,7 +548,10 @@ class RecordingBegan(Record, frozen=True):
 
 
 class RecoveryBegan(Record, frozen=True):
-    """The start of a recovery phase, once all faults are healed. Its clients have the numbers from `first_client` on."""
+    """The start of a recovery phase, once all faults are healed.
+
+    Its clients have the numbers from `first_client` on.
+    """
 
     workload: str
     first_client: int

@@ -101,8 +101,8 @@ class StoredViolation(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_
     def attempts_needed(self) -> int | None:
         """The attempts without the violation after which it counts as fixed, or None if it has never recurred.
 
-        The rate is only an estimate. So each miss also lowers the rate that is assumed for the next attempt, by Laplace's
-        rule of succession.
+        The rate is only an estimate. So each miss also lowers the rate that is assumed for the next attempt, by
+        Laplace's rule of succession.
         """
         if not self.reproduced:
             return None

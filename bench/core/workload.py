@@ -60,9 +60,9 @@ WasWritten = Callable[[KeyState], bool]
 class Workload:
     """The requests that clients send to a system, and the checks of its responses (docs/guides/workloads.md).
 
-    Clients run `generator` while faults are injected. After the last fault, the recovery phase sends a `write` and the reads
-    of `unread`. The checks then examine the evidence. All arguments are keywords; the first five are required. Raises
-    UserError for a field of the wrong type.
+    Clients run `generator` while faults are injected. After the last fault, the recovery phase sends a `write` and the
+    reads of `unread`. The checks then examine the evidence. All arguments are keywords; the first five are required.
+    Raises UserError for a field of the wrong type.
 
     Example, for a client with the functions ``add`` and ``read``, and a model `Counter`::
 
@@ -90,8 +90,8 @@ class Workload:
     unread: Unread
     """Returns the reads that some nodes must still serve, given the evidence, those nodes and a time in seconds.
 
-    The result is empty once the nodes together have returned every acknowledged object since that time. The recovery phase
-    sends these reads until there are none, and the table of recovery checks lists any that remain.
+    The result is empty once the nodes together have returned every acknowledged object since that time. The recovery
+    phase sends these reads until there are none, and the table of recovery checks lists any that remain.
     """
     checks: tuple[Check, ...]
     """Functions from the `Evidence` to a `CheckResult`."""

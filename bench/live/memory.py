@@ -25,7 +25,8 @@ class MemoryLimit:
     def apply(self, kept_s: float) -> None:
         """Keep only the last `kept_s` seconds of evidence in memory, and the copies for a power loss on the disk.
 
-        The stored evidence stays complete. No test or recovery phase may follow, because these read the evidence in memory.
+        The stored evidence stays complete. No test or recovery phase may follow, because these read the evidence in
+        memory.
         """
         self._kept_s = kept_s
         for node in self._nodes.values():

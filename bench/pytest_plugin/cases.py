@@ -83,8 +83,8 @@ class RoundsFixture:
     ) -> None:
         """Run the rounds on new clusters, until the `decisive` one, or the last, has met its precondition on `attempts`.
 
-        Without `needs_precondition`, it need only complete. Otherwise the test is skipped. `file` has your own rounds, and
-        the `options` are those of `_body`.
+        Without `needs_precondition`, it need only complete. Otherwise the test is skipped. `file` has your own rounds,
+        and the `options` are those of `_body`.
         """
         item = self._item
         with runs.as_test_outcome():

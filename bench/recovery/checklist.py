@@ -1,9 +1,9 @@
 """The table of recovery checks: what a run must show to earn VALID. A pure function of the evidence.
 
-Since the last fault, each member of the membership must be running, take part in a new write, and serve every acknowledged
-object. All members must list each other, and name one leader. After rounds, all of that follows a restart of all nodes.
-Every client function must have succeeded once, and every round of the case must have been run. The recovery phase works off
-the open rows, and `recovery_checks_pass` checks them afterwards.
+Since the last fault, each member of the membership must be running, take part in a new write, and serve every
+acknowledged object. All members must list each other, and name one leader. After rounds, all of that follows a restart
+of all nodes. Every client function must have succeeded once, and every round of the case must have been run. The
+recovery phase works off the open rows, and `recovery_checks_pass` checks them afterwards.
 """
 
 import bisect
@@ -502,7 +502,10 @@ def _sent_for_rows(began: RecoveryBegan, evidence: Evidence) -> Iterator[Operati
 
 
 def _users_workload(began: RecoveryBegan, evidence: Evidence) -> Workload:
-    """Return a stand-in for the user's workload, which is code. Its final reads are those that the recovery phase has sent."""
+    """Return a stand-in for the user's workload, which is code.
+
+    Its final reads are those that the recovery phase has sent.
+    """
     sent = (op.request for op in _sent_for_rows(began, evidence))
     reads = list(dict.fromkeys(request for request in sent if request.access is not Access.ADMIN))
     return replace(KEY_VALUE[0], name=began.workload, write=None, read=None, unread=each_served(lambda _: reads))
@@ -511,8 +514,8 @@ def _users_workload(began: RecoveryBegan, evidence: Evidence) -> Workload:
 def recovery_checks_pass(evidence: Evidence) -> list[CheckResult]:
     """Check that every member has shown all that it must since the last fault.
 
-    A row that was tried and refused is an OUTAGE, and one that was inconclusive is an ERROR. Each row that the run cannot
-    show is listed as skipped. A run without a recovery phase has no table, and its outcome is not VALID.
+    A row that was tried and refused is an OUTAGE, and one that was inconclusive is an ERROR. Each row that the run
+    cannot show is listed as skipped. A run without a recovery phase has no table, and its outcome is not VALID.
     """
     rows = recovery_checks(evidence)
     if not rows:

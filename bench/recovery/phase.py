@@ -1,6 +1,7 @@
 """The recovery phase of every run: heal, and work off the recovery checks. After a certain failure, only read the data back.
 
-The recovery phase decides nothing. It records the outcome of a stall, and `bench.checkers.liveness` turns that into a result.
+The recovery phase decides nothing. It records the outcome of a stall, and `bench.checkers.liveness` turns that into a
+result.
 """
 
 from collections.abc import Sequence
@@ -135,7 +136,10 @@ class RecoveryPhase:
         return None
 
     def _attempt(self, factor: int = 1) -> Stall | None:
-        """Work off the recovery checks. After a stall, read: each further step can erase the evidence of a wrong value."""
+        """Work off the recovery checks.
+
+        After a stall, read: each further step can erase the evidence of a wrong value.
+        """
         stall = self._work_off(factor)
         if stall:
             self._last_attempt.read_what_is_served()

@@ -87,7 +87,8 @@ class ServiceProbes:
     def outwait_patience(self) -> None:
         """Wait until a stall ends or is an outage, if only the timeout scale has kept it from being one so far.
 
-        Otherwise the recovery phase would heal the faults first, and a larger timeout scale would turn a failing test into a pass.
+        Otherwise the recovery phase would heal the faults first, and a larger timeout scale would turn a failing test
+        into a pass.
         """
         backend = self._backend
         while True:

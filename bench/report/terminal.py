@@ -106,7 +106,10 @@ def applicable(items: Sequence[CheckResult]) -> list[CheckResult]:
 
 
 def applicable_recovery_checks(evidence: Evidence, items: Sequence[CheckResult]) -> list[ChecklistRow]:
-    """Return the run's recovery checks. After a violation, an untested one remains only if `--diagnose` would test it."""
+    """Return the run's recovery checks.
+
+    After a violation, an untested one remains only if `--diagnose` would test it.
+    """
     rows = recovery_checks(evidence)
     if first_violation(items) is None:
         return rows

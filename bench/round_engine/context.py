@@ -133,8 +133,8 @@ class RoundContext:
 
             context.observe("the old leader still claims to lead", cluster.leads(old))
 
-        The round continues either way. It meets its precondition only if it observes something, and everything was seen.
-        Omit `seen` after a wait that has shown the state.
+        The round continues either way. It meets its precondition only if it observes something, and everything was
+        seen. Omit `seen` after a wait that has shown the state.
         """
         self.observations[what] = seen and self.observations.get(what, True)
 
@@ -312,7 +312,8 @@ class RoundContext:
     def let_lead(self, node: str) -> None:
         """Give the node the longest log of a majority, so that only it can win the election, and read.
 
-        This shows whatever the node has lost. If the statuses then name another leader, the round has not met its precondition.
+        This shows whatever the node has lost. If the statuses then name another leader, the round has not met its
+        precondition.
         """
         cluster = self._cluster
         node = cluster.resolve(node)

@@ -82,8 +82,8 @@ def fault_round(
             with cluster.network.isolated(old):
                 cluster.put("price", "12", among=cluster.others(old))
 
-    Such a round meets its precondition if it completes and each kind of fault that it injects has hit. A function with a
-    parameter `context` also gets a `RoundContext`, and states with `observe` how its state shows. A wait that times
+    Such a round meets its precondition if it completes and each kind of fault that it injects has hit. A function with
+    a parameter `context` also gets a `RoundContext`, and states with `observe` how its state shows. A wait that times
     out only ends the round, whereas a failed assertion makes the run FAILED.
 
     Args:

@@ -106,7 +106,10 @@ class Keys:
         return None
 
     def _create(self, value_bytes: int) -> Generator[Request, Operation, _Key]:
-        """Write a new key until that succeeds. Only the first attempt is conditional, because it may have taken effect."""
+        """Write a new key until that succeeds.
+
+        Only the first attempt is conditional, because it may have taken effect.
+        """
         write = self._workload.write
         assert write is not None
         name = self._new_name()

@@ -200,7 +200,10 @@ def worst_run(runs: Iterable[Run]) -> Run:
 
 
 class Session:
-    """A run in progress. `open_run` calls its steps in order. Without a started cluster, no test or recovery phase runs."""
+    """A run in progress.
+
+    `open_run` calls its steps in order. Without a started cluster, no test or recovery phase runs.
+    """
 
     run: Run
     """The result of a stored run, once the block of `open_run` has ended."""
@@ -498,7 +501,10 @@ class Session:
         return CheckResults(online=(*self._spec.skipped, *outcomes), offline=checked)
 
     def _final_outcomes(self, evidence: Evidence) -> list[CheckResult]:
-        """Return the failures. Without any, return one outcome, which is VALID only after a test and its recovery phase."""
+        """Return the failures.
+
+        Without any, return one outcome, which is VALID only after a test and its recovery phase.
+        """
         if failures := self._failures():
             return failures
         if not self._outcomes:

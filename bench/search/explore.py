@@ -143,8 +143,8 @@ class Search:
     def run(self, workers: WorkerPool, limit_s: float = math.inf) -> Generator[list[CaseResult], None, None]:
         """Run the seeds, and yield the results of the new cases at least every `POLL_S`.
 
-        After `limit_s` no case begins, and those in flight get one deadline to finish their round and their recovery phase.
-        The result is saved every `SAVE_EVERY_S`, at each new kind of violation, and when the generator ends.
+        After `limit_s` no case begins, and those in flight get one deadline to finish their round and their recovery
+        phase. The result is saved every `SAVE_EVERY_S`, at each new kind of violation, and when the generator ends.
         However it ends, `result` then includes the violations of the cases that did not finish.
         """
         saved_s = time.monotonic()

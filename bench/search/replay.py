@@ -44,7 +44,10 @@ def stack_hooks(out: Console, case: Case, earlier: Verdict | None) -> Iterator[b
 def decide(
     out: Console, runner: CaseRunner, case: Case, reproduction: Reproduction, attempts: int | None
 ) -> Iterator[Run]:
-    """Yield the attempts for an answer. One with stack hooks cannot show a fix, so only an extra first one gets them."""
+    """Yield the attempts for an answer.
+
+    One with stack hooks cannot show a fix, so only an extra first one gets them.
+    """
 
     def run_once(tried: Case) -> Run:
         with showing(out, "replaying"):

@@ -192,8 +192,8 @@ class SystemDefinition(abc.ABC):
     ) -> Settings:
         """Return the settings with which this system runs, given those of a test or a case and the user's options.
 
-        `timeout_scale` and `disk` override the `settings`. The `profile` and the system's own timeout scale only replace
-        defaults. Node settings that the system does not follow are dropped.
+        `timeout_scale` and `disk` override the `settings`. The `profile` and the system's own timeout scale only
+        replace defaults. Node settings that the system does not follow are dropped.
         """
         followed = {name: value for name, value in changed_fields(settings.node).items() if self.follows(name)}
         settings = msgspec.structs.replace(settings, node=NodeSettings(**followed))

@@ -61,8 +61,8 @@ class Trigger(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defa
     event as ``"any"``. At a call, the process is stopped until the fault has begun. A line takes up to 50 ms to reach
     the bench, and the node runs on meanwhile. If the event never comes, the fault has missed.
 
-    Needs ``file_syscalls``, with `after` also ``after_file_syscalls``, or ``log_lines``; the simulator has none of them.
-    Raises UserError unless exactly one of `call` and `log` is set, and for an unknown call or an absolute path.
+    Needs ``file_syscalls``, with `after` also ``after_file_syscalls``, or ``log_lines``; the simulator has none of
+    them. Raises UserError unless exactly one of `call` and `log` is set, and for an unknown call or an absolute path.
 
     Example: ``with cluster.inject(Crash("any", on=Trigger("rename", "snap/*", after=True))):``
     """

@@ -120,8 +120,8 @@ class Shutdown(Stop, frozen=True):
     """A graceful stop, in which a leader may transfer leadership. The node starts again when the fault ends.
 
     Injecting it waits until the node has exited. A real node gets its system config's `stop`, then SIGTERM, and SIGKILL
-    after 20 s times the system's timeout scale. A paused node is killed instead. Needs ``shutdown``, and with `upgrade` also
-    ``upgrades``.
+    after 20 s times the system's timeout scale. A paused node is killed instead. Needs ``shutdown``, and with `upgrade`
+    also ``upgrades``.
 
     Example: ``with cluster.inject(Shutdown("leader")):``
     """

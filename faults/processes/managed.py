@@ -94,8 +94,8 @@ def launch(
 ) -> ManagedProcess:
     """Run the importable function `target(*args)` in a child that dies with this process.
 
-    A syscall interceptor cannot be shared between children. Unless the child `shares_memory`, its supervisor does not poll
-    for shared memory to remove.
+    A syscall interceptor cannot be shared between children. Unless the child `shares_memory`, its supervisor does not
+    poll for shared memory to remove.
     """
     intercepting = interceptor.installer() if interceptor else contextlib.nullcontext()
     with SPAWN_LOCK, postponed(), intercepting as installer:

@@ -1,8 +1,8 @@
 """The permission for a debugger to attach to a node.
 
 On Ubuntu, Yama lets only an ancestor trace a process, unless that process has allowed more with PR_SET_PTRACER. A
-supervisor does so for its program. The permission survives an exec but no fork, so the bench, which is an ancestor, makes
-the program's descendants call `prctl` themselves.
+supervisor does so for its program. The permission survives an exec but no fork, so the bench, which is an ancestor,
+makes the program's descendants call `prctl` themselves.
 """
 
 import contextlib

@@ -30,7 +30,8 @@ Limits
 * 32-bit programs are not intercepted.
 * setuid programs such as `sudo` and `ping` gain no privileges.
 * A program that rereads the address it passed to `connect` sees the link's address.
-* When the bench exits, pending calls fail with ENOSYS just before the program is killed (`faults.processes.supervisor`).
+* When the bench exits, pending calls fail with ENOSYS just before the program is killed
+  (`faults.processes.supervisor`).
 """
 
 import contextlib

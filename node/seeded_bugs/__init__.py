@@ -48,7 +48,10 @@ def _module(name: str) -> ModuleType:
 
 
 def load(name: str | None) -> Parts:
-    """Return a node's parts with this seeded bug, or the correct parts for None. Raises LookupError for an unknown name."""
+    """Return a node's parts with this seeded bug, or the correct parts for None.
+
+    Raises LookupError for an unknown name.
+    """
     correct = Parts()
     if name is None:
         return correct

@@ -43,7 +43,10 @@ OTHER_FIELDS = {
     "snapshot": 'snapshot = { path = "/snapshot", method = "POST" }',
     "leave": 'leave = { path = "/leave", method = "POST" }',
 }
-"""The optional lines of a system config that are the same for all shapes. No entry of `expected` applies to the model."""
+"""The optional lines of a system config that are the same for all shapes.
+
+No entry of `expected` applies to the model.
+"""
 FIELDS = ("leader", "term", "served_by", *OTHER_FIELDS)
 
 
@@ -95,7 +98,10 @@ class Noise(NamedTuple):
     is_shared: bool = False
     """Whether the fixture is `shared_cluster`."""
     recovery: RecoveryMode = RecoveryMode.QUICK
-    """The full recovery phase is that of --cluster-diagnose. Its further steps against a stall take five times as long."""
+    """The full recovery phase is that of --cluster-diagnose.
+
+    Its further steps against a stall take five times as long.
+    """
 
 
 class Experiment(NamedTuple):

@@ -1,4 +1,7 @@
-"""Every workload against every kind of broken node. The node breaks only at the recovery phase's restart of all nodes."""
+"""Every workload against every kind of broken node.
+
+The node breaks only at the recovery phase's restart of all nodes.
+"""
 
 import shutil
 from pathlib import Path

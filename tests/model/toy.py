@@ -78,7 +78,10 @@ class ToyBackend(ModelBackend):
 
     @property
     def now_s(self) -> float:
-        """A time that never repeats, as on a real clock. The checks recognise the recovery phase's outage by its start."""
+        """A time that never repeats, as on a real clock.
+
+        The checks recognise the recovery phase's outage by its start.
+        """
         self._last_read_s = max(super().now_s, self._last_read_s + 1e-9)
         return self._last_read_s
 

@@ -37,7 +37,10 @@ class Shrinking:
 
 
 def shrink(original: Simulation, simulate_all: SimulateAll) -> Iterator[Shrinking]:
-    """Shrink a case, yielding the progress after each attempt. The caller can stop at any time and keep the last result."""
+    """Shrink a case, yielding the progress after each attempt.
+
+    The caller can stop at any time and keep the last result.
+    """
     progress = Shrinking(original)
     rejected = {original.case}
     while not progress.minimal:

@@ -53,7 +53,10 @@ SimulateAll = Callable[[Iterable[Case]], Iterator[Simulation]]
 
 
 def simulate(case: Case) -> Simulation:
-    """Simulate the case in memory. Raises LookupError for an unknown seeded bug, and RuntimeError for a bug of the bench."""
+    """Simulate the case in memory.
+
+    Raises LookupError for an unknown seeded bug, and RuntimeError for a bug of the bench.
+    """
     began_s = time.process_time()
     spec, test = _prepare(case)
     # The invariants include the rules for traces, so a second pass would only cost time.

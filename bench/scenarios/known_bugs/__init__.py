@@ -1,7 +1,7 @@
 """The bugs that `list --bugs` lists: those seeded into the bundled node, and those of third-party systems.
 
-A seeded bug is modelled on a bug of a real system. catalogue.toml lists them, `node.seeded_bugs` has the broken code, and
-cases/ has a small case for each, which the fuzzer in tools/fuzz_node found and shrank.
+A seeded bug is modelled on a bug of a real system. catalogue.toml lists them, `node.seeded_bugs` has the broken code,
+and cases/ has a small case for each, which the fuzzer in tools/fuzz_node found and shrank.
 
 A third-party bug is in an unmodified release. The repository's findings/ has its case or scenario.
 """

@@ -5,8 +5,9 @@ Most wrong reads return an old value, and the later reads of the key decide the 
 * *lost write*: the key ends with the old value, in the recovery phase or on the node that acknowledged the write.
 * *replicas differ*: the read's node ends with the old value, while others have a newer one.
 * *stale read*: the old value does not stay.
-* *lost write or stale read*: the key ends with the old value, but only on other nodes and before the recovery phase. This
-  counts as a stale read if a fault kept the read's node behind, and the acknowledging node had no cause to lose data.
+* *lost write or stale read*: the key ends with the old value, but only on other nodes and before the recovery phase.
+  This counts as a stale read if a fault kept the read's node behind, and the acknowledging node had no cause to lose
+  data.
 """
 
 import math
@@ -245,7 +246,10 @@ class _MissedWrite:
         return replace(violation(self._check, reason, write, op).named(Anomaly.STALE_READ), notes=(note,))
 
     def _ends_with_newer_value(self) -> bool:
-        """Return whether the recovery phase has read a newer value. Its reads of converged nodes are local, and not fresh."""
+        """Return whether the recovery phase has read a newer value.
+
+        Its reads of converged nodes are local, and not fresh.
+        """
         last = self._history.reads[-1]
         return last.operation.invoked_s >= self._recovery_s and last.value in self._newer_values
 

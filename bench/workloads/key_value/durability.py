@@ -74,7 +74,8 @@ def _readers(history: KeyHistory, replicas: Replicas) -> set[str]:
 def count_verified(evidence: Evidence) -> tuple[int, int]:
     """Return the number of acknowledged writes whose loss would have shown, and the number of all.
 
-    Such a write met the condition of the next one, or a linearizable read returned it when it was no longer the newest write.
+    Such a write met the condition of the next one, or a linearizable read returned it when it was no longer the newest
+    write.
     """
     histories = key_histories(evidence).values()
     replicas = evidence.derive(Replicas)
@@ -139,7 +140,10 @@ def wrong_reads(check: str, evidence: Evidence) -> list[CheckResult]:
 
 
 def _recovery_s(evidence: Evidence) -> float:
-    """Return the time from which all faults were healed, or infinity. A run may have stopped before its recovery phase."""
+    """Return the time from which all faults were healed, or infinity.
+
+    A run may have stopped before its recovery phase.
+    """
     if recoveries := list(evidence.records(RecoveryFinished)):
         return max(recovery.since_s for recovery in recoveries)
     last_fault_s = max((began.at_s for began in evidence.records(FaultBegan)), default=0.0)

@@ -239,7 +239,10 @@ def here(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Path:
 
 
 def left_behind() -> list[psutil.Process]:
-    """Return the supervisors and their processes. A supervisor is a child of the forkserver, and outlives its descendants."""
+    """Return the supervisors and their processes.
+
+    A supervisor is a child of the forkserver, and outlives its descendants.
+    """
     children = [child for child in psutil.Process().children() if not has_exited(child.pid)]
     servers = [child for child in children if "forkserver" in " ".join(child.cmdline())]
     return [process for server in servers for process in server.children(recursive=True)]

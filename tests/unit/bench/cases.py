@@ -31,7 +31,10 @@ def run_with_recovery(cluster: Cluster, case: Case) -> None:
 
 
 def assert_recovered(cluster: Cluster) -> None:
-    """Assert that no node has crashed and that the recovery phase finished in time. Neither raises an error by itself."""
+    """Assert that no node has crashed and that the recovery phase finished in time.
+
+    Neither raises an error by itself.
+    """
     evidence = cluster.backend.evidence()
     for result in (*no_node_crashes(evidence), service_recovers(evidence)):
         assert result.verdict is Verdict.VALID, result.reason
