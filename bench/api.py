@@ -5,7 +5,7 @@ A pytest test needs no import, because the fixture `cluster` is a `Cluster`. Sta
 * Your own programs: `Cluster.spawn` returns a `Process`, as `Cluster.process` does for a node.
 * Declaring: `fault_round` with its `RoundContext`, `Load` and `Sides`, and `Settings` with its
   `NodeSettings`. The fixture `run_rounds` takes a `PlannedRound`, and a generated test has a `Precondition`.
-* Faults, for `Cluster.inject` and `Cluster.begin`: `Crash`, `Pause`, `SlowDisk`, `Cut` and the others, and `Trigger`.
+* Faults, for `Cluster.inject` and `Cluster.begin`: `Kill`, `Pause`, `SlowDisk`, `Cut` and the others, and `Trigger`.
 * Links: `Link`, `CLIENT`, `Mode`, and the sets of links from `peer_links` and `cuts`.
 * Requests, for `Cluster.send`: `Put`, `Get`, `Delete`, `Join`, `Leave`, `Transfer` and `Perform`. Their result is an
   `Operation` with an `Outcome`.
@@ -39,7 +39,6 @@ from faults.kinds import (
     Bandwidth,
     ClockDrift,
     ClockJump,
-    Crash,
     Cut,
     Damage,
     DamagedFile,
@@ -47,6 +46,7 @@ from faults.kinds import (
     DiskLoss,
     FailedFsync,
     FullDisk,
+    Kill,
     MessageFaults,
     PacketLoss,
     Pause,
@@ -69,7 +69,6 @@ __all__ = [
     "ClockDrift",
     "ClockJump",
     "Cluster",
-    "Crash",
     "Cut",
     "Damage",
     "DamagedFile",
@@ -83,6 +82,7 @@ __all__ = [
     "FullDisk",
     "Get",
     "Join",
+    "Kill",
     "Leave",
     "Link",
     "LinkProxy",

@@ -10,7 +10,7 @@ from tests.runs import run_test
 
 SYSTEM = TOYS / "members.toml"
 CONTROLS = {
-    **{f"dropped_node[{fault}]": "no_rejoin" for fault in ("cut", "pause", "crash")},
+    **{f"dropped_node[{fault}]": "no_rejoin" for fault in ("cut", "pause", "kill")},
     "long_partition": "no_rejoin",
     "restart_in_partition": "no_rejoin",
     "start_in_partition": "joins_once",

@@ -32,7 +32,7 @@ def blind(cluster, context):
     cluster.begin(Pause(context.divide().followers[0]))
     cluster.wait_for_writes()
 
-@fault_round(needs=["crash", "pause"])
+@fault_round(needs=["kill", "pause"])
 def too_late(cluster, context):
     """Pause a node that is down."""
     node = context.divide().followers[0]
@@ -57,7 +57,7 @@ def refused(cluster, context):
             cluster.wait(cluster.default_timeout_s)
     context.observe("the follower refuses")
 
-@fault_round(needs=["crash"], each={"process": ["ends", "runs_on"]})
+@fault_round(needs=["kill"], each={"process": ["ends", "runs_on"]})
 def panic(cluster, context, process):
     """Let a follower log a panic, and then wait for long."""
     node = context.divide().followers[0]
@@ -68,7 +68,7 @@ def panic(cluster, context, process):
         until_s = cluster.now_s + 4
         cluster.wait_until(lambda: cluster.now_s > until_s, "the time has passed", 10)
 
-@fault_round(needs=["crash"])
+@fault_round(needs=["kill"])
 def two_panics(cluster, context):
     """Let the leader run on after another panic."""
     cluster.timeline.record(Logged(cluster.now_s, context.choose_leader(), "panic: full", panic="panic: full"))

@@ -24,10 +24,10 @@ from faults.kinds import (
     KINDS,
     AnyFault,
     ClockJump,
-    Crash,
     Cut,
     DamagedFile,
     Fault,
+    Kill,
     LinkFault,
     Pause,
     Shutdown,
@@ -183,7 +183,7 @@ class Injector:
         injection.by_command = True
         return injection.targets
 
-    def adopt(self, fault: Crash | Shutdown | Pause, since_s: float) -> None:
+    def adopt(self, fault: Kill | Shutdown | Pause, since_s: float) -> None:
         """Keep a fault that the user has begun without the bench active until `heal`."""
         number = next(self._numbers)
         nodes = tuple(fault.named())

@@ -325,7 +325,7 @@ def _likely_causes(outage: Outage, evidence: Evidence) -> list[RecentFault]:
     own = [
         recent
         for recent in recent_faults(evidence, outage.result.nodes, since_s, due_s)
-        if recent.fault.kind not in ("cut", "crash") and recent.period.until_s >= earliest_s
+        if recent.fault.kind not in ("cut", "kill") and recent.period.until_s >= earliest_s
     ]
 
     def unlikeliness(recent: RecentFault) -> tuple[bool, ...]:

@@ -38,10 +38,10 @@ from faults.errors import UserError, require_known
 from faults.kinds import (
     AnyFault,
     ClockJump,
-    Crash,
     DiskLoss,
     Fault,
     JoinAtWrongAddress,
+    Kill,
     Move,
     NodeFault,
     Pause,
@@ -339,7 +339,7 @@ class Cluster:
 
         Writes that they have not synced survive, unlike with `power_off`.
         """
-        return self._begin_on(nodes, Crash)
+        return self._begin_on(nodes, Kill)
 
     def shut_down(self, nodes: Nodes) -> Nodes:
         """Stop `nodes` gracefully, and wait until they are gone."""
@@ -398,7 +398,7 @@ class Cluster:
         if wipe or older or without:
             self.begin(DiskLoss(names, older, without))
         elif alive := tuple(filter(self.backend.processes.exists, names)):
-            self.injector.begin(Crash(alive), must_hit=False)  # A node may exit by itself just before the kill.
+            self.injector.begin(Kill(alive), must_hit=False)  # A node may exit by itself just before the kill.
         self.start(names)
         return _in_form_of(nodes, names)
 
@@ -452,7 +452,7 @@ class Cluster:
                 raise NoSuchNodeError(f'{name} is down; start it with cluster.start("{name}")')
         return names
 
-    def _begin_on(self, nodes: Nodes, kind: type[Crash | Shutdown | PowerLoss | Pause]) -> Nodes:
+    def _begin_on(self, nodes: Nodes, kind: type[Kill | Shutdown | PowerLoss | Pause]) -> Nodes:
         names = self._resolve_alive(nodes)
         self.begin(kind(names))
         return _in_form_of(nodes, names)

@@ -20,7 +20,7 @@ from bench.core.operations import Access
 from bench.core.schedule import Admin, AnyAction, Clients
 from bench.core.workload import Rate
 from bench.workloads import find_workload, make_generator
-from faults.kinds import Crash, DamagedFile
+from faults.kinds import DamagedFile, Kill
 from faults.kinds.base import ROLES
 from faults.phrases import describe_target
 
@@ -127,7 +127,7 @@ class Nemesis:
 
     def _halt_simultaneous_crashes(self, action: AnyAction) -> None:
         """At the first of several crashes at one time, freeze all their nodes."""
-        crashes = [other for other in self._case.schedule.faults if isinstance(other, Crash) and not other.during_fsync]
+        crashes = [other for other in self._case.schedule.faults if isinstance(other, Kill) and not other.during_fsync]
         by_name = [other for other in crashes if ROLES.keys().isdisjoint(other.named())]
         together = [other for other in by_name if other.at_s == action.at_s and not other.on]
         if len(together) > 1 and action is together[0]:

@@ -20,7 +20,6 @@ from faults.kinds import (
     AnyFault,
     Bandwidth,
     ClockJump,
-    Crash,
     Cut,
     Damage,
     DamagedFile,
@@ -28,6 +27,7 @@ from faults.kinds import (
     FailedFsync,
     Fault,
     FullDisk,
+    Kill,
     LinkFault,
     PacketLoss,
     Pause,
@@ -124,7 +124,7 @@ def _heal_node(cluster: str, node: str, kind: type[Fault]) -> str:
 @click.option("--during-fsync", is_flag=True, help="Kill the node during its next fsync.")
 def kill_command(nodes: tuple[str, ...], during_fsync: bool, name: str) -> None:
     """Kill NODES (names, leader, follower, all, or applications) with SIGKILL, at one instant."""
-    _inject(name, Crash(_victims(name, nodes), during_fsync))
+    _inject(name, Kill(_victims(name, nodes), during_fsync))
 
 
 @cluster_command("stop leader", *TRIGGERS)

@@ -12,7 +12,7 @@ import msgspec
 from bench.core.body import MAX_NODES, Body, ClusterSize, NodeNames
 from bench.core.operations import AdminRequest, Invoke
 from faults.errors import UserError, require_known
-from faults.kinds import FAULT_CLASSES, AnyFault, Crash, Pause, Shutdown
+from faults.kinds import FAULT_CLASSES, AnyFault, Kill, Pause, Shutdown
 from faults.kinds.base import Name, Names, Seconds
 from faults.links import Link
 
@@ -114,7 +114,7 @@ def command_of_signal(node: str, signal: str) -> Inject | Heal:
     """Return the command that has the effect of SIGKILL, SIGTERM, SIGINT, SIGSTOP or SIGCONT."""
     match signal:
         case "SIGKILL":
-            return Inject(Crash(node))
+            return Inject(Kill(node))
         case "SIGSTOP":
             return Inject(Pause(node))
         case "SIGCONT":

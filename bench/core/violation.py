@@ -30,7 +30,7 @@ PHRASES: dict[Requests, str] = {
 class FailureSignature(NamedTuple):
     """A violation's symptom and circumstances, without nodes and times. Its text is the name that users see.
 
-    Two bugs can have one symptom, so "lost write after crash" and "lost write after power_loss" are two findings.
+    Two bugs can have one symptom, so "lost write after kill" and "lost write after power_loss" are two findings.
     """
 
     symptom: str

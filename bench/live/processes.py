@@ -31,7 +31,7 @@ from bench.live.versions import fetch_version
 from bench.systems.protocol import NodePlan, RunningNode
 from bench.systems.spec import SystemSpec
 from faults.disk import sparse_files
-from faults.kinds import Crash, Pause, Shutdown
+from faults.kinds import Kill, Pause, Shutdown
 from faults.kinds.base import Trigger
 from faults.kinds.mechanisms import Launch, Processes, RunningProgram
 from faults.nodes import DOWN, NodeState
@@ -306,7 +306,7 @@ class LiveProcesses(Processes):
         if signalled is None:
             return
         match command_of_signal(node, signalled.signal):
-            case Inject(Crash() | Shutdown() as stop):  # The node records the signal with its exit.
+            case Inject(Kill() | Shutdown() as stop):  # The node records the signal with its exit.
                 self.injector.adopt(stop, signalled.at_s)
                 self._end_unless_wanted(node, type(stop))
             case Inject(Pause() as pause):
@@ -320,7 +320,7 @@ class LiveProcesses(Processes):
                 self.injector.heal([node], lambda fault: isinstance(fault, Pause))
         self._unannounced.append(signalled)
 
-    def _end_unless_wanted(self, node: str, kind: type[Crash | Shutdown | Pause]) -> None:
+    def _end_unless_wanted(self, node: str, kind: type[Kill | Shutdown | Pause]) -> None:
         if self._on_crash == "restart":  # Rounds and recovery phases expect that only their own faults are active.
             self.injector.heal([node], lambda fault: isinstance(fault, kind))
 

@@ -34,7 +34,7 @@ from faults.phrases import counted, listed
 
 CHECK = "recovery_checks_pass"
 CLUSTER = "the cluster"
-RESTART_OF_ALL = ("crash", "restart", "full_restart")
+RESTART_OF_ALL = ("kill", "restart", "full_restart")
 """The capabilities without which the bench never kills and restarts all nodes by itself."""
 OWN_ERRORS_OF_A_BROKEN_FUNCTION = 3
 """Errors that no other function gets, on nodes that were in service. One or two may be chance."""

@@ -32,7 +32,7 @@ from bench.recovery.checklist import RESTART_OF_ALL
 from bench.recovery.probes import new_writer, probe_targets
 from bench.user_code.timeouts import TimeLimitError
 from bench.workloads import default_workload
-from faults.kinds import Crash, DamagedFile
+from faults.kinds import DamagedFile, Kill
 
 LONGER = 3
 """The second wait, as a multiple of the first. It tells a slow recovery from one that never comes."""
@@ -159,7 +159,7 @@ class RecoveryPhase:
             self._last_attempt.read_what_is_served()
             self._await_write()  # A damaged node may stay out, but the history must show if it blocks the others.
             for node in damaged:
-                self._injector.begin(Crash(node))
+                self._injector.begin(Kill(node))
             if not self._attempt():
                 return StallOutcome.SERVED_WITHOUT_DAMAGED_NODES
         if self._has_lost_data():  # That is not yet certain: the data may only be late.

@@ -21,7 +21,7 @@ from bench.round_engine.load import Load
 from faults import cuts
 from faults.arguments import converts_method_arguments
 from faults.disk.file_syscalls import FileSyscall
-from faults.kinds import Crash, Cut, PowerLoss
+from faults.kinds import Cut, Kill, PowerLoss
 from faults.links import Link, Mode
 
 CUTS = ((Mode.BLACKHOLE, True), (Mode.REFUSE, False), (Mode.BLACKHOLE, False))
@@ -166,7 +166,7 @@ class RoundContext:
                 cluster.network.reset(new)
         cluster.network.heal(present - wanted, Cut)
 
-    def crash(self, nodes: Collection[str], *, restart: bool = False) -> None:
+    def kill(self, nodes: Collection[str], *, restart: bool = False) -> None:
         """Kill the nodes at one instant, or half the time cut their power if the system has data.
 
         Some may be down already. With `restart`, start them again at once, without waiting until they respond.
@@ -176,7 +176,7 @@ class RoundContext:
         if self.chance(0.5, "power_loss", "workload") and all(map(cluster.is_running, names)):
             cluster.begin(PowerLoss(names))
         else:
-            cluster.begin(Crash(names))
+            cluster.begin(Kill(names))
         if restart:
             cluster.start(names, wait=False)
 

@@ -63,11 +63,11 @@ def with_modifier(name: str, cluster: RoundCluster, context: RoundContext) -> Ab
 # Before the round
 
 
-@modifier("crash", "restart", places=("any", "last"))
+@modifier("kill", "restart", places=("any", "last"))
 def after_restart(cluster: RoundCluster, context: RoundContext) -> Iterator[None]:
     """All followers have just restarted, so they have only what was on their disks."""
     followers = context.divide().followers
-    context.crash(followers)
+    context.kill(followers)
     cluster.start(followers)
     context.wait_for_service()
     yield
@@ -110,7 +110,7 @@ def many_writes(_cluster: RoundCluster, context: RoundContext) -> Iterator[None]
 # After the round
 
 
-@modifier("crash", "restart", weight=4, places=("first", "any"))
+@modifier("kill", "restart", weight=4, places=("first", "any"))
 def then_restart(cluster: RoundCluster, context: RoundContext) -> Iterator[None]:
     """The followers restart as soon as they have caught up, before a compaction can repair their files.
 
@@ -119,7 +119,7 @@ def then_restart(cluster: RoundCluster, context: RoundContext) -> Iterator[None]
     yield
     with context.load.slowed():
         _heal_and_catch_up(cluster, context)
-        context.crash(context.divide().followers, restart=True)
+        context.kill(context.divide().followers, restart=True)
         context.wait_for_service(writes=1)
         _heal_and_catch_up(cluster, context)
         context.load.compare_replicas()

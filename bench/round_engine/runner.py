@@ -39,7 +39,7 @@ from bench.round_engine.modifiers import with_modifier
 from bench.user_code.tracebacks import without_pytest
 from faults.disk.file_syscalls import FileSyscall
 from faults.errors import UserError
-from faults.kinds import Crash
+from faults.kinds import Kill
 from faults.phrases import listed
 
 LAST_COMPARISON = 12
@@ -190,7 +190,7 @@ class RoundRunner:
         if is_in_service and can_restart:
             self._fail_fast.look()
             self._cluster.annotate("restarting all nodes, to read again what is on their disks")
-            self._cluster.begin(Crash(tuple(self._backend.membership().members)))
+            self._cluster.begin(Kill(tuple(self._backend.membership().members)))
             recovery.run()
 
     # One round

@@ -1,12 +1,12 @@
 """Rounds that test whether an acknowledged write was really committed, and took effect once."""
 
-from bench.api import Cluster, Crash, DiskLoss, FailedFsync, Link, PowerLoss, RoundContext, SlowDisk, cuts, fault_round
+from bench.api import Cluster, DiskLoss, FailedFsync, Kill, Link, PowerLoss, RoundContext, SlowDisk, cuts, fault_round
 from bench.rounds.observations import open_writes, requests_to
 
 HARMS = {
     "cut": ["cut"],
     "slow_disk": ["cut", "slow_disk", "power_loss"],
-    "failed_fsync": ["cut", "failed_fsync", "power_loss", "crash"],
+    "failed_fsync": ["cut", "failed_fsync", "power_loss", "kill"],
 }
 """The variants of `weakest_majority`, and what they need."""
 
@@ -56,8 +56,8 @@ def weakest_majority(cluster: Cluster, context: RoundContext, harm: str) -> None
         for node in sides.shared:
             cluster.begin(FailedFsync(node))
         cluster.wait(context.election_s, until=cluster.writes_condition(3))
-        context.needs.discard("crash")  # A correct node has stopped at the failed fsync.
-        cluster.begin(Crash(tuple(sides.shared)))
+        context.needs.discard("kill")  # A correct node has stopped at the failed fsync.
+        cluster.begin(Kill(tuple(sides.shared)))
     context.continue_without(sides.near)
     context.observe("two bare majorities acknowledge writes, one after the other")
 
@@ -159,7 +159,7 @@ def lost_forwarded_response(cluster: Cluster, context: RoundContext) -> None:
         load.overwrite(sides.leader, keys)
 
 
-@fault_round(needs=["cut", "crash", "disk_loss"], sources="NuRaft#185, nats-server#7038, braft#292", weight=0)
+@fault_round(needs=["cut", "kill", "disk_loss"], sources="NuRaft#185, nats-server#7038, braft#292", weight=0)
 def empty_voter(cluster: Cluster, context: RoundContext) -> None:
     """Commit writes on a bare majority, wipe the disk of its follower, and let that follower vote again.
 

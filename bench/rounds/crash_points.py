@@ -14,9 +14,9 @@ from fnmatch import fnmatchcase
 
 from bench.api import (
     Cluster,
-    Crash,
     FileSyscall,
     FullDisk,
+    Kill,
     Mode,
     PowerLoss,
     Reset,
@@ -26,8 +26,8 @@ from bench.api import (
 )
 from bench.rounds.observations import COMPACTION_DELAY_S, GETS_SNAPSHOT, Lag
 
-FAULTS_AT_POINTS: dict[str, Callable[[str], Crash | PowerLoss | FullDisk]] = {
-    "crash": Crash,
+FAULTS_AT_POINTS: dict[str, Callable[[str], Kill | PowerLoss | FullDisk]] = {
+    "kill": Kill,
     "power_loss": lambda node: PowerLoss((node,)),
     "full_disk": FullDisk,
 }
@@ -85,13 +85,13 @@ class CrashPointTrigger:
         self._context.observe("the fault begins at a file syscall of the node")
         if self._fault == "full_disk":
             cluster.wait(0.5)  # The time for the node to handle the error.
-            self._context.needs.discard("crash")  # The node may have exited.
-            cluster.begin(Crash(self._node))
+            self._context.needs.discard("kill")  # The node may have exited.
+            cluster.begin(Kill(self._node))
 
     def _selects(self, node: str, call: FileSyscall) -> bool:
         if node != self._node:
             return False
-        if self._fault == "crash" and call.kind == "sync":  # A kill leaves the same files before and after a sync.
+        if self._fault == "kill" and call.kind == "sync":  # A kill leaves the same files before and after a sync.
             return False
         point = call.pattern
         self._points.seen.add(point)
@@ -109,7 +109,7 @@ class CrashPointTrigger:
         return self._is_drawn[point]
 
     def _chance_of(self, point: str) -> float:
-        replaces_old_state = self._fault == "crash" and self._previous_kind in ("remove", "truncate")
+        replaces_old_state = self._fault == "kill" and self._previous_kind in ("remove", "truncate")
         if point.startswith(DESTRUCTIVE) or replaces_old_state:
             return RISKY_CHANCE
         return min(MAX_OTHER_CHANCE, CHANCE_PER_TRIED_POINT * len(self._points.tried))
@@ -127,15 +127,15 @@ class CrashPointTrigger:
 def crash_point_round(sources: str, **weights: int) -> Callable[[Callable[..., None]], Callable[..., None]]:
     """Return the decorator for a round with one variant for each fault in `weights`."""
     return fault_round(
-        needs=lambda fault: ["cut", "crash", "file_syscalls", "odd_size", fault],
+        needs=lambda fault: ["cut", "kill", "file_syscalls", "odd_size", fault],
         each={"fault": list(weights)},
         sources=sources,
         weight=lambda fault: weights[fault],
     )
 
 
-@crash_point_round("ZOOKEEPER-2332, redisraft#43, PySyncObj's compaction", crash=3, power_loss=2)
-def crash_while_serving(cluster: Cluster, context: RoundContext, fault: str) -> None:
+@crash_point_round("ZOOKEEPER-2332, redisraft#43, PySyncObj's compaction", kill=3, power_loss=2)
+def kill_while_serving(cluster: Cluster, context: RoundContext, fault: str) -> None:
     """Stop a node at one of the file syscalls of a compaction, and make the majority depend on it."""
     sides = context.divide()
     context.partition(sides.far)
@@ -147,8 +147,8 @@ def crash_while_serving(cluster: Cluster, context: RoundContext, fault: str) -> 
     context.continue_without(sides.near)
 
 
-@crash_point_round("VelesDB#898, ZooKeeper's purge", crash=6, power_loss=3, full_disk=1)
-def crash_while_starting(cluster: Cluster, context: RoundContext, fault: str) -> None:
+@crash_point_round("VelesDB#898, ZooKeeper's purge", kill=6, power_loss=3, full_disk=1)
+def kill_while_starting(cluster: Cluster, context: RoundContext, fault: str) -> None:
     """Restart a node, stop it again at one of the file syscalls of its recovery, and make the majority depend on it."""
     sides = context.divide()
     context.partition(sides.far)
@@ -156,14 +156,14 @@ def crash_while_starting(cluster: Cluster, context: RoundContext, fault: str) ->
     context.load.compact(context.rng.choice((0, 0, 1.3, 5)))
     node = sides.shared[0]
     trap = CrashPointTrigger(cluster, context, node, fault)
-    trap.spring(lambda has_fired: rejoin(cluster, node, has_fired), prepare=lambda: cluster.begin(Crash(node)))
+    trap.spring(lambda has_fired: rejoin(cluster, node, has_fired), prepare=lambda: cluster.begin(Kill(node)))
     context.continue_without(sides.near)
 
 
 @crash_point_round(
-    "ZOOKEEPER-2872 (with a power loss), ZOOKEEPER-3104, etcd#7628, RATIS-2507", crash=2, power_loss=4, full_disk=1
+    "ZOOKEEPER-2872 (with a power loss), ZOOKEEPER-3104, etcd#7628, RATIS-2507", kill=2, power_loss=4, full_disk=1
 )
-def crash_while_catching_up(cluster: Cluster, context: RoundContext, fault: str) -> None:
+def kill_while_catching_up(cluster: Cluster, context: RoundContext, fault: str) -> None:
     """Keep a node away until it needs a snapshot, and stop it at a file syscall while it installs that snapshot.
 
     Sometimes the leader crashes too. The node then restarts, and leads.
@@ -182,14 +182,14 @@ def crash_while_catching_up(cluster: Cluster, context: RoundContext, fault: str)
         # Otherwise the leader may wait out a long timeout of the transfer before the node's files are put to the test.
         cluster.begin(Reset(sources=(node,)))
     if context.chance(0.25):
-        context.crash(sides.leader, restart=True)
+        context.kill(sides.leader, restart=True)
     cluster.start(node, wait=False)
     cluster.wait_for_writes()
     context.let_lead(node)
     lags[-1].observe_snapshot()
 
 
-@fault_round(needs=["cut", "crash", "file_syscalls", "power_loss"], sources="etcd's old database", weight=4)
+@fault_round(needs=["cut", "kill", "file_syscalls", "power_loss"], sources="etcd's old database", weight=4)
 def power_loss_when_idle(cluster: Cluster, context: RoundContext) -> None:
     """Let a node install a snapshot while no client writes, and then cut its power.
 
@@ -217,21 +217,21 @@ def power_loss_when_idle(cluster: Cluster, context: RoundContext) -> None:
 
 
 @fault_round(
-    needs=["crash", "cut", "file_syscalls"], sources="redisraft#43, redisraft#654, etcd#17780", weight=2, nodes=1
+    needs=["kill", "cut", "file_syscalls"], sources="redisraft#43, redisraft#654, etcd#17780", weight=2, nodes=1
 )
-def all_crash_while_compacting(cluster: Cluster, context: RoundContext) -> None:
+def kill_all_while_compacting(cluster: Cluster, context: RoundContext) -> None:
     """Kill all nodes at a file syscall of the leader's compaction, and again during their start."""
     sides = context.divide()
     context.partition(sides.far)
     cluster.wait_for_writes()
-    trap = CrashPointTrigger(cluster, context, sides.leader, "crash")
+    trap = CrashPointTrigger(cluster, context, sides.leader, "kill")
     trap.spring(lambda has_fired: context.load.compact(TWO_COMPACTIONS, until=has_fired))
-    cluster.begin(Crash(cluster.nodes))
+    cluster.begin(Kill(cluster.nodes))
     up_to_date = [*sides.shared, *sides.near[1:]]  # They could hide what the leader has lost.
     context.partition(up_to_date[: len(sides.far)])
     cluster.start(cluster.nodes, wait=False)
     cluster.wait(context.rng.random() * context.election_s)
-    context.crash(cluster.nodes, restart=True)
+    context.kill(cluster.nodes, restart=True)
     cluster.wait_for_writes()
 
 
@@ -244,8 +244,8 @@ def fall_behind(cluster: Cluster, context: RoundContext, node: str, restart_chan
     since_s = cluster.now_s
     context.load.compact(TWO_COMPACTIONS, trailing=True)
     cluster.wait(COMPACTION_DELAY_S)
-    if context.chance(restart_chance, "crash", "restart"):  # Some systems keep compacted entries in memory.
-        cluster.begin(Crash(tuple(others)))
+    if context.chance(restart_chance, "kill", "restart"):  # Some systems keep compacted entries in memory.
+        cluster.begin(Kill(tuple(others)))
         cluster.start(others, wait=False)
     lag = Lag(cluster, context, node, since_s)
     cluster.wait_for_writes()  # The log must not end at a snapshot, or the node's own could have the same index.

@@ -2,11 +2,11 @@
 
 from bench.api import (
     Cluster,
-    Crash,
     Damage,
     DamagedFile,
     FailedFsync,
     FullDisk,
+    Kill,
     PowerLoss,
     RoundContext,
     SlowDisk,
@@ -54,8 +54,8 @@ def harm_disk(cluster: Cluster, context: RoundContext, fault: FullDisk | FailedF
     context.partition()
     cluster.start(node, wait=False)
     cluster.wait_for_writes()
-    if context.chance(0.5, "crash", "restart"):  # The next compaction would hide a gap in the log.
-        context.crash(node, restart=True)
+    if context.chance(0.5, "kill", "restart"):  # The next compaction would hide a gap in the log.
+        context.kill(node, restart=True)
     context.let_lead(node)
     context.observe("writes are acknowledged after a call of the node has failed")
 
@@ -110,13 +110,13 @@ def hang_disk(cluster: Cluster, context: RoundContext, node: str) -> None:
     with cluster.inject(SlowDisk(node, latency_ms)):
         cluster.wait(context.election_s)  # Some writes may pass before the node needs its disk.
         others_serve = cluster.wait(proof_s, until=cluster.writes_condition(3, on=cluster.others(node)))
-    if others_serve and cluster.supports("crash"):  # Healing does not release an fsync that is waiting.
-        cluster.begin(Crash(node))
+    if others_serve and cluster.supports("kill"):  # Healing does not release an fsync that is waiting.
+        cluster.begin(Kill(node))
         cluster.start(node, wait=False)
     cluster.wait_for_writes()
 
 
-@fault_round(needs=["crash"], sources="etcd#13766")
+@fault_round(needs=["kill"], sources="etcd#13766")
 def kill_loop(cluster: Cluster, context: RoundContext) -> None:
     """Kill a follower again and again under full load, while it catches up on a slightly slow disk.
 
@@ -126,7 +126,7 @@ def kill_loop(cluster: Cluster, context: RoundContext) -> None:
     if cluster.supports("slow_disk"):
         cluster.begin(SlowDisk(node, 10))
     for _ in range(3):
-        cluster.begin(Crash(node))
+        cluster.begin(Kill(node))
         cluster.wait_for_writes(1)
         with context.load.flooded(8):
             cluster.start(node)
@@ -135,7 +135,7 @@ def kill_loop(cluster: Cluster, context: RoundContext) -> None:
 
 
 @fault_round(
-    needs=["damaged_files", "crash", "cut"],
+    needs=["damaged_files", "kill", "cut"],
     each={"damage": [Damage.FLIP, Damage.ZERO]},
     sources="Consul's flipped bit",
     weight=0,

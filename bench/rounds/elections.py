@@ -34,7 +34,7 @@ def depose(cluster: Cluster, context: RoundContext, leader: str) -> None:
     """Wait until a leader without a majority steps down, and restart it if it does not."""
     has_stepped_down = cluster.wait(2 * context.election_s, until=lambda: status_of(cluster, leader).leader != leader)
     if not has_stepped_down:
-        context.crash(leader, restart=True)
+        context.kill(leader, restart=True)
 
 
 def cut_at_vote(cluster: Cluster, candidates: list[str], voters: list[str]) -> None:
@@ -44,7 +44,7 @@ def cut_at_vote(cluster: Cluster, candidates: list[str], voters: list[str]) -> N
         cluster.begin(Cut(sources=tuple(candidates), targets=tuple(voters), both_ways=False, on=vote))
 
 
-@fault_round(needs=[*ELECTS, "pause", "crash"], sources="raft-java#57, PySyncObj#84, CCF#8094", weight=3)
+@fault_round(needs=[*ELECTS, "pause", "kill"], sources="raft-java#57, PySyncObj#84, CCF#8094", weight=3)
 def two_votes(cluster: Cluster, context: RoundContext, *, loses_power: bool = False) -> None:
     """Let a node vote, restart it, and let a rival request its vote in the same term.
 
@@ -73,7 +73,7 @@ def two_votes(cluster: Cluster, context: RoundContext, *, loses_power: bool = Fa
     else:
         first = wait_for_victory(cluster, context, near)
         context.load.burst(first, 4)  # Its log must differ from the rival's.
-        context.crash(voters)
+        context.kill(voters)
 
     cluster.network.cut(cuts.split(near, voters))
     context.partition(near)
@@ -86,11 +86,11 @@ def two_votes(cluster: Cluster, context: RoundContext, *, loses_power: bool = Fa
         is_next_term = old_term < highest_term(cluster, voters + far) <= old_term + 2
     context.observe("the first candidate stands in the next term", is_next_term)
     # The next leader compares its log with the first winner's only at that log's end.
-    context.crash(second, restart=True)
+    context.kill(second, restart=True)
     cluster.wait_for_writes()
 
 
-@fault_round(needs=[*ELECTS, "pause", "crash", "power_loss", "file_syscalls"], weight=2)
+@fault_round(needs=[*ELECTS, "pause", "kill", "power_loss", "file_syscalls"], weight=2)
 def unsynced_vote(cluster: Cluster, context: RoundContext) -> None:
     """Run `two_votes`, but cut the voter's power at its first fsync.
 
@@ -258,7 +258,7 @@ def interrupted_handover(cluster: Cluster, context: RoundContext) -> None:
     context.let_lead(old)
 
 
-@fault_round(needs=["crash"], sources="Redis Sentinel's stuck failover", place="last", needs_writes=False)
+@fault_round(needs=["kill"], sources="Redis Sentinel's stuck failover", place="last", needs_writes=False)
 def minority_dies(cluster: Cluster, context: RoundContext) -> None:
     """Kill one leader after the other, as long as a majority is left.
 

@@ -1,6 +1,6 @@
 """Rounds in which logs differ, and nodes must truncate them or catch up."""
 
-from bench.api import Cluster, Crash, Link, Mode, RoundContext, Sides, cuts, fault_round
+from bench.api import Cluster, Kill, Link, Mode, RoundContext, Sides, cuts, fault_round
 from bench.rounds.crash_points import fall_behind
 from bench.rounds.elections import cut_at_vote, wait_for_victory
 from bench.rounds.observations import COMPACTION_DELAY_S, has_tail
@@ -29,8 +29,8 @@ def conflicting_tails(cluster: Cluster, context: RoundContext) -> None:
     old = leave_tail(cluster, context).leader
     context.partition()
     cluster.wait_for_writes(10)
-    if context.chance(0.5, "crash", "restart"):
-        context.crash(old, restart=True)
+    if context.chance(0.5, "kill", "restart"):
+        context.kill(old, restart=True)
     context.let_lead(old)
 
 
@@ -83,7 +83,7 @@ def figure_8(cluster: Cluster, context: RoundContext) -> None:
     context.observe("the rival wins again", context.choose_leader(voters + far) in far)
 
 
-@fault_round(needs=["crash", "cut"], sources="ZOOKEEPER-4925, ZOOKEEPER-4882", weight=8, nodes=5)
+@fault_round(needs=["kill", "cut"], sources="ZOOKEEPER-4925, ZOOKEEPER-4882", weight=8, nodes=5)
 def staggered_return(cluster: Cluster, context: RoundContext) -> None:
     """Let two nodes miss writes. One catches up, becomes leader, and brings the other up to date.
 
@@ -91,7 +91,7 @@ def staggered_return(cluster: Cluster, context: RoundContext) -> None:
     """
     sides = context.divide()
     if sides.far:  # The leader's role may have only two nodes.
-        cluster.begin(Crash(tuple(sides.far)))
+        cluster.begin(Kill(tuple(sides.far)))
     cluster.wait_for_writes(10)
     first, *later = sides.far or sides.shared
     cluster.start(first, wait=False)
@@ -148,8 +148,8 @@ def broken_snapshot(cluster: Cluster, context: RoundContext) -> None:
         cluster.wait(context.election_s / 2)
         cluster.network.reset(links)
         cluster.wait(context.election_s / 2)
-        if context.chance(0.5, "crash", "restart"):
-            context.crash(context.choose_leader(), restart=True)
+        if context.chance(0.5, "kill", "restart"):
+            context.kill(context.choose_leader(), restart=True)
         cluster.network.reset(links)
     cluster.wait_for_writes()
     context.let_lead(node)

@@ -5,9 +5,9 @@ from collections.abc import Callable
 
 from bench.api import (
     Cluster,
-    Crash,
     DiskLoss,
     Join,
+    Kill,
     Leave,
     Mode,
     Perform,
@@ -63,8 +63,8 @@ def uncommitted_change(cluster: Cluster, context: RoundContext) -> None:
     for leader in (old, successor):
         is_unrefused = bool(unrefused_requests(cluster, leader, context.began_s))
         context.observe("neither leader refuses the change of members", is_unrefused)
-    if context.chance(0.5, "crash", "restart"):
-        context.crash(old, restart=True)
+    if context.chance(0.5, "kill", "restart"):
+        context.kill(old, restart=True)
 
 
 @fault_round(
@@ -94,7 +94,7 @@ def removed_and_back(cluster: Cluster, context: RoundContext) -> None:
 
 
 @fault_round(
-    needs=["cut", "join", "leave", "crash", "disk_loss"],
+    needs=["cut", "join", "leave", "kill", "disk_loss"],
     each={"member": ["leader", "follower"]},
 )
 def replaced_member(cluster: Cluster, context: RoundContext, member: str) -> None:
@@ -153,11 +153,11 @@ def leadership_transfer(cluster: Cluster, context: RoundContext, target: str) ->
     cluster.wait_for_writes(10)
 
 
-@fault_round(needs=lambda stop: [stop], each={"stop": ["crash", "shutdown"]}, needs_writes=False)
+@fault_round(needs=lambda stop: [stop], each={"stop": ["kill", "shutdown"]}, needs_writes=False)
 def rolling_restart(cluster: Cluster, context: RoundContext, stop: str) -> None:
     """Kill or shut down one node after the other, each as soon as the previous one responds again."""
     for node in context.rng.sample(cluster.nodes, len(cluster.nodes)):
-        cluster.begin(Crash(node) if stop == "crash" else Shutdown(node))
+        cluster.begin(Kill(node) if stop == "kill" else Shutdown(node))
         context.wait_for_service()
         cluster.start(node)
     context.observe("the others serve while each node is down")
@@ -191,6 +191,6 @@ def interrupted_operation(cluster: Cluster, context: RoundContext) -> None:
     cluster.send(node, Perform(operation))
     cluster.wait(context.rng.uniform(0, 1) ** 3)  # Mostly short, because an operation may take only milliseconds.
     context.observe("the operation is not refused", bool(unrefused_requests(cluster, node, context.began_s)))
-    if context.chance(0.6, "crash", "restart"):
-        context.crash(node, restart=True)
+    if context.chance(0.6, "kill", "restart"):
+        context.kill(node, restart=True)
     context.let_lead(node)

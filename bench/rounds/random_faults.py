@@ -64,7 +64,7 @@ def draw_schedule(cluster: Cluster, rng: random.Random, node: str, election_s: f
     """
     examples = draw_each_kind(rng, cluster.nodes, node, election_s)
     supported = [name for name, action in examples.items() if is_supported(cluster, action)]
-    chosen = [rng.choice(("isolation", "isolation", "crash"))]
+    chosen = [rng.choice(("isolation", "isolation", "kill"))]
     chosen += [name for name in examples if rng.random() < SHARE_OF_KINDS]
     if supported and set(chosen).isdisjoint(supported):
         chosen = supported
@@ -98,8 +98,8 @@ def draw_each_kind(rng: random.Random, nodes: Sequence[str], node: str, for_s: f
         "reset": kinds.Reset(sources=(target,)),
         "packet_loss": kinds.PacketLoss(sources=(target,), loss=rng.choice((0.3, 0.7, 1.0))),
         "pause": kinds.Pause(target),
-        "crash": kinds.Crash(target),
-        "crash_during_fsync": kinds.Crash(target, during_fsync=True),
+        "kill": kinds.Kill(target),
+        "kill_during_fsync": kinds.Kill(target, during_fsync=True),
         "power_loss": kinds.PowerLoss((target,)),
         "stalled_disk": kinds.SlowDisk(target, for_ms),
         "slow_disk": kinds.SlowDisk(target, for_ms // 10),

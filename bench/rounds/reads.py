@@ -7,8 +7,8 @@ from bench.api import (
     Bandwidth,
     ClockJump,
     Cluster,
-    Crash,
     Delay,
+    Kill,
     Mode,
     Pause,
     RoundContext,
@@ -47,8 +47,8 @@ def old_leader_reads(cluster: Cluster, context: RoundContext, fault: str) -> Non
             context.partition(old)
         if fault == "pause":
             cluster.begin(Pause(old))
-        elif context.chance(0.3, "crash", "restart"):  # Restarted followers may vote before the lease is over.
-            context.crash(others, restart=True)
+        elif context.chance(0.3, "kill", "restart"):  # Restarted followers may vote before the lease is over.
+            context.kill(others, restart=True)
         cluster.wait_for_writes(2, on=others)
         read_on_replaced_leader(cluster, context, old)
 
@@ -116,7 +116,7 @@ def new_leader_reads(cluster: Cluster, context: RoundContext) -> None:
     observe_early_reads(cluster, context, others, cut_s)
 
 
-@fault_round(needs=["crash"], sources="redisraft#18, bitcask#82, scylladb#15243", nodes=1)
+@fault_round(needs=["kill"], sources="redisraft#18, bitcask#82, scylladb#15243", nodes=1)
 def full_restart(cluster: Cluster, context: RoundContext) -> None:
     """Kill all nodes right after a write, and read from the first moment of their return.
 
@@ -124,7 +124,7 @@ def full_restart(cluster: Cluster, context: RoundContext) -> None:
     recovery.
     """
     cluster.wait_for_writes()
-    cluster.begin(Crash(cluster.nodes))
+    cluster.begin(Kill(cluster.nodes))
     if len(cluster.nodes) > 1 and context.chance(0.7, "delay"):
         delay_all_links(cluster, latency_ms=40)
     started_s = cluster.now_s

@@ -1,6 +1,6 @@
 """Rounds whose faults last until the nodes have given each other up. Afterwards, their views must converge again."""
 
-from bench.api import Cluster, Crash, Pause, RoundContext, fault_round
+from bench.api import Cluster, Kill, Pause, RoundContext, fault_round
 
 FORGOTTEN_S = 35.0
 """Many systems keep contacting a peer for 30 s after they have dropped it from their list."""
@@ -12,7 +12,7 @@ SLOW_START_S = 10.0
 
 @fault_round(
     needs=lambda fault: ["drops_peers", fault],
-    each={"fault": ["cut", "pause", "crash"]},
+    each={"fault": ["cut", "pause", "kill"]},
     sources=lambda fault: "emqx#11157" if fault == "cut" else "",
     weight=4,
     nodes=2,
@@ -27,7 +27,7 @@ def dropped_node(cluster: Cluster, context: RoundContext, fault: str) -> None:
     if fault == "cut":
         context.partition(node)
     else:
-        cluster.begin(Pause(node) if fault == "pause" else Crash(node))
+        cluster.begin(Pause(node) if fault == "pause" else Kill(node))
     context.wait_until_given_up(node)
 
 
@@ -41,7 +41,7 @@ def long_partition(cluster: Cluster, context: RoundContext) -> None:
     context.wait_until_given_up(minority, longer_s=FORGOTTEN_S)
 
 
-@fault_round(needs=["drops_peers", "cut", "crash"], sources="weaviate#8246", weight=4, nodes=2, needs_writes=False)
+@fault_round(needs=["drops_peers", "cut", "kill"], sources="weaviate#8246", weight=4, nodes=2, needs_writes=False)
 def restart_in_partition(cluster: Cluster, context: RoundContext) -> None:
     """Split the cluster until the sides have dropped each other, and restart a node before the partition heals.
 
@@ -49,7 +49,7 @@ def restart_in_partition(cluster: Cluster, context: RoundContext) -> None:
     """
     minority = split(cluster, context)
     context.wait_until_given_up(minority)
-    context.crash(context.rng.choice((minority[0], *cluster.nodes)), restart=True)
+    context.kill(context.rng.choice((minority[0], *cluster.nodes)), restart=True)
     wait_for_first_contact(cluster)
 
 

@@ -20,7 +20,7 @@ from bench.runs.specs import Requirements, spec_of
 from bench.runs.store import require_local_disk
 from bench.systems.spec import SystemSpec
 from faults.errors import UserError
-from faults.kinds import Crash, Pause
+from faults.kinds import Kill, Pause
 from faults.links import Mode
 
 WARM_UP_WRITES = 50
@@ -42,7 +42,7 @@ InjectOnLeader = Callable[[LiveCluster, str], AbstractContextManager[object]]
 Samples = Generator[float, None, None]
 
 LEADER_FAULTS: dict[str, InjectOnLeader] = {
-    "kill": lambda cluster, node: cluster.inject(Crash(node)),
+    "kill": lambda cluster, node: cluster.inject(Kill(node)),
     "pause": lambda cluster, node: cluster.inject(Pause(node)),
     "blackhole": lambda cluster, node: cluster.network.isolated(node, Mode.BLACKHOLE),
     "refuse": lambda cluster, node: cluster.network.isolated(node, Mode.REFUSE),

@@ -45,8 +45,8 @@ def faults_left_out(names: Sequence[str]) -> frozenset[str]:
     possible = [name for name in FAULT_NAMES if name not in NOT_LIVE]
     wanted = [name for name in names if name in FAULT_NAMES] or possible
     excluded = {name[1:] for name in names if name not in FAULT_NAMES}
-    if "crash" in excluded:
-        excluded.add("crash_during_fsync")
+    if "kill" in excluded:
+        excluded.add("kill_during_fsync")
     left = set(wanted) - excluded
     if not left:
         raise UserError(f"--faults {','.join(names)} leaves no fault; choose from {', '.join(possible)}")

@@ -11,7 +11,7 @@ from bench.core.steps import Step
 from bench.core.workload import Rate
 from bench.workloads import request_types
 from bench.workloads.key_value.requests import Cas, Delete, DeleteAll, Freshness, Get, GetAll, Put, SetAll, WriteRequest
-from faults.kinds import FAULT_CLASSES, AnyFault, Crash, Cut, Pause, PowerLoss, Shutdown
+from faults.kinds import FAULT_CLASSES, AnyFault, Cut, Kill, Pause, PowerLoss, Shutdown
 from faults.links import Mode
 
 RETRIED = {"join": "add_member", "leave": "remove_member", "transfer": "transfer_leadership"}
@@ -99,7 +99,7 @@ def _resolved(nodes: str | tuple[str, ...], resolve: Resolve) -> str | list[str]
 def _injection(fault: AnyFault, resolve: Resolve) -> MethodCall:
     """Return the shortest call that begins the fault."""
     match fault:
-        case Crash(nodes, during_fsync=False, on=None):
+        case Kill(nodes, during_fsync=False, on=None):
             return _call("kill", _resolved(nodes, resolve))
         case Shutdown(nodes, upgrade=False, on=None):
             return _call("shut_down", _resolved(nodes, resolve))

@@ -44,12 +44,12 @@ from faults.kinds.links import Bandwidth, Cut, Delay, LinkFault, MessageFaults, 
 from faults.kinds.nodes import (
     ClockDrift,
     ClockJump,
-    Crash,
     DamagedFile,
     DiskLoss,
     FailedFsync,
     FullDisk,
     JoinAtWrongAddress,
+    Kill,
     Move,
     NodeFault,
     Pause,
@@ -61,7 +61,7 @@ from faults.kinds.nodes import (
 from faults.nodes import Damage
 
 AnyFault = (
-    Crash
+    Kill
     | Shutdown
     | PowerLoss
     | DiskLoss
@@ -111,8 +111,8 @@ NO_FILES = "a simulated disk has no files"
 NO_TCP = "simulated links carry messages, and have no TCP"
 
 KINDS = {
-    "crash": Kind("a node is killed", stops=True, on_applications=True, is_basic=True),
-    "crash_during_fsync": Kind(
+    "kill": Kind("a node is killed", stops=True, on_applications=True, is_basic=True),
+    "kill_during_fsync": Kind(
         "a node is killed during an fsync, leaving a partial write", needs_interceptor=True, stops=True
     ),
     "shutdown": Kind("a node stops gracefully", stops=True, on_applications=True),
@@ -166,7 +166,6 @@ __all__ = [
     "Bandwidth",
     "ClockDrift",
     "ClockJump",
-    "Crash",
     "Cut",
     "Damage",
     "DamagedFile",
@@ -176,6 +175,7 @@ __all__ = [
     "Fault",
     "FullDisk",
     "JoinAtWrongAddress",
+    "Kill",
     "LinkFault",
     "MessageFaults",
     "Move",

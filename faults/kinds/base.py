@@ -64,7 +64,7 @@ class Trigger(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defa
     Needs ``file_syscalls``, with `after` also ``after_file_syscalls``, or ``log_lines``; the simulator has none of
     them. Raises UserError unless exactly one of `call` and `log` is set, and for an unknown call or an absolute path.
 
-    Example: ``with cluster.inject(Crash("any", on=Trigger("rename", "snap/*", after=True))):``
+    Example: ``with cluster.inject(Kill("any", on=Trigger("rename", "snap/*", after=True))):``
     """
 
     call: str = ""

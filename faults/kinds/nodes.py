@@ -74,13 +74,13 @@ class Stop(NodeFault, frozen=True):
     effect = DOWN
 
 
-class Crash(Stop, frozen=True):
+class Kill(Stop, frozen=True):
     """A kill of all the node's processes with SIGKILL. The node starts again on its data when the fault ends.
 
     The kernel keeps the node's unsynced writes; `PowerLoss` discards them. In a schedule, a crash at time 0 delays the
-    node's first start. Needs ``crash``, or with `during_fsync` ``crash_during_fsync``.
+    node's first start. Needs ``kill``, or with `during_fsync` ``kill_during_fsync``.
 
-    Example: ``with cluster.inject(Crash("leader")):``
+    Example: ``with cluster.inject(Kill("leader")):``
     """
 
     node: Names
@@ -94,7 +94,7 @@ class Crash(Stop, frozen=True):
 
     @property
     def kind(self) -> str:
-        return "crash_during_fsync" if self.during_fsync else "crash"
+        return "kill_during_fsync" if self.during_fsync else "kill"
 
     @property
     def state(self) -> str:
@@ -257,7 +257,7 @@ class DamagedFile(Stop, frozen=True):
     """A kill, and silent damage to one of the node's files. The node starts on the damaged file when the fault ends.
 
     From then on the node may refuse to start, exit or lag, but it must not serve or spread wrong data. The hits are the
-    damaged bytes. Needs ``crash`` and ``damaged_files``, which the simulator lacks. Injecting it raises UserError
+    damaged bytes. Needs ``kill`` and ``damaged_files``, which the simulator lacks. Injecting it raises UserError
     unless the nodes that were damaged in the whole run remain a minority of the members.
 
     Example: ``with cluster.inject(DamagedFile("follower", Damage.TRUNCATE, "*.wal")):``
@@ -269,7 +269,7 @@ class DamagedFile(Stop, frozen=True):
     """A wildcard for the file's name or its path within the data folder. The seed chooses the file and the place."""
 
     kind = "damaged_files"
-    needs = ("crash",)  # The recovery phase kills a damaged node that blocks the others.
+    needs = ("kill",)  # The recovery phase kills a damaged node that blocks the others.
 
     @property
     def state(self) -> str:

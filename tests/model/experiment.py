@@ -25,7 +25,7 @@ from bench.runs.outcomes import TIME_LIMIT
 from bench.runs.specs import RunSpec
 from bench.user_code.timeouts import time_limit
 from bench.workloads.key_value.requests import Freshness, Get, Put
-from faults.kinds import Crash, Cut, Delay, FailedFsync, Pause, Shutdown, SlowDisk
+from faults.kinds import Cut, Delay, FailedFsync, Kill, Pause, Shutdown, SlowDisk
 from tests.model.backend import TEST_PREFIX, ModelBackend, in_place_of_processes
 from tests.model.system import Design, Shape, UnavailableError, Version
 
@@ -280,7 +280,7 @@ class _Test:
                 cluster.begin(FailedFsync(node))
             case FaultKind.SIGKILL | FaultKind.SIGSTOP:
                 cluster.timeline.record(Signalled(cluster.now_s, node, step.kind.name))
-                fault = Crash(node) if step.kind is FaultKind.SIGKILL else Pause(node)
+                fault = Kill(node) if step.kind is FaultKind.SIGKILL else Pause(node)
                 cluster.injector.adopt(fault, cluster.now_s)
 
     def _run_other_client(self, client: OtherClient, node: str) -> None:

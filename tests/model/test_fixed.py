@@ -16,7 +16,7 @@ from bench.recovery.phase import RecoveryMode
 from bench.runs.reproduction import SKIP, ReplayOutcome, Reproduction, stored_violation, with_rate
 from bench.runs.runner import Run, run_case
 from bench.systems.stacks.hook_files import SWITCH
-from faults.kinds import Crash, Cut, FailedFsync
+from faults.kinds import Cut, FailedFsync, Kill
 from tests.model.backend import LATENCY_S, ModelBackend, in_place_of_processes
 from tests.model.experiment import write_config
 from tests.model.strategies import LONG, sample
@@ -31,7 +31,7 @@ READ = Send("n3", Invoke("get", ("x", "linearizable"), Access.LINEARIZABLE_READ)
 STEPS: dict[Bug, tuple[Step, ...]] = {
     Bug.NEEDS_EVERY_NODE: (LOAD, Wait(0.5), ISOLATE, Wait(3.5), Heal()),
     Bug.STALE_READS: (ISOLATE, Wait(0.5), WRITE, Wait(0.2), READ),
-    Bug.LOSES_WRITES: (WRITE, Wait(0.2), Inject(Crash("n3")), Wait(0.5)),
+    Bug.LOSES_WRITES: (WRITE, Wait(0.2), Inject(Kill("n3")), Wait(0.5)),
     Bug.ABORTS: (Inject(FailedFsync("n3")), WRITE, Wait(0.2), Heal()),
 }
 
@@ -93,7 +93,7 @@ def test_only_a_fix_gives_fixed_whatever_the_timing(bug: Bug, scale: int, tmp_pa
     [
         (Bug.NEEDS_EVERY_NODE, (LOAD, ISOLATE, AwaitDeadline(), Heal()), Timing(timeout_scale=0.4)),
         (Bug.NEEDS_EVERY_NODE, (LOAD, ISOLATE, Wait(12)), Timing(timeout_scale=2)),
-        (Bug.LOSES_WRITES, (LOAD, Wait(0.6, writes=1), Inject(Crash("n3")), Wait(0.5)), Timing(0.4, latency_s=0.9)),
+        (Bug.LOSES_WRITES, (LOAD, Wait(0.6, writes=1), Inject(Kill("n3")), Wait(0.5)), Timing(0.4, latency_s=0.9)),
     ],
     ids=["the deadline", "the last faults", "writes"],
 )

@@ -32,7 +32,7 @@ def get_all(db, keys): ...
 ROUND = '''
 from bench.api import fault_round
 
-@fault_round(needs=["crash"])
+@fault_round(needs=["kill"])
 def restart_and_write(cluster, context):
     """Restart a node, which retires keys, and then write enough to make those old."""
     cluster.kill("n1")

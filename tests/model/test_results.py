@@ -213,7 +213,7 @@ def test_followers_that_served_must_serve_again_even_after_the_last_recovery(tmp
     ("mode", "keys", "verdict"),
     [
         ("needs_all", "", "OUTAGE"),
-        ("needs_all", 'expected = [{ outage = 30, fault = "crash" }]', "SKIPPED"),
+        ("needs_all", 'expected = [{ outage = 30, fault = "kill" }]', "SKIPPED"),
         ("", "", "VALID"),
     ],
 )

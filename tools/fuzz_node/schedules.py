@@ -14,11 +14,11 @@ from faults.errors import UserError
 from faults.kinds import (
     Bandwidth,
     ClockDrift,
-    Crash,
     Cut,
     Delay,
     FullDisk,
     JoinAtWrongAddress,
+    Kill,
     MessageFaults,
     Move,
     Pause,
@@ -100,13 +100,13 @@ def _bootstrap_faults(draw: _Sampler) -> list[AnyAction]:
     """Stagger the starts, and disturb the bootstrap node before the others have the configuration."""
     starts_s = {node: round(draw.rng.choice((0.0, draw.rng.uniform(0, 1))), 3) for node in draw.nodes}
     faults: list[AnyAction] = [
-        Crash(at_s=0.0, for_s=start_s, node=node) for node, start_s in starts_s.items() if start_s
+        Kill(at_s=0.0, for_s=start_s, node=node) for node, start_s in starts_s.items() if start_s
     ]
     first = draw.nodes[0]
     soon_s = starts_s[first] + draw.rng.choice((0.0, draw.rng.uniform(0, 0.01), draw.rng.uniform(0, 0.2)))
     options: tuple[list[AnyAction], ...] = (
-        [Crash(**draw.span(soon_s, 0.05, 2), node=first)],
-        [Crash(**draw.span(0.0, 1.5, 3), node=first, during_fsync=True)],
+        [Kill(**draw.span(soon_s, 0.05, 2), node=first)],
+        [Kill(**draw.span(0.0, 1.5, 3), node=first, during_fsync=True)],
         [Cut(**draw.span(soon_s, 0.2, 3), sources=(first,), both_ways=draw.chance(0.7), mode=draw.mode())],
         [
             Clients(**draw.span(0.0, 1, 2), number=8),
@@ -152,13 +152,13 @@ def _partial_partition(draw: _Sampler, at_s: float) -> list[AnyAction]:
 
 
 def _crash(draw: _Sampler, at_s: float) -> list[AnyAction]:
-    return [Crash(**draw.span(at_s, 0.0, 3), node=draw.victim(), during_fsync=draw.chance(0.3))]
+    return [Kill(**draw.span(at_s, 0.0, 3), node=draw.victim(), during_fsync=draw.chance(0.3))]
 
 
 def _power_failure(draw: _Sampler, at_s: float) -> list[AnyAction]:
     """Crash several or all nodes at once."""
     victims = draw.sample_nodes(draw.rng.randint(2, len(draw.nodes)))
-    return [Crash(**draw.span(at_s, 0.0, 1), node=node, during_fsync=draw.chance(0.3)) for node in victims]
+    return [Kill(**draw.span(at_s, 0.0, 1), node=node, during_fsync=draw.chance(0.3)) for node in victims]
 
 
 def _leader_churn(draw: _Sampler, at_s: float) -> list[AnyAction]:
@@ -167,7 +167,7 @@ def _leader_churn(draw: _Sampler, at_s: float) -> list[AnyAction]:
     for _ in range(draw.rng.randint(2, 4)):
         span = draw.span(at_s, 0.05, 3)
         if draw.chance(0.5):
-            faults.append(Crash(**span, node="leader"))
+            faults.append(Kill(**span, node="leader"))
         else:
             faults.append(Cut(**span, sources=("leader",), both_ways=draw.chance(0.7), mode=draw.mode()))
         at_s += draw.rng.uniform(0.8, 2.0)
@@ -178,7 +178,7 @@ def _voter_restarts(draw: _Sampler, at_s: float) -> list[AnyAction]:
     """Isolate the leader, and restart voters during the following election."""
     faults: list[AnyAction] = [Cut(**draw.span(at_s, 2, 4), sources=("leader",), mode=draw.mode())]
     for node in draw.sample_nodes(min(3, len(draw.nodes))):
-        faults.append(Crash(**draw.span(at_s + draw.rng.uniform(0.9, 2.5), 0.0, 0.05), node=node))
+        faults.append(Kill(**draw.span(at_s + draw.rng.uniform(0.9, 2.5), 0.0, 0.05), node=node))
     return faults
 
 
@@ -191,7 +191,7 @@ def _late_votes(draw: _Sampler, at_s: float) -> list[AnyAction]:
         latency_ms=latency_ms,
         jitter_ms=latency_ms,
     )
-    return [late, Crash(**draw.span(at_s + 0.1, 2, 4), node="leader")]
+    return [late, Kill(**draw.span(at_s + 0.1, 2, 4), node="leader")]
 
 
 def _stale_append_response(draw: _Sampler, at_s: float) -> list[AnyAction]:
@@ -219,7 +219,7 @@ def _stale_append_response(draw: _Sampler, at_s: float) -> list[AnyAction]:
         Cut(**draw.span(at_s + 2, 2.6, 3.6), sources=(leader,), targets=(follower,), both_ways=False),
         Clients(**draw.span(reelected_s, 0.5, 0.6), number=8),
         Cut(**draw.span(reelected_s, 0.5, 0.6), sources=(leader,), targets=tuple(others[1:] or others)),
-        *(Crash(**draw.span(reelected_s + 0.6, 1.5, 2.5), node=node) for node in (leader, *others[: len(others) - 2])),
+        *(Kill(**draw.span(reelected_s + 0.6, 1.5, 2.5), node=node) for node in (leader, *others[: len(others) - 2])),
     ]
 
 
@@ -234,7 +234,7 @@ def _old_leader_returns(draw: _Sampler, at_s: float) -> list[AnyAction]:
     return [
         Clients(**draw.span(at_s - 0.2, 0.5, 1), number=8),
         Cut(**span, sources=("leader",), mode=draw.mode()),
-        Crash(**draw.span(back_s, 1, 3), node="leader"),
+        Kill(**draw.span(back_s, 1, 3), node="leader"),
     ]
 
 
@@ -271,7 +271,7 @@ def _divergent_log_after_snapshot(draw: _Sampler, at_s: float) -> list[AnyAction
         Clients(**draw.span(at_s + 0.3, 0.5, 0.7), number=20),
         Cut(**draw.span(at_s + 0.6, 3, 4), sources=(leader,), mode=draw.mode()),
         *(Admin(**draw.span(at_s + 0.65, 0, 0), node=node, request=TakeSnapshot()) for node in others),
-        Crash(**draw.span(at_s + 1.2, 0, 0.5), node=leader),
+        Kill(**draw.span(at_s + 1.2, 0, 0.5), node=leader),
         # The next leader probes for a match among the old leader's divergent entries.
         Admin(**draw.span(at_s + 3.2, 0.3, 0.4), node="leader", request=Transfer("follower")),
     ]
@@ -285,7 +285,7 @@ def _full_restart(draw: _Sampler, at_s: float) -> list[AnyAction]:
     return [
         Clients(**draw.span(at_s + 1.7, 1.5, 2), number=8),
         *(Delay(**late, targets=(node,), both_ways=False, latency_ms=latency_ms) for node in draw.nodes),
-        *(Crash(**draw.span(at_s + 0.5, 0.1, 0.3), node=node) for node in draw.nodes),
+        *(Kill(**draw.span(at_s + 0.5, 0.1, 0.3), node=node) for node in draw.nodes),
     ]
 
 
@@ -324,7 +324,7 @@ def _slow_disk(draw: _Sampler, at_s: float) -> list[AnyAction]:
     faults: list[AnyAction] = [SlowDisk(**span, node=node, latency_ms=draw.rng.choice((5, 30, 150, 400)))]
     if draw.chance(0.6):
         crash = draw.span(span["at_s"] + span["for_s"] * draw.rng.random(), 0.0, 1)
-        faults.append(Crash(**crash, node=node, during_fsync=draw.chance(0.5)))
+        faults.append(Kill(**crash, node=node, during_fsync=draw.chance(0.5)))
     return faults
 
 

@@ -30,7 +30,7 @@ from bench.systems.spec import SystemSpec
 from bench.text.phrases import without_middle
 from bench.workloads import default_workload, supported_workloads
 from faults.errors import UserError
-from faults.kinds import Crash, DiskLoss
+from faults.kinds import DiskLoss, Kill
 from faults.phrases import counted, listed
 
 REQUIRED = Requirements(name="doctor", nodes=3)
@@ -323,7 +323,7 @@ class _Steps:
     def _restart_all(self, *, copy_disks: bool = False) -> None:
         cluster = self._cluster
         self._backend.await_started()
-        cluster.begin(Crash(cluster.nodes))
+        cluster.begin(Kill(cluster.nodes))
         self.executed.append(Restart(tuple(cluster.nodes)))
         if copy_disks:
             for node in cluster.nodes:

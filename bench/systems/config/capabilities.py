@@ -166,7 +166,7 @@ REQUIREMENTS = (
     ),
     Requirement(
         'no `unsupported = ["restart"]`',
-        tuple(sorted({*NEEDS_INTERCEPTOR, *STOPS, "upgrades"} - {"crash"})),  # A killed node can stay down.
+        tuple(sorted({*NEEDS_INTERCEPTOR, *STOPS, "upgrades"} - {"kill"})),  # A killed node can stay down.
         "the system config lists restart as unsupported",
         lambda definition: "restart" not in definition.config.unsupported,
     ),

@@ -149,7 +149,7 @@ def test_alert_is_shown_while_it_fires(up: Terminal, browser: Chrome, prometheus
     try:
         page = Page(browser, find("watched").page())
         assert page.find("#prometheus").get_attribute("href") == f"{send_command('watched', 'status')['prometheus']}/"
-        send_command("watched", "inject", fault={"fault": "Crash", "node": "n1"})
+        send_command("watched", "inject", fault={"fault": "Kill", "node": "n1"})
         page.until(lambda: page.find("#alerts").text.startswith("KonsulNoLeader: "), "it fires")
         send_command("watched", "restart", nodes=["n1"])
         page.until(lambda: page.find("#alerts").text == "", "it is over")

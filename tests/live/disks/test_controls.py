@@ -23,12 +23,12 @@ from faults.disk.data_loss import DiskModel
 from faults.kinds import (
     AnyFault,
     ClockJump,
-    Crash,
     Damage,
     DamagedFile,
     DiskLoss,
     FailedFsync,
     FullDisk,
+    Kill,
     Pause,
     PowerLoss,
     Shutdown,
@@ -48,7 +48,7 @@ def power_loss(cluster: Cluster) -> None:
 def power_loss_during_fsync(cluster: Cluster) -> None:
     write(cluster, "first")
     for key in "abcdef":  # Not every power loss tears the write.
-        with cluster.inject(Crash("n1", during_fsync=True)):
+        with cluster.inject(Kill("n1", during_fsync=True)):
             write(cluster, key)
             cluster.begin(PowerLoss(("n1",)))
         cluster.restart("n1")
@@ -57,7 +57,7 @@ def power_loss_during_fsync(cluster: Cluster) -> None:
 
 def kill_during_fsync(cluster: Cluster) -> None:
     write(cluster, "a")
-    with cluster.inject(Crash("n1", during_fsync=True)):
+    with cluster.inject(Kill("n1", during_fsync=True)):
         write(cluster, "b")
 
 
@@ -134,7 +134,7 @@ LOST = "unsynced bytes of log"
 A_IS_LOST, B_IS_LOST = "a = 'value' was acknowledged", "b = 'value' was acknowledged"
 VERSIONS = 'options = { version = "1" }\nenv = { VERSION = "{version}" }'
 CONTROLS = {
-    "kill": Control(partial(restart_after, Crash("n1")), "late_write", A_IS_LOST),
+    "kill": Control(partial(restart_after, Kill("n1")), "late_write", A_IS_LOST),
     "lossy stop": Control(partial(restart_after, Shutdown("n1")), "hasty_exit", A_IS_LOST),
     "pause": Control(pause, "silent_is_dead", A_IS_LOST, nodes=2),
     "clock jump": Control(clock_jump, "last_write_wins", "a = 'newer' was acknowledged"),
@@ -213,7 +213,7 @@ def test_a_power_loss_that_finds_no_file_is_unknown(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize(
     ("fault", "words"),
-    [(Crash("n1", during_fsync=True), "n1 was not killed: it made no fsync"), (DiskLoss("n1"), "n1 lost nothing")],
+    [(Kill("n1", during_fsync=True), "n1 was not killed: it made no fsync"), (DiskLoss("n1"), "n1 lost nothing")],
 )
 def test_a_fault_that_changed_nothing_is_unknown(fault: AnyFault, words: str, tmp_path: Path) -> None:
     run = run_store(tmp_path, partial(restart_after, fault), "{folder}")

@@ -12,7 +12,7 @@ from bench.core.timeline import Killed, Triggered, select
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
 from bench.runs.runner import Run, run_case
-from faults.kinds import Crash, Pause, Trigger
+from faults.kinds import Kill, Pause, Trigger
 from tests.live.disks.store import describe_store, run_store, write
 
 pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
@@ -23,7 +23,7 @@ pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
 def test_a_crash_falls_right_before_or_after_its_call(after: bool, files: set[str], tmp_path: Path) -> None:
     def scenario(cluster: Cluster) -> None:
         write(cluster, "a")
-        with cluster.inject(Crash("any", on=Trigger("rename", "new", after))):
+        with cluster.inject(Kill("any", on=Trigger("rename", "new", after))):
             assert not cluster.client("n1").put("b", "value").ok
             cluster.wait_until(lambda: any(select(cluster.timeline, Killed)), "n1 is killed")
             assert {file.name for file in tmp_path.glob("runs/*/*/**/data/*")} == files
@@ -49,7 +49,7 @@ def test_a_call_runs_once_if_its_process_survives_the_fault(tmp_path: Path) -> N
 def test_a_trigger_outlasts_a_restart_and_sees_the_log(tmp_path: Path) -> None:
     def scenario(cluster: Cluster) -> None:
         write(cluster, "a")
-        with cluster.inject(Crash("n1", on=Trigger(log="loaded * keys"))):
+        with cluster.inject(Kill("n1", on=Trigger(log="loaded * keys"))):
             cluster.restart("n1")
             cluster.wait_until(lambda: len(list(select(cluster.timeline, Killed))) == 2, "n1 is killed again")
 
@@ -59,7 +59,7 @@ def test_a_trigger_outlasts_a_restart_and_sees_the_log(tmp_path: Path) -> None:
 
 def test_a_trigger_that_never_fires_is_unknown_and_lists_the_calls(tmp_path: Path) -> None:
     def scenario(cluster: Cluster) -> None:
-        with cluster.injector.during(Crash("any", on=Trigger("rename", "snap/*"))):
+        with cluster.injector.during(Kill("any", on=Trigger("rename", "snap/*"))):
             write(cluster, "a")
 
     run = run_store(tmp_path, scenario, "{data} --layout Renamed")
@@ -69,7 +69,7 @@ def test_a_trigger_that_never_fires_is_unknown_and_lists_the_calls(tmp_path: Pat
 
 def search(folder: Path, arguments: str, *points: str) -> Run:
     system = describe_store(folder, f"{{data}} {arguments}", "compacts_after = 4")
-    turns = tuple(PlannedRound("all_crash_while_compacting", point=point) for point in points)
+    turns = tuple(PlannedRound("kill_all_while_compacting", point=point) for point in points)
     settings = Settings().with_profile("low-latency")
     body = Rounds(nodes=1, load=LoadSize(writers=1), rounds=turns)
     case = Case(settings=settings, workload="keys", system=system, body=body)

@@ -23,7 +23,7 @@ from bench.systems.module import NodeProcess
 from bench.systems.protocol import NodePlan
 from bench.systems.spec import DEFAULT_SYSTEM
 from faults import cuts
-from faults.kinds import Crash
+from faults.kinds import Kill
 from faults.kinds.mechanisms import Hits
 from faults.links import Link, Mode
 from tests.live.clusters import leadership_of, under_one_leader, unopened
@@ -156,7 +156,7 @@ def test_the_timeline_has_the_bytes_and_connections_of_each_link(cluster: LiveCl
     cluster.wait_until(lambda: total("sent_bytes", since_s) > 50_000, "the value has crossed a link")
     assert total("opened", 0) > 0
     since_s = cluster.now_s
-    with cluster.inject(Crash(follower)):
+    with cluster.inject(Kill(follower)):
         cluster.wait_until(lambda: total("closed", since_s), "a connection has closed")
     cluster.wait_until_converged()
 

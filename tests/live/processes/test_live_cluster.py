@@ -32,7 +32,7 @@ from bench.core.workload import OpGenerator
 from bench.live.backend import LiveCluster
 from bench.workloads.key_value.generators import distinct_writes
 from bench.workloads.key_value.requests import Get, Put
-from faults.kinds import ClockDrift, Crash, FailedFsync, FullDisk, Pause
+from faults.kinds import ClockDrift, FailedFsync, FullDisk, Kill, Pause
 from faults.links import peer_links
 from faults.network.toxiproxy import ToxiproxyError
 from faults.nodes import NodeState
@@ -171,7 +171,7 @@ def test_idle_node_survives_a_full_disk(cluster: LiveCluster) -> None:
 def test_node_killed_during_fsync_stays_down_until_healed(cluster: LiveCluster) -> None:
     node = cluster.wait_for_leader()
     with cluster.run_clients(clients=1):
-        with cluster.inject(Crash(node, during_fsync=True)):
+        with cluster.inject(Kill(node, during_fsync=True)):
             cluster.wait_until(
                 lambda: cluster.backend.processes[node].state == "down", f"{node} dies during its next fsync"
             )
@@ -188,7 +188,7 @@ def test_healing_cancels_a_pending_kill_during_fsync(cluster: LiveCluster) -> No
     node = cluster.wait_for_leader()
     cluster.wait_until_converged()
     before = cluster.backend.processes[node].pid
-    with cluster.inject(Crash(node, during_fsync=True)):
+    with cluster.inject(Kill(node, during_fsync=True)):
         pass
     cluster.put("k", "kept")
     cluster.wait_until_converged()
@@ -199,7 +199,7 @@ def test_healing_cancels_a_pending_kill_during_fsync(cluster: LiveCluster) -> No
 def test_node_started_on_a_failing_disk_stops_at_its_first_fsync(cluster: LiveCluster) -> None:
     node = cluster.wait_for_leader()
     with ExitStack() as failing, cluster.run_clients(clients=1):
-        with cluster.inject(Crash(node)):
+        with cluster.inject(Kill(node)):
             failing.enter_context(cluster.inject(FailedFsync(node)))
         cluster.wait_until(lambda: cluster.backend.processes[node].state == "down", f"{node} stops")
     cluster.restart(node)
@@ -230,7 +230,7 @@ def test_node_that_dies_while_being_paused_restarts_on_heal(
 
 def test_cluster_forms_when_the_bootstrap_node_starts_last(tmp_path: Path, toxiproxy: Path) -> None:
     with unopened(plan(3, profile="low-latency"), tmp_path, toxiproxy) as cluster, cluster.backend.opened():
-        with cluster.inject(Crash("n1")):
+        with cluster.inject(Kill("n1")):
             for node in cluster.nodes:
                 cluster.backend.processes.start(node)
             assert [cluster.backend.processes[node].state for node in cluster.nodes] == ["down", "running", "running"]

@@ -18,7 +18,7 @@ from bench.core.timeline import ShutDown, select
 from bench.live.bypasses import Bypasses
 from bench.live.waiting import wait_until
 from bench.systems.spec import SystemSpec
-from faults.kinds import Crash, Shutdown
+from faults.kinds import Kill, Shutdown
 from faults.links import Address, Link, Route
 from faults.processes import launcher, proc
 from faults.processes.managed import ManagedProcess, launch_program, run_program
@@ -193,7 +193,7 @@ def test_kill_during_fsync_ends_all_processes(workdir: Path, toxiproxy: Path, ho
         incarnation, log = cluster.backend.processes["n1"].incarnation, workdir / "log"
         assert incarnation is not None
         pid = database(workdir).pid
-        cluster.begin(Crash("n1", during_fsync=True))
+        cluster.begin(Kill("n1", during_fsync=True))
         wait_until(lambda: cluster.backend.processes["n1"].state == "down", "n1 is down")
         assert has_exited(pid)
         completed = incarnation.printed().count("saved")
@@ -207,7 +207,7 @@ def test_breakpoint_does_not_make_a_graceful_stop_hang(workdir: Path, toxiproxy:
         unopened(plan(1, system=str(SystemSpec.of_command("sh start.sh {data}", "up"))), workdir, toxiproxy) as cluster,
         cluster,
     ):
-        cluster.begin(Crash("n1", during_fsync=True))
+        cluster.begin(Kill("n1", during_fsync=True))
         cluster.begin(Shutdown("n1"))
         assert [stop.forced for stop in select(cluster.timeline, ShutDown)] == [False]
 

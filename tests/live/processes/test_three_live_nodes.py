@@ -26,7 +26,7 @@ from bench.live.backend import LiveCluster
 from bench.live.waiting import wait_until
 from bench.workloads.key_value.durability import acknowledged_writes_survive
 from bench.workloads.key_value.requests import Freshness, Get
-from faults.kinds import Crash, Pause
+from faults.kinds import Kill, Pause
 from faults.links import CLIENT, UP, Address, Link
 from tests.live.clusters import leadership_of, under_one_leader, unopened
 from tests.plans import plan
@@ -123,7 +123,7 @@ def test_state_distinguishes_paused_from_down(cluster: LiveCluster) -> None:
         cluster.pause("n3")
     cluster.resume("n2")
     records = list(cluster.timeline)[earlier:]
-    assert [record.fault for record in select(records, FaultBegan)] == [Pause(("n2",)), Crash(("n3",))]
+    assert [record.fault for record in select(records, FaultBegan)] == [Pause(("n2",)), Kill(("n3",))]
     assert [record.node for record in select(records, Killed)] == ["n3"]
     assert [record.targets for record in select(records, FaultEnded)] == [("n2",)]
 
@@ -160,7 +160,7 @@ def test_down_and_paused_node_starts_when_both_faults_heal(cluster: LiveCluster)
         with ExitStack() as crash, ExitStack() as pause:
             pause.enter_context(cluster.inject(Pause("n3")))
             assert cluster.backend.processes["n3"].state == "paused"
-            crash.enter_context(cluster.inject(Crash("n3")))
+            crash.enter_context(cluster.inject(Kill("n3")))
             assert cluster.backend.processes["n3"].state == "down"
             (crash if first_over == "the crash" else pause).close()
             assert cluster.backend.processes["n3"].state == "down"

@@ -187,7 +187,7 @@ def test_no_node_of_a_system_without_a_disk_ever_restarts(first: str, tmp_path: 
     )
     run = run_case(case, runs=tmp_path / "runs", backend="live", round_file=write_rounds(tmp_path))
     assert run.verdict == Verdict.VALID, explain(run.stored)
-    assert run.coverage.hit["crash"] == 1
+    assert run.coverage.hit["kill"] == 1
     assert sorted(it.node for it in run.stored.evidence().records(Started)) == [*NODES]
 
 

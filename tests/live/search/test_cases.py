@@ -19,13 +19,13 @@ from bench.runs import case_file
 from bench.runs.checking import recheck
 from bench.runs.runner import Run, run_case
 from bench.runs.store import read
-from faults.kinds import Crash, Cut, Delay, Fault, FullDisk, MessageFaults, Pause
+from faults.kinds import Cut, Delay, Fault, FullDisk, Kill, MessageFaults, Pause
 from tests.marks import long_except
 
 NODES = ("n1", "n2", "n3", "n4")
 FAULTS = (
     Clients(at_s=0, for_s=4.5, number=1),
-    Crash(at_s=0, for_s=0.7, node="n3"),
+    Kill(at_s=0, for_s=0.7, node="n3"),
     Admin(at_s=0.8, for_s=3, node="leader", request=Join("n4")),
     Cut(at_s=1.5, for_s=1, sources=("leader",)),
     Pause(at_s=2, for_s=0.6, node="follower"),
@@ -82,7 +82,7 @@ def test_live_run_drops_and_reports_unsupported_faults(toxiproxy: Path, tmp_path
 
 @pytest.mark.usefixtures("toxiproxy")
 def test_a_node_that_exits_at_its_restart_ends_the_case_with_its_last_output(tmp_path: Path) -> None:
-    faults = (Clients(for_s=1, number=1), Crash(at_s=1, for_s=0.1, node="n1"))
+    faults = (Clients(for_s=1, number=1), Kill(at_s=1, for_s=0.1, node="n1"))
     schedule = Schedule(nodes=("n1",), members=("n1",), length_s=1.2, faults=faults)
     # With this timeout scale, a run that waits for its deadline exceeds the test's time limit.
     case = Case(seeded_bug="forget_term", settings=Settings(timeout_scale=100).with_profile("tight"), body=schedule)
@@ -94,7 +94,7 @@ def test_a_node_that_exits_at_its_restart_ends_the_case_with_its_last_output(tmp
 
 @pytest.mark.usefixtures("interceptor")
 def test_a_node_can_be_killed_during_the_first_fsync_of_its_life(tmp_path: Path) -> None:
-    case = case_of(Crash("n1", during_fsync=True, for_s=1), Clients(for_s=1.2, number=1), length_s=1.2)
+    case = case_of(Kill("n1", during_fsync=True, for_s=1), Clients(for_s=1.2, number=1), length_s=1.2)
     run = run_from_file(case, "live", tmp_path)
-    assert run.coverage.hit["crash_during_fsync"] == 1, explain(run.stored)
+    assert run.coverage.hit["kill_during_fsync"] == 1, explain(run.stored)
     assert run.verdict == Verdict.VALID

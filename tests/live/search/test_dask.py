@@ -45,7 +45,7 @@ from pathlib import Path
 from bench.api import fault_round
 from bench.core.timeline import Logged
 
-@fault_round(needs=["crash"], place="last")
+@fault_round(needs=["kill"], place="last")
 def panics_once(cluster, context):
     """At the first attempt, name the worker, crash a node, and never end."""
     node = context.divide().followers[0]

@@ -70,11 +70,11 @@ CONTROLS = {
     "failed_fsync[follower]": Control("ignores_failed_fsync", Verdict.CRASH),
     "slow_disk[follower]": Control("stall_is_permanent", Verdict.OUTAGE),
     "damaged_file[flip]": Control("repair_drops_keys"),
-    "crash_while_serving[crash]": Control("compaction_truncates_first"),
-    "crash_while_starting[crash]": Control("recovery_truncates_first"),
-    "crash_while_catching_up[crash]": Control("installs_in_place", Verdict.CRASH),
+    "kill_while_serving[kill]": Control("compaction_truncates_first"),
+    "kill_while_starting[kill]": Control("recovery_truncates_first"),
+    "kill_while_catching_up[kill]": Control("installs_in_place", Verdict.CRASH),
     "power_loss_when_idle": Control("index_outlives_rename"),
-    "all_crash_while_compacting": Control("compacts_in_place", Verdict.CRASH),
+    "kill_all_while_compacting": Control("compacts_in_place", Verdict.CRASH),
 }
 NAMES = long_except({"old_leader_reads[cut]"}, CONTROLS)
 

@@ -24,7 +24,7 @@ from bench.scenarios import test_basics
 from bench.systems.spec import SystemSpec
 from bench.workloads.key_value.requests import Freshness, Get, WriteRequest
 from faults.errors import UserError
-from faults.kinds import Crash, Cut, FullDisk, Pause, SlowDisk
+from faults.kinds import Cut, FullDisk, Kill, Pause, SlowDisk
 from faults.links import Mode
 from tests.live.clusters import count_resources, leadership_of, under_one_leader, unopened
 from tests.plans import plan
@@ -74,8 +74,8 @@ def test_a_one_way_cut_passes_black_box_checks(tmp_path: Path, toxiproxy: Path) 
 
 
 AT_RANDOM: tuple[Callable[[random.Random, dict[str, Any]], AnyAction], ...] = (
-    lambda rng, when: Crash(**when, node=rng.choice(NODES)),
-    lambda rng, when: Crash(**when, node=rng.choice(NODES), during_fsync=True),
+    lambda rng, when: Kill(**when, node=rng.choice(NODES)),
+    lambda rng, when: Kill(**when, node=rng.choice(NODES), during_fsync=True),
     lambda rng, when: Pause(**when, node=rng.choice(NODES)),
     lambda rng, when: Cut(**when, sources=(rng.choice(NODES),), mode=rng.choice(tuple(Mode))),
     lambda rng, when: Cut(**when, sources=(rng.choice(NODES),), both_ways=False),

@@ -31,7 +31,7 @@ from bench.runs.runner import Run, run_case
 from bench.scenarios import test_basics, test_extended
 from bench.systems.spec import SystemSpec
 from faults.errors import UserError
-from faults.kinds import Crash, FullDisk
+from faults.kinds import FullDisk, Kill
 from faults.links import Mode
 from tests.live.clusters import TOYS, has_exited, time_out_when, unopened
 from tests.marks import require_program
@@ -345,7 +345,7 @@ def test_a_node_may_exit_after_asking_for_an_operator(
     config = (TOYS / "register.toml").read_text().replace('command = "', 'command = "sh once.sh {data} ')
     patterns = f'expected = [{{ exit = 3, log = "{pattern}" }}]'
     (tmp_path / "system.toml").write_text(f"{patterns}\n{config}")
-    faults = (Crash(at_s=0, for_s=0.1, node="n1"),)
+    faults = (Kill(at_s=0, for_s=0.1, node="n1"),)
     schedule = Schedule(nodes=("n1", "n2", "n3"), members=("n1", "n2", "n3"), length_s=1, faults=faults)
     case = Case(workload="keys", system=str(tmp_path), body=schedule).with_body(retries=False)
     run = run_case(case, runs=tmp_path / "runs", backend="live")

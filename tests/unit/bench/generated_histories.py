@@ -158,7 +158,7 @@ def _with(calls: Sequence[Call], number: int, **changes: Any) -> list[Call]:
 MUTATIONS: Mapping[str, tuple[Mutation, Verdict]] = {
     "old read": (stale_read, Verdict.INVALID),
     "odd read": (garbage_read, Verdict.INVALID),
-    "crash": (crash, Verdict.VALID),
+    "kill": (crash, Verdict.VALID),
     "lost read": (lost_read, Verdict.VALID),
     "late answer": (late_response, Verdict.VALID),
 }

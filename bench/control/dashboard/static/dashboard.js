@@ -276,7 +276,7 @@ function filterLog() {
 // Controls
 
 const OTHER_FAULTS = { delay: { fault: "Delay", latency_ms: 200 }, limit: { fault: "Bandwidth", rate_kib_s: 16 } };
-const NODE_FAULTS = { kill: "Crash", pause: "Pause" };
+const NODE_FAULTS = { kill: "Kill", pause: "Pause" };
 const inject = (fault) => command("inject", { fault });
 const between = (a, b) => [[a, b], [b, a]];
 

@@ -5,7 +5,7 @@ import pytest
 from bench.analysis.backoff import ABANDON_S, MAX_BACKOFF_S, backoff_end_s, backoff_periods
 from bench.core.case import PlannedRound
 from bench.core.timeline import NoPacketDrops, Ready, Record, RoundEnded
-from faults.kinds import AnyFault, Crash, Cut, Delay, PowerLoss, Reset, Strand, Target
+from faults.kinds import AnyFault, Cut, Delay, Kill, PowerLoss, Reset, Strand, Target
 from faults.links import CLIENT, Link, Mode
 from tests.unit.bench.records import active, in_order
 
@@ -36,7 +36,7 @@ def test_the_backoff_lasts_as_long_again_as_packets_were_dropped(fault: AnyFault
     assert period.until_s == 40
 
 
-@pytest.mark.parametrize("fault", [Cut(links=(LINK,), mode=Mode.HOLD), Delay(links=(LINK,), latency_ms=9), Crash("n1")])
+@pytest.mark.parametrize("fault", [Cut(links=(LINK,), mode=Mode.HOLD), Delay(links=(LINK,), latency_ms=9), Kill("n1")])
 def test_a_fault_that_drops_no_packets_has_no_backoff(fault: AnyFault) -> None:
     assert backoff_periods(live(*active(fault, 10, 25))) == []
 

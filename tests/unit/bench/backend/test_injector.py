@@ -23,10 +23,10 @@ from faults.kinds import (
     AnyFault,
     Bandwidth,
     ClockDrift,
-    Crash,
     Cut,
     Delay,
     FullDisk,
+    Kill,
     MessageFaults,
     Move,
     Pause,
@@ -280,15 +280,15 @@ def test_fault_that_is_healed_on_one_link_ends_later_on_the_other() -> None:
 # On nodes
 
 ON_NODES: dict[str, AnyAction] = {
-    "crash": Crash(at_s=0, node="n3"),
-    "torn crash": Crash(at_s=0, node="n3", during_fsync=True),
+    "kill": Kill(at_s=0, node="n3"),
+    "torn crash": Kill(at_s=0, node="n3", during_fsync=True),
     "pause": Pause(at_s=0, node="n3"),
     "full disk": FullDisk(at_s=0, node="n3"),
     "slow disk": SlowDisk(at_s=0, node="n3", latency_ms=50),
     "drift": ClockDrift(at_s=0, node="n3", rate=1.1),
     "move": Move(at_s=0, node="n3"),
 }
-STOPS = {"crash", "torn crash", "pause", "full disk"}
+STOPS = {"kill", "torn crash", "pause", "full disk"}
 BUSY = Clients(at_s=0, for_s=6, number=4)
 """A workload that causes regular fsyncs, so that full disks and torn writes take effect."""
 SAMPLE_TIMES_S = (1.9, 2.9, 3.9, 5.9)

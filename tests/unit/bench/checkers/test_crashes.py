@@ -23,7 +23,7 @@ from bench.core.timeline import (
     Status,
 )
 from bench.core.verdict import CheckResult, Verdict
-from faults.kinds import Crash, Cut, DamagedFile, DiskLoss, FailedFsync, FullDisk, PowerLoss, Shutdown
+from faults.kinds import Cut, DamagedFile, DiskLoss, FailedFsync, FullDisk, Kill, PowerLoss, Shutdown
 from faults.kinds.mechanisms import Hits
 from tests.unit.bench.checkers.expectations import entries, scanned, suggested
 from tests.unit.bench.records import NODES, active, in_order
@@ -46,7 +46,7 @@ CRASH_AND_TWIN: dict[str, tuple[list[Record], list[Record]]] = {
     "an exit with status 0": ([Exited(20, "n1", 0)], [Killed(20, "n1")]),
     "a panic": ([PANIC], [Logged(20, "n1", "the log is corrupt")]),
     "a failed stop": (stop(1), stop(143)),
-    "a hang while a peer is down": ([*active(Crash("n2"), 1), *stop(-9, forced=True)], stop(-15)),
+    "a hang while a peer is down": ([*active(Kill("n2"), 1), *stop(-9, forced=True)], stop(-15)),
     "a hang on a full disk": ([*FULL, *stop(-9, forced=True)], [*FULL, *stop(1)]),
     "SIGSEGV on a full disk": ([*FULL, SEGFAULT], [*FULL, EXIT]),
     "SIGBUS behind a shell": ([*FULL, Exited(20, "n1", 135)], [*FULL, Exited(20, "n1", 134)]),

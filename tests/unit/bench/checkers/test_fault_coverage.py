@@ -10,7 +10,7 @@ from bench.core.timeline import FaultBegan, FaultEnded
 from bench.core.verdict import Verdict
 from bench.core.workload import Rate
 from bench.simulated.backend import SimulatedCluster
-from faults.kinds import AnyFault, ClockDrift, Crash, Pause, Shutdown, Toxic
+from faults.kinds import AnyFault, ClockDrift, Kill, Pause, Shutdown, Toxic
 from faults.kinds.mechanisms import Hits
 from faults.links import CLIENT, Link
 from tests.plans import plan
@@ -18,7 +18,7 @@ from tests.plans import plan
 
 @pytest.mark.parametrize(
     "fault",
-    [Crash("n2"), Crash("n2", during_fsync=True), Shutdown("n2"), Pause("n2"), ClockDrift("n2", 1.01)],
+    [Kill("n2"), Kill("n2", during_fsync=True), Shutdown("n2"), Pause("n2"), ClockDrift("n2", 1.01)],
     ids=repr,
 )
 @pytest.mark.parametrize("is_down", [True, False])

@@ -32,11 +32,11 @@ from bench.workloads.key_value.durability import acknowledged_writes_survive
 from bench.workloads.key_value.requests import Freshness, Get, Put
 from faults.kinds import (
     ClockJump,
-    Crash,
     Cut,
     DamagedFile,
     DiskLoss,
     FullDisk,
+    Kill,
     Pause,
     PowerLoss,
     Reset,
@@ -64,7 +64,7 @@ def notes(verdict: Verdict, *timeline: Record, reason: str = "it failed") -> str
         (active(PowerLoss(("n1",)), 16, 17), "3.0 s after the power loss of n1", active(PowerLoss(("n1",)), 1, 2)),
         (active(ClockJump("n1", 3600), 19), "while n1 was", active(ClockJump("n1", 3600), 21)),
         (active(DiskLoss("n3"), 1, 2), "at 1.0000 n3 was left with an empty disk", active(DiskLoss("n3"), 21)),
-        (active(DamagedFile("n3"), 1, 2), "Raft assumes that synced data survives", active(Crash("n3"), 1, 2)),
+        (active(DamagedFile("n3"), 1, 2), "Raft assumes that synced data survives", active(Kill("n3"), 1, 2)),
         ([Logged(17, "n1", "corrupt")], "corrupt", [Logged(3, "n1", "corrupt"), Logged(21, "n1", "corrupt")]),
     ],
 )

@@ -10,7 +10,7 @@ from bench.core.timeline import Record, RoundEnded, Started, Status, Triggered
 from bench.core.verdict import Anomaly, CheckResult, Verdict
 from bench.report.causes import black_box_causes
 from bench.workloads.key_value.requests import Freshness, Get, Put
-from faults.kinds import AnyFault, ClockJump, Crash, Cut, FailedFsync, FullDisk, Pause, PowerLoss, Trigger
+from faults.kinds import AnyFault, ClockJump, Cut, FailedFsync, FullDisk, Kill, Pause, PowerLoss, Trigger
 from tests.unit.bench.records import NODES, active, in_order, links
 
 WRITE = Operation(0, "n1", Put("x", "2"), Response(Outcome.OK), 18.0, 18.1)
@@ -155,8 +155,8 @@ def test_a_later_proof_that_shows_a_mechanism_is_a_note_on_the_first() -> None:
     ]
 
 
-@pytest.mark.parametrize(("node", "cause"), [("n2", "crash"), ("n1", "power_loss")])
+@pytest.mark.parametrize(("node", "cause"), [("n2", "kill"), ("n1", "power_loss")])
 def test_a_loss_is_not_named_after_another_nodes_power_loss_before_the_write(node: str, cause: str) -> None:
-    timeline = in_order(*active(PowerLoss((node,)), 17, 17.5), *active(Crash(("n1",)), 18.5, 19))
+    timeline = in_order(*active(PowerLoss((node,)), 17, 17.5), *active(Kill(("n1",)), 18.5, 19))
     found = with_notes(proof(Anomaly.LOST_WRITE), Evidence((WRITE, READ), {}, timeline))
     assert str(found.signature) == f"lost write after {cause}"

@@ -17,7 +17,7 @@ from bench.recovery.convergence import has_converged
 from bench.simulated.backend import SimulatedBackend, SimulatedCluster
 from faults.cuts import between
 from faults.errors import UserError
-from faults.kinds import ClockDrift, Crash
+from faults.kinds import ClockDrift, Kill
 from faults.links import CLIENT, Link
 from tests.plans import plan
 
@@ -82,7 +82,7 @@ def test_restart_during_startup_takes_the_full_startup_time() -> None:
     with cluster.backend.opened():
         cluster.backend.processes.start("n1")
         cluster.backend.pass_time(0.9)
-        with cluster.inject(Crash("n1")):
+        with cluster.inject(Kill("n1")):
             assert not cluster.is_running("n1")
         cluster.backend.pass_time(1.8)
         assert cluster.is_running("n1")
@@ -94,8 +94,8 @@ def test_node_stays_down_until_both_torn_write_faults_end() -> None:
     with SimulatedCluster(plan(3, seed=1)) as cluster:
         leader = cluster.wait_for_leader()
         with ExitStack() as first, ExitStack() as second:
-            first.enter_context(cluster.inject(Crash(leader, during_fsync=True)))
-            second.enter_context(cluster.inject(Crash(leader, during_fsync=True)))
+            first.enter_context(cluster.inject(Kill(leader, during_fsync=True)))
+            second.enter_context(cluster.inject(Kill(leader, during_fsync=True)))
             cluster.client(leader).put("k", "v")
             assert not cluster.is_running(leader)
             first.close()

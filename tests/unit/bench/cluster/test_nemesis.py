@@ -20,7 +20,7 @@ from bench.runs.checking import check_all
 from bench.simulated.backend import SimulatedBackend
 from bench.workloads.key_value.durability import acknowledged_writes_survive
 from bench.workloads.key_value.requests import WriteRequest
-from faults.kinds import Crash
+from faults.kinds import Kill
 from tests.unit.bench.cases import assert_recovered, run_with_recovery
 
 THREE = ("n1", "n2", "n3")
@@ -42,7 +42,7 @@ def run_faults(
 
 
 def test_fault_times_are_relative_to_start_of_case() -> None:
-    crash, clients = Crash(at_s=1.0, for_s=0.5, node="n2"), Clients(at_s=0.5, for_s=1.5, number=1)
+    crash, clients = Kill(at_s=1.0, for_s=0.5, node="n2"), Clients(at_s=0.5, for_s=1.5, number=1)
     backend = run_faults(crash, clients)
     (period,) = fault_periods(backend.timeline)
     assert period.fault == crash
@@ -60,7 +60,7 @@ class SlowStart(SimulatedBackend):
 
 
 def test_slow_startup_postpones_faults_and_clients() -> None:
-    backend = run_faults(Clients(at_s=0.0, for_s=1.0, number=3), Crash(at_s=1.0, for_s=0.5, node="n2"), kind=SlowStart)
+    backend = run_faults(Clients(at_s=0.0, for_s=1.0, number=3), Kill(at_s=1.0, for_s=0.5, node="n2"), kind=SlowStart)
     (killed,) = [record.at_s for record in select(backend.timeline, Killed)]
     invoked_s = min(op.invoked_s for op in backend.history)
     assert killed == pytest.approx(BEFORE_S + 3.0)
@@ -69,7 +69,7 @@ def test_slow_startup_postpones_faults_and_clients() -> None:
 
 def test_admin_request_is_retried_until_its_interval_ends() -> None:
     snapshot = Admin(at_s=0.5, for_s=1.5, node="n2", request=TakeSnapshot())
-    backend = run_faults(Crash(at_s=0.0, for_s=3.0, node="n2"), snapshot)
+    backend = run_faults(Kill(at_s=0.0, for_s=3.0, node="n2"), snapshot)
     invoked_s = [op.invoked_s - BEFORE_S for op in backend.history if op.request == TakeSnapshot()]
     assert len(invoked_s) > 3
     assert invoked_s[0] == 0.5
@@ -107,7 +107,7 @@ def test_roles_in_admin_requests_are_resolved(what: AdminRequest) -> None:
 
 
 def test_crash_at_time_zero_delays_first_start() -> None:
-    backend = run_faults(Crash(at_s=0.0, for_s=1.0, node="n1"))
+    backend = run_faults(Kill(at_s=0.0, for_s=1.0, node="n1"))
     starts_s = [record["at_s"] for record in backend.evidence().traces["n1"] if record["event"] == "start"]
     assert len(starts_s) == 1
     assert starts_s[0] > BEFORE_S + 1.0

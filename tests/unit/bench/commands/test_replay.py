@@ -13,7 +13,7 @@ from bench.core.case import Case, NodeSettings, Settings
 from bench.core.schedule import Clients, Schedule
 from bench.core.verdict import Visibility
 from bench.runs import store
-from faults.kinds import Crash
+from faults.kinds import Kill
 
 NODES = ("n1", "n2", "n3")
 CASE = Case(
@@ -24,7 +24,7 @@ CASE = Case(
         nodes=NODES,
         members=NODES,
         length_s=4.0,
-        faults=(Clients(at_s=0.0, for_s=3.0, number=2), Crash(at_s=2.0, for_s=0.5, node="leader")),
+        faults=(Clients(at_s=0.0, for_s=3.0, number=2), Kill(at_s=2.0, for_s=0.5, node="leader")),
     ),
 )
 CORRECT = msgspec.structs.replace(CASE, seeded_bug=None)

@@ -14,14 +14,14 @@ from bench.core.operations import Leave
 from bench.core.schedule import Admin, Clients, Schedule
 from bench.core.steps import Steps, Wait
 from faults.errors import UserError
-from faults.kinds import Crash, MessageFaults, SlowDisk
+from faults.kinds import Kill, MessageFaults, SlowDisk
 from node.raft import FlowLimits, Timing
 from tests.plans import plan
 from tools.fuzz_node.cases import case_of
 
 FAULTS = (
     Clients(at_s=0, for_s=5, number=2),
-    Crash(at_s=1, for_s=1, node="leader", during_fsync=True),
+    Kill(at_s=1, for_s=1, node="leader", during_fsync=True),
     SlowDisk(at_s=1, for_s=1, node="n2", latency_ms=30),
     MessageFaults(at_s=2, for_s=1, loss=0.5),
     Admin(at_s=2, for_s=1, node="leader", request=Leave("n2")),
@@ -32,7 +32,7 @@ CASE = Case(
     seeded_bug="forget_vote",
     body=Schedule(nodes=("n1", "n2", "n3"), members=("n1", "n2"), length_s=5, faults=FAULTS),
 )
-PLANNED = (PlannedRound("two_votes", 3), PlannedRound("crash_while_serving[crash]", 4, "rename *"))
+PLANNED = (PlannedRound("two_votes", 3), PlannedRound("kill_while_serving[kill]", 4, "rename *"))
 ROUNDS = Case(system="etcd", body=Rounds(nodes=5, load=LoadSize(32, 0), left_out=("delay",), repeat=8, rounds=PLANNED))
 STEPS = Case(body=Steps(nodes=2, spare=1, steps=(Wait(1),)))
 
@@ -86,7 +86,7 @@ def set_to(value: object, *path: str | int) -> Callable[[dict[str, Any]], None]:
         (set_to(-1, "body", "faults", 1, "at_s"), "body.faults[1].at_s", ">= 0.0"),
         (set_to("soon", "body", "faults", 1, "at_s"), "body.faults[1].at_s", "`float`"),
         (set_to(1, "body", "faults", 1, "lucky"), "body.faults[1]", "lucky"),
-        (set_to("n9", "body", "faults", 1, "node"), "body", r"fault 1 \(Crash\) names n9"),
+        (set_to("n9", "body", "faults", 1, "node"), "body", r"fault 1 \(Kill\) names n9"),
         (set_to("n9", "body", "faults", 4, "request", "node"), "body", r"fault 4 \(Admin\) names n9"),
         (set_to("bake", "body", "faults", 4, "request", "ask"), "body.faults[4].request.ask", "bake"),
         (set_to("../n1", "body", "nodes", 0), "body.nodes[0]", "regex"),
@@ -153,8 +153,8 @@ def test_malformed_json_is_a_user_error(content: bytes) -> None:
 
 
 def test_case_lists_its_needs_and_drops_unsupported_faults() -> None:
-    assert CASE.body.needs == ("crash_during_fsync", "slow_disk", "message_faults", "leave")
-    kept = CASE.schedule.without({"slow_disk", "message_faults", "crash_during_fsync"})
+    assert CASE.body.needs == ("kill_during_fsync", "slow_disk", "message_faults", "leave")
+    kept = CASE.schedule.without({"slow_disk", "message_faults", "kill_during_fsync"})
     assert kept.faults == (FAULTS[0], FAULTS[4])
     assert kept.names == CASE.body.names
 

@@ -10,8 +10,8 @@ from bench.core.operations import Join
 from bench.core.schedule import Admin, Schedule
 from faults.errors import UserError
 from faults.kinds import (
-    Crash,
     Cut,
+    Kill,
 )
 from faults.links import Link
 from tools.fuzz_node.cases import case_of
@@ -20,7 +20,7 @@ from tools.fuzz_node.schedules import LONG_S, generate
 NODES = ("n1", "n2", "n3")
 
 
-def schedule(*faults: Admin | Crash | Cut, length_s: float = 5.0) -> Schedule:
+def schedule(*faults: Admin | Kill | Cut, length_s: float = 5.0) -> Schedule:
     return Schedule(nodes=NODES, members=NODES, length_s=length_s, faults=faults)
 
 
@@ -57,7 +57,7 @@ def test_late_bootstrap_fault_fits_a_short_schedule() -> None:
 
 
 def test_some_generated_crashes_are_torn() -> None:
-    crashes = [fault for seed in range(20) for fault in generate(random.Random(seed), 5).faults if type(fault) is Crash]
+    crashes = [fault for seed in range(20) for fault in generate(random.Random(seed), 5).faults if type(fault) is Kill]
     assert {crash.during_fsync for crash in crashes} == {True, False}
 
 
@@ -82,13 +82,13 @@ def test_resolved_role_is_not_cut_from_itself() -> None:
 
 
 def test_unknown_node_is_rejected() -> None:
-    with pytest.raises(UserError, match=r"fault 0 \(Crash\) names n9; there are n1, n2, n3, leader"):
-        schedule(Crash(at_s=0, node="n9"))
+    with pytest.raises(UserError, match=r"fault 0 \(Kill\) names n9; there are n1, n2, n3, leader"):
+        schedule(Kill(at_s=0, node="n9"))
 
 
 def test_fault_that_outlasts_schedule_is_rejected() -> None:
     with pytest.raises(UserError, match="lasts until 7 s, but the schedule ends at 5 s"):
-        schedule(Crash(at_s=3, for_s=4, node="n1"))
+        schedule(Kill(at_s=3, for_s=4, node="n1"))
 
 
 def test_cut_with_overlapping_or_empty_sides_is_rejected() -> None:
@@ -131,7 +131,7 @@ def test_long_schedule_has_long_inbound_cut_of_leader(seed: int) -> None:
 
 
 def test_repeated_schedule_runs_rounds_in_sequence() -> None:
-    once = Schedule(nodes=("n1",), members=("n1",), length_s=2.0, faults=(Crash(at_s=0.5, for_s=1.0, node="n1"),))
+    once = Schedule(nodes=("n1",), members=("n1",), length_s=2.0, faults=(Kill(at_s=0.5, for_s=1.0, node="n1"),))
     twice = once.repeated(2)
     assert twice.length_s == 4.0
     assert [fault.at_s for fault in twice.faults] == [0.5, 2.5]

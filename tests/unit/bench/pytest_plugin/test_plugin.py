@@ -307,7 +307,7 @@ def test_a_case_that_never_meets_its_precondition_is_skipped(
     pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch, options: list[str]
 ) -> None:
     violation = StoredViolation(
-        verdict="CRASH", signature=FailureSignature("crash"), round="hopeless", reproduced=6, attempts=6
+        verdict="CRASH", signature=FailureSignature("kill"), round="hopeless", reproduced=6, attempts=6
     )
     write_rounds(pytester.path)
     (pytester.path / "found.case.json").write_bytes(case_of("hopeless").with_violation(violation).to_json())

@@ -128,7 +128,7 @@ def test_a_write_that_would_take_a_pause_is_skipped_if_pauses_are_left_out() -> 
     assert states[follower] is CheckState.SKIPPED
 
 
-@pytest.mark.parametrize("left_out", ["crash", "full_restart"])
+@pytest.mark.parametrize("left_out", ["kill", "full_restart"])
 def test_a_stalled_cluster_is_not_killed_if_that_is_left_out(left_out: str) -> None:
     workload = replace(WORKLOADS["keys"], unread=lambda *_: [Get("never enough")])
     settings = Settings(outage_after_s=1, node=NodeSettings(heartbeat_timeout_s=0.2, election_timeout_s=0.2))

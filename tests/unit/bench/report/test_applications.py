@@ -21,7 +21,7 @@ from bench.report.shapes import Group
 from bench.runs.store import LOG
 from bench.scenarios import test_basics
 from faults import cuts
-from faults.kinds import Crash, Cut, Pause
+from faults.kinds import Cut, Kill, Pause
 from faults.links import CLIENT, Link
 from tests.runs import run_test
 from tests.unit.bench.records import NODES, active, in_order, links
@@ -32,7 +32,7 @@ TIMELINE = in_order(
     *active(Cut(links=links("n1->worker", "worker->n1")), 2.5, 3),
     *active(Pause("worker"), 2.8, 3.1),
     *active(Cut(links=links("n2->client")), 3.2),
-    *active(Crash("worker"), 3.5, 4),
+    *active(Kill("worker"), 3.5, 4),
     ApplicationStopped(3.5, "worker", -9, by_itself=False),
     ApplicationStarted(4, "worker", "./worker"),
     ApplicationStopped(4.5, "worker", 3, by_itself=True),

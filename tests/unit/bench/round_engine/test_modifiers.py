@@ -84,7 +84,7 @@ def test_a_case_keeps_its_modifier_and_replays_it(tmp_path: Path) -> None:
     case = case_of("harmless").with_body(rounds=(planned_round("harmless + then_restart"),))
     first, second = (simulate(Case.from_json(case.to_json()), tmp_path) for _ in range(2))
     assert first.digest == second.digest
-    assert first.coverage.hit["crash"] + first.coverage.hit["power_loss"] > 1  # The recovery phase kills once.
+    assert first.coverage.hit["kill"] + first.coverage.hit["power_loss"] > 1  # The recovery phase kills once.
 
 
 def test_an_unknown_modifier_is_named(tmp_path: Path) -> None:

@@ -62,7 +62,7 @@ CONTROLS = {
     "leadership_transfer[healthy] + many_writes": Control("transfer_without_catchup", needs_invariants=True),
     "flapping_network": Control("ack_on_append"),
     "uncommitted_change": Control("two_changes_at_once"),
-    "rolling_restart[crash]": Control("applied_index_split", settings=COMPACTING),
+    "rolling_restart[kill]": Control("applied_index_split", settings=COMPACTING),
     "kill_loop": Control("applied_index_split", settings=COMPACTING),
     "overlapping_faults": Control("ack_on_append", settings=COMPACTING),
 }

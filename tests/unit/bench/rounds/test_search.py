@@ -34,7 +34,7 @@ def simulated(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 def test_the_summary_has_a_row_for_each_chosen_round_and_names_the_others(tmp_path: Path) -> None:
     result = bench(
-        tmp_path, f"{EXPLORE} --seeds 1 --rounds rounds.py,h*less,longer_log --faults -cut,-crash,-delay,-snapshot -v"
+        tmp_path, f"{EXPLORE} --seeds 1 --rounds rounds.py,h*less,longer_log --faults -cut,-kill,-delay,-snapshot -v"
     )
     summary = json.loads(result.stdout)["summary"]
     rows = {row["round"]: (row["reached"] > 0, row["sources"]) for row in summary["rounds"]}
@@ -42,7 +42,7 @@ def test_the_summary_has_a_row_for_each_chosen_round_and_names_the_others(tmp_pa
     assert rows == {"harmless": (True, "mydb#1"), "hopeless": (False, "")}
     assert [row["fault"] for row in summary["faults"]] == ["pause"]
     gaps = {name: why for names, why in summary["skipped"].items() for name in names.split(", ")}
-    assert gaps["longer_log"] == gaps["crash"] == "left out by --faults"
+    assert gaps["longer_log"] == gaps["kill"] == "left out by --faults"
     assert gaps["hopeless"] == "timed out after 0.1 s waiting until: two nodes lead"
     assert "not chosen" in gaps["all other rounds"]
     assert summary["time_shares"].keys() == {"starts", "rounds", "recoveries"}
@@ -61,7 +61,7 @@ def test_rounds_that_only_complete_earn_no_valid(tmp_path: Path) -> None:
 
 
 def test_a_round_of_your_own_runs_plainly_first_and_then_in_new_modifiers(tmp_path: Path) -> None:
-    result = bench(tmp_path, f"{EXPLORE} --seeds 1 --keep-all --rounds rounds.py,harmless,-many_writes --faults -crash")
+    result = bench(tmp_path, f"{EXPLORE} --seeds 1 --keep-all --rounds rounds.py,harmless,-many_writes --faults -kill")
     (file,) = tmp_path.rglob("case.json")
     first, *later = (planned.modifier for planned in rounds_of(case_file.read(file)).rounds)
     tried = set(later) - {""}

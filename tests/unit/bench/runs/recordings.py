@@ -9,13 +9,11 @@ from bench.core.schedule import Schedule
 from bench.runs import store
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.store import Recording
-from faults.kinds import Crash
+from faults.kinds import Kill
 
 CASE = Case(
     seed=7,
-    body=Schedule(
-        nodes=("n1", "n2"), members=("n1", "n2"), length_s=2, faults=(Crash(at_s=1.0, for_s=0.5, node="n2"),)
-    ),
+    body=Schedule(nodes=("n1", "n2"), members=("n1", "n2"), length_s=2, faults=(Kill(at_s=1.0, for_s=0.5, node="n2"),)),
 )
 
 

@@ -11,7 +11,7 @@ from bench.commands.main import cli
 from bench.core.case import Case
 from bench.core.schedule import Clients, Schedule
 from bench.runs import store
-from faults.kinds import Crash
+from faults.kinds import Kill
 
 CASE = Case(
     seed=4,
@@ -19,7 +19,7 @@ CASE = Case(
         nodes=("n1", "n2", "n3"),
         members=("n1", "n2", "n3"),
         length_s=3.0,
-        faults=(Clients(at_s=0.0, for_s=3.0, number=2), Crash(at_s=1.0, for_s=0.5, node="n2")),
+        faults=(Clients(at_s=0.0, for_s=3.0, number=2), Kill(at_s=1.0, for_s=0.5, node="n2")),
     ),
 )
 
@@ -49,8 +49,8 @@ def test_replayed_case_is_stored_unchanged(tmp_path: Path, runs: Path) -> None:
         (b'"konsul"', b'"paxos"', "there is no system 'paxos'; use konsul"),
         (b'"mixed"', b'"mixd"', "there is no workload 'mixd'; did you mean mixed?"),
         (b'"seed":4', b'"seeded_bug":"vote_twise"', "there is no seeded bug 'vote_twise'; did you mean vote_twice"),
-        (b'"node":"n2"', b'"node":"n9"', "fault 1 (Crash) names n9"),
-        (b'"fault":"Crash"', b'"fault":"Crush"', "'Crush'; there are Crash, Shutdown, PowerLoss"),
+        (b'"node":"n2"', b'"node":"n9"', "fault 1 (Kill) names n9"),
+        (b'"fault":"Kill"', b'"fault":"Crush"', "'Crush'; there are Kill, Shutdown, PowerLoss"),
         (b'"at_s":1.0', b'"at_s":-1.0', "at body.faults[1].at_s: "),
         (b'"seed":4', b'"seed":4,"sead":4', "sead"),
         (b'"version":3', b'"version":1', "cannot read a case with version 1: this program reads version 3; rewrite"),

@@ -163,7 +163,7 @@ def test_rounds_are_chosen_by_name_family_or_pattern(names: str, expected: set[s
 
 @pytest.mark.parametrize(
     ("names", "left_out"),
-    [("cut pause", {*FAULT_NAMES} - {"cut", "pause", *NOT_LIVE}), ("-crash", {"crash", "crash_during_fsync"})],
+    [("cut pause", {*FAULT_NAMES} - {"cut", "pause", *NOT_LIVE}), ("-crash", {"kill", "kill_during_fsync"})],
 )
 def test_a_fault_that_is_left_out_takes_its_rounds_with_it(names: str, left_out: set[str]) -> None:
     space = space_of(faults=names)
@@ -182,9 +182,9 @@ def test_the_rounds_inject_all_live_faults_but_those_of_scenarios() -> None:
 
 
 def test_a_config_leaves_out_faults_rounds_and_families(tmp_path: Path) -> None:
-    names = names_in(described(tmp_path, 'unsupported = ["pause", "lagging_follower", "rolling_restart[crash]"]'))
+    names = names_in(described(tmp_path, 'unsupported = ["pause", "lagging_follower", "rolling_restart[kill]"]'))
     assert names >= {"old_leader_reads[cut]", "rolling_restart[shutdown]"}
-    assert names.isdisjoint({"old_leader_reads[pause]", "lagging_follower[bandwidth]", "rolling_restart[crash]"})
+    assert names.isdisjoint({"old_leader_reads[pause]", "lagging_follower[bandwidth]", "rolling_restart[kill]"})
 
 
 def test_an_unknown_name_in_unsupported_is_reported_with_its_line(tmp_path: Path) -> None:
@@ -194,7 +194,7 @@ def test_an_unknown_name_in_unsupported_is_reported_with_its_line(tmp_path: Path
 
 def test_a_system_without_a_disk_loses_nodes_only_for_good(tmp_path: Path) -> None:
     space = described(tmp_path, 'unsupported = ["restart"]')
-    assert {name for name in names_in(space) if "crash" in ROUNDS[name].needs} == {"minority_dies"}
+    assert {name for name in names_in(space) if "kill" in ROUNDS[name].needs} == {"minority_dies"}
     assert needs_in(space) & {"cut", "pause", "shutdown", "power_loss", "full_disk", "damaged_files"} == {
         "cut",
         "pause",
@@ -224,7 +224,7 @@ def result_of(space: SearchSpace, hit: Iterable[str], reached: Iterable[str], un
 @pytest.mark.parametrize(
     ("hit", "reached", "unknown", "words"),
     [
-        (("crash", "power_loss", "cut"), REACHED, 0, "no pause has hit"),
+        (("kill", "power_loss", "cut"), REACHED, 0, "no pause has hit"),
         (BASIC_FAULTS, REACHED[:9], 0, "only 9 different rounds"),
         (BASIC_FAULTS, REACHED, 5, "have no verdict"),
     ],
@@ -239,7 +239,7 @@ def test_a_search_says_why_it_has_tested_too_little(
 
 def test_a_fault_that_the_system_cannot_have_is_not_required(tmp_path: Path) -> None:
     space = described(tmp_path, 'unsupported = ["power_loss"]')
-    assert result_of(space, ("crash", "pause", "cut"), REACHED).verdict is Verdict.VALID
+    assert result_of(space, ("kill", "pause", "cut"), REACHED).verdict is Verdict.VALID
 
 
 @pytest.mark.parametrize(("share_per_cluster", "expected"), [(0.01, 8), (0.18, 4), (0.4, 2), (0.6, 2), (2.0, 1)])

@@ -154,7 +154,7 @@ STUCK = check_result(Verdict.OUTAGE, "no writes", "", "pause", "cut")
     ("found", "shrunk", "repeats"),
     [
         (LOST, replace(LOST, check="another"), True),
-        (LOST, check_result(Verdict.INVALID, Anomaly.LOST_WRITE, "", "crash"), False),
+        (LOST, check_result(Verdict.INVALID, Anomaly.LOST_WRITE, "", "kill"), False),
         (LOST, STALE, False),
         (LOST, check_result(Verdict.INVALID, Anomaly.LOST_OR_STALE), False),
         (check_result(Verdict.INVALID, Anomaly.LOST_OR_STALE), LOST, True),
@@ -172,11 +172,11 @@ def test_shrinking_keeps_to_its_finding(found: CheckResult, shrunk: CheckResult,
 
 
 def test_shrinking_prefers_the_name_of_its_finding_and_never_turns_to_one_that_is_ignored() -> None:
-    known = check_result(Verdict.INVALID, Anomaly.LOST_WRITE, "", "crash")
+    known = check_result(Verdict.INVALID, Anomaly.LOST_WRITE, "", "kill")
     both = CaseResult.of(CASE, Run("attempt", Path(), (known, LOST), 0, None))
     repeat = both.find_repeat_of(CaseResult(CASE, LOST).wanted)
     assert repeat is not None
     assert repeat.kind == "lost write after power_loss"
 
-    (_, new) = both.beside(["lost write after crash"]).by_kind()
+    (_, new) = both.beside(["lost write after kill"]).by_kind()
     assert CaseResult.of(CASE, Run("attempt", Path(), (known,), 0, None)).find_repeat_of(new.wanted) is None

@@ -33,7 +33,7 @@ from bench.systems.spec import SystemSpec
 from tests.unit.bench.cases import PASSED
 from tests.unit.bench.searches import this_process
 
-ROUND, POINTS = "crash_while_serving[crash]", ("create log", "remove log")
+ROUND, POINTS = "kill_while_serving[kill]", ("create log", "remove log")
 EXECUTED = (
     RoundEnded(2, 0, PlannedRound(ROUND, 0, POINTS[0]), "", POINTS, (("the call came", True),)),
     RoundEnded(5, 2, PlannedRound(ROUND, 1, POINTS[1]), "no majority served", POINTS),

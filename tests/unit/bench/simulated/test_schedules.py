@@ -12,7 +12,7 @@ from bench.core.schedule import Admin, AnyAction, Clients, Schedule
 from bench.simulated.backend import SimulatedCluster
 from bench.simulated.simulator import Simulator
 from bench.workloads.key_value.requests import Cas, Delete, Put, SetAll, WriteRequest
-from faults.kinds import Bandwidth, Crash, Cut, Delay, FullDisk, JoinAtWrongAddress, Move, Pause, SlowDisk
+from faults.kinds import Bandwidth, Cut, Delay, FullDisk, JoinAtWrongAddress, Kill, Move, Pause, SlowDisk
 from faults.links import Link, Mode
 from node.raft import Role
 from tests.unit.bench.cases import assert_recovered, run_with_recovery
@@ -52,7 +52,7 @@ def run_faults(*faults: AnyAction, length_s: float = 4.0) -> tuple[Simulator, Sa
 
 
 def test_crash_and_pause_last_for_their_duration() -> None:
-    _, sampler = run_faults(Crash(at_s=1, for_s=1, node="n2"), Pause(at_s=2.5, for_s=1, node="n3"))
+    _, sampler = run_faults(Kill(at_s=1, for_s=1, node="n2"), Pause(at_s=2.5, for_s=1, node="n3"))
     assert [sampler.at(at_s)[0] for at_s in (0.9, 1.5, 2.2, 3.0, 3.6)] == [
         {"n1", "n2", "n3"},
         {"n1", "n3"},
@@ -63,20 +63,20 @@ def test_crash_and_pause_last_for_their_duration() -> None:
 
 
 def test_torn_crash_happens_only_during_an_fsync() -> None:
-    _, sampler = run_faults(Crash(at_s=1, for_s=1, node="n2", during_fsync=True), Clients(at_s=1.5, for_s=2, number=4))
+    _, sampler = run_faults(Kill(at_s=1, for_s=1, node="n2", during_fsync=True), Clients(at_s=1.5, for_s=2, number=4))
     assert ["n2" in sampler.at(at_s)[0] for at_s in (1.4, 1.9, 2.1)] == [True, False, True]
-    _, sampler = run_faults(Crash(at_s=1, for_s=1, node="n2", during_fsync=True), Clients(at_s=2, for_s=2, number=4))
+    _, sampler = run_faults(Kill(at_s=1, for_s=1, node="n2", during_fsync=True), Clients(at_s=2, for_s=2, number=4))
     assert all("n2" in running for at_s, running, _ in sampler.samples if at_s > 0)
 
 
 def test_node_down_at_time_zero_starts_late() -> None:
-    _, sampler = run_faults(Crash(at_s=0, for_s=0.5, node="n1"), Crash(at_s=0, for_s=0.7, node="n2"))
+    _, sampler = run_faults(Kill(at_s=0, for_s=0.5, node="n1"), Kill(at_s=0, for_s=0.7, node="n2"))
     assert [sampler.at(at_s)[0] for at_s in (0.4, 0.6, 0.8)] == [{"n3"}, {"n1", "n3"}, {"n1", "n2", "n3"}]
 
 
 @pytest.mark.parametrize("torn", [True, False])
 def test_bootstrap_survives_early_crash_of_first_node(torn: bool) -> None:
-    simulator, sampler = run_faults(Crash(at_s=0.0 if torn else 0.0001, for_s=1, node="n1", during_fsync=torn))
+    simulator, sampler = run_faults(Kill(at_s=0.0 if torn else 0.0001, for_s=1, node="n1", during_fsync=torn))
     assert sampler.at(0.5)[0] == {"n2", "n3"}
     assert addresses(simulator) == ["n1:7000", "n2:7000", "n3:7000"]
 
@@ -100,7 +100,7 @@ def test_limit_outlasts_overlapping_delay() -> None:
 
 
 def test_leader_is_resolved_when_the_fault_starts() -> None:
-    _, sampler = run_faults(Crash(at_s=1, for_s=3, node="leader"), Crash(at_s=3.9, for_s=0.05, node="leader"))
+    _, sampler = run_faults(Kill(at_s=1, for_s=3, node="leader"), Kill(at_s=3.9, for_s=0.05, node="leader"))
     first = {"n1", "n2", "n3"} - sampler.at(1.5)[0]
     assert first == {"n1"}, "the bootstrap node is the first leader"
     second = {"n1", "n2", "n3"} - sampler.at(3.92)[0] - first
@@ -118,8 +118,8 @@ def test_node_with_full_disk_exits_and_restarts_when_healed() -> None:
     assert [sampler.at(at_s)[0] for at_s in (0.9, 2.4, 2.6)] == [{"n1", "n2", "n3"}, {"n1", "n3"}, {"n1", "n2", "n3"}]
 
 
-@pytest.mark.parametrize("first", [Crash(at_s=1, for_s=2, node="n2"), FullDisk(at_s=1, for_s=2, node="n2")])
-def test_node_stays_down_until_both_faults_end(first: Crash | FullDisk) -> None:
+@pytest.mark.parametrize("first", [Kill(at_s=1, for_s=2, node="n2"), FullDisk(at_s=1, for_s=2, node="n2")])
+def test_node_stays_down_until_both_faults_end(first: Kill | FullDisk) -> None:
     second = type(first)(at_s=1.5, for_s=2, node="n2")
     _, sampler = run_faults(Clients(at_s=0, for_s=4, number=4), first, second)
     assert ["n2" in sampler.at(at_s)[0] for at_s in (2.9, 3.2, 3.6)] == [False, False, True]
@@ -138,7 +138,7 @@ def test_moved_node_ends_up_at_its_new_address(for_s: float) -> None:
 
 
 def test_old_address_is_unreachable_until_move_ends() -> None:
-    faults = (Crash(at_s=1, for_s=8, node="n1"), Move(at_s=1, for_s=4, node="n2"))
+    faults = (Kill(at_s=1, for_s=8, node="n1"), Move(at_s=1, for_s=4, node="n2"))
     simulator, _ = run_faults(Clients(at_s=0, for_s=10, number=2), *faults, length_s=10.0)
     acknowledged_s = [
         o.completed_s for o in simulator.history if isinstance(o.request, Put) and o.outcome is Outcome.OK
@@ -161,7 +161,7 @@ def test_leave_removes_the_voter() -> None:
 
 
 def test_every_kind_of_write_is_retried_until_decided() -> None:
-    crashes = [Crash(at_s=at_s, for_s=0.5, node="leader") for at_s in range(2, 40, 4)]
+    crashes = [Kill(at_s=at_s, for_s=0.5, node="leader") for at_s in range(2, 40, 4)]
     simulator, _ = run_faults(Clients(at_s=0, for_s=40, number=5), *crashes, length_s=40)
     retried = {type(write.request) for write in simulator.history if write.merged_attempts and write.is_final}
     assert retried >= {Put, Cas, Delete, SetAll}

@@ -6,7 +6,7 @@ from typing import Any, get_args
 import pytest
 
 from bench import api
-from bench.api import Crash, Cut, Delay, Link, Mode, Pause, PowerLoss, Shutdown, Trigger, UserError, cuts
+from bench.api import Cut, Delay, Kill, Link, Mode, Pause, PowerLoss, Shutdown, Trigger, UserError, cuts
 from bench.core import steps
 from bench.core.operations import Access, Invoke, Join, Leave, TakeSnapshot
 from bench.simulated.backend import SimulatedCluster
@@ -20,9 +20,9 @@ STEPS: list[steps.Step] = [
     steps.AwaitLeader("leader"),
     steps.PickFollower("follower", ("leader",)),
     steps.AwaitLeader("new_leader", "leader", for_s=5),
-    steps.Inject(Crash(("leader", "follower"))),
-    steps.Inject(Crash("leader", during_fsync=True)),
-    steps.Inject(Crash("any", on=Trigger("sync", node="follower"))),
+    steps.Inject(Kill(("leader", "follower"))),
+    steps.Inject(Kill("leader", during_fsync=True)),
+    steps.Inject(Kill("any", on=Trigger("sync", node="follower"))),
     steps.Inject(Shutdown("follower")),
     steps.Inject(PowerLoss(("leader",))),
     steps.Inject(Pause("n3")),

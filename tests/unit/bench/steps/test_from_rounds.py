@@ -9,7 +9,7 @@ from bench.core.violation import FailureSignature
 from bench.steps.codegen import write_steps
 from bench.steps.from_rounds import candidate_steps
 from bench.workloads.key_value.requests import Cas, Freshness, Get, Put
-from faults.kinds import Crash, Cut, Pause, PowerLoss, SlowDisk, Trigger
+from faults.kinds import Cut, Kill, Pause, PowerLoss, SlowDisk, Trigger
 from tests.unit.bench.records import NODES, active, in_order
 
 CASE = Case(workload="register", body=Rounds(rounds=(PlannedRound("earlier"), PlannedRound("failing"))))
@@ -75,7 +75,7 @@ def test_no_leader_is_awaited_while_all_nodes_are_down() -> None:
     result = CheckResult("check", Verdict.CRASH, "", 12.2).citing(READ)
     kills = [Killed(10.1, node) for node in NODES]
     starts = [Started(10.9, node) for node in NODES]
-    body, *_ = bodies(result, *active(Crash(NODES), 10, 11), *kills, *starts, Status(10.95, "n1", 10.95, "Leader", 2))
+    body, *_ = bodies(result, *active(Kill(NODES), 10, 11), *kills, *starts, Status(10.95, "n1", 10.95, "Leader", 2))
     while_down = "\n".join(body).split("cluster.kill")[1].split("cluster.restart")[0]
     assert "wait_for_leader" not in while_down
 
@@ -91,7 +91,7 @@ def test_an_operators_request_that_has_failed_is_a_step_without_its_retries() ->
 
 def test_an_outage_has_its_faults_under_load_for_long_enough_to_prove_it() -> None:
     result = CheckResult("check", Verdict.OUTAGE, "", 23, since_s=13, signature=FailureSignature("no writes"))
-    faults = (*active(Crash("n2"), 10, 11), *active(SlowDisk("n2", 100), 13, 39))
+    faults = (*active(Kill("n2"), 10, 11), *active(SlowDisk("n2", 100), 13, 39))
     assert bodies(result, *faults) == [
         [
             "leader = cluster.wait_for_leader()",

@@ -11,7 +11,7 @@ from unittest.mock import MagicMock
 import pytest
 
 from bench.analysis.periods import fault_periods
-from bench.api import CLIENT, Cluster, Crash, Cut, Delay, Evidence, Get, Link, Pause, Put, Toxic, cuts
+from bench.api import CLIENT, Cluster, Cut, Delay, Evidence, Get, Kill, Link, Pause, Put, Toxic, cuts
 from bench.control.command_log import recording_commands
 from bench.core import steps
 from bench.core.case import Case
@@ -80,7 +80,7 @@ def failover(person: Person) -> None:
     person.send(person.leader, Get("x", Freshness.LINEARIZABLE))
     person.do(steps.Heal())
     person.pause(10)
-    person.do(steps.Inject(Crash(person.cluster.others(person.leader, "leader")[0])))
+    person.do(steps.Inject(Kill(person.cluster.others(person.leader, "leader")[0])))
 
 
 def link_by_link(person: Person) -> None:
@@ -140,7 +140,7 @@ def restart_under_load(person: Person) -> None:
     cluster.client(follower).snapshot()
     """
     person.do(steps.StartClients("plain", 1, 2))
-    person.do(steps.Inject(Crash(person.followers[1])))
+    person.do(steps.Inject(Kill(person.followers[1])))
     person.pause(40)
     person.do(steps.Restart(person.followers[1]))
     person.pause(3)
@@ -289,12 +289,12 @@ def test_no_word_of_a_command_becomes_code(text: str) -> None:
 def test_a_follower_that_is_stopped_after_an_election_is_never_the_leader_of_a_replay() -> None:
     def script(person: Person) -> None:
         cluster = person.cluster
-        person.do(steps.Inject(Crash(cluster.nodes)))
+        person.do(steps.Inject(Kill(cluster.nodes)))
         person.do(steps.Heal())
         leader = cluster.wait_for_leader()
         person.pause(1)
-        person.do(steps.Inject(Crash(cluster.others(leader)[0])))
-        person.do(steps.Inject(Crash(leader)))
+        person.do(steps.Inject(Kill(cluster.others(leader)[0])))
+        person.do(steps.Inject(Kill(leader)))
 
     recorded = steps_of(script)
     for seed in range(6):

@@ -27,10 +27,10 @@ from bench.text.events import Event, event_of
 from bench.workloads.key_value.requests import Get, Put
 from faults.kinds import (
     ClockDrift,
-    Crash,
     Cut,
     Delay,
     FailedFsync,
+    Kill,
     Pause,
     SlowDisk,
 )
@@ -141,7 +141,7 @@ def test_slow_and_missing_responses_are_marked() -> None:
 
 
 def test_scheduled_fault_is_omitted_if_another_record_shows_it() -> None:
-    lines = split_lines(*active(Crash("n1"), 1.0), Killed(1.0, "n1"), *active(SlowDisk("n2", 5), 1.1))
+    lines = split_lines(*active(Kill("n1"), 1.0), Killed(1.0, "n1"), *active(SlowDisk("n2", 5), 1.1))
     assert [line[1:] for line in lines] == [["n1", "was killed"], ["n2", "was slowed by 5 ms per fsync"]]
 
 

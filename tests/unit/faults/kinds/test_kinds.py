@@ -22,8 +22,8 @@ from tests.plans import plan
 from tests.unit.bench.cases import assert_recovered
 
 EXAMPLES: list[AnyFault] = [
-    kinds.Crash("n2"),
-    kinds.Crash("n2", during_fsync=True),
+    kinds.Kill("n2"),
+    kinds.Kill("n2", during_fsync=True),
     kinds.Shutdown("leader"),
     kinds.Shutdown("n2", upgrade=True),
     kinds.PowerLoss(("n1", "n2")),

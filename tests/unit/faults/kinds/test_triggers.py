@@ -9,7 +9,7 @@ import pytest
 from bench.core.schedule import Schedule
 from faults.disk.file_syscalls import FileSyscall
 from faults.errors import UserError
-from faults.kinds import Crash, Trigger
+from faults.kinds import Kill, Trigger
 
 RENAME = FileSyscall("rename", ("snap/tmp123", "snap/7.snap"))
 
@@ -52,6 +52,6 @@ def test_a_trigger_is_one_known_event(fields: dict[str, Any]) -> None:
 
 
 def test_any_node_needs_a_trigger() -> None:
-    Schedule(nodes=("n1",), members=("n1",), length_s=1, faults=(Crash("any", on=Trigger("sync")),))
+    Schedule(nodes=("n1",), members=("n1",), length_s=1, faults=(Kill("any", on=Trigger("sync")),))
     with pytest.raises(UserError, match="names any"):
-        Schedule(nodes=("n1",), members=("n1",), length_s=1, faults=(Crash("any"),))
+        Schedule(nodes=("n1",), members=("n1",), length_s=1, faults=(Kill("any"),))

@@ -13,7 +13,7 @@ from bench.core.operations import Leave, Transfer
 from bench.core.schedule import Admin, Clients, Schedule
 from bench.core.verdict import CheckResult, Verdict
 from bench.workloads import WORKLOADS
-from faults.kinds import Crash, Cut, MessageFaults, Pause
+from faults.kinds import Cut, Kill, MessageFaults, Pause
 from tests.unit.bench.cases import PASSED
 from tools.fuzz_node.cases import case_of
 from tools.fuzz_node.reductions import Size, remove_one, size
@@ -31,7 +31,7 @@ LARGE = Case(
         length_s=9,
         faults=(
             Clients(at_s=0, for_s=9, number=7),
-            Crash(at_s=0.137, for_s=1.2, node="n1", during_fsync=True),
+            Kill(at_s=0.137, for_s=1.2, node="n1", during_fsync=True),
             MessageFaults(at_s=1, for_s=3, loss=0.1),
             Cut(at_s=1.937, for_s=3.071, sources=("n1", "n5"), targets=("leader",), both_ways=False),
             Pause(at_s=2.5, for_s=1, node="follower"),
@@ -118,7 +118,7 @@ def test_case_is_first_truncated_at_the_violation() -> None:
             yield Simulation(case, PASSED)
 
     *_, last = shrink(violation_of(LARGE, at_s=2.2), attempts)
-    assert kinds(tried[0]) == ["Clients", "Crash", "MessageFaults", "Cut"]
+    assert kinds(tried[0]) == ["Clients", "Kill", "MessageFaults", "Cut"]
     assert tried[0].schedule.length_s == 2.201
     assert last.attempts == len(tried) == len(set(tried))
 
@@ -133,7 +133,7 @@ def test_removals_are_tried_with_other_seeds() -> None:
 
 def test_removed_node_is_dropped_from_all_faults() -> None:
     without = next(case for case in remove_one(LARGE) if "n5" not in case.schedule.nodes)
-    assert kinds(without) == ["Clients", "Crash", "MessageFaults", "Cut", "Pause", "Admin"]
+    assert kinds(without) == ["Clients", "Kill", "MessageFaults", "Cut", "Pause", "Admin"]
     assert {name for fault in without.schedule.faults for name in fault.named()} == {"n1", "n4", "leader", "follower"}
 
 

@@ -22,9 +22,9 @@ from faults.kinds import (
     AnyFault,
     Bandwidth,
     ClockDrift,
-    Crash,
     Cut,
     Delay,
+    Kill,
     MessageFaults,
     Pause,
     SlowDisk,
@@ -270,7 +270,7 @@ def test_unhealed_fault_is_unknown() -> None:
 
 
 def test_run_without_link_faults_is_valid() -> None:
-    result = faults_hit(evidence(*active(Crash("n1"), 1, 2), Killed(1, "n1")))
+    result = faults_hit(evidence(*active(Kill("n1"), 1, 2), Killed(1, "n1")))
     assert result.verdict == Verdict.VALID
     assert result.reason == "1 fault"
 
@@ -339,6 +339,6 @@ def test_drift_bound_matches_the_node() -> None:
     ],
 )
 def test_random_schedule_tolerates_only_a_miss_by_chance(missed: list[Record], in_random_schedule: Verdict) -> None:
-    with_a_kill = evidence(*active(Crash("n1"), 1, 2), *missed)
+    with_a_kill = evidence(*active(Kill("n1"), 1, 2), *missed)
     assert faults_hit(with_a_kill).verdict == Verdict.UNKNOWN
     assert some_fault_hit(with_a_kill).verdict == in_random_schedule
