@@ -19,7 +19,7 @@ from faults.phrases import counted
 DECLARE = "list the keys that your own clients write in cluster.share_keys(...), and all others are tested in full"
 RECORD = "put its writes inside `cluster.record`, and connect to client_address(node, recorded=True)"
 DECLARE_REQUEST = (
-    "if a request of yours stopped or removed the node, use cluster.shut_down or cluster.remove_member, "
+    "if a request of yours stopped or removed the node, use cluster.shutdown or cluster.remove_member, "
     "or declare that request as `stop` or `leave` in the system config"
 )
 

@@ -100,7 +100,7 @@ class Cluster:
     * A capability that the cluster lacks raises UnsupportedError, which skips the test.
     * All these errors are subclasses of `UserError`.
 
-    The faults of processes, `kill`, `shut_down`, `power_off`, `pause`, `resume`, `start` and `restart`, take `Nodes`:
+    The faults of processes, `kill`, `shutdown`, `power_loss`, `pause`, `resume`, `start` and `restart`, take `Nodes`:
     one node or a list. They act on all of them at one instant, and return the node's name or the list of names. Only
     `start` and `restart` accept a node that is down. The others then raise NoSuchNodeError, and change nothing.
 
@@ -337,15 +337,15 @@ class Cluster:
             cluster.wait_for_leader(other_than=old)
             cluster.start(old)
 
-        Writes that they have not synced survive, unlike with `power_off`.
+        Writes that they have not synced survive, unlike with `power_loss`.
         """
         return self._begin_on(nodes, Kill)
 
-    def shut_down(self, nodes: Nodes) -> Nodes:
+    def shutdown(self, nodes: Nodes) -> Nodes:
         """Stop `nodes` gracefully, and wait until they are gone."""
         return self._begin_on(nodes, Shutdown)
 
-    def power_off(self, nodes: Nodes) -> Nodes:
+    def power_loss(self, nodes: Nodes) -> Nodes:
         """Kill `nodes`, and discard their unsynced writes. Their connections stay silent instead of being closed."""
         return self._begin_on(nodes, PowerLoss)
 

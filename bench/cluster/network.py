@@ -64,7 +64,7 @@ class Network:
         """Add latency to the links until the block ends."""
         return self._injector.block(Delay(links=tuple(sorted(links)), latency_ms=latency_ms, jitter_ms=jitter_ms))
 
-    def limited(self, links: Collection[Link], rate_kib_s: int) -> AbstractContextManager[object]:
+    def bandwidth_limited(self, links: Collection[Link], rate_kib_s: int) -> AbstractContextManager[object]:
         """Limit the bandwidth of each link until the block ends."""
         return self._injector.block(Bandwidth(links=tuple(sorted(links)), rate_kib_s=rate_kib_s))
 

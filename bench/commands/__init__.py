@@ -1,7 +1,7 @@
 """The command line. Each command parses its arguments, calls the bench, and prints the result.
 
-`GROUPS` in `main` is the table of all commands, and names the module of each. The command `power-off` is listed with
-the module `faults`, so it is the click command `power_off_command` in `faults.py`.
+`GROUPS` in `main` is the table of all commands, and names the module of each. The command `power-loss` is listed with
+the module `faults`, so it is the click command `power_loss_command` in `faults.py`.
 
 To add a command:
 

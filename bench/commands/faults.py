@@ -138,9 +138,9 @@ def stop_command(nodes: tuple[str, ...], name: str) -> None:
     _inject(name, Shutdown(_victims(name, nodes)))
 
 
-@cluster_command("power-off n1 n2 n3", *TRIGGERS)
+@cluster_command("power-loss n1 n2 n3", *TRIGGERS)
 @click.argument("nodes", nargs=-1, required=True)
-def power_off_command(nodes: tuple[str, ...], name: str) -> None:
+def power_loss_command(nodes: tuple[str, ...], name: str) -> None:
     """Simulate a simultaneous power loss on NODES.
 
     The nodes are killed, and each of their files returns to its content at its last sync. Their peers and clients get

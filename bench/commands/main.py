@@ -30,7 +30,7 @@ GROUPS = {
     "Faults": {
         "kill": ("faults", "Kill nodes."),
         "stop": ("faults", "Shut nodes down gracefully."),
-        "power-off": ("faults", "Kill nodes and discard their unsynced data."),
+        "power-loss": ("faults", "Kill nodes and discard their unsynced data."),
         "restart": ("faults", "Start nodes again."),
         "pause": ("faults", "Freeze nodes."),
         "resume": ("faults", "Unfreeze nodes."),

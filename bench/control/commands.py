@@ -315,7 +315,7 @@ class Commands:
                     cluster.set_version(node, system)
                     commands.append(steps.SetVersion(node, system))
                 if running := tuple(filter(cluster.is_running, nodes)):
-                    cluster.shut_down(running)
+                    cluster.shutdown(running)
                     commands.append(steps.Inject(Shutdown(_one_or_several(running))))
             began_s = cluster.now_s
             starts = processes.starts.copy()

@@ -387,7 +387,7 @@ class LiveProcesses(Processes):
                 evidence = self._state.evidence()
                 may_be_requested = stop_requests(exited, evidence) or membership.awaits_removal(exited.at_s)
                 if self._on_crash != "restart" and may_be_requested:
-                    continue  # It stays down, as after `shut_down`. The checks decide whether it has crashed.
+                    continue  # It stays down, as after `shutdown`. The checks decide whether it has crashed.
                 if self._on_crash != "restart" and is_crash(exited, evidence):
                     self._unraised.append(exited)
                 elif self._restarts[node] < MAX_RESTARTS:

@@ -283,7 +283,7 @@ class RecoveryAttempt:
 
     def _misaddressed_members(self) -> list[str]:
         backend = self._backend
-        leader = backend.leader() if backend.supports("moves") else None
+        leader = backend.leader() if backend.supports("move") else None
         if leader is None:
             return []
         return [node for node, address in leader.addresses.items() if address != self._processes.address(node)]

@@ -135,7 +135,7 @@ def kill_loop(cluster: Cluster, context: RoundContext) -> None:
 
 
 @fault_round(
-    needs=["damaged_files", "kill", "cut"],
+    needs=["damaged_file", "kill", "cut"],
     each={"damage": [Damage.FLIP, Damage.ZERO]},
     sources="Consul's flipped bit",
     weight=0,

@@ -75,7 +75,9 @@ def figure_8(cluster: Cluster, context: RoundContext) -> None:
         context.partition(near, far)
     context.observe("the old leader has uncommitted entries", has_tail(cluster, context, leader, cut_s))
 
-    with cluster.network.limited(cuts.one_way(near, voters), rate_kib_s=400):  # The new term's entry comes last.
+    with cluster.network.bandwidth_limited(
+        cuts.one_way(near, voters), rate_kib_s=400
+    ):  # The new term's entry comes last.
         context.partition(far)
         wait_for_victory(cluster, context, near)
         cluster.wait(context.rng.uniform(0.2, 0.6), until=cluster.writes_condition(1))
@@ -114,7 +116,7 @@ def overtaking_snapshots(cluster: Cluster, context: RoundContext) -> None:
     lag = fall_behind(cluster, context, node, restart_chance=0)
 
     links = [Link(leader, node)]
-    with cluster.network.limited(links, rate_kib_s=16):
+    with cluster.network.bandwidth_limited(links, rate_kib_s=16):
         context.partition()
         cluster.wait(context.election_s / 2)
         cluster.wait_until(lambda: cluster.has_hit(links), "the leader reaches the follower", 2 * context.election_s)
@@ -142,7 +144,7 @@ def broken_snapshot(cluster: Cluster, context: RoundContext) -> None:
     context.load.burst(sides.leader, 8, value_bytes=LARGE_VALUE)  # A small snapshot would arrive before the break.
     lag = fall_behind(cluster, context, node)
     links = cuts.isolate(node, cluster.nodes)
-    with cluster.network.limited(links, rate_kib_s=32):
+    with cluster.network.bandwidth_limited(links, rate_kib_s=32):
         context.partition()
         cluster.wait(context.election_s, until=lambda: cluster.has_hit(links))
         cluster.wait(context.election_s / 2)

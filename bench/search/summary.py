@@ -239,8 +239,8 @@ def _skipped_setups(search: Search) -> Iterator[Skipped]:
     first_by_checks = {workload.checks: workload.name for workload in reversed(others)}
     for name in first_by_checks.values():
         yield _setup_skip(f"the workload {name}", "search again with --workload NAME")
-    can_damage = impossible_fault(space.system, "damaged_files", space.left_out) is None
-    if can_damage and not system.checksummed_files and "damaged_files" not in faults_hit:
+    can_damage = impossible_fault(space.system, "damaged_file", space.left_out) is None
+    if can_damage and not system.checksummed_files and "damaged_file" not in faults_hit:
         yield Skipped("checksums", CHECKSUMS, CHECKSUMS, weight=len(CHECKSUM_ROUNDS))
     if system.compacts_after(space.case_of(0).plan) is None:
         reason = f"it is unknown whether one happened; {COMPACTIONS.advice}"

@@ -102,9 +102,9 @@ def _injection(fault: AnyFault, resolve: Resolve) -> MethodCall:
         case Kill(nodes, during_fsync=False, on=None):
             return _call("kill", _resolved(nodes, resolve))
         case Shutdown(nodes, upgrade=False, on=None):
-            return _call("shut_down", _resolved(nodes, resolve))
+            return _call("shutdown", _resolved(nodes, resolve))
         case PowerLoss(nodes, on=None):
-            return _call("power_off", _resolved(nodes, resolve))
+            return _call("power_loss", _resolved(nodes, resolve))
         case Pause(nodes, on=None):
             return _call("pause", _resolved(nodes, resolve))
         case Cut(targets=(), both_ways=True, on=None):

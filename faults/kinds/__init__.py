@@ -134,7 +134,7 @@ KINDS = {
     "failed_fsync": Kind("a single fsync fails", needs_interceptor=True),
     "full_disk": Kind("a node runs out of disk space", needs_interceptor=True),
     "slow_disk": Kind("a node's fsyncs are delayed", needs_interceptor=True, slows=True),
-    "damaged_files": Kind("a stopped node's file is damaged", why_not_simulated=NO_FILES, stops=True),
+    "damaged_file": Kind("a stopped node's file is damaged", why_not_simulated=NO_FILES, stops=True),
     "disk_loss": Kind("a node restarts with an empty disk", stops=True),
     "older_disk": Kind("a node restarts with an older copy of its disk", stops=True),
     "lost_files": Kind("a node restarts without some of its files", why_not_simulated=NO_FILES, stops=True),
@@ -152,9 +152,7 @@ KINDS = {
     "strand": Kind("open connections go silent, while new ones pass", why_not_simulated=NO_TCP),
     "reset": Kind("open connections are reset"),
     "toxic": Kind("a link has one of Toxiproxy's toxics", why_not_simulated=NO_TCP, slows=True),
-    "moves": Kind(
-        "a node moves to another address", why_not_live="all ports are assigned before the first node starts"
-    ),
+    "move": Kind("a node moves to another address", why_not_live="all ports are assigned before the first node starts"),
 }
 """The facts for each value of `Fault.kind`. Every other list of kinds follows from this table."""
 

@@ -257,7 +257,7 @@ class DamagedFile(Stop, frozen=True):
     """A kill, and silent damage to one of the node's files. The node starts on the damaged file when the fault ends.
 
     From then on the node may refuse to start, exit or lag, but it must not serve or spread wrong data. The hits are the
-    damaged bytes. Needs ``kill`` and ``damaged_files``, which the simulator lacks. Injecting it raises UserError
+    damaged bytes. Needs ``kill`` and ``damaged_file``, which the simulator lacks. Injecting it raises UserError
     unless the nodes that were damaged in the whole run remain a minority of the members.
 
     Example: ``with cluster.inject(DamagedFile("follower", Damage.TRUNCATE, "*.wal")):``
@@ -268,7 +268,7 @@ class DamagedFile(Stop, frozen=True):
     file: str = "*"
     """A wildcard for the file's name or its path within the data folder. The seed chooses the file and the place."""
 
-    kind = "damaged_files"
+    kind = "damaged_file"
     needs = ("kill",)  # The recovery phase kills a damaged node that blocks the others.
 
     @property
@@ -463,14 +463,14 @@ class Move(NodeFault, frozen=True):
     """A restart at a new address, followed by join requests for that address, which are retried for `for_s` seconds.
 
     The old address is unreachable until the fault ends. Afterwards both addresses work, because some configurations
-    may still list the old one. Needs ``moves``, which only the simulator has.
+    may still list the old one. Needs ``move``, which only the simulator has.
     """
 
     node: Name
 
     OUTLASTS_RESTART: ClassVar[bool] = True
 
-    kind = "moves"
+    kind = "move"
     state = "moved to another address"
 
     @contextmanager
@@ -482,14 +482,14 @@ class Move(NodeFault, frozen=True):
 class JoinAtWrongAddress(NodeFault, frozen=True):
     """Join requests for the node with an unreachable address, which are retried for `for_s` seconds.
 
-    When the fault ends, that address leads to the node. Needs ``moves``, which only the simulator has.
+    When the fault ends, that address leads to the node. Needs ``move``, which only the simulator has.
     """
 
     node: Name
 
     OUTLASTS_RESTART: ClassVar[bool] = True
 
-    kind = "moves"
+    kind = "move"
     state = "joined at a wrong address"
 
     @contextmanager

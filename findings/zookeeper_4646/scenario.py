@@ -51,7 +51,7 @@ def _lose_unsynced_entries(cluster: LiveCluster) -> None:
     """
     folders = [cluster.backend.processes[node].plan.data / "version-2" for node in cluster.nodes]
     snapshots = {file: file.read_bytes() for folder in folders for file in folder.glob("snapshot.*")}
-    cluster.power_off(cluster.nodes)
+    cluster.power_loss(cluster.nodes)
     for file, content in snapshots.items():
         file.write_bytes(content)
     for log in (file for folder in folders for file in folder.glob("log.*")):

@@ -79,7 +79,7 @@ def test_the_leader_hands_over_in_a_graceful_rolling_restart(cluster: Cluster) -
     with cluster.run_clients(rate=MODERATE):
         for node in cluster.nodes:
             cluster.wait_for_writes(10)
-            cluster.shut_down(node)
+            cluster.shutdown(node)
             cluster.wait_for_leader(other_than=node)
             cluster.wait_for_writes(10)
             cluster.start(node)

@@ -38,7 +38,7 @@ def test_a_follower_with_an_empty_disk_receives_a_snapshot(cluster: Cluster) -> 
     wait_until_restored(cluster, follower)
 
 
-@pytest.mark.cluster(needs=["damaged_files"])
+@pytest.mark.cluster(needs=["damaged_file"])
 def test_a_node_whose_latest_snapshot_is_damaged_restarts_from_the_previous_one(cluster: Cluster) -> None:
     follower = cluster.followers(cluster.wait_for_leader())[0]
     for _ in range(2 * RETAINED):

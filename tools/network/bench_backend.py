@@ -78,7 +78,7 @@ class BenchBackend(NetworkBackend):
         del self._programs[host]
         self.network.sync_with_nodes()
 
-    def power_off(self, host: str) -> None:
+    def power_loss(self, host: str) -> None:
         program = self._programs[host]
         program.pause()
         self._power_losses[host].enter_context(self.network.powered_off(host, program.pids()))

@@ -71,7 +71,7 @@ def report(kernel: Mapping[str, str], bench: Mapping[str, str]) -> bool:
 def main(wildcard: str, kernel: bool, record: bool) -> None:
     """Compare the bench's links with a real kernel, and exit with status 1 on a difference that is not known.
 
-    Example: python -m tools.network.compare --kernel 'power-off*'
+    Example: python -m tools.network.compare --kernel 'power-loss*'
     """
     names = [name for name in OBSERVATIONS if fnmatch(name, wildcard)]
     if not names:

@@ -80,7 +80,7 @@ class KernelBackend(NetworkBackend):
         program.kill()
         program.wait()
 
-    def power_off(self, host: str) -> None:
+    def power_loss(self, host: str) -> None:
         _run(f"ip link delete to_{host}")
         self.kill(host)
         self._machines.pop(host).communicate()

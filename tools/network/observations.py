@@ -196,11 +196,11 @@ def connect_to_killed_peer(backend: NetworkBackend) -> Iterator[str]:
     yield backend.dial()
 
 
-@row("cut: power-off, reboot, heal", quick=True)
+@row("cut: power-loss, reboot, heal", quick=True)
 def reboot_in_cut(backend: NetworkBackend) -> Iterator[str]:
     backend.establish()
     backend.cut()
-    backend.power_off("b")
+    backend.power_loss("b")
     backend.start("b")
     backend.heal()
     yield backend.a.receive()
@@ -377,38 +377,38 @@ def flapping(backend: NetworkBackend) -> Iterator[str]:
     yield " and ".join(sorted(results))
 
 
-@row("power-off: client reads", quick=True)
+@row("power-loss: client reads", quick=True)
 def server_without_power(backend: NetworkBackend) -> Iterator[str]:
     backend.establish()
-    backend.power_off("b")
+    backend.power_loss("b")
     yield backend.a.receive()
 
 
-@row("power-off: server reads", quick=True)
+@row("power-loss: server reads", quick=True)
 def client_without_power(backend: NetworkBackend) -> Iterator[str]:
     backend.establish()
-    backend.power_off("a")
+    backend.power_loss("a")
     yield backend.b.receive()
 
 
-@row("power-off: connect", quick=True)
+@row("power-loss: connect", quick=True)
 def connect_without_power(backend: NetworkBackend) -> Iterator[str]:
-    backend.power_off("b")
+    backend.power_loss("b")
     yield backend.dial()
 
 
-@row("power-off: keepalive")
+@row("power-loss: keepalive")
 def keepalive_without_power(backend: NetworkBackend) -> Iterator[str]:
     backend.establish()
     backend.a.set_keepalive()
-    backend.power_off("b")
+    backend.power_loss("b")
     yield backend.a.receive(EVENT_S)
 
 
 @row("reboot: client only reads")
 def read_from_rebooted_server(backend: NetworkBackend) -> Iterator[str]:
     backend.establish()
-    backend.power_off("b")
+    backend.power_loss("b")
     backend.start("b")
     yield backend.a.receive(LONG_SILENCE_S)
 
@@ -416,7 +416,7 @@ def read_from_rebooted_server(backend: NetworkBackend) -> Iterator[str]:
 @row("reboot: server only reads")
 def read_from_rebooted_client(backend: NetworkBackend) -> Iterator[str]:
     backend.establish()
-    backend.power_off("a")
+    backend.power_loss("a")
     backend.start("a")
     yield backend.b.receive(LONG_SILENCE_S)
 
@@ -424,7 +424,7 @@ def read_from_rebooted_client(backend: NetworkBackend) -> Iterator[str]:
 @row("reboot: client sends", quick=True)
 def send_after_reboot(backend: NetworkBackend) -> Iterator[str]:
     backend.establish()
-    backend.power_off("b")
+    backend.power_loss("b")
     backend.start("b")
     backend.a.send()
     yield backend.a.receive(EVENT_S)
@@ -434,7 +434,7 @@ def send_after_reboot(backend: NetworkBackend) -> Iterator[str]:
 def keepalive_after_reboot(backend: NetworkBackend) -> Iterator[str]:
     backend.establish()
     backend.a.set_keepalive()
-    backend.power_off("b")
+    backend.power_loss("b")
     backend.start("b")
     yield backend.a.receive(EVENT_S)
 

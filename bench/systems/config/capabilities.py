@@ -142,7 +142,7 @@ REQUIREMENTS = (
     ),
     Requirement(
         "no `leader` that takes a key",
-        ("one_leader", "identical_nodes", "terms", "applied_index", "damaged_files"),
+        ("one_leader", "identical_nodes", "terms", "applied_index", "damaged_file"),
         "the system has a leader per shard",
         lambda definition: not definition.is_sharded,
     ),
@@ -154,7 +154,7 @@ REQUIREMENTS = (
     ),
     Requirement(
         "no role with fewer than three nodes",
-        ("damaged_files",),
+        ("damaged_file",),
         "one node is no minority of a role with fewer than three",
         lambda definition: all(role.count >= 3 for role in definition.config.roles.values()),
     ),

@@ -201,7 +201,7 @@ def test_it_is_paused_killed_and_started_like_a_node(cluster: Cluster) -> None:
     assert not cluster.is_running(alice)
     cluster.start(alice)
     alice.wait_for_line("reached", new=True)
-    cluster.shut_down(alice)
+    cluster.shutdown(alice)
     assert alice.wait_for_exit() == -15
 
 

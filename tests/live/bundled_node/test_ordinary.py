@@ -62,7 +62,7 @@ def test_a_followers_slow_disk_blocks_no_write(cluster: Cluster, follower: str) 
 
 @pytest.mark.usefixtures("leader")
 def test_a_write_survives_a_power_loss_of_all(cluster: Cluster) -> None:
-    cluster.power_off(cluster.nodes)
+    cluster.power_loss(cluster.nodes)
     cluster.start(cluster.nodes)
     assert cluster.read_newest("x") == "1"
 

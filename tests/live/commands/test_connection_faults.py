@@ -119,7 +119,7 @@ def test_a_bench_that_is_killed_in_a_cut_leaves_no_process_and_a_new_cluster_wor
         bench(terminal, "isolate n1")
         old.request("lost")
         bench(terminal, "cut client n1")
-        bench(terminal, "power-off n2")
+        bench(terminal, "power-loss n2")
         with pytest.raises(TimeoutError):
             socket.create_connection(n1, SILENCE_S)
         processes = [terminal.bench(), *terminal.bench().children(recursive=True)]

@@ -229,6 +229,6 @@ def test_signals_from_outside_are_kept_and_a_test_that_cannot_fail_says_so(termi
     assert "CRASH" not in down
     assert f"note: {old} got SIGKILL from outside the bench" in down
     assert "cluster.kill(old_leader)" in shown.stdout
-    assert "cluster.shut_down(follower)" in shown.stdout
+    assert "cluster.shutdown(follower)" in shown.stdout
     assert "so this test cannot notice what you saw" in shown.stdout
     assert "warning: 1 request failed by hand" in shown.stderr

@@ -128,7 +128,7 @@ def test_impossible_commands_are_refused_and_a_killed_bench_leaves_no_applicatio
         "spawn bob -- true {nope:n1}": "has no port",
         "disk alice full": "an application has only the faults",
         "disk alice slow 0s": "alice is no node",
-        "power-off alice": "an application has only the faults",
+        "power-loss alice": "an application has only the faults",
         "restart alice --wipe": "an application has only the faults",
         "damage alice truncate": "an application has only the faults",
         "kill alice --on-log x": "only nodes have triggers",

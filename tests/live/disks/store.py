@@ -36,4 +36,4 @@ def write(cluster: Cluster, *keys: str) -> None:
 
 def graceful_stop(cluster: Cluster) -> None:
     write(cluster, "a")
-    cluster.shut_down("n1")
+    cluster.shutdown("n1")

@@ -42,7 +42,7 @@ pytestmark = pytest.mark.usefixtures("toxiproxy", "interceptor")
 
 def power_loss(cluster: Cluster) -> None:
     write(cluster, "a", "b", "c")
-    cluster.power_off(["n1"])
+    cluster.power_loss(["n1"])
 
 
 def power_loss_during_fsync(cluster: Cluster) -> None:
@@ -114,7 +114,7 @@ def clock_jump(cluster: Cluster) -> None:
 
 def upgrade(cluster: Cluster) -> None:
     write(cluster, "a")
-    cluster.set_version(cluster.shut_down("n1"), f"{cluster.plan.system}@version=2")
+    cluster.set_version(cluster.shutdown("n1"), f"{cluster.plan.system}@version=2")
 
 
 class Control(NamedTuple):

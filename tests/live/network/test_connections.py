@@ -251,7 +251,7 @@ def test_a_client_notices_a_power_cycle_only_when_it_sends(recorded: bool, clust
     n1 = cluster.client_address("n1", recorded=recorded)
     with Session(n1) as old:
         old.call("first")
-        cluster.power_off(["n1"])
+        cluster.power_loss(["n1"])
         with pytest.raises(TimeoutError):
             socket.create_connection(n1, SILENCE_S)
         cluster.restart("n1")

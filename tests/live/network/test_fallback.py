@@ -71,7 +71,7 @@ def test_doctor_names_no_fallback_without_the_filter(terminal: Terminal) -> None
 def test_a_cluster_of_up_takes_every_fault_but_strand(terminal: Terminal) -> None:
     assert NOTE in restricted(terminal, "bench up 3 --detach --profile low-latency")
     assert REASON in output_of(terminal.run("strand", "n1"), 2)
-    for command in ("reset n1", "isolate leader", "heal", "power-off n2", "restart n2"):
+    for command in ("reset n1", "isolate leader", "heal", "power-loss n2", "restart n2"):
         terminal.succeed(*command.split())
         terminal.succeed("put", "after", command)
     assert NOTE in output_of(terminal.run("check"))

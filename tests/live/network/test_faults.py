@@ -303,7 +303,7 @@ def test_repeated_command_replaces_and_block_adds(proxy: EchoProxy) -> None:
 
 
 def test_block_exit_does_nothing_after_heal(proxy: EchoProxy) -> None:
-    with proxy.network.cutting([LINK]), proxy.network.limited([LINK], 64):
+    with proxy.network.cutting([LINK]), proxy.network.bandwidth_limited([LINK], 64):
         proxy.network.heal([LINK], Cut)
         assert proxy.network.state() == {LINK: LinkState(rate_kib_s=64)}
         proxy.network.heal([LINK])
@@ -327,7 +327,7 @@ FAULTS: dict[str, tuple[Begin, LinkState]] = {
     Mode.REFUSE: (lambda network: network.cutting([LINK], Mode.REFUSE), LinkState(cut=Mode.REFUSE)),
     Mode.HOLD: (lambda network: network.cutting([LINK], Mode.HOLD), LinkState(cut=Mode.HOLD)),
     "delay": (lambda network: network.delayed([LINK], 10, 5), LinkState(latency_ms=10, jitter_ms=5)),
-    "limit": (lambda network: network.limited([LINK], 64), LinkState(rate_kib_s=64)),
+    "limit": (lambda network: network.bandwidth_limited([LINK], 64), LinkState(rate_kib_s=64)),
 }
 """For each fault, a function that injects it and the resulting link state."""
 
@@ -778,6 +778,6 @@ def test_the_user_can_end_and_change_the_faults_of_the_bench(proxy: EchoProxy, a
     assert str(network.state()[LINK]) == "latency (latency=2, upstream)"
     network.delay([LINK], 3)
     network.injector.begin(Toxic(links=(LINK,), type="packet_loss", attributes={"loss_rate": 0.5}))
-    with network.limited([LINK], 9), network.cutting([LINK], Mode.REFUSE):
+    with network.bandwidth_limited([LINK], 9), network.cutting([LINK], Mode.REFUSE):
         api("POST", "/reset")
         assert network.injector.active() == []

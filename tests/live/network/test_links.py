@@ -109,7 +109,7 @@ def test_bypass_is_detected_on_heal_or_node_exit(bypassing: LiveCluster, end: st
         "heal": bypassing.network.heal,
         "kill": lambda: bypassing.kill("cy"),
         "kill the other": lambda: bypassing.kill("bo"),
-        "stop": lambda: bypassing.shut_down("cy"),
+        "stop": lambda: bypassing.shutdown("cy"),
         "down": lambda: bypassing.__exit__(None, None, None),
     }
     ends[end]()

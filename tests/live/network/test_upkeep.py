@@ -51,7 +51,7 @@ def test_a_power_loss_that_fails_to_begin_leaves_no_cut(backend: BenchBackend) -
     pid = backend.b.pid()
     exhausted = mock.patch("faults.network.child_sockets.pidfd_open", side_effect=NO_DESCRIPTORS)
     with backend.network.faults.lock, exhausted, pytest.raises(OSError, match="open files"):
-        backend.power_off("b")
+        backend.power_loss("b")
     os.kill(pid, signal.SIGCONT)
     backend.cut()  # The next change must not bring the power loss back.
     backend.heal()

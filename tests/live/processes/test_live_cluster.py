@@ -87,7 +87,7 @@ def test_unsupported_faults_are_rejected_with_a_reason(tmp_path: Path, toxiproxy
     with unopened(plan(1), tmp_path, toxiproxy) as cluster:
         with pytest.raises(UnsupportedError, match="have one monotonic clock"):
             cluster.begin(ClockDrift("n1", 2))
-        for need in ("clock_drift", "message_faults", "moves"):
+        for need in ("clock_drift", "message_faults", "move"):
             assert cluster.backend.why_unsupported(need)
         for need in ("full_disk", "seeded_bugs", "join", "set_all"):
             assert cluster.backend.why_unsupported(need) is None
@@ -354,7 +354,7 @@ def test_a_leader_keeps_its_links_until_it_has_handed_over(tmp_path: Path, toxip
     with unopened(plan(3, profile="low-latency"), tmp_path, toxiproxy) as cluster, cluster:
         with cluster.network.delayed(peer_links(cluster.nodes), 30):
             cluster.wait_until_converged()
-            cluster.shut_down(cluster.wait_for_leader())
+            cluster.shutdown(cluster.wait_for_leader())
             cluster.wait_for_leader()
         assert leadership_transfer_is_prompt(cluster.backend.recording.evidence()).verdict is Verdict.VALID
 

@@ -109,7 +109,7 @@ def test_wiped_node_catches_up(cluster: LiveCluster) -> None:
 
 def test_several_nodes_shut_down_together(cluster: LiveCluster) -> None:
     earlier = len(cluster.timeline)
-    cluster.shut_down(cluster.nodes)
+    cluster.shutdown(cluster.nodes)
     stops = {stop.node: stop.exit_code for stop in select(list(cluster.timeline)[earlier:], ShutDown)}
     assert stops == dict.fromkeys(cluster.nodes, 0)
 
@@ -146,7 +146,7 @@ def test_wait_timeout_reports_the_condition_and_node_states(cluster: LiveCluster
 def test_acknowledged_writes_survive_power_loss_on_all_nodes(cluster: LiveCluster) -> None:
     with cluster.run_clients() as load:
         cluster.wait_until(lambda: load.acknowledged() > 20, "some writes")
-        cluster.power_off(cluster.nodes)
+        cluster.power_loss(cluster.nodes)
         assert {record.node for record in select(cluster.timeline, UnsyncedDataLost)} == set(cluster.nodes)
         cluster.start(cluster.nodes)
         cluster.wait_for_leader()
@@ -187,7 +187,7 @@ def test_links_to_a_node_refuse_connections_until_it_listens_again(cluster: Live
         os.kill(pid, signal.SIGKILL)
         wait_until(lambda: all(map(refuses, listeners)), "its links refuse")
     else:
-        {"kill": cluster.kill, "stop": cluster.shut_down}[end](victim)
+        {"kill": cluster.kill, "stop": cluster.shutdown}[end](victim)
     assert [refuses(listener) for listener in listeners] == [True, True]
     assert set(cluster.network.state().values()) == {UP}
     cluster.restart(victim)

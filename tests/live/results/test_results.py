@@ -75,7 +75,7 @@ def test_different_digests_are_invalid_in_a_case(tmp_path: Path) -> None:
 
 def panic_after_a_power_loss(cluster: Cluster) -> None:
     (data_folder(cluster, "n1") / "unsynced").write_text("lost")
-    cluster.power_off(["n1"])
+    cluster.power_loss(["n1"])
     cluster.restart("n1")
     panic(cluster)
 

@@ -50,7 +50,7 @@ def test_a_member_whose_data_differs_is_detected(tmp_path: Path, toxiproxy: Path
         assert isinstance(cluster, LiveCluster)
         cluster.put("k", "the original value")
         cluster.wait_until_converged()
-        database = cluster.backend.processes[cluster.shut_down("n2")].plan.data / "member/snap/db"
+        database = cluster.backend.processes[cluster.shutdown("n2")].plan.data / "member/snap/db"
         database.write_bytes(database.read_bytes().replace(b"the original value", b"the replaced value"))
         cluster.restart("n2")
         cluster.put("other", "v")

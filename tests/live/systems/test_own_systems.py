@@ -90,7 +90,7 @@ def test_a_power_loss_discards_unsynced_writes_since_the_cluster_was_ready(tmp_p
     def scenario(cluster: Cluster) -> None:
         cluster.restart("n1")
         cluster.wait_until(lambda: cluster.client("n1").put("x", "1").ok, "a write")
-        cluster.power_off(["n1"])
+        cluster.power_loss(["n1"])
 
     run = run_test(scenario, tmp_path / "runs", system=str(tmp_path), nodes=2)
     assert (run.folder / "nodes/n1/data/log").read_text() == "started\n" * 2, "only the second of three lines is lost"
@@ -166,7 +166,7 @@ def test_files_and_actions_of_a_config(tmp_path: Path, toxiproxy: Path, monkeypa
     with unopened(planned, tmp_path / "runs", toxiproxy) as found, found:
         n1, n2 = (found.backend.processes[node].plan.data for node in found.nodes)
         assert [(data / "initialised").exists() for data in (n1, n2)] == [True, False]
-        found.power_off(["n2"])
+        found.power_loss(["n2"])
         found.restart("n2")
         assert found.wait_for_leader() == "n2"
         assert requests.get(f"http://{found.client_address('n2')}/members", timeout=10).text == "n1\nn2"
@@ -174,7 +174,7 @@ def test_files_and_actions_of_a_config(tmp_path: Path, toxiproxy: Path, monkeypa
         assert found.members() == ("n2",)
         assert found.client("n2").join("n1").ok
         assert found.members() == ("n1", "n2")
-        found.shut_down("n1")
+        found.shutdown("n1")
         assert (n1 / "stopped").exists()
     assert left_behind() == []
 
@@ -311,7 +311,7 @@ def test_a_node_that_ignores_sigterm_is_killed(here: Path, toxiproxy: Path, monk
     planned = plan(1, system=str(SystemSpec.of_command("sh stubborn.sh", "up")))
     with unopened(planned, here, toxiproxy) as found, found:
         assert left_behind(), "the search for processes misses a running node"
-        assert found.shut_down("n1") == "n1"
+        assert found.shutdown("n1") == "n1"
         assert found.backend.processes["n1"].state == "down"
     assert left_behind() == []
 
@@ -410,7 +410,7 @@ def test_files_of_the_first_start_survive_a_power_loss_of_a_bare_command(here: P
         data = found.backend.processes["n1"].plan.data
         (data / "later").write_text("1\n")
         found.backend.await_started()
-        found.power_off(["n1"])
+        found.power_loss(["n1"])
         assert [(data / name).read_text() for name in ("id", "sub/id", "later")] == ["1\n", "1\n", ""]
 
 

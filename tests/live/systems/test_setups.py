@@ -155,7 +155,7 @@ def test_prepare_runs_before_the_first_start_and_after_a_wipe(tmp_path: Path) ->
         assert prepared.read_text() == "n1n2"
         cluster.restart("n2", wipe=True)
         assert prepared.read_text() == "n1n2n2"
-        cluster.power_off(["n2"])
+        cluster.power_loss(["n2"])
         cluster.start(["n2"])
 
 

@@ -263,9 +263,9 @@ if __name__ == "__main__":
     options = parser.parse_args()
     log = LAYOUTS[options.layout](options.data, options.bug)
 
-    def shut_down(*_: object) -> None:
+    def shutdown(*_: object) -> None:
         log.close()
         os._exit(options.stop_status or 0)
 
-    signal.signal(signal.SIGTERM, signal.SIG_IGN if options.bug == "stop_hangs" else shut_down)
+    signal.signal(signal.SIGTERM, signal.SIG_IGN if options.bug == "stop_hangs" else shutdown)
     plain_http.serve(("127.0.0.1", options.port), Store(log, options.peers).respond)

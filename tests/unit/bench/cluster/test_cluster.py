@@ -21,7 +21,7 @@ from faults.kinds import ClockDrift, Kill
 from faults.links import CLIENT, Link
 from tests.plans import plan
 
-FAULTS_OF_PROCESSES = ["kill", "shut_down", "power_off", "pause", "resume", "start", "restart"]
+FAULTS_OF_PROCESSES = ["kill", "shutdown", "power_loss", "pause", "resume", "start", "restart"]
 
 
 @pytest.mark.parametrize("verb", FAULTS_OF_PROCESSES)

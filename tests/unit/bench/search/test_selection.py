@@ -195,7 +195,7 @@ def test_an_unknown_name_in_unsupported_is_reported_with_its_line(tmp_path: Path
 def test_a_system_without_a_disk_loses_nodes_only_for_good(tmp_path: Path) -> None:
     space = described(tmp_path, 'unsupported = ["restart"]')
     assert {name for name in names_in(space) if "kill" in ROUNDS[name].needs} == {"minority_dies"}
-    assert needs_in(space) & {"cut", "pause", "shutdown", "power_loss", "full_disk", "damaged_files"} == {
+    assert needs_in(space) & {"cut", "pause", "shutdown", "power_loss", "full_disk", "damaged_file"} == {
         "cut",
         "pause",
     }
@@ -291,7 +291,7 @@ def test_a_search_returns_to_one_cluster_for_each_core_as_soon_as_an_overload_is
 
 
 def test_files_are_damaged_only_if_the_system_promises_to_notice() -> None:
-    added = {it.family for it in select_rounds([], ROUNDS, ["damaged_files"]) if it.name not in DEFAULT}
+    added = {it.family for it in select_rounds([], ROUNDS, ["damaged_file"]) if it.name not in DEFAULT}
     assert added == {"damaged_file"}
 
 
