@@ -12,8 +12,8 @@ from typing import TypeVar, cast
 
 import msgspec
 
-from bench.analysis.membership import MemberState
 from bench.backend.protocol import Backend, Watch, with_same_role
+from bench.core.analysis.membership import MemberState
 from bench.core.errors import NoSuchNodeError, WaitTimeoutError
 from bench.core.status import members_of
 from bench.core.timeline import FaultArmed, FaultBegan, FaultEnded, ScenarioEnded, ScenarioFailed

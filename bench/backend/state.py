@@ -4,7 +4,7 @@ from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import KW_ONLY, dataclass, field
 from enum import Enum, auto
 
-from bench.analysis.membership import Membership
+from bench.core.analysis.membership import Membership
 from bench.core.case import Plan
 from bench.core.errors import ClusterStoppedError, UnsupportedError, ViolationError
 from bench.core.evidence import Evidence, TraceRecord

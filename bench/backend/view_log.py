@@ -1,4 +1,4 @@
-"""The nodes' views as evidence. `bench.analysis.views` compares them."""
+"""The nodes' views as evidence. `bench.core.analysis.views` compares them."""
 
 import threading
 from collections.abc import Iterable

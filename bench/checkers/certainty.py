@@ -5,9 +5,9 @@ from dataclasses import replace
 
 import msgspec
 
-from bench.analysis.membership import Membership
 from bench.checkers import liveness, views
 from bench.checkers.notes import aftermath_s
+from bench.core.analysis.membership import Membership
 from bench.core.evidence import Evidence
 from bench.core.expected import limits_outages
 from bench.core.operations import Outcome, Response

@@ -6,9 +6,9 @@ from bisect import bisect_left
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Sequence
 
-from bench.analysis.periods import Period, fault_periods
 from bench.checkers.availability import skips_of
 from bench.checkers.majorities import majorities
+from bench.core.analysis.periods import Period, fault_periods
 from bench.core.coverage import Coverage, RoundResult, unmet_preconditions
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Outcome

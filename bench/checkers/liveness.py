@@ -17,9 +17,6 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
-from bench.analysis.backoff import backoff_periods
-from bench.analysis.periods import Period, awake_between, cluster_fault_periods, down_periods
-from bench.analysis.views import have_ignored_partition
 from bench.checkers.availability import MAX_RETRY_DELAY_S, skips_of
 from bench.checkers.followers import leaders_between
 from bench.checkers.majorities import ROUND_TRIPS, Majority, majorities, small_latencies
@@ -27,6 +24,9 @@ from bench.checkers.notes import RecentFault, causes_since_s, recent_faults, wit
 from bench.checkers.symptoms import Outage
 from bench.checkers.traces.leaderships import Leadership, leaderships
 from bench.checkers.waivers import waive
+from bench.core.analysis.backoff import backoff_periods
+from bench.core.analysis.periods import Period, awake_between, cluster_fault_periods, down_periods
+from bench.core.analysis.views import have_ignored_partition
 from bench.core.capabilities import NOT_LIVE
 from bench.core.case import Settings
 from bench.core.evidence import Evidence

@@ -15,9 +15,9 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
-from bench.analysis.backoff import backoff_periods
-from bench.analysis.membership import Membership
-from bench.analysis.periods import DECIMALS, Period, after_awake, disturbances, fault_periods
+from bench.core.analysis.backoff import backoff_periods
+from bench.core.analysis.membership import Membership
+from bench.core.analysis.periods import DECIMALS, Period, after_awake, disturbances, fault_periods
 from bench.core.evidence import Evidence
 from bench.core.timeline import Exited, FileDamaged, Ready, ShutDown, Started, Status
 from faults.kinds import Delay, FailedFsync, FullDisk, Move, SlowDisk, Target, Toxic

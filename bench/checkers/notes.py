@@ -6,7 +6,10 @@ from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
-from bench.analysis.periods import (
+from bench.checkers.fault_coverage import bypass_reason
+from bench.checkers.preconditions import precondition_of
+from bench.checkers.suspects import LOSSES, serving_node_notes, signature_of, without_bystanders
+from bench.core.analysis.periods import (
     Period,
     active_faults,
     cluster_fault_periods,
@@ -15,9 +18,6 @@ from bench.analysis.periods import (
     likely_round,
     with_lasting_strands,
 )
-from bench.checkers.fault_coverage import bypass_reason
-from bench.checkers.preconditions import precondition_of
-from bench.checkers.suspects import LOSSES, serving_node_notes, signature_of, without_bystanders
 from bench.core.evidence import Evidence
 from bench.core.expected import Expected
 from bench.core.timeline import (

@@ -11,10 +11,10 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from bench.analysis.periods import awake_between, cluster_fault_periods, disturbances
 from bench.checkers.fault_coverage import faults_that_hit
 from bench.checkers.majorities import majorities
 from bench.checkers.suspects import OLD_READS, cited_operations
+from bench.core.analysis.periods import awake_between, cluster_fault_periods, disturbances
 from bench.core.case import Case
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation

@@ -11,7 +11,7 @@ from typing import NamedTuple
 
 from msgspec import structs
 
-from bench.analysis.periods import (
+from bench.core.analysis.periods import (
     LATE_PROOF_S,
     Period,
     cluster_fault_periods,

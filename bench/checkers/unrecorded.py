@@ -8,8 +8,8 @@ import math
 from collections.abc import Callable
 from dataclasses import replace
 
-from bench.analysis.other_clients import DISCOVERY, UnrecordedWrites
 from bench.checkers.waivers import waive
+from bench.core.analysis.other_clients import DISCOVERY, UnrecordedWrites
 from bench.core.evidence import Evidence
 from bench.core.timeline import RecordingBegan, UnrecordedRequest
 from bench.core.verdict import CheckResult, Verdict

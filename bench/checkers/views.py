@@ -8,16 +8,6 @@ import math
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import replace
 
-from bench.analysis import views
-from bench.analysis.backoff import backoff_periods
-from bench.analysis.membership import Membership
-from bench.analysis.periods import (
-    active_faults,
-    cluster_fault_periods,
-    down_periods,
-    stall_periods,
-    with_lasting_strands,
-)
 from bench.checkers.liveness import (
     SPLIT_VIEWS,
     first_unwaived,
@@ -26,6 +16,16 @@ from bench.checkers.liveness import (
     recovery_deadline_s,
 )
 from bench.checkers.symptoms import Outage
+from bench.core.analysis import views
+from bench.core.analysis.backoff import backoff_periods
+from bench.core.analysis.membership import Membership
+from bench.core.analysis.periods import (
+    active_faults,
+    cluster_fault_periods,
+    down_periods,
+    stall_periods,
+    with_lasting_strands,
+)
 from bench.core.evidence import Evidence
 from bench.core.operations import Access
 from bench.core.timeline import Ready, RecoveryBegan, ViewsPolled

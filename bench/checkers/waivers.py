@@ -9,9 +9,6 @@ import itertools
 from collections.abc import Callable
 from typing import Any, NamedTuple
 
-from bench.analysis.membership import Membership
-from bench.analysis.other_clients import stop_requests, unrecorded_writes
-from bench.analysis.periods import Period, fault_periods
 from bench.checkers.logs import BUG_LINES, FAILED_ASSERTION, IO_ERROR, PROGRAMMING_ERROR, LogPatterns
 from bench.checkers.notes import aftermath_s, is_announced, recent_faults
 from bench.checkers.symptoms import (
@@ -27,6 +24,9 @@ from bench.checkers.symptoms import (
     process_start_s,
     recent_fault_kinds,
 )
+from bench.core.analysis.membership import Membership
+from bench.core.analysis.other_clients import stop_requests, unrecorded_writes
+from bench.core.analysis.periods import Period, fault_periods
 from bench.core.evidence import Evidence
 from bench.core.expected import Expected
 from bench.core.timeline import (

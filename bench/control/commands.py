@@ -7,7 +7,6 @@ from typing import Annotated, Any, Literal
 
 import msgspec
 
-from bench.analysis import views
 from bench.backend.injector import Resolve
 from bench.backend.shards import shard_leaders
 from bench.control import handover
@@ -15,6 +14,7 @@ from bench.control.background import BackgroundWorkload
 from bench.control.command_log import recording_commands, with_fields
 from bench.control.event_feed import EventFeed
 from bench.core import steps
+from bench.core.analysis import views
 from bench.core.operations import AdminRequest, Invoke, Join, Leave, Operation, Outcome, TakeSnapshot, Transfer
 from bench.core.status import NodeStatus, leader_among, members_of
 from bench.core.timeline import DumpReason, FaultEnded, FileDamaged, StacksDumped, Triggered, UnsyncedDataLost, select

@@ -16,13 +16,13 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from bench.analysis.backoff import backoff_end_s
-from bench.analysis.periods import awake_between
 from bench.backend.injector import Injector, OnError
 from bench.backend.protocol import Backend, ClientGroup, DeadlineClock, Watch
 from bench.backend.shards import find_shards
 from bench.backend.state import Lifecycle
 from bench.cluster import Cluster
+from bench.core.analysis.backoff import backoff_end_s
+from bench.core.analysis.periods import awake_between
 from bench.core.case import Plan
 from bench.core.errors import ClusterStoppedError, DidNotStartError, WaitTimeoutError
 from bench.core.operations import Join, Operation, Outcome, Request, Response

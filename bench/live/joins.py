@@ -20,7 +20,7 @@ from faults.nodes import DOWN
 class JoinManager:
     """Adds nodes to the cluster, and notes those that it evicts.
 
-    `bench.analysis.membership` decides who is a member.
+    `bench.core.analysis.membership` decides who is a member.
     """
 
     def __init__(self, state: ClusterState, *, joins_before_start: bool) -> None:

@@ -9,10 +9,10 @@ from operator import length_hint
 
 import msgspec
 
-from bench.analysis import views
 from bench.backend.protocol import RETRY_RATE, Backend, requesting
 from bench.backend.shards import shard_keys
 from bench.checkers.liveness import recovery_deadline_s
+from bench.core.analysis import views
 from bench.core.errors import WaitTimeoutError
 from bench.core.operations import Join, Request
 from bench.core.status import UNKNOWN_ROLE, divergence, lagging, leader_among

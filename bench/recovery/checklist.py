@@ -15,14 +15,14 @@ from enum import StrEnum
 from functools import cached_property
 from typing import NamedTuple
 
-from bench.analysis import views
-from bench.analysis.membership import Membership, MemberState
-from bench.analysis.periods import awake_between, down_periods
-from bench.analysis.views import Disagreement
 from bench.backend.shards import shard_keys
 from bench.checkers.followers import followers_serve, leaders_between
 from bench.checkers.liveness import healed_s, service_recovers
 from bench.core import timeline
+from bench.core.analysis import views
+from bench.core.analysis.membership import Membership, MemberState
+from bench.core.analysis.periods import awake_between, down_periods
+from bench.core.analysis.views import Disagreement
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Request
 from bench.core.timeline import RecoveryBegan, RecoveryFinished, ViewsPolled

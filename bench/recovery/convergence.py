@@ -3,8 +3,8 @@
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from bench.analysis.views import Disagreement, disagreements
 from bench.backend.protocol import Backend
+from bench.core.analysis.views import Disagreement, disagreements
 from bench.core.status import NodeStatus, have_applied, have_converged, lagging, leader_among
 from bench.core.timeline import Converged
 from bench.recovery.probes import Probes

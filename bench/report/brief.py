@@ -8,9 +8,9 @@ from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import replace
 from pathlib import Path
 
-from bench.analysis.periods import reproduces_in_recovery, round_of
 from bench.checkers.liveness import NEVER_ENDED
 from bench.checkers.suspects import OLD_READS
+from bench.core.analysis.periods import reproduces_in_recovery, round_of
 from bench.core.evidence import Evidence
 from bench.core.timeline import RoundEnded
 from bench.core.verdict import CheckResult, Verdict, signature

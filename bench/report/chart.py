@@ -9,7 +9,7 @@ from collections.abc import Iterable, Iterator, Sequence
 
 import msgspec
 
-from bench.analysis.periods import round_of
+from bench.core.analysis.periods import round_of
 from bench.core.evidence import Evidence, LogLine
 from bench.core.timeline import RoundEnded
 from bench.core.verdict import CheckResult, distinct_violations, first_violation

@@ -4,7 +4,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
 
-from bench.analysis.periods import disturbances, fault_periods
+from bench.core.analysis.periods import disturbances, fault_periods
 from bench.core.evidence import Evidence
 from bench.core.timeline import LinksUsed
 from bench.core.verdict import CheckResult, Verdict

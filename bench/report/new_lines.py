@@ -9,9 +9,9 @@ from collections import defaultdict
 from collections.abc import Iterable
 from typing import NamedTuple
 
-from bench.analysis.periods import fault_periods
 from bench.checkers.logs import COLOUR, LogPatterns
 from bench.checkers.notes import causes_since_s
+from bench.core.analysis.periods import fault_periods
 from bench.core.evidence import Evidence, LogLine
 from bench.core.timeline import RecoveryBegan, RoundEnded
 from bench.core.verdict import CheckResult

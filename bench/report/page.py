@@ -14,9 +14,9 @@ from typing import NamedTuple
 import jinja2
 from markupsafe import Markup
 
-from bench.analysis import periods
 from bench.checkers.traces import transitions
 from bench.checkers.traces.rules import BY_NAME
+from bench.core.analysis import periods
 from bench.core.case import Rounds
 from bench.core.timeline import RoundEnded
 from bench.core.verdict import (

@@ -5,9 +5,9 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 
 from bench import FUZZER, PROGRAM
-from bench.analysis.periods import active_faults
 from bench.checkers import views
 from bench.checkers.fault_coverage import REAL_PARTITIONS
+from bench.core.analysis.periods import active_faults
 from bench.core.case import Case, Rounds
 from bench.core.evidence import Evidence
 from bench.core.schedule import Schedule

@@ -5,9 +5,9 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from typing import NamedTuple, TypeVar
 
-from bench.analysis.periods import after_awake
 from bench.cluster.client import Client
 from bench.cluster.cluster import Cluster
+from bench.core.analysis.periods import after_awake
 from bench.core.errors import WaitTimeoutError
 from bench.core.operations import Operation, Request
 from bench.core.timeline import Logged, select

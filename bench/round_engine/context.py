@@ -9,11 +9,11 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from bench.analysis.periods import Period, fault_periods
-from bench.analysis.views import disagreements
 from bench.backend.protocol import with_same_role
 from bench.cluster.cluster import Cluster
 from bench.cluster.nemesis import Nemesis
+from bench.core.analysis.periods import Period, fault_periods
+from bench.core.analysis.views import disagreements
 from bench.core.case import Case, PlannedRound
 from bench.core.schedule import AnyAction, Schedule
 from bench.round_engine.cluster import RoundCluster

@@ -11,14 +11,14 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from functools import partial
 
-from bench.analysis.other_clients import UnrecordedWrites
-from bench.analysis.periods import fault_periods
 from bench.checkers.availability import enough_operations_succeed
 from bench.checkers.client_errors import unless_client_error
 from bench.checkers.fault_coverage import faults_hit, some_fault_hit
 from bench.checkers.liveness import healthy_majority_is_available, is_without_data, recovery_deadline_s
 from bench.checkers.notes import with_clues, with_consequences, with_notes, with_unread_data
 from bench.checkers.unrecorded import unless_explained, with_advice_on_requests, with_note_on_blocks
+from bench.core.analysis.other_clients import UnrecordedWrites
+from bench.core.analysis.periods import fault_periods
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation
 from bench.core.timeline import FaultArmed, FaultBegan, FaultEnded

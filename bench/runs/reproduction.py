@@ -9,8 +9,8 @@ from typing import Any, TypeVar
 
 from msgspec.structs import replace
 
-from bench.analysis.periods import likely_round
 from bench.checkers.fault_coverage import some_fault_hit
+from bench.core.analysis.periods import likely_round
 from bench.core.case import Case, Rounds
 from bench.core.coverage import Coverage, RoundResult
 from bench.core.verdict import Anomaly, CheckResult, Verdict, by_precedence, distinct_violations, signature

@@ -9,8 +9,8 @@ from contextlib import AbstractContextManager
 from dataclasses import replace
 from functools import cached_property
 
-from bench.analysis.periods import likely_round
 from bench.checkers.liveness import recovery_deadline_s
+from bench.core.analysis.periods import likely_round
 from bench.core.case import Case, Settings
 from bench.core.verdict import Verdict
 from bench.rounds import Round

@@ -13,8 +13,8 @@ from contextlib import closing
 
 from msgspec.structs import replace
 
-from bench.analysis.periods import likely_round
 from bench.core import steps
+from bench.core.analysis.periods import likely_round
 from bench.core.case import Case, LoadSize, PlannedRound, Rounds, Settings
 from bench.core.steps import Step, Steps
 from bench.core.timeline import Overloaded

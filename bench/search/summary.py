@@ -4,8 +4,8 @@ from collections.abc import Iterator
 from functools import cache
 from typing import NamedTuple
 
-from bench.analysis.periods import reproduces_in_recovery, round_of
 from bench.checkers.fault_coverage import PRECONDITION_NOT_MET
+from bench.core.analysis.periods import reproduces_in_recovery, round_of
 from bench.core.case import Rounds
 from bench.core.coverage import Coverage, unmet_preconditions
 from bench.core.verdict import CheckResult, Verdict

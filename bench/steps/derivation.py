@@ -6,9 +6,9 @@ from collections.abc import Callable, Collection, Iterator, Sequence
 
 from msgspec.structs import replace
 
-from bench.analysis.membership import Membership
-from bench.analysis.periods import Period, disturbances
 from bench.core import steps
+from bench.core.analysis.membership import Membership
+from bench.core.analysis.periods import Period, disturbances
 from bench.core.case import Plan
 from bench.core.evidence import Evidence
 from bench.core.operations import Access

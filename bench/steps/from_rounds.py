@@ -11,11 +11,11 @@ from dataclasses import replace
 
 from msgspec import structs
 
-from bench.analysis.periods import LATE_PROOF_S, down_periods, fault_periods, likely_round
 from bench.checkers.liveness import is_without_data
 from bench.checkers.preconditions import LOADS
 from bench.checkers.suspects import LOSSES, OLD_READS, cited_operations
 from bench.core import steps
+from bench.core.analysis.periods import LATE_PROOF_S, down_periods, fault_periods, likely_round
 from bench.core.case import Case
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, AdminRequest, Invoke, Operation

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple
 
-from bench.analysis.periods import DECIMALS
+from bench.core.analysis.periods import DECIMALS
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation
 from bench.core.timeline import ScenarioEnded, Started

@@ -12,12 +12,12 @@ from functools import partial
 from random import Random
 from typing import NamedTuple
 
-from bench.analysis.backoff import backoff_end_s
-from bench.analysis.membership import Membership, MemberState
-from bench.analysis.periods import after_awake, cluster_fault_periods
 from bench.checkers.calls import violation
 from bench.checkers.liveness import first_unwaived, healed_s, settling_s
 from bench.checkers.symptoms import Outage
+from bench.core.analysis.backoff import backoff_end_s
+from bench.core.analysis.membership import Membership, MemberState
+from bench.core.analysis.periods import after_awake, cluster_fault_periods
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Request
 from bench.core.timeline import BenchStalled

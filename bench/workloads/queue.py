@@ -12,10 +12,10 @@ from functools import partial
 from random import Random
 from typing import Any, ClassVar, Literal
 
-from bench.analysis.backoff import backoff_end_s
-from bench.analysis.periods import after_awake
 from bench.checkers.calls import violation
 from bench.checkers.liveness import healed_s, settling_s
+from bench.core.analysis.backoff import backoff_end_s
+from bench.core.analysis.periods import after_awake
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Outcome, Request, Response
 from bench.core.verdict import Anomaly, CheckResult, Verdict, passed

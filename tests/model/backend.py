@@ -9,7 +9,6 @@ from typing import Any, TypeVar
 import pytest
 from msgspec.structs import replace
 
-from bench.analysis.backoff import backoff_end_s
 from bench.backend.injector import Injector, OnError
 from bench.backend.protocol import (
     Backend,
@@ -22,6 +21,7 @@ from bench.backend.protocol import (
 from bench.backend.shards import find_shards
 from bench.backend.state import ClusterState
 from bench.cluster import Cluster
+from bench.core.analysis.backoff import backoff_end_s
 from bench.core.capabilities import NOT_LIVE
 from bench.core.case import Plan
 from bench.core.errors import WaitTimeoutError

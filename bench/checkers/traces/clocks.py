@@ -7,7 +7,7 @@ expires first unless one clock runs too much faster than another.
 import math
 from collections.abc import Collection
 
-from bench.analysis.periods import fault_periods
+from bench.core.analysis.periods import fault_periods
 from bench.core.evidence import Evidence
 from faults.kinds import ClockDrift
 

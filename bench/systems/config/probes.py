@@ -8,7 +8,7 @@ import re
 from base64 import b64encode
 from collections.abc import Iterable, Mapping
 
-from bench.analysis import views
+from bench.core.analysis import views
 from bench.core.evidence import Evidence
 from bench.core.operations import Outcome, Response
 from bench.core.status import NodeStatus, leader_among, view_of

@@ -13,9 +13,9 @@ Most wrong reads return an old value, and the later reads of the key decide the 
 import math
 from dataclasses import replace
 
-from bench.analysis.other_clients import unrecorded_writes
-from bench.analysis.periods import cluster_fault_periods
 from bench.checkers.calls import violation
+from bench.core.analysis.other_clients import unrecorded_writes
+from bench.core.analysis.periods import cluster_fault_periods
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation
 from bench.core.timeline import Status, Stopped

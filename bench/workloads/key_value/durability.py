@@ -15,8 +15,8 @@ from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
 from functools import partial
 
-from bench.analysis.other_clients import unrecorded_writes
-from bench.analysis.periods import fault_periods
+from bench.core.analysis.other_clients import unrecorded_writes
+from bench.core.analysis.periods import fault_periods
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Outcome, Request
 from bench.core.timeline import Converged, FaultBegan, RecoveryFinished, RoundEnded, UserCommand

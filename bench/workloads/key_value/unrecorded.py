@@ -13,7 +13,7 @@ import math
 
 from msgspec.structs import replace
 
-from bench.analysis.other_clients import unrecorded_writes
+from bench.core.analysis.other_clients import unrecorded_writes
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome
 from bench.core.verdict import Check, CheckResult, Verdict

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 import requests
 
-from bench.analysis.periods import fault_periods
 from bench.cluster import Cluster
+from bench.core.analysis.periods import fault_periods
 from bench.core.timeline import Signalled, Started
 from bench.core.verdict import Verdict
 from bench.live.backend import LiveCluster

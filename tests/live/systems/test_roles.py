@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from bench.analysis import views
 from bench.cluster import Cluster
+from bench.core.analysis import views
 from bench.core.verdict import Verdict
 from bench.live.backend import LiveCluster
 from bench.recovery.convergence import differing_views

@@ -9,8 +9,8 @@ from contextlib import ExitStack
 import pytest
 from msgspec.structs import replace
 
-from bench.analysis.periods import fault_periods
 from bench.cluster.cluster import Cluster
+from bench.core.analysis.periods import fault_periods
 from bench.core.case import Case, NodeSettings, Settings
 from bench.core.errors import NoSuchNodeError
 from bench.core.operations import Leave

@@ -2,8 +2,8 @@
 
 import pytest
 
-from bench.analysis.views import disagreements, summary, with_starts
 from bench.checkers.views import views_converge
+from bench.core.analysis.views import disagreements, summary, with_starts
 from bench.core.evidence import Evidence
 from bench.core.status import NodeStatus, view_of
 from bench.core.timeline import (

@@ -6,8 +6,8 @@ from pathlib import Path
 
 import pytest
 
-from bench.analysis.periods import active_faults
 from bench.checkers.notes import with_notes
+from bench.core.analysis.periods import active_faults
 from bench.core.evidence import Evidence
 from bench.core.timeline import ApplicationStarted, ApplicationStopped, ScenarioEnded, Started, Status
 from bench.core.verdict import CheckResult, Verdict

@@ -4,8 +4,8 @@ from pathlib import Path
 
 import pytest
 
-from bench.analysis.periods import round_of
 from bench.api import Cluster, Verdict, fault_round
+from bench.core.analysis.periods import round_of
 from bench.core.case import Case, PlannedRound, Rounds
 from bench.core.verdict import Visibility
 from bench.runs.runner import Run, run_case

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.analysis.periods import fault_periods
+from bench.core.analysis.periods import fault_periods
 from bench.core.capabilities import NOT_SIMULATED
 from bench.core.case import Case
 from bench.core.verdict import Verdict, Visibility

@@ -10,10 +10,10 @@ from unittest.mock import MagicMock
 
 import pytest
 
-from bench.analysis.periods import fault_periods
 from bench.api import CLIENT, Cluster, Cut, Delay, Evidence, Get, Kill, Link, Pause, Put, Toxic, cuts
 from bench.control.command_log import recording_commands
 from bench.core import steps
+from bench.core.analysis.periods import fault_periods
 from bench.core.case import Case
 from bench.core.operations import Invoke, Request, TakeSnapshot, Transfer
 from bench.core.steps import Steps

@@ -7,7 +7,7 @@ import math
 import msgspec
 import pytest
 
-from bench.analysis.periods import active_faults
+from bench.core.analysis.periods import active_faults
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.operations import Operation, Outcome, Response
 from bench.core.timeline import (

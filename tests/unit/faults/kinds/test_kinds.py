@@ -9,7 +9,7 @@ from typing import get_args
 import msgspec
 import pytest
 
-from bench.analysis.periods import fault_periods
+from bench.core.analysis.periods import fault_periods
 from bench.core.errors import UnsupportedError
 from bench.core.workload import Rate
 from bench.simulated.backend import SimulatedCluster

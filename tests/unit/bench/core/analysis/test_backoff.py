@@ -2,7 +2,7 @@
 
 import pytest
 
-from bench.analysis.backoff import ABANDON_S, MAX_BACKOFF_S, backoff_end_s, backoff_periods
+from bench.core.analysis.backoff import ABANDON_S, MAX_BACKOFF_S, backoff_end_s, backoff_periods
 from bench.core.case import PlannedRound
 from bench.core.timeline import NoPacketDrops, Ready, Record, RoundEnded
 from faults.kinds import AnyFault, Cut, Delay, Kill, PowerLoss, Reset, Strand, Target

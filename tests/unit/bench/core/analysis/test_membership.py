@@ -2,7 +2,7 @@
 
 import pytest
 
-from bench.analysis.membership import Membership, MemberState
+from bench.core.analysis.membership import Membership, MemberState
 from bench.core.operations import Join, Leave, Operation, Outcome, Request, Response
 from bench.core.timeline import (
     Evicted,

@@ -4,7 +4,7 @@ from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import NamedTuple
 
-from bench.analysis.periods import fault_periods
+from bench.core.analysis.periods import fault_periods
 from bench.core.evidence import Evidence
 from bench.core.operations import Leave
 from bench.core.timeline import Record, Started, View, ViewsPolled, select

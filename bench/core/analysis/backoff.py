@@ -8,7 +8,7 @@ import math
 from bisect import bisect
 from collections.abc import Iterator, Sequence
 
-from bench.analysis.periods import Period, fault_periods, with_lasting_strands
+from bench.core.analysis.periods import Period, fault_periods, with_lasting_strands
 from bench.core.timeline import NoPacketDrops, Ready, Record, RoundEnded, select
 from faults.kinds import Cut, PowerLoss, Strand, Target
 from faults.links import CLIENT, Link, Mode
