@@ -21,9 +21,9 @@ from bench.core.errors import NoSuchNodeError, UnknownNodeError, UnsupportedErro
 from bench.core.history import History, HistoryRecord
 from bench.core.operations import Access, Operation, Request
 from bench.core.status import UNKNOWN_ROLE, NodeStatus, leader_among
+from bench.core.text.phrases import ElectionBlockers, no_node_has_role
 from bench.core.timeline import DumpReason, Record, StacksDumped, Timeline, ViewsPolled
 from bench.core.workload import FULL_SPEED, ClientGenerator, ClientState, Rate, Workload, until_done
-from bench.text.phrases import ElectionBlockers, no_node_has_role
 from faults.disk.file_syscalls import FileSyscall
 from faults.kinds.base import ANY, ROLES, Trigger
 from faults.kinds.mechanisms import Mechanisms

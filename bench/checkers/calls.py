@@ -6,9 +6,9 @@ from dataclasses import replace
 from bench.checkers.linearizability import Budget, check_linearizable
 from bench.checkers.models import Call, Model
 from bench.core.operations import Access, Operation, Outcome
+from bench.core.text import phrases
+from bench.core.text.event_listing import line
 from bench.core.verdict import CheckResult, OperationRef, Verdict
-from bench.text import phrases
-from bench.text.event_listing import line
 
 BUDGET = Budget(steps=500_000, in_memory=300_000)
 """A few seconds at most. A typical run needs milliseconds."""

@@ -21,8 +21,8 @@ from bench.checkers.order_search import (
     breadth_first,
     depth_first,
 )
+from bench.core.text import phrases
 from bench.core.verdict import Verdict
-from bench.text import phrases
 from faults.phrases import counted
 
 FIRST_SLICE_STEPS = 4096

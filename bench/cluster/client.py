@@ -22,7 +22,7 @@ from bench.core.operations import (
     TakeSnapshot,
     Transfer,
 )
-from bench.text.phrases import without_middle
+from bench.core.text.phrases import without_middle
 from bench.workloads import request_types, supported_workloads
 from bench.workloads.key_value.client import KeyValueClient
 from bench.workloads.key_value.requests import DeleteAll, Freshness, Get, Item, Put

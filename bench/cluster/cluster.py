@@ -23,6 +23,7 @@ from bench.core.capabilities import CAPABILITIES
 from bench.core.errors import NoSuchNodeError, WaitTimeoutError
 from bench.core.operations import Access, Invoke, Operation, Request, Transfer
 from bench.core.status import NodeStatus, elected_leader, leader_among
+from bench.core.text.phrases import describe_blockers
 from bench.core.timeline import KeysShared, RecordingBegan, Remark
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate
 from bench.recovery.attempt import RecoveryAttempt, new_recovery
@@ -30,7 +31,6 @@ from bench.recovery.convergence import Convergence, differing_views
 from bench.recovery.phase import RecoveryPhase
 from bench.recovery.probes import Probes
 from bench.recovery.service_probes import PROOF_DEADLINES, healthy_for_s
-from bench.text.phrases import describe_blockers
 from bench.workloads import FUNCTIONS, default_workload, find_workload, make_generator, needs_of
 from faults.arguments import converts_method_arguments
 from faults.disk.file_syscalls import FileSyscall

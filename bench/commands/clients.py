@@ -4,7 +4,7 @@ import click
 
 from bench.commands.common.options import cluster_command
 from bench.control.client import send_command
-from bench.text.phrases import short
+from bench.core.text.phrases import short
 from bench.workloads import WORKLOADS
 from bench.workloads.custom import OWN
 from bench.workloads.key_value.requests import Freshness, Put, check_key

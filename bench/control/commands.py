@@ -17,14 +17,14 @@ from bench.core import steps
 from bench.core.analysis import views
 from bench.core.operations import AdminRequest, Invoke, Join, Leave, Operation, Outcome, TakeSnapshot, Transfer
 from bench.core.status import NodeStatus, leader_among, members_of
+from bench.core.text import phrases
+from bench.core.text.phrases import describe_blockers
 from bench.core.timeline import DumpReason, FaultEnded, FileDamaged, StacksDumped, Triggered, UnsyncedDataLost, select
 from bench.live.backend import LiveCluster
 from bench.report.link_matrix import groups_of, link_label
 from bench.report.stacks import stack_lines
 from bench.systems.spec import SystemSpec
 from bench.systems.stacks.runtimes import attach_commands
-from bench.text import phrases
-from bench.text.phrases import describe_blockers
 from bench.workloads.key_value.requests import Delete, Freshness, Get, Put, not_served
 from faults.errors import UserError, require_known
 from faults.kinds import (

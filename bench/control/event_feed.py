@@ -9,8 +9,8 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
+from bench.core.text.events import of_timeline
 from bench.core.timeline import FaultBegan, Record, Timeline
-from bench.text.events import of_timeline
 
 LINE = re.compile(r"(\S+) +(\d+\.\d+) ([A-Z]+) +\S+: (.*)")
 """The first line of a `bench.live.log` record: node, time, level, message."""

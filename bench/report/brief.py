@@ -12,6 +12,7 @@ from bench.checkers.liveness import NEVER_ENDED
 from bench.checkers.suspects import OLD_READS
 from bench.core.analysis.periods import reproduces_in_recovery, round_of
 from bench.core.evidence import Evidence
+from bench.core.text.events import EventKind
 from bench.core.timeline import RoundEnded
 from bench.core.verdict import CheckResult, Verdict, signature
 from bench.report import terminal
@@ -24,7 +25,6 @@ from bench.report.stacks import MAX_STACKS, stuck_nodes
 from bench.runs import store
 from bench.runs.outcomes import STOPPED
 from bench.systems.stacks import hook_files
-from bench.text.events import EventKind
 
 COLUMNS = 120
 ROWS = 25

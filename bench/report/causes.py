@@ -18,10 +18,10 @@ from bench.checkers.suspects import without_bystanders
 from bench.core.analysis.periods import DECIMALS, disturbances, fault_periods
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.operations import Operation, Outcome
+from bench.core.text import phrases
+from bench.core.text.events import Event, EventKind, of_black_box, of_faults, of_operators
 from bench.core.timeline import Logged
 from bench.core.verdict import CheckResult, Verdict
-from bench.text import phrases
-from bench.text.events import Event, EventKind, of_black_box, of_faults, of_operators
 from faults.kinds import Pause
 from faults.links import CLIENT
 from faults.phrases import counted, times

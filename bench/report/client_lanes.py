@@ -15,10 +15,10 @@ import msgspec
 from bench.checkers.availability import skips_of
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome
+from bench.core.text import phrases
+from bench.core.text.event_listing import MAX_LISTED
 from bench.core.verdict import CheckResult, OperationRef
 from bench.report.shapes import Column, Group, Lane, Level, Span
-from bench.text import phrases
-from bench.text.event_listing import MAX_LISTED
 from faults.phrases import counted
 
 MAX_OWN_LANES = 8

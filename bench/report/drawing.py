@@ -12,8 +12,8 @@ from html import escape
 from statistics import median
 from typing import NamedTuple
 
+from bench.core.text.phrases import xml_safe
 from bench.report.shapes import Chart, Column, CommitStep, Group, Lane, Mark, Message, Span
-from bench.text.phrases import xml_safe
 
 WIDTH = 1000
 """The width of the plot. It must match chart.js."""

@@ -5,11 +5,11 @@ from dataclasses import replace
 
 from bench.checkers.liveness import RECOVERY
 from bench.core.evidence import Evidence
+from bench.core.text.events import Event, EventKind, of_states, of_traces
 from bench.core.timeline import Exited, Started
 from bench.core.verdict import CheckResult
 from bench.report.causes import Explanation, black_box_causes, select_causes
 from bench.runs.manifest import Manifest
-from bench.text.events import Event, EventKind, of_states, of_traces
 
 
 def explain_stored_run(evidence: Evidence, manifest: Manifest, result: CheckResult) -> Explanation:

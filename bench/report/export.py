@@ -11,6 +11,7 @@ from msgspec import structs, to_builtins
 
 from bench import PROGRAM, __version__
 from bench.core.case import Case
+from bench.core.text.events import of_operators, of_timeline
 from bench.core.timeline import RoundEnded
 from bench.core.verdict import CheckResult, first_violation
 from bench.report import page, terminal
@@ -24,7 +25,6 @@ from bench.systems.bundle import Bundle, contents_of
 from bench.systems.config import schema
 from bench.systems.config.templates import fields_in, settings_fields
 from bench.systems.spec import SystemSpec
-from bench.text.events import of_operators, of_timeline
 from faults.errors import UserError
 
 SYSTEM = Path("system")

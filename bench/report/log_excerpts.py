@@ -8,11 +8,11 @@ from typing import NamedTuple
 from bench.checkers.logs import CAUSE, LogPatterns, readable
 from bench.checkers.symptoms import LATE_LINES_S
 from bench.core.evidence import Evidence, LogLine
+from bench.core.text.phrases import without_middle
 from bench.core.timeline import Started
 from bench.core.verdict import CheckResult, Verdict
 from bench.report.new_lines import NewLine, new_lines, suspected_fault_s
 from bench.runs.store import StoredRun
-from bench.text.phrases import without_middle
 
 LINES = 18
 """The length of an excerpt without a panic."""

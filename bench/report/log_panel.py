@@ -6,10 +6,10 @@ from typing import NamedTuple
 
 from bench.checkers.logs import readable
 from bench.core.evidence import Evidence, LogLine
+from bench.core.text.events import of_faults
+from bench.core.text.phrases import without_middle, xml_safe
 from bench.core.timeline import Status
 from bench.report.shapes import Chart, Column, Group, Lane, closest
-from bench.text.events import of_faults
-from bench.text.phrases import without_middle, xml_safe
 from faults.phrases import counted, in_term
 
 MAX_LINES = 40_000

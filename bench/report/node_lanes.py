@@ -11,9 +11,9 @@ from bench.checkers.traces import leaderships
 from bench.core.analysis.periods import describe_state, disturbances, fault_periods
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.status import UNKNOWN_ROLE
+from bench.core.text.events import phrase
 from bench.core.timeline import ApplicationStarted, ApplicationStopped, Exited, ShutDown, Status, VersionSet
 from bench.report.shapes import CommitStep, Group, Lane, Mark, Message, Span
-from bench.text.events import phrase
 from faults.kinds import Cut, Fault, Pause, Stop, Target
 
 COMMIT_BUCKETS = 400

@@ -12,6 +12,7 @@ from bench.core.case import Case, Rounds
 from bench.core.evidence import Evidence
 from bench.core.schedule import Schedule
 from bench.core.steps import Spawn, Steps
+from bench.core.text import event_listing
 from bench.core.timeline import ApplicationStopped, RoundEnded, Signalled
 from bench.core.verdict import (
     CheckResult,
@@ -35,7 +36,6 @@ from bench.runs.store import CASE, RunState, StoredRun
 from bench.steps.codegen import write_steps
 from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
 from bench.systems.stacks import hook_files
-from bench.text import event_listing
 from faults.phrases import listed, times
 
 MAX_TIMELINE_LINES = 60

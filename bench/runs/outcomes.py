@@ -15,12 +15,12 @@ from bench.core.errors import (
     WaitTimeoutError,
 )
 from bench.core.operations import Outcome
+from bench.core.text import event_listing
 from bench.core.timeline import PortTaken, ScenarioFailed, select
 from bench.core.verdict import CheckResult, Verdict, cite
 from bench.round_engine.runner import NeverServedError
 from bench.runs.checking import CRASHED, OUTCOME
 from bench.runs.manifest import Manifest, RunKind
-from bench.text import event_listing
 from bench.user_code.timeouts import TimeLimitError
 from bench.user_code.tracebacks import (
     error_details,

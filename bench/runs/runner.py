@@ -23,6 +23,7 @@ from bench.core.case import Case, Rounds
 from bench.core.coverage import Coverage
 from bench.core.errors import FailFastError, UnsupportedError, WaitTimeoutError
 from bench.core.evidence import Evidence
+from bench.core.text import event_listing
 from bench.core.timeline import (
     DumpReason,
     Record,
@@ -51,7 +52,6 @@ from bench.runs.outcomes import FAILED_WAIT, NEVER_SERVED, STOPPED, TIME_LIMIT, 
 from bench.runs.specs import LIMIT_S, Announce, RunSpec, SearchHooks, Test, prepare_case
 from bench.runs.store import CheckResults, Recording, StoredRun
 from bench.systems.stacks.hook_files import SWITCH
-from bench.text import event_listing
 from bench.user_code.timeouts import TimeLimitError, time_limit
 from bench.user_code.tracebacks import is_raised_by_user
 from bench.workloads import default_workload

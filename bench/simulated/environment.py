@@ -4,13 +4,13 @@ from collections.abc import Collection, Iterable
 
 from bench.core.case import Settings
 from bench.core.operations import Response
+from bench.core.text.events import Event
 from bench.simulated import requests
 from bench.simulated.digest import RunDigest
 from bench.simulated.engine import Engine
 from bench.simulated.network import BufferLimits, SimulatedNetwork
 from bench.simulated.observer import Observer
 from bench.simulated.requests import ClientCall
-from bench.text.events import Event
 from node.seeded_bugs import Parts
 
 

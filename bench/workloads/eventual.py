@@ -20,10 +20,10 @@ from bench.core.analysis.membership import Membership, MemberState
 from bench.core.analysis.periods import after_awake, cluster_fault_periods
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Request
+from bench.core.text.phrases import short
 from bench.core.timeline import BenchStalled
 from bench.core.verdict import Anomaly, Check, CheckResult, Verdict, passed
 from bench.core.workload import KeyState, OpGenerator, WasWritten, Workload
-from bench.text.phrases import short
 from bench.workloads.key_value.anomalies import shown_value
 from bench.workloads.key_value.histories import KeyHistory, key_histories
 from bench.workloads.key_value.requests import NO_KEY, Delete, Get, Put

@@ -18,9 +18,9 @@ from bench.core.analysis.backoff import backoff_end_s
 from bench.core.analysis.periods import after_awake
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Outcome, Request, Response
+from bench.core.text.phrases import short
 from bench.core.verdict import Anomaly, CheckResult, Verdict, passed
 from bench.core.workload import OpGenerator, Workload
-from bench.text.phrases import short
 from faults.phrases import counted, some_of, times
 
 DEQUEUES_PER_ENQUEUE = 0.8

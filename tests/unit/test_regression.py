@@ -13,10 +13,10 @@ from pathlib import Path
 import pytest
 
 from bench.core.case import Case
+from bench.core.text.events import EVENTS
 from bench.report.run_view import view_of
 from bench.runs.runner import run_case
 from bench.scenarios import known_bugs
-from bench.text.events import EVENTS
 from tests.marks import long_except
 from tools.fuzz_node.cases import case_of
 from tools.fuzz_node.simulation import record, simulate

@@ -12,9 +12,9 @@ from typing import NamedTuple
 from bench.checkers.traces.rules import RULES, Rule
 from bench.checkers.traces.state import LEADER, ClusterState, TracedNode, advance
 from bench.core.evidence import Evidence, TraceRecord
+from bench.core.text.events import phrase, raw
 from bench.core.timeline import FaultBegan, FileDamaged
 from bench.core.verdict import CheckResult, Verdict
-from bench.text.events import phrase, raw
 from faults.kinds import ClockDrift, DiskLoss
 from faults.phrases import counted
 

@@ -10,11 +10,11 @@ from typing import NamedTuple
 import click
 
 from bench import PROGRAM
+from bench.core.text.phrases import xml_safe
 from bench.core.verdict import Verdict
 from bench.report import terminal
 from bench.runs.runner import Run
 from bench.runs.store import write_atomically
-from bench.text.phrases import xml_safe
 
 JUNIT_SUITE = "explore"
 JUNIT_ELEMENTS = {

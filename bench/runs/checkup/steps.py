@@ -12,6 +12,7 @@ from bench.core.errors import DidNotStartError, UnsupportedError, WaitTimeoutErr
 from bench.core.operations import Access
 from bench.core.status import NodeStatus, leader_among
 from bench.core.steps import Restart, StartClients, Step, Steps, StopClients, Wait
+from bench.core.text.phrases import without_middle
 from bench.core.timeline import Record, Remark, UntrackedSyscall, select
 from bench.core.verdict import CheckResult, Verdict, by_precedence, distinct_violations, first_violation, signature
 from bench.live.backend import LiveCluster
@@ -27,7 +28,6 @@ from bench.runs.runner import Run, open_run, run_case
 from bench.runs.specs import Requirements, spec_of
 from bench.systems.config.system import ConfiguredSystem, Stage
 from bench.systems.spec import SystemSpec
-from bench.text.phrases import without_middle
 from bench.workloads import default_workload, supported_workloads
 from faults.errors import UserError
 from faults.kinds import DiskLoss, Kill

@@ -18,8 +18,8 @@ from typing import Any
 
 from bench.core.errors import UnsupportedError
 from bench.core.operations import Outcome, Request, Response
+from bench.core.text.phrases import without_middle
 from bench.systems.config.threads import in_thread
-from bench.text.phrases import without_middle
 from bench.workloads.custom import own_workload
 from faults import stalls
 from faults.errors import UserCodeError, UserError

@@ -18,13 +18,13 @@ from jmespath.parser import ParsedResult
 
 from bench.core.errors import UnsupportedError
 from bench.core.operations import AdminRequest, Outcome, Request, Response
+from bench.core.text.phrases import without_middle
 from bench.systems.config.schema import CasRequest, GetRequest, RequestSpec, SystemConfig, to_jmespath
 from bench.systems.config.templates import fill, fill_table
 from bench.systems.config.tls import Tls
 from bench.systems.http_request import HttpRequest
 from bench.systems.protocol import Connection
 from bench.systems.sessions import HttpConnection
-from bench.text.phrases import without_middle
 from bench.workloads.key_value.requests import MISMATCH
 from faults.links import Address
 from faults.network.http_client import LENGTH_HEADERS, HttpResponse

@@ -18,9 +18,9 @@ from bench.core.analysis.other_clients import unrecorded_writes
 from bench.core.analysis.periods import cluster_fault_periods
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation
+from bench.core.text.phrases import short
 from bench.core.timeline import Status, Stopped
 from bench.core.verdict import Anomaly, CheckResult
-from bench.text.phrases import short
 from bench.workloads.key_value.histories import Effect, KeyHistory, KeyRead
 from bench.workloads.key_value.requests import MISMATCH, Cas
 from faults.phrases import listed

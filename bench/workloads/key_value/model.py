@@ -14,7 +14,7 @@ from typing import Any, NamedTuple
 from bench.checkers import models
 from bench.checkers.edn import Symbol, text
 from bench.checkers.models import ILLEGAL, Call, Model, StepFunction
-from bench.text.phrases import short
+from bench.core.text.phrases import short
 from bench.workloads.key_value.requests import Item
 
 READS_OF_KEYS = (*models.READS, "get_all")

@@ -8,7 +8,7 @@ from typing import Any, ClassVar
 import msgspec
 
 from bench.core.operations import Access, Operation, Outcome, Request, Response
-from bench.text.phrases import short
+from bench.core.text.phrases import short
 from faults.arguments import convert_fields
 from faults.errors import UserError
 

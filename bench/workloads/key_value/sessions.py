@@ -19,8 +19,8 @@ from typing import NamedTuple
 from bench.checkers.calls import violation
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation
+from bench.core.text.phrases import short
 from bench.core.verdict import Anomaly, CheckResult, Verdict, passed
-from bench.text.phrases import short
 from bench.workloads.key_value.anomalies import name_wrong_read
 from bench.workloads.key_value.histories import KeyHistory, KeyRead, Replicas, key_histories
 from bench.workloads.key_value.requests import Cas, Get, GetAll

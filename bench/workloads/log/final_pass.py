@@ -10,8 +10,8 @@ from dataclasses import replace
 from bench.checkers.calls import violation
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation
+from bench.core.text.phrases import short
 from bench.core.verdict import Anomaly, CheckResult, Verdict
-from bench.text.phrases import short
 from bench.workloads.log.requests import (
     Read,
     acknowledged_appends,

@@ -14,8 +14,8 @@ from bench.checkers.calls import violation
 from bench.checkers.fault_coverage import duplicated_writes
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome
+from bench.core.text.phrases import short
 from bench.core.verdict import Anomaly, CheckResult, passed
-from bench.text.phrases import short
 from bench.workloads.log.requests import appends_by_value, entries_of, next_start, position_of, start_of, value_of
 from faults.phrases import counted
 

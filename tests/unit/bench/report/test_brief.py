@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from bench.core.text.events import Event, EventKind
 from bench.core.verdict import CheckResult, Verdict
 from bench.report.brief import events
 from bench.report.causes import Explanation
-from bench.text.events import Event, EventKind
 
 WRITE = Event(1, ("client 1",), "wrote x", EventKind.RESPONSE)
 FAULTS = [Event(at_s, ("n1",), f"was paused {at_s}", EventKind.FAULT) for at_s in range(2, 12)]

@@ -9,6 +9,7 @@ from typing import Any
 
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.operations import Leave, Operation, Outcome, Response
+from bench.core.text.events import Event, EventKind, of_faults, of_states, of_traces
 from bench.core.timeline import (
     Exited,
     Killed,
@@ -19,7 +20,6 @@ from bench.core.timeline import (
 )
 from bench.core.verdict import CheckResult, Verdict
 from bench.report.causes import Explanation, black_box_causes, select_causes
-from bench.text.events import Event, EventKind, of_faults, of_states, of_traces
 from faults.kinds import (
     Cut,
     Delay,

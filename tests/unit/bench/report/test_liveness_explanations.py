@@ -4,13 +4,13 @@ from __future__ import annotations
 
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.operations import Outcome, Response
+from bench.core.text.events import Event, EventKind, of_traces
 from bench.core.timeline import (
     Killed,
     Started,
 )
 from bench.core.verdict import CheckResult, Verdict
 from bench.report.causes import select_causes
-from bench.text.events import Event, EventKind, of_traces
 from bench.workloads.key_value.requests import Freshness, Get
 from faults.kinds import (
     Cut,

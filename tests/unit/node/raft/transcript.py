@@ -13,7 +13,7 @@ from collections.abc import Callable, Iterator, Sequence
 
 import msgspec
 
-from bench.text.events import phrase
+from bench.core.text.events import phrase
 from node.raft import (
     AppendEntries,
     AppendEntriesResponse,

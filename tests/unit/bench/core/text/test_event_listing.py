@@ -10,6 +10,8 @@ import pytest
 from bench.core.analysis.periods import active_faults
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.operations import Operation, Outcome, Response
+from bench.core.text import event_listing
+from bench.core.text.events import Event, event_of
 from bench.core.timeline import (
     BenchFailed,
     Bypassed,
@@ -22,8 +24,6 @@ from bench.core.timeline import (
     Started,
 )
 from bench.simulated.backend import SimulatedCluster
-from bench.text import event_listing
-from bench.text.events import Event, event_of
 from bench.workloads.key_value.requests import Get, Put
 from faults.kinds import (
     ClockDrift,

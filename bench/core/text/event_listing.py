@@ -9,9 +9,9 @@ from typing import NamedTuple
 from bench.core.analysis.periods import DECIMALS
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation
+from bench.core.text import phrases
+from bench.core.text.events import Event, event_of, of_member_lists, of_reported_leaders, of_states, of_timeline
 from bench.core.timeline import ScenarioEnded, Started
-from bench.text import phrases
-from bench.text.events import Event, event_of, of_member_lists, of_reported_leaders, of_states, of_timeline
 
 MAX_LISTED = 4
 """Limit on consecutive operations listed singly. For a client with at most this many, only repeats are folded."""

@@ -15,8 +15,8 @@ import msgspec
 from bench.core import timeline
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.operations import Access, Operation, Outcome
+from bench.core.text import phrases
 from bench.core.timeline import FaultBegan, FaultEnded, NodeRecord, Record, select
-from bench.text import phrases
 from faults.kinds import Cut, DiskLoss, Fault, LinkFault, PowerLoss, Stop, Strand
 from faults.kinds.base import NODE
 from faults.links import CLIENT, Link
