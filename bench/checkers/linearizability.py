@@ -140,7 +140,7 @@ def check_linearizable(calls: Sequence[Call], model: Model, budget: Budget | Non
     """Check whether the calls are linearizable under the model (Herlihy and Wing, 1990).
 
     An error in the model gives ERROR; KeyboardInterrupt propagates. The budget is checked only between steps, so
-    the caller must interrupt a step that hangs, with `bench.user_code.timeouts.time_limit` in the main thread.
+    the caller must interrupt a step that hangs, with `bench.core.user_code.timeouts.time_limit` in the main thread.
     """
     problem = why_malformed(calls, model)
     if problem:

@@ -208,7 +208,7 @@ def _register_with(initial: str) -> Model:
 
 
 def _find_model(argument: str) -> Model:
-    from bench.user_code.loading import execute_file  # Slow to import.
+    from bench.core.user_code.loading import execute_file  # Slow to import.
 
     file, _, name = argument.rpartition("::")
     model = getattr(execute_file(Path(file).absolute()), name, None) if file else MODELS.get(name)

@@ -268,7 +268,7 @@ def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) ->
         if checked.excinfo and not (has_failed and checked.excinfo.errisinstance(pytest.skip.Exception)):
             call.excinfo = checked.excinfo
     if error and _runs_of(item):
-        from bench.user_code.tracebacks import drop_own_frames
+        from bench.core.user_code.tracebacks import drop_own_frames
 
         drop_own_frames(error)
 

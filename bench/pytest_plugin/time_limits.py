@@ -6,7 +6,7 @@ from contextlib import ExitStack, contextmanager
 
 import pytest
 
-from bench.user_code.timeouts import time_limit
+from bench.core.user_code.timeouts import time_limit
 
 
 class TimeLimits:

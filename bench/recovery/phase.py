@@ -25,12 +25,12 @@ from bench.core.timeline import (
     Stopped,
     select,
 )
+from bench.core.user_code.timeouts import TimeLimitError
 from bench.core.verdict import Verdict
 from bench.core.workload import Rate, Workload
 from bench.recovery.attempt import POLL_S, RecoveryAttempt, StallError, new_recovery
 from bench.recovery.checklist import RESTART_OF_ALL
 from bench.recovery.probes import new_writer, probe_targets
-from bench.user_code.timeouts import TimeLimitError
 from bench.workloads import default_workload
 from faults.kinds import DamagedFile, Kill
 

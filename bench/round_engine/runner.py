@@ -27,6 +27,7 @@ from bench.core.errors import (
 )
 from bench.core.operations import Access
 from bench.core.timeline import DumpReason, RoundEnded, RoundsPlanned, RoundsStopped, StopCause
+from bench.core.user_code.tracebacks import without_pytest
 from bench.core.verdict import Verdict
 from bench.core.workload import Workload
 from bench.recovery.checklist import RESTART_OF_ALL
@@ -36,7 +37,6 @@ from bench.round_engine.cluster import RoundCluster
 from bench.round_engine.context import RoundContext, RoundStats, usual_election_s
 from bench.round_engine.load import BackgroundClients, Load, Mix
 from bench.round_engine.modifiers import with_modifier
-from bench.user_code.tracebacks import without_pytest
 from faults.disk.file_syscalls import FileSyscall
 from faults.errors import UserError
 from faults.kinds import Kill

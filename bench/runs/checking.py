@@ -22,13 +22,13 @@ from bench.core.analysis.periods import fault_periods
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation
 from bench.core.timeline import FaultArmed, FaultBegan, FaultEnded
+from bench.core.user_code.timeouts import Limit, TimeLimitError, time_limit, time_limits
+from bench.core.user_code.tracebacks import line_of, user_traceback
 from bench.core.verdict import Check, CheckResult, Verdict, Visibility, by_precedence, combined
 from bench.core.workload import Workload
 from bench.runs.check_table import BUILT_IN_CHECKS, OF_WORKLOADS, AnyCheck, CheckScope, table
 from bench.runs.manifest import RunKind
 from bench.runs.store import CheckResults, RunState, StoredRun
-from bench.user_code.timeouts import Limit, TimeLimitError, time_limit, time_limits
-from bench.user_code.tracebacks import line_of, user_traceback
 from bench.workloads import WORKLOADS, Provider, default_workload, supported_workloads
 from bench.workloads.custom import OWN_CHECK
 from bench.workloads.key_value import CLIENTS

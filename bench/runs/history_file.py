@@ -7,8 +7,8 @@ from bench.checkers.calls import describe_call
 from bench.checkers.linearizability import Budget, LinearizabilityResult, check_linearizable
 from bench.checkers.models import ILLEGAL, READS, Call, Model, format_value, register
 from bench.checkers.sets_and_counters import check_in_one_pass
+from bench.core.user_code.timeouts import TimeLimitError, time_limit
 from bench.core.verdict import Verdict
-from bench.user_code.timeouts import TimeLimitError, time_limit
 from bench.workloads.key_value.linearizability import MODELS
 from faults.unpatched import time
 

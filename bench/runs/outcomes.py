@@ -17,12 +17,8 @@ from bench.core.errors import (
 from bench.core.operations import Outcome
 from bench.core.text import event_listing
 from bench.core.timeline import PortTaken, ScenarioFailed, select
-from bench.core.verdict import CheckResult, Verdict, cite
-from bench.round_engine.runner import NeverServedError
-from bench.runs.checking import CRASHED, OUTCOME
-from bench.runs.manifest import Manifest, RunKind
-from bench.user_code.timeouts import TimeLimitError
-from bench.user_code.tracebacks import (
+from bench.core.user_code.timeouts import TimeLimitError
+from bench.core.user_code.tracebacks import (
     error_details,
     headline,
     is_raised_by_user,
@@ -31,6 +27,10 @@ from bench.user_code.tracebacks import (
     user_traceback,
     without_pytest,
 )
+from bench.core.verdict import CheckResult, Verdict, cite
+from bench.round_engine.runner import NeverServedError
+from bench.runs.checking import CRASHED, OUTCOME
+from bench.runs.manifest import Manifest, RunKind
 
 MAX_PENDING_SHOWN = 5
 """The number of pending operations that the result for a violated invariant cites."""

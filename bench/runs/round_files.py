@@ -3,11 +3,11 @@
 from pathlib import Path
 
 from bench.core.capabilities import CAPABILITIES
+from bench.core.user_code.loading import execute_file
 from bench.round_engine.fault_round import gather
 from bench.round_engine.modifiers import MODIFIERS
 from bench.rounds import ROUNDS, Round
 from bench.systems.protocol import SystemDefinition
-from bench.user_code.loading import execute_file
 from bench.workloads import FUNCTIONS
 from faults.errors import UserError
 

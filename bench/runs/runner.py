@@ -34,6 +34,8 @@ from bench.core.timeline import (
     StopCause,
     select,
 )
+from bench.core.user_code.timeouts import TimeLimitError, time_limit
+from bench.core.user_code.tracebacks import is_raised_by_user
 from bench.core.verdict import (
     CheckResult,
     Verdict,
@@ -52,8 +54,6 @@ from bench.runs.outcomes import FAILED_WAIT, NEVER_SERVED, STOPPED, TIME_LIMIT, 
 from bench.runs.specs import LIMIT_S, Announce, RunSpec, SearchHooks, Test, prepare_case
 from bench.runs.store import CheckResults, Recording, StoredRun
 from bench.systems.stacks.hook_files import SWITCH
-from bench.user_code.timeouts import TimeLimitError, time_limit
-from bench.user_code.tracebacks import is_raised_by_user
 from bench.workloads import default_workload
 from bench.workloads.key_value.durability import acknowledged_writes_survive, count_verified
 from faults.errors import DISK_FULL_ERRNOS, UserError

@@ -14,6 +14,7 @@ import pytest
 
 from bench.api import CheckResult, Cluster, Rate, Settings, Verdict, WaitTimeoutError
 from bench.core.timeline import Signalled
+from bench.core.user_code.timeouts import time_limit
 from bench.core.verdict import combined
 from bench.core.workload import OpGenerator
 from bench.pytest_plugin import reporting, runs
@@ -23,7 +24,6 @@ from bench.runs import checking, runner, store
 from bench.runs.checking import CRASHED
 from bench.runs.outcomes import TIME_LIMIT
 from bench.runs.specs import RunSpec
-from bench.user_code.timeouts import time_limit
 from bench.workloads.key_value.requests import Freshness, Get, Put
 from faults.kinds import Cut, Delay, FailedFsync, Kill, Pause, Shutdown, SlowDisk
 from tests.model.backend import TEST_PREFIX, ModelBackend, in_place_of_processes

@@ -15,12 +15,12 @@ from bench.core.timeline import (
     Remark,
     select,
 )
+from bench.core.user_code.timeouts import TimeLimitError
 from bench.core.verdict import Verdict
 from bench.recovery.attempt import RecoveryAttempt, StallError, new_recovery
 from bench.report.terminal import explain
 from bench.runs.runner import Run
 from bench.scenarios import test_basics
-from bench.user_code.timeouts import TimeLimitError
 from bench.workloads import WORKLOADS
 from tests.register import (
     DIGESTS,

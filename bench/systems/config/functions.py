@@ -48,7 +48,7 @@ class ClientFile:
     """The functions of a Python file. `requires` is the advice for a missing library. Raises UserError."""
 
     def __init__(self, file: Path, requires: str = "") -> None:
-        from bench.user_code.loading import execute_file  # Slow to import.
+        from bench.core.user_code.loading import execute_file  # Slow to import.
 
         self.file = file
         try:

@@ -48,7 +48,7 @@ def test_it(monkeypatch, cluster_factory):
 """
 LOADS_FINDINGS = """
 from raft_bench.bench.runs import case_file
-from raft_bench.bench.user_code.loading import execute_file
+from raft_bench.bench.core.user_code.loading import execute_file
 from raft_bench.bench.scenarios.known_bugs import THIRD_PARTY_BUGS
 for bug in THIRD_PARTY_BUGS.values():
     load = execute_file if bug.file.suffix == ".py" else case_file.load

@@ -19,6 +19,7 @@ from bench.core.errors import (
     UnsupportedError,
     ViolationError,
 )
+from bench.core.user_code.timeouts import TimeLimitError
 from bench.recovery.phase import RecoveryPhase
 from bench.round_engine.runner import NeverServedError
 from bench.runs import store
@@ -26,7 +27,6 @@ from bench.runs.checking import recheck
 from bench.runs.runner import Run
 from bench.simulated import backend as simulated
 from bench.simulated.backend import SimulatedBackend, SimulatedCluster
-from bench.user_code.timeouts import TimeLimitError
 from faults.links import UP
 from tests.runs import run_test
 

@@ -109,7 +109,7 @@ def test_chained_exception_omits_bench_frames(write: Write) -> None:
 
 
 def test_load_timeout_reports_the_line(write: Write, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("bench.user_code.loading.LOAD_TIMEOUT_S", 0.1)
+    monkeypatch.setattr("bench.core.user_code.loading.LOAD_TIMEOUT_S", 0.1)
     with pytest.raises(UserCodeError, match=r"(?s)line 2, in <module>.*still running after 0\.1 s"):
         load(write("import time\ntime.sleep(600)\n"))
 

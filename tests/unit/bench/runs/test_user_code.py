@@ -11,10 +11,10 @@ import pytest
 
 from bench.api import CheckResult, Evidence
 from bench.commands.common.errors import reporting_errors
+from bench.core.user_code.loading import execute_file
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
 from bench.runs.runner import Run
-from bench.user_code.loading import execute_file
 from tests.runs import run_test
 
 HEADING = """

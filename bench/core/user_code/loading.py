@@ -6,9 +6,9 @@ from collections.abc import Iterator
 from pathlib import Path
 from types import ModuleType
 
-from bench.user_code.asserts import compile_with_asserts
-from bench.user_code.timeouts import TimeLimitError, time_limit
-from bench.user_code.tracebacks import user_traceback
+from bench.core.user_code.asserts import compile_with_asserts
+from bench.core.user_code.timeouts import TimeLimitError, time_limit
+from bench.core.user_code.tracebacks import user_traceback
 from faults.errors import UserCodeError, UserError
 
 LOAD_TIMEOUT_S = 60.0

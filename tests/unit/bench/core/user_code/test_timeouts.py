@@ -11,7 +11,7 @@ from types import FrameType
 
 import pytest
 
-from bench.user_code.timeouts import SIGNAL, TimeLimitError, time_limit, time_limits
+from bench.core.user_code.timeouts import SIGNAL, TimeLimitError, time_limit, time_limits
 
 SHORT_S = 0.05
 LONG_S = 600.0
@@ -19,7 +19,7 @@ LONG_S = 600.0
 
 @pytest.fixture(autouse=True)
 def short_signal_interval(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("bench.user_code.timeouts.SIGNAL_INTERVAL_S", SHORT_S)
+    monkeypatch.setattr("bench.core.user_code.timeouts.SIGNAL_INTERVAL_S", SHORT_S)
 
 
 def sleeps() -> None:

@@ -9,10 +9,10 @@ import traceback
 from pathlib import Path
 
 from bench.core.errors import UnsupportedError, WaitTimeoutError
-from bench.user_code.timeouts import TimeLimitError
+from bench.core.user_code.timeouts import TimeLimitError
 from faults.errors import UserError
 
-ROOT = Path(__file__).resolve().parents[2]
+ROOT = Path(__file__).resolve().parents[3]
 OWN_PACKAGES = (ROOT / "bench", ROOT / "faults", ROOT / "node")
 BUILT_IN_SCENARIOS = ROOT / "bench" / "scenarios"
 """The tests in this folder count as user code."""
