@@ -17,7 +17,7 @@ docs/guides/pytest.md is the guide.
 """
 
 from bench.checkers.models import ILLEGAL
-from bench.cluster import Cluster
+from bench.cluster.cluster import Cluster
 from bench.cluster.process import Process
 from bench.core.case import NodeSettings, PlannedRound, Settings
 from bench.core.errors import DidNotStartError, WaitTimeoutError

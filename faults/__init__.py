@@ -2,7 +2,7 @@
 
 Each fault is one class in `faults.kinds`. **To add a fault, follow the steps in that package's docstring.** The other
 modules hold the state that faults change, and the mechanisms that apply it to real processes. Nothing here imports
-`bench`, which decides when a fault begins and records it (`bench.backend.injector`).
+`bench`, which decides when a fault begins and records it (`bench.cluster.backend.injector`).
 
 Modules
 -------

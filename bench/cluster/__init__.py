@@ -1,4 +1,4 @@
-"""The cluster as tests see it, on top of a live or simulated `bench.backend.protocol.Backend`.
+"""The cluster as tests see it, on top of a live or simulated `bench.cluster.backend.protocol.Backend`.
 
 `bench.api` exports what users need of this.
 
@@ -6,8 +6,3 @@
   `restarts` are parts of it.
 * `nemesis`: the runner of a schedule of faults.
 """
-
-from bench.cluster.client import Client
-from bench.cluster.cluster import Cluster
-
-__all__ = ["Client", "Cluster"]

@@ -7,7 +7,7 @@ from typing import Any, get_type_hints
 
 from msgspec.structs import replace
 
-from bench.backend.protocol import Backend
+from bench.cluster.backend.protocol import Backend
 from bench.core.history import as_declared
 from bench.core.operations import (
     Access,

@@ -13,8 +13,8 @@ from typing import Annotated, Any, Final, Self, TypeVar
 
 import msgspec
 
-from bench.backend.injector import Injector
-from bench.backend.protocol import Backend, ClientGroup, Monitor, Watch
+from bench.cluster.backend.injector import Injector
+from bench.cluster.backend.protocol import Backend, ClientGroup, Monitor, Watch
 from bench.cluster.client import Client, Recorded, recording
 from bench.cluster.network import Network
 from bench.cluster.process import Process, check_name

@@ -13,7 +13,7 @@ from functools import partial
 
 import msgspec
 
-from bench.backend.protocol import requesting
+from bench.cluster.backend.protocol import requesting
 from bench.cluster.cluster import Cluster
 from bench.core.case import Case
 from bench.core.operations import Access

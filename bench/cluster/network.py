@@ -3,8 +3,8 @@
 from collections.abc import Collection, Mapping
 from contextlib import AbstractContextManager
 
-from bench.backend.injector import Injector
-from bench.backend.protocol import Backend
+from bench.cluster.backend.injector import Injector
+from bench.cluster.backend.protocol import Backend
 from faults import cuts
 from faults.arguments import converts_method_arguments
 from faults.errors import UserError

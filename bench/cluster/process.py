@@ -4,8 +4,8 @@ import re
 from collections.abc import Callable, Sequence
 from typing import Protocol, Self
 
-from bench.backend.protocol import Backend
 from bench.checkers.logs import last_error
+from bench.cluster.backend.protocol import Backend
 from bench.core.errors import WaitTimeoutError
 from bench.core.steps import PART
 from faults.arguments import converts_method_arguments

@@ -3,7 +3,7 @@
 from collections.abc import Sequence
 from functools import partial
 
-from bench.backend.protocol import Backend, with_same_role
+from bench.cluster.backend.protocol import Backend, with_same_role
 from bench.core.case import UP_DEADLINE_S
 from bench.core.errors import DidNotStartError, WaitTimeoutError
 from bench.core.timeline import FileDamaged, Remark, select

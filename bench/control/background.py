@@ -3,8 +3,8 @@
 import threading
 from typing import Any
 
-from bench.backend.protocol import ClientGroup
-from bench.cluster import Cluster
+from bench.cluster.backend.protocol import ClientGroup
+from bench.cluster.cluster import Cluster
 from bench.core.operations import Access
 from bench.core.workload import Rate
 from faults.phrases import counted

@@ -8,7 +8,7 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from msgspec.structs import replace
 
-from bench.cluster import Cluster
+from bench.cluster.cluster import Cluster
 from bench.core.operations import AdminRequest, Invoke, Join, Leave, Request, Transfer
 from bench.core.status import elected_leader, have_converged
 from bench.core.steps import Administer, Command, Send

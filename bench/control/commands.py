@@ -7,8 +7,8 @@ from typing import Annotated, Any, Literal
 
 import msgspec
 
-from bench.backend.injector import Resolve
-from bench.backend.shards import shard_leaders
+from bench.cluster.backend.injector import Resolve
+from bench.cluster.backend.shards import shard_leaders
 from bench.control import handover
 from bench.control.background import BackgroundWorkload
 from bench.control.command_log import recording_commands, with_fields

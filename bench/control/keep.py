@@ -8,7 +8,7 @@ from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING
 
 from bench import PROGRAM
-from bench.cluster import Cluster
+from bench.cluster.cluster import Cluster
 from bench.control import registry
 from bench.control.registry import DEFAULT_NAME, name_suffix
 from bench.core.timeline import DumpReason

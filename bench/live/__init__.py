@@ -1,4 +1,4 @@
-"""The `bench.backend.protocol.Backend` of real processes on this machine.
+"""The `bench.cluster.backend.protocol.Backend` of real processes on this machine.
 
 Toxiproxy carries the N*(N-1) directed links between a cluster's nodes, and one client link per node. Users get the
 addresses of the client links, so ``cut client n1`` also affects their own curl. The bench reads node status from the

@@ -5,7 +5,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from pathlib import Path
 
-from bench.backend.state import ClusterState
+from bench.cluster.backend.state import ClusterState
 from bench.live.application import LiveApplication, resolve_launch
 from bench.live.external_clients import ExternalClients
 from bench.live.files import RunFiles

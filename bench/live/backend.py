@@ -16,11 +16,11 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from bench.backend.injector import Injector, OnError
-from bench.backend.protocol import Backend, ClientGroup, DeadlineClock, Watch
-from bench.backend.shards import find_shards
-from bench.backend.state import Lifecycle
-from bench.cluster import Cluster
+from bench.cluster.backend.injector import Injector, OnError
+from bench.cluster.backend.protocol import Backend, ClientGroup, DeadlineClock, Watch
+from bench.cluster.backend.shards import find_shards
+from bench.cluster.backend.state import Lifecycle
+from bench.cluster.cluster import Cluster
 from bench.core.analysis.backoff import backoff_end_s
 from bench.core.analysis.periods import awake_between
 from bench.core.case import Plan

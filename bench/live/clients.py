@@ -5,7 +5,7 @@ import random
 import threading
 from collections.abc import Callable, Sequence
 
-from bench.backend.protocol import ClientGroup
+from bench.cluster.backend.protocol import ClientGroup
 from bench.core.errors import ClusterStoppedError, NoSuchNodeError
 from bench.core.operations import Access, Operation, Request
 from bench.core.workload import ClientState, Rate

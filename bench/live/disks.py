@@ -5,7 +5,7 @@ import stat
 from collections.abc import Callable, Mapping
 from dataclasses import replace
 
-from bench.backend.state import ClusterState
+from bench.cluster.backend.state import ClusterState
 from bench.core.timeline import FileDamaged, UnsyncedDataLost, UntrackedSyscall, select
 from bench.live.node import LiveNode
 from bench.systems.protocol import System

@@ -7,8 +7,8 @@ the same way: the cluster removes the node, its data is deleted, the cluster add
 
 from collections.abc import Callable
 
-from bench.backend.protocol import Backend
-from bench.backend.state import ClusterState
+from bench.cluster.backend.protocol import Backend
+from bench.cluster.backend.state import ClusterState
 from bench.core.errors import WaitTimeoutError
 from bench.core.operations import Join, Leave, Outcome, Request, Response
 from bench.core.status import NodeStatus

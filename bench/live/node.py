@@ -7,8 +7,8 @@ from collections.abc import Callable, Mapping
 from dataclasses import replace
 from pathlib import Path
 
-from bench.backend.state import Lifecycle
 from bench.checkers.majorities import DYING_S
+from bench.cluster.backend.state import Lifecycle
 from bench.core.case import Plan
 from bench.core.errors import DidNotStartError
 from bench.core.timeline import Exited, Killed, PortTaken, ShutDown, Signalled, Started, Timeline, VersionRan

@@ -10,10 +10,10 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Literal, TypeVar
 
-from bench.backend.injector import Injector
-from bench.backend.protocol import Watch
-from bench.backend.state import ClusterState
 from bench.checkers.crashes import is_crash
+from bench.cluster.backend.injector import Injector
+from bench.cluster.backend.protocol import Watch
+from bench.cluster.backend.state import ClusterState
 from bench.core.analysis.other_clients import stop_requests
 from bench.core.errors import NodeCrashedError
 from bench.core.steps import Inject, command_of_signal

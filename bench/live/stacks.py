@@ -7,9 +7,9 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
-from bench.backend.protocol import Stacks
-from bench.backend.state import ClusterState
 from bench.checkers.liveness import ACCESSES, healthy_majority_is_available
+from bench.cluster.backend.protocol import Stacks
+from bench.cluster.backend.state import ClusterState
 from bench.core.timeline import DumpReason, StacksDumped, select
 from bench.core.verdict import Verdict
 from bench.live.node import LiveNode

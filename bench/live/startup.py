@@ -4,9 +4,9 @@ import contextlib
 from collections.abc import Callable, Collection, Iterator
 from pathlib import Path
 
-from bench.backend.protocol import Backend, DeferredStart
-from bench.backend.state import Lifecycle
 from bench.checkers.liveness import recovery_deadline_s
+from bench.cluster.backend.protocol import Backend, DeferredStart
+from bench.cluster.backend.state import Lifecycle
 from bench.core.case import UP_DEADLINE_S
 from bench.core.errors import DidNotStartError, WaitTimeoutError
 from bench.core.status import elected_leader

@@ -3,8 +3,8 @@
 import threading
 from collections.abc import Collection
 
-from bench.backend.protocol import new_history_and_timeline
-from bench.backend.state import ClusterState, Lifecycle
+from bench.cluster.backend.protocol import new_history_and_timeline
+from bench.cluster.backend.state import ClusterState, Lifecycle
 from bench.core.case import Plan
 from bench.core.evidence import Evidence
 from bench.core.timeline import BenchStalled

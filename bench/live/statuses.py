@@ -7,7 +7,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from bench.backend.protocol import Backend
+from bench.cluster.backend.protocol import Backend
 from bench.core.errors import NoDigestError
 from bench.core.timeline import DigestFailed, StateDigest, Status, StatusUnreadable, Timeline
 from faults.errors import UserError

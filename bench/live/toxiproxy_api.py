@@ -15,7 +15,7 @@ from typing import cast
 import httptools
 from msgspec.structs import replace
 
-from bench.backend.injector import Injector
+from bench.cluster.backend.injector import Injector
 from bench.core.steps import Command, Heal, Inject
 from bench.core.timeline import BenchFailed, Remark, Timeline
 from faults.kinds import AnyFault, LinkFault

@@ -5,7 +5,7 @@ import threading
 from collections.abc import Iterator, Mapping
 from functools import partial
 
-from bench.backend.protocol import Watch
+from bench.cluster.backend.protocol import Watch
 from bench.core.timeline import Timeline, Triggered
 from bench.live.node import LiveNode
 from faults.active import ActiveFaults

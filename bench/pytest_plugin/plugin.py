@@ -18,7 +18,7 @@ from typing import TYPE_CHECKING, Any
 import pytest
 
 if TYPE_CHECKING:
-    from bench.cluster import Cluster
+    from bench.cluster.cluster import Cluster
     from bench.pytest_plugin.options import Options
     from bench.pytest_plugin.runs import ClusterRun
 

@@ -9,9 +9,9 @@ from operator import length_hint
 
 import msgspec
 
-from bench.backend.protocol import RETRY_RATE, Backend, requesting
-from bench.backend.shards import shard_keys
 from bench.checkers.liveness import recovery_deadline_s
+from bench.cluster.backend.protocol import RETRY_RATE, Backend, requesting
+from bench.cluster.backend.shards import shard_keys
 from bench.core.analysis import views
 from bench.core.errors import WaitTimeoutError
 from bench.core.operations import Join, Request

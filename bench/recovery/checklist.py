@@ -15,9 +15,9 @@ from enum import StrEnum
 from functools import cached_property
 from typing import NamedTuple
 
-from bench.backend.shards import shard_keys
 from bench.checkers.followers import followers_serve, leaders_between
 from bench.checkers.liveness import healed_s, service_recovers
+from bench.cluster.backend.shards import shard_keys
 from bench.core import timeline
 from bench.core.analysis import views
 from bench.core.analysis.membership import Membership, MemberState

@@ -3,7 +3,7 @@
 from collections.abc import Mapping
 from typing import NamedTuple
 
-from bench.backend.protocol import Backend
+from bench.cluster.backend.protocol import Backend
 from bench.core.analysis.views import Disagreement, disagreements
 from bench.core.status import NodeStatus, have_applied, have_converged, lagging, leader_among
 from bench.core.timeline import Converged

@@ -7,10 +7,10 @@ result.
 from collections.abc import Sequence
 from enum import Enum, auto
 
-from bench.backend.injector import Injector
-from bench.backend.protocol import Backend
 from bench.checkers.liveness import recovery_deadline_s
 from bench.checkers.majorities import majorities
+from bench.cluster.backend.injector import Injector
+from bench.cluster.backend.protocol import Backend
 from bench.core.errors import FailFastError
 from bench.core.timeline import (
     ApplicationStarted,

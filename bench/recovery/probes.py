@@ -9,9 +9,9 @@ import itertools
 import random
 from collections.abc import Callable, Collection, Iterable
 
-from bench.backend.protocol import Backend, ClientGroup
-from bench.backend.shards import shard_keys
 from bench.checkers.liveness import hung_after_s
+from bench.cluster.backend.protocol import Backend, ClientGroup
+from bench.cluster.backend.shards import shard_keys
 from bench.core.operations import Access, Operation
 from bench.core.status import NodeStatus, leader_among
 from bench.core.timeline import Probed, Status, select

@@ -10,9 +10,9 @@ import math
 from collections import defaultdict
 from collections.abc import Collection, Sequence
 
-from bench.backend.protocol import Backend, ClientGroup
-from bench.backend.shards import shard_keys
 from bench.checkers.liveness import ACCESSES, service_periods
+from bench.cluster.backend.protocol import Backend, ClientGroup
+from bench.cluster.backend.shards import shard_keys
 from bench.core.operations import Access, Operation
 from bench.core.timeline import Probed, Record, RecoveryBegan, RecoveryFinished, ScenarioEnded, ShardsFound
 from bench.core.workload import OpGenerator, Rate, Workload, until_done

@@ -9,7 +9,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from bench.backend.protocol import with_same_role
+from bench.cluster.backend.protocol import with_same_role
 from bench.cluster.cluster import Cluster
 from bench.cluster.nemesis import Nemesis
 from bench.core.analysis.periods import Period, fault_periods

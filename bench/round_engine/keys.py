@@ -15,7 +15,7 @@ from collections import defaultdict, deque
 from collections.abc import Generator, Iterator
 from dataclasses import dataclass
 
-from bench.backend.protocol import Backend
+from bench.cluster.backend.protocol import Backend
 from bench.core.operations import Operation, Outcome, Request
 from bench.core.timeline import FaultBegan, FaultEnded, Record
 from bench.core.workload import OpGenerator, Workload

@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager
 from typing import NamedTuple
 
-from bench.backend.protocol import ClientGroup
+from bench.cluster.backend.protocol import ClientGroup
 from bench.cluster.cluster import Cluster
 from bench.core.case import LoadSize
 from bench.core.operations import TakeSnapshot

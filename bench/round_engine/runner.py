@@ -3,7 +3,7 @@
     start the load -> for each round: run, heal, wait for service and views, compare
                    -> recovery phase -> restart all nodes -> recovery phase
 
-The checks also run meanwhile (`bench.backend.fail_fast`).
+The checks also run meanwhile (`bench.cluster.backend.fail_fast`).
 """
 
 import contextlib

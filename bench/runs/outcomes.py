@@ -5,7 +5,7 @@ import traceback
 from dataclasses import replace
 from enum import StrEnum
 
-from bench.cluster import Cluster
+from bench.cluster.cluster import Cluster
 from bench.core.errors import (
     DidNotStartError,
     FailFastError,

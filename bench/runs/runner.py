@@ -13,12 +13,12 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from bench import PROGRAM
-from bench.backend import fail_fast
 from bench.checkers.client_errors import unless_client_error
 from bench.checkers.fault_coverage import coverage_of
 from bench.checkers.notes import with_notes
 from bench.checkers.preconditions import why_missed
-from bench.cluster import Cluster
+from bench.cluster.backend import fail_fast
+from bench.cluster.cluster import Cluster
 from bench.core.case import Case, Rounds
 from bench.core.coverage import Coverage
 from bench.core.errors import FailFastError, UnsupportedError, WaitTimeoutError

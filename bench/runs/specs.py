@@ -11,7 +11,7 @@ import msgspec
 from msgspec import Meta
 
 from bench.checkers.fault_coverage import some_fault_hit
-from bench.cluster import Cluster
+from bench.cluster.cluster import Cluster
 from bench.cluster.nemesis import Nemesis
 from bench.core.body import ClusterSize, NodeNames
 from bench.core.case import Case, LoadSize, Plan, Rounds, Settings

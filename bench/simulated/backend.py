@@ -7,10 +7,10 @@ from typing import Any, TypeVar
 
 import msgspec
 
-from bench.backend.injector import Injector, OnError
-from bench.backend.protocol import Backend, ClientGroup, Recorder, new_history_and_timeline
-from bench.backend.state import ClusterState
-from bench.cluster import Cluster
+from bench.cluster.backend.injector import Injector, OnError
+from bench.cluster.backend.protocol import Backend, ClientGroup, Recorder, new_history_and_timeline
+from bench.cluster.backend.state import ClusterState
+from bench.cluster.cluster import Cluster
 from bench.core.capabilities import NOT_SIMULATED
 from bench.core.case import Plan
 from bench.core.errors import WaitTimeoutError

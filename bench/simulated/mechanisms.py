@@ -9,9 +9,9 @@ from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
 
-from bench.backend.protocol import Backend, requesting
-from bench.backend.state import ClusterState
 from bench.checkers.traces.clocks import drift_is_bounded
+from bench.cluster.backend.protocol import Backend, requesting
+from bench.cluster.backend.state import ClusterState
 from bench.core.errors import UnsupportedError, ViolationError
 from bench.core.operations import Join, Outcome
 from bench.core.timeline import Exited, Killed, Started, Stopped

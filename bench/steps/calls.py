@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, replace
 from typing import assert_never
 
-from bench.backend.injector import Resolve
+from bench.cluster.backend.injector import Resolve
 from bench.core import steps
 from bench.core.history import as_declared
 from bench.core.steps import Step

@@ -5,7 +5,7 @@ from functools import partial
 from operator import attrgetter
 from typing import Any
 
-from bench.cluster import Cluster
+from bench.cluster.cluster import Cluster
 from bench.core.steps import Spawn, Step
 from bench.steps.calls import MethodCall, call_of
 from faults.errors import UserError

@@ -7,7 +7,7 @@ from functools import partial
 import pytest
 
 from bench.api import CLIENT, Cluster, Link, Mode, NodeSettings, Operation, Put, Settings
-from bench.cluster import Client
+from bench.cluster.client import Client
 from bench.core.workload import OpGenerator, retrying
 from bench.workloads.key_value.requests import Cas
 from tests.integration.konsul import snapshot_index

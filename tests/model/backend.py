@@ -9,8 +9,8 @@ from typing import Any, TypeVar
 import pytest
 from msgspec.structs import replace
 
-from bench.backend.injector import Injector, OnError
-from bench.backend.protocol import (
+from bench.cluster.backend.injector import Injector, OnError
+from bench.cluster.backend.protocol import (
     Backend,
     ClientGroup,
     DeadlineClock,
@@ -18,9 +18,9 @@ from bench.backend.protocol import (
     Recorder,
     new_history_and_timeline,
 )
-from bench.backend.shards import find_shards
-from bench.backend.state import ClusterState
-from bench.cluster import Cluster
+from bench.cluster.backend.shards import find_shards
+from bench.cluster.backend.state import ClusterState
+from bench.cluster.cluster import Cluster
 from bench.core.analysis.backoff import backoff_end_s
 from bench.core.capabilities import NOT_LIVE
 from bench.core.case import Plan

@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from bench.cluster import Cluster
+from bench.cluster.cluster import Cluster
 from bench.core.case import Settings
 from bench.core.evidence import Evidence
 from bench.core.timeline import RecoveryBegan, RecoveryFinished, StallOutcome

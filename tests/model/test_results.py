@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner
 
-from bench.cluster import Cluster
+from bench.cluster.cluster import Cluster
 from bench.commands.main import cli
 from bench.core.timeline import (
     BareMajority,

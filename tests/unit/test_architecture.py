@@ -12,7 +12,7 @@ import grimp
 import networkx
 import pytest
 
-from bench.cluster import Cluster
+from bench.cluster.cluster import Cluster
 
 ROOT = Path(__file__).parents[2]
 UNIT_TESTS = Path(__file__).parent

@@ -15,7 +15,7 @@ from typing import Any, NamedTuple
 
 from bench import api
 from bench.checkers import models
-from bench.cluster import Client
+from bench.cluster.client import Client
 from bench.cluster.network import Network
 from bench.core.operations import Request
 from bench.workloads.key_value.requests import Freshness

@@ -8,7 +8,7 @@ from typing import Any
 
 import msgspec
 
-from bench.cluster import Cluster
+from bench.cluster.cluster import Cluster
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.history import merge_retries
 from bench.core.timeline import ScenarioEnded

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 
 from bench.api import Mode
-from bench.cluster import Cluster
+from bench.cluster.cluster import Cluster
 from bench.core.capabilities import CAPABILITIES
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain

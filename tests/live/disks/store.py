@@ -4,7 +4,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from bench.cluster import Cluster
+from bench.cluster.cluster import Cluster
 from bench.runs.runner import Run
 from tests.live.clusters import TOYS
 from tests.runs import run_test

@@ -11,7 +11,7 @@ from typing import NamedTuple
 import psutil
 import pytest
 
-from bench.cluster import Cluster
+from bench.cluster.cluster import Cluster
 from bench.core.verdict import Verdict
 from bench.live.backend import LiveCluster
 from bench.live.waiting import wait_until

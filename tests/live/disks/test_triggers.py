@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.cluster import Cluster
+from bench.cluster.cluster import Cluster
 from bench.core.case import Case, LoadSize, PlannedRound, Rounds, Settings
 from bench.core.timeline import Killed, Triggered, select
 from bench.core.verdict import Verdict

@@ -24,8 +24,8 @@ import psutil
 import pytest
 import requests
 
-from bench.backend.injector import Injector
-from bench.backend.protocol import Backend
+from bench.cluster.backend.injector import Injector
+from bench.cluster.backend.protocol import Backend
 from bench.cluster.network import Network
 from bench.core.timeline import BenchFailed, FaultBegan, FaultEnded, Record, Timeline
 from bench.live.links import LiveLinks

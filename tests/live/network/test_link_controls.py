@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from bench.cluster import Cluster
+from bench.cluster.cluster import Cluster
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
 from bench.runs import case_file

@@ -10,8 +10,8 @@ from unittest.mock import MagicMock
 
 import pytest
 
-from bench.backend.protocol import Watch
-from bench.backend.state import ClusterState, Lifecycle
+from bench.cluster.backend.protocol import Watch
+from bench.cluster.backend.state import ClusterState, Lifecycle
 from bench.core.errors import NodeCrashedError
 from bench.core.history import History
 from bench.core.timeline import Exited, FileDamaged, Killed, Started, Timeline, Triggered, select

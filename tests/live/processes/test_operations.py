@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 import requests
 
-from bench.cluster import Cluster
+from bench.cluster.cluster import Cluster
 from faults.errors import UserError
 from faults.kinds import ClockJump, Shutdown
 from tests.live.clusters import unopened

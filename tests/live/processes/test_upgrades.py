@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.cluster import Cluster
+from bench.cluster.cluster import Cluster
 from bench.core.verdict import CheckResult, Verdict
 from tests.runs import run_test
 

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.cluster import Cluster
+from bench.cluster.cluster import Cluster
 from bench.core.case import Settings
 from bench.core.verdict import Verdict
 from tests.live.client_only import describe

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 import requests
 
-from bench.cluster import Cluster
+from bench.cluster.cluster import Cluster
 from bench.core.analysis.periods import fault_periods
 from bench.core.timeline import Signalled, Started
 from bench.core.verdict import Verdict

@@ -9,7 +9,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
-from bench.cluster import Cluster
+from bench.cluster.cluster import Cluster
 from bench.commands.main import cli
 from bench.core.case import Case, PlannedRound, Rounds
 from bench.core.schedule import AnyAction, Clients, Schedule

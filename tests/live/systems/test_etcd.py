@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 
-from bench.cluster import Cluster
+from bench.cluster.cluster import Cluster
 from bench.control.commands import Commands
 from bench.core.case import Case, Settings
 from bench.core.operations import Outcome

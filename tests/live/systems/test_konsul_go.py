@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from bench.api import Mode
-from bench.cluster import Cluster
+from bench.cluster.cluster import Cluster
 from bench.core.operations import Outcome
 from bench.core.verdict import Verdict
 from bench.live.backend import LiveCluster

@@ -8,7 +8,7 @@ from pathlib import Path
 import psutil
 import pytest
 
-from bench.cluster import Cluster
+from bench.cluster.cluster import Cluster
 from bench.core.operations import Perform
 from bench.core.timeline import Evicted, select
 from bench.core.verdict import Verdict

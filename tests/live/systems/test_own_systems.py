@@ -16,7 +16,7 @@ import pytest
 import requests
 
 from bench.checkers.crashes import no_node_crashes
-from bench.cluster import Cluster
+from bench.cluster.cluster import Cluster
 from bench.control.commands import Commands
 from bench.core.case import Case
 from bench.core.errors import DidNotStartError, NodeCrashedError, WaitTimeoutError

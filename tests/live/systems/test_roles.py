@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.cluster import Cluster
+from bench.cluster.cluster import Cluster
 from bench.core.analysis import views
 from bench.core.verdict import Verdict
 from bench.live.backend import LiveCluster

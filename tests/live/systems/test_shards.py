@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 
 from bench.api import CLIENT, Link
-from bench.cluster import Cluster
+from bench.cluster.cluster import Cluster
 from bench.control.commands import Commands
 from bench.core.timeline import Bypassed, Status, select
 from bench.core.verdict import Verdict

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from bench.api import ILLEGAL, linearizable_as
-from bench.cluster import Cluster
+from bench.cluster.cluster import Cluster
 from bench.core.operations import Outcome
 from bench.core.verdict import Verdict
 from bench.rounds import ROUNDS

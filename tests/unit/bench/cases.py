@@ -6,7 +6,7 @@ import random
 
 from bench.checkers.crashes import no_node_crashes
 from bench.checkers.liveness import service_recovers
-from bench.cluster import Cluster
+from bench.cluster.cluster import Cluster
 from bench.cluster.nemesis import Nemesis
 from bench.core.case import Case, Rounds
 from bench.core.evidence import Evidence

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from bench import api, rounds
-from bench.cluster import Client
+from bench.cluster.client import Client
 from bench.cluster.network import Network
 from bench.round_engine.load import Load
 from bench.scenarios import test_basics, test_extended

@@ -12,8 +12,8 @@ import msgspec
 import pytest
 
 from bench import api
-from bench.backend.protocol import ClientGroup
-from bench.cluster import Client
+from bench.cluster.backend.protocol import ClientGroup
+from bench.cluster.client import Client
 from bench.cluster.network import Network
 from bench.core.operations import Request
 from bench.round_engine.load import Load

@@ -8,7 +8,7 @@ from contextlib import contextmanager
 
 import pytest
 
-from bench.cluster import Cluster
+from bench.cluster.cluster import Cluster
 from bench.core.timeline import FaultBegan, FaultEnded, ScenarioFailed, select
 from bench.simulated.backend import SimulatedCluster
 from faults.kinds import Delay, Pause

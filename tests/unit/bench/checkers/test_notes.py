@@ -12,7 +12,7 @@ from bench.checkers.liveness import first_unwaived
 from bench.checkers.notes import HOLD_NOTE, with_notes
 from bench.checkers.symptoms import Outage
 from bench.checkers.traces.elections import one_leader_at_a_time
-from bench.cluster import Cluster
+from bench.cluster.cluster import Cluster
 from bench.core.case import PlannedRound
 from bench.core.errors import ViolationError, WaitTimeoutError
 from bench.core.evidence import Evidence, TraceRecord

@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from bench.cluster import Cluster
+from bench.cluster.cluster import Cluster
 from bench.core.case import NodeSettings, Settings
 from bench.core.errors import NoSuchNodeError, ViolationError, WaitTimeoutError
 from bench.core.status import NodeStatus, leader_among, members_of

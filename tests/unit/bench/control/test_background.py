@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from bench.cluster import Cluster
+from bench.cluster.cluster import Cluster
 from bench.control.background import BackgroundWorkload
 from bench.core.operations import Outcome
 from bench.core.timeline import Remark, select

@@ -12,7 +12,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from bench.cluster import Client
+from bench.cluster.client import Client
 from bench.core.history import History, merge_attempts
 from bench.core.operations import (
     Join,

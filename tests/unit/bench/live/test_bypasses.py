@@ -11,7 +11,7 @@ import pytest
 from click.testing import CliRunner
 
 from bench.checkers.fault_coverage import faults_hit, some_fault_hit
-from bench.cluster import Cluster
+from bench.cluster.cluster import Cluster
 from bench.commands.main import cli
 from bench.core.errors import ViolationError
 from bench.core.evidence import Evidence

@@ -7,7 +7,7 @@ from dataclasses import replace
 import pytest
 
 from bench.checkers.liveness import service_recovers
-from bench.cluster import Cluster
+from bench.cluster.cluster import Cluster
 from bench.core.errors import WaitTimeoutError
 from bench.core.operations import Access
 from bench.core.status import NodeStatus, to_record

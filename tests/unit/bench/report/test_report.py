@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 from click.testing import CliRunner, Result
 
-from bench.cluster import Cluster
+from bench.cluster.cluster import Cluster
 from bench.commands.main import cli
 from bench.core.case import Case
 from bench.core.timeline import (

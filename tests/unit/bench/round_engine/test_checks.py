@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from bench.cluster import Cluster
+from bench.cluster.cluster import Cluster
 from bench.core.timeline import Overloaded, RecoveryBegan, RecoveryFinished, StallOutcome
 from bench.core.verdict import Verdict, Visibility
 from bench.runs.runner import Run, run_case

@@ -7,7 +7,7 @@ from typing import cast
 
 import pytest
 
-from bench.backend.protocol import Backend
+from bench.cluster.backend.protocol import Backend
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome, Request, Response
 from bench.core.verdict import Anomaly

@@ -16,7 +16,7 @@ import msgspec
 import pytest
 
 from bench.checkers.traces import transitions
-from bench.cluster import Cluster
+from bench.cluster.cluster import Cluster
 from bench.cluster.nemesis import Nemesis
 from bench.core.capabilities import NOT_SIMULATED
 from bench.core.case import Case, Settings

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from bench.api import Mode
-from bench.cluster import Cluster
+from bench.cluster.cluster import Cluster
 from bench.core.case import LoadSize, PlannedRound
 from bench.core.status import NodeStatus
 from bench.round_engine.runner import RoundRunner

@@ -8,7 +8,7 @@ from typing import get_args
 
 import pytest
 
-from bench.cluster import Cluster
+from bench.cluster.cluster import Cluster
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
 from bench.runs.runner import Run

@@ -9,7 +9,7 @@ import pytest
 
 from bench.checkers.traces.rules import RULES
 from bench.checkers.traces.transitions import traces_follow_raft
-from bench.cluster import Cluster
+from bench.cluster.cluster import Cluster
 from bench.core.case import Case
 from bench.core.errors import ViolationError
 from bench.core.evidence import Evidence, TraceRecord

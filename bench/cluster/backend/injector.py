@@ -12,7 +12,7 @@ from typing import TypeVar, cast
 
 import msgspec
 
-from bench.backend.protocol import Backend, Watch, with_same_role
+from bench.cluster.backend.protocol import Backend, Watch, with_same_role
 from bench.core.analysis.membership import MemberState
 from bench.core.errors import NoSuchNodeError, WaitTimeoutError
 from bench.core.status import members_of

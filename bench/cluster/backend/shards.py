@@ -3,7 +3,7 @@
 import contextlib
 from collections.abc import Iterable
 
-from bench.backend.protocol import Backend
+from bench.cluster.backend.protocol import Backend
 from bench.core.errors import WaitTimeoutError
 from bench.core.status import leader_among
 from bench.core.timeline import Record, ShardsFound, select

@@ -1,6 +1,6 @@
 """The protocol that the live and the simulated backend implement.
 
-The nemesis, the recovery phase and the user's `bench.cluster.Cluster` reach time, statuses and clients only through a
+The nemesis, the recovery phase and the user's `bench.cluster.cluster.Cluster` reach time, statuses and clients only through a
 `Backend`, and faults reach only its `processes`, `disks` and `links`.
 """
 
@@ -13,9 +13,9 @@ from dataclasses import dataclass
 from functools import cached_property
 from typing import Protocol, TypeVar, runtime_checkable
 
-from bench.backend.fail_fast import FailFastMonitor
-from bench.backend.state import ClusterState, Lifecycle
-from bench.backend.view_log import ViewLog
+from bench.cluster.backend.fail_fast import FailFastMonitor
+from bench.cluster.backend.state import ClusterState, Lifecycle
+from bench.cluster.backend.view_log import ViewLog
 from bench.core.case import UP_DEADLINE_S
 from bench.core.errors import NoSuchNodeError, UnknownNodeError, UnsupportedError, ViolationError
 from bench.core.history import History, HistoryRecord

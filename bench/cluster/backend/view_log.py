@@ -3,7 +3,7 @@
 import threading
 from collections.abc import Iterable
 
-from bench.backend.state import ClusterState
+from bench.cluster.backend.state import ClusterState
 from bench.core.status import NodeStatus, view_of
 from bench.core.timeline import ViewsPolled
 
