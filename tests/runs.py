@@ -5,8 +5,8 @@ from dataclasses import fields, replace
 from pathlib import Path
 from typing import Any
 
+from bench.cluster.recovery.phase import RecoveryMode
 from bench.core.case import Case, NodeSettings, PlannedRound, Rounds, Settings
-from bench.recovery.phase import RecoveryMode
 from bench.rounds import ROUNDS
 from bench.runs.manifest import RunKind
 from bench.runs.runner import OnFailure, Run, open_run, run_case

@@ -18,6 +18,11 @@ from bench.cluster.backend.protocol import Backend, ClientGroup, Monitor, Watch
 from bench.cluster.client import Client, Recorded, recording
 from bench.cluster.network import Network
 from bench.cluster.process import Process, check_name
+from bench.cluster.recovery.attempt import RecoveryAttempt, new_recovery
+from bench.cluster.recovery.convergence import Convergence, differing_views
+from bench.cluster.recovery.phase import RecoveryPhase
+from bench.cluster.recovery.probes import Probes
+from bench.cluster.recovery.service_probes import PROOF_DEADLINES, healthy_for_s
 from bench.cluster.restarts import await_restarted
 from bench.core.capabilities import CAPABILITIES
 from bench.core.errors import NoSuchNodeError, WaitTimeoutError
@@ -26,11 +31,6 @@ from bench.core.status import NodeStatus, elected_leader, leader_among
 from bench.core.text.phrases import describe_blockers
 from bench.core.timeline import KeysShared, RecordingBegan, Remark
 from bench.core.workload import FULL_SPEED, OpGenerator, Rate
-from bench.recovery.attempt import RecoveryAttempt, new_recovery
-from bench.recovery.convergence import Convergence, differing_views
-from bench.recovery.phase import RecoveryPhase
-from bench.recovery.probes import Probes
-from bench.recovery.service_probes import PROOF_DEADLINES, healthy_for_s
 from bench.workloads import FUNCTIONS, default_workload, find_workload, make_generator, needs_of
 from faults.arguments import converts_method_arguments
 from faults.disk.file_syscalls import FileSyscall

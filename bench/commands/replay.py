@@ -14,6 +14,7 @@ import click
 from rich.console import Console
 
 from bench import PROGRAM
+from bench.cluster.recovery.phase import RecoveryMode
 from bench.commands.common.cases import (
     CaseOptions,
     as_json,
@@ -29,7 +30,6 @@ from bench.commands.common.options import refuse
 from bench.control.keep import replay_until_kept
 from bench.core.case import Case
 from bench.core.verdict import Verdict, Visibility
-from bench.recovery.phase import RecoveryMode
 from bench.report.console import console, print_lines, write_report
 from bench.report.progress import showing
 from bench.runs import case_file

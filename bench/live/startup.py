@@ -7,11 +7,11 @@ from pathlib import Path
 from bench.checkers.liveness import recovery_deadline_s
 from bench.cluster.backend.protocol import Backend, DeferredStart
 from bench.cluster.backend.state import Lifecycle
+from bench.cluster.recovery.convergence import differing_views
 from bench.core.case import UP_DEADLINE_S
 from bench.core.errors import DidNotStartError, WaitTimeoutError
 from bench.core.status import elected_leader
 from bench.core.timeline import Remark
-from bench.recovery.convergence import differing_views
 from bench.systems.protocol import System
 from faults.nodes import HEALTHY
 

@@ -7,8 +7,8 @@ from typing import Any, NamedTuple
 
 import pytest
 
+from bench.cluster.recovery.phase import RecoveryMode
 from bench.core.case import PROFILES
-from bench.recovery.phase import RecoveryMode
 from bench.runs.folders import runs_path
 from bench.scenarios.known_bugs import BUGS
 from bench.search.seeds import select_seeds

@@ -16,6 +16,7 @@ from markupsafe import Markup
 
 from bench.checkers.traces import transitions
 from bench.checkers.traces.rules import BY_NAME
+from bench.cluster.recovery.checklist import ChecklistRow, RecoveryCheck
 from bench.core.analysis import periods
 from bench.core.case import Rounds
 from bench.core.timeline import RoundEnded
@@ -27,7 +28,6 @@ from bench.core.verdict import (
     distinct_violations,
     first_violation,
 )
-from bench.recovery.checklist import ChecklistRow, RecoveryCheck
 from bench.report import terminal
 from bench.report.drawing import svg
 from bench.report.link_lanes import link_clues

@@ -7,6 +7,7 @@ from pathlib import Path
 from bench import FUZZER, PROGRAM
 from bench.checkers import views
 from bench.checkers.fault_coverage import REAL_PARTITIONS
+from bench.cluster.recovery.checklist import NEEDS_DIAGNOSIS, ChecklistRow, CheckState, recovery_checks
 from bench.core.analysis.periods import active_faults
 from bench.core.case import Case, Rounds
 from bench.core.evidence import Evidence
@@ -24,7 +25,6 @@ from bench.core.verdict import (
     distinct_violations,
     first_violation,
 )
-from bench.recovery.checklist import NEEDS_DIAGNOSIS, ChecklistRow, CheckState, recovery_checks
 from bench.report.causes import black_box_causes
 from bench.report.link_lanes import link_clues
 from bench.report.log_excerpts import log_excerpts

@@ -16,6 +16,9 @@ from msgspec.structs import replace
 
 from bench.checkers.liveness import recovery_deadline_s
 from bench.cluster.cluster import Cluster
+from bench.cluster.recovery.checklist import RESTART_OF_ALL
+from bench.cluster.recovery.convergence import differing_views
+from bench.cluster.recovery.phase import RecoveryPhase
 from bench.core.case import LoadSize, PlannedRound, Rounds
 from bench.core.errors import (
     FailFastError,
@@ -30,9 +33,6 @@ from bench.core.timeline import DumpReason, RoundEnded, RoundsPlanned, RoundsSto
 from bench.core.user_code.tracebacks import without_pytest
 from bench.core.verdict import Verdict
 from bench.core.workload import Workload
-from bench.recovery.checklist import RESTART_OF_ALL
-from bench.recovery.convergence import differing_views
-from bench.recovery.phase import RecoveryPhase
 from bench.round_engine.cluster import RoundCluster
 from bench.round_engine.context import RoundContext, RoundStats, usual_election_s
 from bench.round_engine.load import BackgroundClients, Load, Mix

@@ -9,9 +9,9 @@ from typing import NamedTuple
 
 from bench.checkers import availability, client_errors, crashes, fault_coverage, liveness, operators, statuses, views
 from bench.checkers.traces import elections, transitions
+from bench.cluster.recovery import checklist
 from bench.core.evidence import Evidence
 from bench.core.verdict import Check, CheckResult, Visibility
-from bench.recovery import checklist
 from bench.workloads import WORKLOADS
 from bench.workloads.key_value import unrecorded
 

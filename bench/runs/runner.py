@@ -19,6 +19,9 @@ from bench.checkers.notes import with_notes
 from bench.checkers.preconditions import why_missed
 from bench.cluster.backend import fail_fast
 from bench.cluster.cluster import Cluster
+from bench.cluster.recovery.checklist import finished_recovery
+from bench.cluster.recovery.phase import RecoveryMode, RecoveryPhase
+from bench.cluster.recovery.service_probes import ServiceProbes
 from bench.core.case import Case, Rounds
 from bench.core.coverage import Coverage
 from bench.core.errors import FailFastError, UnsupportedError, WaitTimeoutError
@@ -45,9 +48,6 @@ from bench.core.verdict import (
     first_violation,
 )
 from bench.live.backend import LiveCluster
-from bench.recovery.checklist import finished_recovery
-from bench.recovery.phase import RecoveryMode, RecoveryPhase
-from bench.recovery.service_probes import ServiceProbes
 from bench.runs import checking, store
 from bench.runs.checking import OUTCOME
 from bench.runs.outcomes import FAILED_WAIT, NEVER_SERVED, STOPPED, TIME_LIMIT, Phase, classify, timeout_fails_test

@@ -9,11 +9,11 @@ from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
 
+from bench.cluster.recovery.phase import RecoveryMode
 from bench.core.case import Case, Rounds
 from bench.core.evidence import Evidence
 from bench.core.verdict import CheckResult, Verdict, Visibility
 from bench.core.violation import StoredViolation
-from bench.recovery.phase import RecoveryMode
 from bench.report.brief import early_brief
 from bench.runs import store
 from bench.runs.reproduction import REPRODUCTION_ATTEMPTS, find_in, retry

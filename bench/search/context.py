@@ -6,13 +6,13 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from bench.cluster.cluster import Cluster
+from bench.cluster.recovery.phase import RecoveryPhase
 from bench.core.case import LoadSize, PlannedRound, Rounds
 from bench.core.errors import WaitTimeoutError
 from bench.core.evidence import Evidence
 from bench.core.timeline import Overloaded, RoundEnded, RoundsPlanned, RoundsStopped, StopCause, select
 from bench.core.verdict import Anomaly, CheckResult, Verdict
 from bench.core.workload import Workload
-from bench.recovery.phase import RecoveryPhase
 from bench.round_engine.load import Mix
 from bench.round_engine.runner import RoundFunction, RoundRunner
 from faults.unpatched import time

@@ -11,6 +11,7 @@ from bench.cluster.backend.injector import Injector, OnError
 from bench.cluster.backend.protocol import Backend, ClientGroup, Recorder, new_history_and_timeline
 from bench.cluster.backend.state import ClusterState
 from bench.cluster.cluster import Cluster
+from bench.cluster.recovery.convergence import has_converged
 from bench.core.capabilities import NOT_SIMULATED
 from bench.core.case import Plan
 from bench.core.errors import WaitTimeoutError
@@ -18,7 +19,6 @@ from bench.core.operations import Operation, Request
 from bench.core.status import NodeStatus
 from bench.core.timeline import Status
 from bench.core.workload import ClientState, Rate
-from bench.recovery.convergence import has_converged
 from bench.simulated.clients import SimulatedClientGroup
 from bench.simulated.mechanisms import SimulatedDisks, SimulatedLinks, SimulatedProcesses
 from bench.simulated.observer import Observer

@@ -13,13 +13,13 @@ from typing import Any, NamedTuple
 import pytest
 
 from bench.api import CheckResult, Cluster, Rate, Settings, Verdict, WaitTimeoutError
+from bench.cluster.recovery.phase import RecoveryMode
 from bench.core.timeline import Signalled
 from bench.core.user_code.timeouts import time_limit
 from bench.core.verdict import combined
 from bench.core.workload import OpGenerator
 from bench.pytest_plugin import reporting, runs
 from bench.pytest_plugin.options import OPTIONS, read
-from bench.recovery.phase import RecoveryMode
 from bench.runs import checking, runner, store
 from bench.runs.checking import CRASHED
 from bench.runs.outcomes import TIME_LIMIT

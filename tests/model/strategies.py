@@ -3,7 +3,7 @@
 from hypothesis import HealthCheck, Phase, settings
 from hypothesis import strategies as st
 
-from bench.recovery.phase import RecoveryMode
+from bench.cluster.recovery.phase import RecoveryMode
 from tests.model.experiment import FIELDS, Experiment, FaultKind, Noise, OtherClient, Step
 from tests.model.system import Bug, Design, Shape
 

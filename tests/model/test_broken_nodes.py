@@ -8,9 +8,9 @@ from pathlib import Path
 
 import pytest
 
+from bench.cluster.recovery.checklist import CheckState, recovery_checks
 from bench.core.case import Case, PlannedRound, Rounds, Settings
 from bench.core.verdict import Verdict
-from bench.recovery.checklist import CheckState, recovery_checks
 from bench.report.terminal import explain
 from bench.runs.runner import Run, run_case
 from tests.model import lists

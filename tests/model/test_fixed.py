@@ -9,10 +9,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from bench.cluster.recovery.phase import RecoveryMode
 from bench.core.case import Case, Settings
 from bench.core.operations import Access, Invoke
 from bench.core.steps import AwaitDeadline, Heal, Inject, Send, StartClients, Step, Steps, Wait
-from bench.recovery.phase import RecoveryMode
 from bench.runs.reproduction import SKIP, ReplayOutcome, Reproduction, stored_violation, with_rate
 from bench.runs.runner import Run, run_case
 from bench.systems.stacks.hook_files import SWITCH

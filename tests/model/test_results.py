@@ -9,6 +9,7 @@ import pytest
 from click.testing import CliRunner
 
 from bench.cluster.cluster import Cluster
+from bench.cluster.recovery.attempt import RecoveryAttempt, StallError, new_recovery
 from bench.commands.main import cli
 from bench.core.timeline import (
     BareMajority,
@@ -17,7 +18,6 @@ from bench.core.timeline import (
 )
 from bench.core.user_code.timeouts import TimeLimitError
 from bench.core.verdict import Verdict
-from bench.recovery.attempt import RecoveryAttempt, StallError, new_recovery
 from bench.report.terminal import explain
 from bench.runs.runner import Run
 from bench.scenarios import test_basics

@@ -5,9 +5,9 @@ from collections.abc import Iterable
 
 import pytest
 
+from bench.cluster.recovery.checklist import CheckState
 from bench.core.operations import Outcome
 from bench.core.verdict import Anomaly, Verdict
-from bench.recovery.checklist import CheckState
 from bench.search.selection import FAULT_NAMES
 from faults.links import Mode
 from tests.docs import PAGES

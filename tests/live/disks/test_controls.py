@@ -12,10 +12,10 @@ import psutil
 import pytest
 
 from bench.cluster.cluster import Cluster
+from bench.cluster.recovery.phase import RecoveryMode
 from bench.core.verdict import Verdict
 from bench.live.backend import LiveCluster
 from bench.live.waiting import wait_until
-from bench.recovery.phase import RecoveryMode
 from bench.report.terminal import explain
 from bench.runs.runner import Run
 from bench.workloads.key_value.requests import Put

@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from bench.cluster.cluster import Cluster
+from bench.cluster.recovery.convergence import differing_views
 from bench.core.analysis import views
 from bench.core.verdict import Verdict
 from bench.live.backend import LiveCluster
-from bench.recovery.convergence import differing_views
 from bench.report.terminal import explain
 from bench.systems.spec import SystemSpec
 from faults.errors import UserError

@@ -8,10 +8,10 @@ from bench.checkers.crashes import no_node_crashes
 from bench.checkers.liveness import service_recovers
 from bench.cluster.cluster import Cluster
 from bench.cluster.nemesis import Nemesis
+from bench.cluster.recovery.phase import RecoveryPhase
 from bench.core.case import Case, Rounds
 from bench.core.evidence import Evidence
 from bench.core.verdict import CheckResult, Verdict
-from bench.recovery.phase import RecoveryPhase
 from bench.simulated.backend import SimulatedCluster
 from bench.workloads import WORKLOADS
 from tools.fuzz_node.schedules import generate

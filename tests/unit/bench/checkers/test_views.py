@@ -3,6 +3,7 @@
 import pytest
 
 from bench.checkers.views import views_converge
+from bench.cluster.recovery.checklist import recovery_checks_pass
 from bench.core.analysis.views import disagreements, summary, with_starts
 from bench.core.evidence import Evidence
 from bench.core.status import NodeStatus, view_of
@@ -17,7 +18,6 @@ from bench.core.timeline import (
     ViewsPolled,
 )
 from bench.core.verdict import CheckResult, Verdict
-from bench.recovery.checklist import recovery_checks_pass
 from faults.kinds import Cut, Pause
 from tests.unit.bench.records import NODES, active, in_order, links
 

@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 
 from bench.cluster.cluster import Cluster
+from bench.cluster.recovery.convergence import has_converged
 from bench.core.case import NodeSettings, Settings
 from bench.core.errors import NoSuchNodeError, ViolationError, WaitTimeoutError
 from bench.core.status import NodeStatus, leader_among, members_of
 from bench.core.timeline import Killed, Remark, Started, select
-from bench.recovery.convergence import has_converged
 from bench.simulated.backend import SimulatedBackend, SimulatedCluster
 from faults.cuts import between
 from faults.errors import UserError

@@ -11,6 +11,7 @@ from pathlib import Path
 import pytest
 
 from bench.api import CheckResult, Cluster, Evidence, UserError, Verdict, WaitTimeoutError, cuts
+from bench.cluster.recovery.phase import RecoveryPhase
 from bench.core.errors import (
     ClusterStoppedError,
     DidNotStartError,
@@ -20,7 +21,6 @@ from bench.core.errors import (
     ViolationError,
 )
 from bench.core.user_code.timeouts import TimeLimitError
-from bench.recovery.phase import RecoveryPhase
 from bench.round_engine.runner import NeverServedError
 from bench.runs import store
 from bench.runs.checking import recheck

@@ -13,10 +13,10 @@ from collections.abc import Collection, Sequence
 from bench.checkers.liveness import ACCESSES, service_periods
 from bench.cluster.backend.protocol import Backend, ClientGroup
 from bench.cluster.backend.shards import shard_keys
+from bench.cluster.recovery.probes import PROBES_PER_DEADLINE, probe_targets, single_write
 from bench.core.operations import Access, Operation
 from bench.core.timeline import Probed, Record, RecoveryBegan, RecoveryFinished, ScenarioEnded, ShardsFound
 from bench.core.workload import OpGenerator, Rate, Workload, until_done
-from bench.recovery.probes import PROBES_PER_DEADLINE, probe_targets, single_write
 
 POLLS_PER_DEADLINE = 20
 POLLS_PER_PROBE = 2

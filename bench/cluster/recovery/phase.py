@@ -11,6 +11,9 @@ from bench.checkers.liveness import recovery_deadline_s
 from bench.checkers.majorities import majorities
 from bench.cluster.backend.injector import Injector
 from bench.cluster.backend.protocol import Backend
+from bench.cluster.recovery.attempt import POLL_S, RecoveryAttempt, StallError, new_recovery
+from bench.cluster.recovery.checklist import RESTART_OF_ALL
+from bench.cluster.recovery.probes import new_writer, probe_targets
 from bench.core.errors import FailFastError
 from bench.core.timeline import (
     ApplicationStarted,
@@ -28,9 +31,6 @@ from bench.core.timeline import (
 from bench.core.user_code.timeouts import TimeLimitError
 from bench.core.verdict import Verdict
 from bench.core.workload import Rate, Workload
-from bench.recovery.attempt import POLL_S, RecoveryAttempt, StallError, new_recovery
-from bench.recovery.checklist import RESTART_OF_ALL
-from bench.recovery.probes import new_writer, probe_targets
 from bench.workloads import default_workload
 from faults.kinds import DamagedFile, Kill
 

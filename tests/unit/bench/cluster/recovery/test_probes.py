@@ -8,14 +8,14 @@ import pytest
 
 from bench.checkers.liveness import service_recovers
 from bench.cluster.cluster import Cluster
+from bench.cluster.recovery.checklist import recovery_checks_pass
+from bench.cluster.recovery.phase import RecoveryPhase
 from bench.core.errors import WaitTimeoutError
 from bench.core.operations import Access
 from bench.core.status import NodeStatus, to_record
 from bench.core.timeline import Probed, RecoveryFinished, select
 from bench.core.verdict import Verdict
 from bench.core.workload import OpGenerator, Workload, each_served
-from bench.recovery.checklist import recovery_checks_pass
-from bench.recovery.phase import RecoveryPhase
 from bench.simulated.backend import SimulatedBackend, why_not_simulated
 from bench.workloads import WORKLOADS
 from bench.workloads.key_value.durability import acknowledged_writes_survive

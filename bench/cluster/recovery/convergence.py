@@ -4,10 +4,10 @@ from collections.abc import Mapping
 from typing import NamedTuple
 
 from bench.cluster.backend.protocol import Backend
+from bench.cluster.recovery.probes import Probes
 from bench.core.analysis.views import Disagreement, disagreements
 from bench.core.status import NodeStatus, have_applied, have_converged, lagging, leader_among
 from bench.core.timeline import Converged
-from bench.recovery.probes import Probes
 
 
 def has_converged(backend: Backend) -> bool:

@@ -12,13 +12,7 @@ import msgspec
 from bench.checkers.liveness import recovery_deadline_s
 from bench.cluster.backend.protocol import RETRY_RATE, Backend, requesting
 from bench.cluster.backend.shards import shard_keys
-from bench.core.analysis import views
-from bench.core.errors import WaitTimeoutError
-from bench.core.operations import Join, Request
-from bench.core.status import UNKNOWN_ROLE, divergence, lagging, leader_among
-from bench.core.timeline import BareMajority, RecoveryBegan, Stall, StartSuppressed, select
-from bench.core.workload import NextRead, OpGenerator, Rate, Workload, until_done
-from bench.recovery.checklist import (
+from bench.cluster.recovery.checklist import (
     CLUSTER,
     RESTART_OF_ALL,
     VIEW_CHECKS,
@@ -29,8 +23,14 @@ from bench.recovery.checklist import (
     agreement_s,
     summarize,
 )
-from bench.recovery.convergence import Convergence, differing_views, has_converged, running_statuses
-from bench.recovery.probes import Probes, probe_targets
+from bench.cluster.recovery.convergence import Convergence, differing_views, has_converged, running_statuses
+from bench.cluster.recovery.probes import Probes, probe_targets
+from bench.core.analysis import views
+from bench.core.errors import WaitTimeoutError
+from bench.core.operations import Join, Request
+from bench.core.status import UNKNOWN_ROLE, divergence, lagging, leader_among
+from bench.core.timeline import BareMajority, RecoveryBegan, Stall, StartSuppressed, select
+from bench.core.workload import NextRead, OpGenerator, Rate, Workload, until_done
 from faults.nodes import NodeState
 from faults.phrases import listed
 

@@ -7,14 +7,14 @@ from dataclasses import replace
 import msgspec
 import pytest
 
+from bench.cluster.recovery.attempt import RecoveryAttempt, StallError, new_recovery
+from bench.cluster.recovery.checklist import CheckState, RecoveryCheck, recovery_checks, recovery_checks_pass
+from bench.cluster.recovery.phase import RecoveryPhase
 from bench.core.case import NodeSettings, Plan, Settings
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Outcome, Request, Response
 from bench.core.timeline import BareMajority, Converged, DigestFailed, Record, RoundsPlanned, Stopped, select
 from bench.core.verdict import Verdict
-from bench.recovery.attempt import RecoveryAttempt, StallError, new_recovery
-from bench.recovery.checklist import CheckState, RecoveryCheck, recovery_checks, recovery_checks_pass
-from bench.recovery.phase import RecoveryPhase
 from bench.simulated.backend import SimulatedCluster
 from bench.workloads import WORKLOADS
 from bench.workloads.key_value.requests import Cas, Get
