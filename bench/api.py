@@ -19,6 +19,9 @@ docs/guides/pytest.md is the guide.
 from bench.checkers.models import ILLEGAL
 from bench.cluster.cluster import Cluster
 from bench.cluster.process import Process
+from bench.cluster.round_engine.context import RoundContext, Sides
+from bench.cluster.round_engine.fault_round import fault_round
+from bench.cluster.round_engine.load import Load
 from bench.core.case import NodeSettings, PlannedRound, Settings
 from bench.core.errors import DidNotStartError, WaitTimeoutError
 from bench.core.evidence import Evidence
@@ -27,9 +30,6 @@ from bench.core.status import NodeStatus
 from bench.core.verdict import CheckResult, Verdict
 from bench.core.violation import Precondition
 from bench.core.workload import Rate
-from bench.round_engine.context import RoundContext, Sides
-from bench.round_engine.fault_round import fault_round
-from bench.round_engine.load import Load
 from bench.workloads.custom import linearizable_as
 from bench.workloads.key_value.requests import Delete, Get, Put
 from faults import cuts

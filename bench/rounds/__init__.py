@@ -6,7 +6,7 @@ only `bench.api`, so any of them can be copied into a file of your own.
 Each module has the rounds of one topic. `observations` has the signs that a round has met its precondition.
 """
 
-from bench.round_engine.fault_round import Round, gather
+from bench.cluster.round_engine.fault_round import Round, gather
 from bench.rounds import (
     commits,
     connections,

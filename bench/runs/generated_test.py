@@ -7,13 +7,13 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from bench.checkers.fault_coverage import coverage_of
+from bench.cluster.round_engine.modifiers import MODIFIERS
 from bench.core.case import PROFILES, Case, Rounds, Settings
 from bench.core.evidence import Evidence
 from bench.core.steps import Administer, Inject, Restart, Send, Spawn, Step, Steps
 from bench.core.timeline import UnrecordedRequest, UserCommand
 from bench.core.verdict import CheckResult, Verdict, first_violation
 from bench.core.violation import StoredViolation
-from bench.round_engine.modifiers import MODIFIERS
 from bench.rounds import ROUNDS
 from bench.runs import case_file, checking, interactive, store
 from bench.runs.manifest import Manifest, RunKind

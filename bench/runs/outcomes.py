@@ -6,6 +6,7 @@ from dataclasses import replace
 from enum import StrEnum
 
 from bench.cluster.cluster import Cluster
+from bench.cluster.round_engine.runner import NeverServedError
 from bench.core.errors import (
     DidNotStartError,
     FailFastError,
@@ -28,7 +29,6 @@ from bench.core.user_code.tracebacks import (
     without_pytest,
 )
 from bench.core.verdict import CheckResult, Verdict, cite
-from bench.round_engine.runner import NeverServedError
 from bench.runs.checking import CRASHED, OUTCOME
 from bench.runs.manifest import Manifest, RunKind
 

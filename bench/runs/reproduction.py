@@ -10,12 +10,12 @@ from typing import Any, TypeVar
 from msgspec.structs import replace
 
 from bench.checkers.fault_coverage import some_fault_hit
+from bench.cluster.round_engine.runner import STOPPED_AT_VIOLATION
 from bench.core.analysis.periods import likely_round
 from bench.core.case import Case, Rounds
 from bench.core.coverage import Coverage, RoundResult
 from bench.core.verdict import Anomaly, CheckResult, Verdict, by_precedence, distinct_violations, signature
 from bench.core.violation import CONNECTED, ISOLATED, FailureSignature, Precondition, StoredViolation
-from bench.round_engine.runner import STOPPED_AT_VIOLATION
 from bench.runs.checking import OUTCOME
 from bench.runs.runner import Run
 from bench.runs.specs import LEFT_OUT

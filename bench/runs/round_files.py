@@ -2,10 +2,10 @@
 
 from pathlib import Path
 
+from bench.cluster.round_engine.fault_round import gather
+from bench.cluster.round_engine.modifiers import MODIFIERS
 from bench.core.capabilities import CAPABILITIES
 from bench.core.user_code.loading import execute_file
-from bench.round_engine.fault_round import gather
-from bench.round_engine.modifiers import MODIFIERS
 from bench.rounds import ROUNDS, Round
 from bench.systems.protocol import SystemDefinition
 from bench.workloads import FUNCTIONS

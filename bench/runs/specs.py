@@ -14,6 +14,8 @@ from bench.checkers.fault_coverage import some_fault_hit
 from bench.cluster.cluster import Cluster
 from bench.cluster.nemesis import Nemesis
 from bench.cluster.recovery.phase import RecoveryMode
+from bench.cluster.round_engine.modifiers import MODIFIERS
+from bench.cluster.round_engine.runner import RoundRunner
 from bench.core.body import ClusterSize, NodeNames
 from bench.core.case import Case, LoadSize, Plan, Rounds, Settings
 from bench.core.evidence import Evidence
@@ -23,8 +25,6 @@ from bench.core.verdict import Check, CheckResult, Verdict, Visibility
 from bench.core.violation import Precondition
 from bench.core.workload import Workload
 from bench.live.capabilities import why_unsupported_here
-from bench.round_engine.modifiers import MODIFIERS
-from bench.round_engine.runner import RoundRunner
 from bench.rounds import Round
 from bench.runs import checking
 from bench.runs.check_table import AnyCheck

@@ -7,14 +7,14 @@ from typing import NamedTuple
 
 from bench.cluster.cluster import Cluster
 from bench.cluster.recovery.phase import RecoveryPhase
+from bench.cluster.round_engine.load import Mix
+from bench.cluster.round_engine.runner import RoundFunction, RoundRunner
 from bench.core.case import LoadSize, PlannedRound, Rounds
 from bench.core.errors import WaitTimeoutError
 from bench.core.evidence import Evidence
 from bench.core.timeline import Overloaded, RoundEnded, RoundsPlanned, RoundsStopped, StopCause, select
 from bench.core.verdict import Anomaly, CheckResult, Verdict
 from bench.core.workload import Workload
-from bench.round_engine.load import Mix
-from bench.round_engine.runner import RoundFunction, RoundRunner
 from faults.unpatched import time
 
 CHECKS = "the checks"

@@ -12,8 +12,8 @@ from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import get_args
 
+from bench.cluster.round_engine.modifiers import MODIFIERS, Place
 from bench.core.case import PlannedRound, Rounds
-from bench.round_engine.modifiers import MODIFIERS, Place
 from bench.search.context import Executions
 from bench.search.selection import FAULT_NAMES, RoundSpec, modifiers_of
 

@@ -6,8 +6,8 @@ from fnmatch import fnmatchcase
 from typing import NamedTuple
 
 from bench import PROGRAM
+from bench.cluster.round_engine.modifiers import MODIFIERS
 from bench.core.capabilities import NOT_LIVE, OPERATOR_ACTIONS
-from bench.round_engine.modifiers import MODIFIERS
 from bench.rounds import Round
 from bench.rounds.random_faults import optional_needs, overlapping_faults
 from faults.errors import UserError, require_known

@@ -13,13 +13,13 @@ from contextlib import closing
 
 from msgspec.structs import replace
 
+from bench.cluster.round_engine.runner import STOPPED_AT_VIOLATION
 from bench.core import steps
 from bench.core.analysis.periods import likely_round
 from bench.core.case import Case, LoadSize, PlannedRound, Rounds, Settings
 from bench.core.steps import Step, Steps
 from bench.core.timeline import Overloaded
 from bench.core.verdict import Verdict
-from bench.round_engine.runner import STOPPED_AT_VIOLATION
 from bench.runs.checking import OUTCOME
 from bench.runs.outcomes import STOPPED
 from bench.search.case_result import CaseResult

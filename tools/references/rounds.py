@@ -4,9 +4,9 @@ import inspect
 from collections.abc import Iterator, Sequence
 from types import ModuleType
 
+from bench.cluster.round_engine.fault_round import gather
+from bench.cluster.round_engine.modifiers import MODIFIERS, Modifier
 from bench.core.capabilities import CAPABILITIES
-from bench.round_engine.fault_round import gather
-from bench.round_engine.modifiers import MODIFIERS, Modifier
 from bench.rounds import MODULES, ROUNDS, Round
 from tools.references import markdown
 

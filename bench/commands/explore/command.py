@@ -13,6 +13,7 @@ import click
 from rich.console import Console
 
 from bench import PROGRAM
+from bench.cluster.round_engine.modifiers import MODIFIERS
 from bench.commands.common.cases import (
     CaseOptions,
     as_json,
@@ -36,7 +37,6 @@ from bench.core.verdict import Verdict, Visibility
 from bench.report import terminal
 from bench.report.console import console, print_lines
 from bench.report.progress import showing
-from bench.round_engine.modifiers import MODIFIERS
 from bench.runs.round_files import known_rounds
 from bench.runs.store import CASE, SMALLEST
 from bench.search.case_result import CaseResult

@@ -20,7 +20,7 @@ from tests.live.clusters import TOYS
 from tests.live.terminal import Terminal, terminal_in
 
 LIGHT_LOAD = """
-from bench.round_engine import load
+from bench.cluster.round_engine import load
 load.WRITES_PER_S = load.READS_PER_S = 6
 """
 """A conftest.py for the tutorial's replays. The full load, which its search keeps, saturates two cores."""

@@ -10,7 +10,7 @@ import pytest
 from bench import api, rounds
 from bench.cluster.client import Client
 from bench.cluster.network import Network
-from bench.round_engine.load import Load
+from bench.cluster.round_engine.load import Load
 from bench.scenarios import test_basics, test_extended
 from tests.docs import PAGES
 

@@ -12,6 +12,7 @@ import pytest
 
 from bench.api import CheckResult, Cluster, Evidence, UserError, Verdict, WaitTimeoutError, cuts
 from bench.cluster.recovery.phase import RecoveryPhase
+from bench.cluster.round_engine.runner import NeverServedError
 from bench.core.errors import (
     ClusterStoppedError,
     DidNotStartError,
@@ -21,7 +22,6 @@ from bench.core.errors import (
     ViolationError,
 )
 from bench.core.user_code.timeouts import TimeLimitError
-from bench.round_engine.runner import NeverServedError
 from bench.runs import store
 from bench.runs.checking import recheck
 from bench.runs.runner import Run

@@ -6,13 +6,13 @@ from pathlib import Path
 
 import pytest
 
+from bench.cluster.round_engine.runner import STOPPED_AT_VIOLATION
 from bench.core.case import Case, PlannedRound, Rounds
 from bench.core.coverage import Coverage, RoundResult
 from bench.core.steps import Inject, Steps
 from bench.core.timeline import RoundEnded
 from bench.core.verdict import CheckResult, Verdict, distinct_violations
 from bench.core.violation import FailureSignature, Precondition, StoredViolation
-from bench.round_engine.runner import STOPPED_AT_VIOLATION
 from bench.runs import case_file
 from bench.runs.reproduction import SKIP, ReplayOutcome, Reproduction, stored_violation, with_rate, with_repeat
 from bench.runs.runner import Run

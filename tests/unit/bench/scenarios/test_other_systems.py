@@ -9,9 +9,9 @@ import pytest
 
 from bench.api import Mode
 from bench.cluster.cluster import Cluster
+from bench.cluster.round_engine.runner import RoundRunner
 from bench.core.case import LoadSize, PlannedRound
 from bench.core.status import NodeStatus
-from bench.round_engine.runner import RoundRunner
 from bench.rounds import ROUNDS
 from bench.scenarios import test_basics
 from bench.simulated.backend import SimulatedBackend, why_not_simulated

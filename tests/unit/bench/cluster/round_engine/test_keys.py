@@ -8,10 +8,10 @@ from typing import cast
 import pytest
 
 from bench.cluster.backend.protocol import Backend
+from bench.cluster.round_engine.keys import Keys
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome, Request, Response
 from bench.core.verdict import Anomaly
-from bench.round_engine.keys import Keys
 from bench.workloads import WORKLOADS
 from bench.workloads.key_value.durability import count_verified
 from bench.workloads.key_value.requests import MISMATCH, Cas, Delete, Freshness, Get, Put, WriteRequest

@@ -8,8 +8,8 @@ from typing import Any
 import pytest
 
 from bench.api import Cluster, fault_round
+from bench.cluster.round_engine.fault_round import gather
 from bench.core.capabilities import CAPABILITIES
-from bench.round_engine.fault_round import gather
 from bench.rounds import ROUNDS, Round
 from bench.search.selection import find_rounds
 from faults.errors import UserError

@@ -2,7 +2,7 @@
 
 Each node has a fast writer and fast readers. Their timeout follows the latency, so that they notice a change at once.
 A slow writer, reader and client of the workload have the full timeout, so that their requests outlast a short fault.
-`bench.round_engine.keys` says what the writers write.
+`bench.cluster.round_engine.keys` says what the writers write.
 """
 
 import contextlib
@@ -14,10 +14,10 @@ from typing import NamedTuple
 
 from bench.cluster.backend.protocol import ClientGroup
 from bench.cluster.cluster import Cluster
+from bench.cluster.round_engine.keys import Keys
 from bench.core.case import LoadSize
 from bench.core.operations import TakeSnapshot
 from bench.core.workload import FULL_SPEED, ClientGenerator, OpGenerator, Rate, Workload, until_done
-from bench.round_engine.keys import Keys
 from faults.arguments import converts_method_arguments
 
 WRITES_PER_S = 40

@@ -11,9 +11,9 @@ from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import Literal, NamedTuple
 
+from bench.cluster.round_engine.cluster import RoundCluster
+from bench.cluster.round_engine.context import RoundContext
 from bench.core.timeline import FaultBegan, select
-from bench.round_engine.cluster import RoundCluster
-from bench.round_engine.context import RoundContext
 from faults.kinds import Delay, Strand
 from faults.links import Link
 

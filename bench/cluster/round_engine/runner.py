@@ -19,6 +19,10 @@ from bench.cluster.cluster import Cluster
 from bench.cluster.recovery.checklist import RESTART_OF_ALL
 from bench.cluster.recovery.convergence import differing_views
 from bench.cluster.recovery.phase import RecoveryPhase
+from bench.cluster.round_engine.cluster import RoundCluster
+from bench.cluster.round_engine.context import RoundContext, RoundStats, usual_election_s
+from bench.cluster.round_engine.load import BackgroundClients, Load, Mix
+from bench.cluster.round_engine.modifiers import with_modifier
 from bench.core.case import LoadSize, PlannedRound, Rounds
 from bench.core.errors import (
     FailFastError,
@@ -33,10 +37,6 @@ from bench.core.timeline import DumpReason, RoundEnded, RoundsPlanned, RoundsSto
 from bench.core.user_code.tracebacks import without_pytest
 from bench.core.verdict import Verdict
 from bench.core.workload import Workload
-from bench.round_engine.cluster import RoundCluster
-from bench.round_engine.context import RoundContext, RoundStats, usual_election_s
-from bench.round_engine.load import BackgroundClients, Load, Mix
-from bench.round_engine.modifiers import with_modifier
 from faults.disk.file_syscalls import FileSyscall
 from faults.errors import UserError
 from faults.kinds import Kill

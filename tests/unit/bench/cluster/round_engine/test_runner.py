@@ -10,13 +10,13 @@ from pathlib import Path
 
 import pytest
 
+from bench.cluster.round_engine.runner import RoundRunner
 from bench.core.case import Case, LoadSize
 from bench.core.operations import Outcome
 from bench.core.timeline import FaultBegan, Killed, RecoveryFinished, Started
 from bench.core.verdict import Verdict
 from bench.core.workload import Workload
 from bench.report.terminal import explain
-from bench.round_engine.runner import RoundRunner
 from bench.rounds import ROUNDS
 from bench.runs.checking import recheck
 from bench.runs.runner import Run, run_case

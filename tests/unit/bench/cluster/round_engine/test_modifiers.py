@@ -5,14 +5,14 @@ from pathlib import Path
 
 import pytest
 
+from bench.cluster.round_engine.cluster import RoundCluster
+from bench.cluster.round_engine.context import RoundContext
+from bench.cluster.round_engine.modifiers import MODIFIERS, Modifier
 from bench.core.analysis.periods import fault_periods
 from bench.core.capabilities import NOT_SIMULATED
 from bench.core.case import Case
 from bench.core.verdict import Verdict, Visibility
 from bench.report.terminal import explain
-from bench.round_engine.cluster import RoundCluster
-from bench.round_engine.context import RoundContext
-from bench.round_engine.modifiers import MODIFIERS, Modifier
 from bench.rounds import ROUNDS
 from bench.runs.runner import Run
 from faults.errors import UserError

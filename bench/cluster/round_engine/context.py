@@ -12,12 +12,12 @@ from msgspec.structs import replace
 from bench.cluster.backend.protocol import with_same_role
 from bench.cluster.cluster import Cluster
 from bench.cluster.nemesis import Nemesis
+from bench.cluster.round_engine.cluster import RoundCluster
+from bench.cluster.round_engine.load import Load
 from bench.core.analysis.periods import Period, fault_periods
 from bench.core.analysis.views import disagreements
 from bench.core.case import Case, PlannedRound
 from bench.core.schedule import AnyAction, Schedule
-from bench.round_engine.cluster import RoundCluster
-from bench.round_engine.load import Load
 from faults import cuts
 from faults.arguments import converts_method_arguments
 from faults.disk.file_syscalls import FileSyscall

@@ -9,12 +9,12 @@ from types import ModuleType
 from typing import Any, TypeVar, overload
 
 from bench.cluster.cluster import Cluster
+from bench.cluster.round_engine.context import RoundContext
+from bench.cluster.round_engine.modifiers import Place
+from bench.cluster.round_engine.runner import RoundFunction
 from bench.core.body import ClusterSize
 from bench.core.capabilities import STOPS
 from bench.core.timeline import FaultArmed, FaultBegan
-from bench.round_engine.context import RoundContext
-from bench.round_engine.modifiers import Place
-from bench.round_engine.runner import RoundFunction
 from bench.workloads import check_needs
 from faults.arguments import convert, converts_arguments
 from faults.errors import UserError

@@ -7,11 +7,11 @@ from typing import NamedTuple, TypeVar
 
 from bench.cluster.client import Client
 from bench.cluster.cluster import Cluster
+from bench.cluster.round_engine.load import BackgroundClients
 from bench.core.analysis.periods import after_awake
 from bench.core.errors import WaitTimeoutError
 from bench.core.operations import Operation, Request
 from bench.core.timeline import Logged, select
-from bench.round_engine.load import BackgroundClients
 from faults.arguments import converts_method_arguments
 from faults.kinds import AnyFault, ClockJump, DamagedFile, NodeFault, Target
 from faults.kinds.base import Seconds
