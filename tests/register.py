@@ -5,8 +5,8 @@ from collections.abc import Callable
 from pathlib import Path
 
 from bench.api import CheckResult, Cluster, Settings
+from bench.backends.live.backend import LiveCluster
 from bench.core.timeline import Record, Remark, Status, select
-from bench.live.backend import LiveCluster
 from bench.runs.runner import Run
 from tests.live.clusters import TOYS
 from tests.model.toy import MODES, ToyBackend

@@ -25,7 +25,15 @@ from pathlib import Path
 from types import ModuleType
 from typing import NoReturn
 
-PACKAGES = ("_pytest", "bench.commands", "bench.live", "bench.report", "bench.runs", "bench.simulated", "bench.systems")
+PACKAGES = (
+    "_pytest",
+    "bench.commands",
+    "bench.backends.live",
+    "bench.report",
+    "bench.runs",
+    "bench.simulated",
+    "bench.systems",
+)
 """Their modules are imported in advance. The plugin is not, because pytest would warn that it cannot rewrite it."""
 MODULES = ("pytest", "pdb", "node.__main__")
 

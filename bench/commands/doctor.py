@@ -10,10 +10,10 @@ from rich.markup import escape
 from rich.table import Table
 
 from bench import PROGRAM
+from bench.backends.live.monitoring.prometheus import find_prometheus
 from bench.commands.common.options import refuse, system_option, timeout_scale_option
 from bench.control import registry
 from bench.core.timeline import NoPacketDrops
-from bench.live.monitoring.prometheus import find_prometheus
 from bench.report.console import console
 from bench.runs.folders import runs_folder
 from bench.runs.manifest import code_digest

@@ -8,13 +8,13 @@ from pathlib import Path
 import click
 
 from bench import PROGRAM
+from bench.backends.live.log import parse_line
 from bench.commands.common.options import cluster_command, refuse
 from bench.control import registry
 from bench.control.client import find, send_command
 from bench.core.evidence import Evidence
 from bench.core.text import phrases
 from bench.core.text.events import of_faults
-from bench.live.log import parse_line
 from bench.runs import store
 from bench.runs.folders import runs_path
 from faults.errors import UserError, printable, require_known

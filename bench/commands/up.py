@@ -20,6 +20,9 @@ import psutil
 from rich.console import Console
 
 from bench import PROGRAM
+from bench.backends.live.backend import LiveCluster
+from bench.backends.live.capabilities import why_no_prometheus
+from bench.backends.live.monitoring.files import MAX_SPEEDUP
 from bench.commands.common.options import (
     cluster_command,
     disk_option,
@@ -35,9 +38,6 @@ from bench.control.command_log import ExternalCommands, record_last_state
 from bench.control.lifecycle import FIRST_WRITE_KEY, setup_problems, start_detached
 from bench.control.registry import name_suffix
 from bench.core.case import Settings, format_duration
-from bench.live.backend import LiveCluster
-from bench.live.capabilities import why_no_prometheus
-from bench.live.monitoring.files import MAX_SPEEDUP
 from bench.report.console import cluster_table, console, print_last, print_lines, watch, write_report
 from bench.report.terminal import interactive_result, storage_summary
 from bench.runs import interactive, store

@@ -8,12 +8,12 @@ from collections.abc import Iterable, Iterator, Mapping
 
 from msgspec.structs import replace
 
+from bench.backends.live.backend import LiveCluster
 from bench.cluster.cluster import Cluster
 from bench.core.operations import AdminRequest, Invoke, Join, Leave, Request, Transfer
 from bench.core.status import elected_leader, have_converged
 from bench.core.steps import Administer, Command, Send
 from bench.core.timeline import UserCommand
-from bench.live.backend import LiveCluster
 from bench.systems.protocol import NodePlan
 
 ADDRESS_OR_PORT = re.compile(r"(?<![\w.])(?:\d+\.\d+\.\d+\.\d+:)?\d+(?![\w.])")

@@ -7,6 +7,7 @@ from typing import Annotated, Any, Literal
 
 import msgspec
 
+from bench.backends.live.backend import LiveCluster
 from bench.cluster.backend.injector import Resolve
 from bench.cluster.backend.shards import shard_leaders
 from bench.control import handover
@@ -20,7 +21,6 @@ from bench.core.status import NodeStatus, leader_among, members_of
 from bench.core.text import phrases
 from bench.core.text.phrases import describe_blockers
 from bench.core.timeline import DumpReason, FaultEnded, FileDamaged, StacksDumped, Triggered, UnsyncedDataLost, select
-from bench.live.backend import LiveCluster
 from bench.report.link_matrix import groups_of, link_label
 from bench.report.stacks import stack_lines
 from bench.systems.spec import SystemSpec

@@ -13,7 +13,7 @@ from bench.core.text.events import of_timeline
 from bench.core.timeline import FaultBegan, Record, Timeline
 
 LINE = re.compile(r"(\S+) +(\d+\.\d+) ([A-Z]+) +\S+: (.*)")
-"""The first line of a `bench.live.log` record: node, time, level, message."""
+"""The first line of a `bench.backends.live.log` record: node, time, level, message."""
 DEFAULT_LEVEL = "INFO"
 """The level that an event's message leaves out."""
 MAX_EVENTS = 300

@@ -8,13 +8,13 @@ from collections.abc import Callable, Iterator
 from typing import TYPE_CHECKING
 
 from bench import PROGRAM
+from bench.backends.live.backend import LiveCluster
+from bench.backends.live.node import LiveNode
 from bench.cluster.cluster import Cluster
 from bench.control import registry
 from bench.control.registry import DEFAULT_NAME, name_suffix
 from bench.core.timeline import DumpReason
 from bench.core.verdict import CheckResult, Verdict
-from bench.live.backend import LiveCluster
-from bench.live.node import LiveNode
 from bench.report import terminal
 from bench.report.console import cluster_table, console, print_last, print_lines, write_report
 from bench.report.stacks import stuck_nodes

@@ -6,11 +6,11 @@ from collections.abc import Iterator, Sequence
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from bench.backends.live.waiting import wait_until
 from bench.control import registry
 from bench.control.client import send_command
 from bench.core.errors import WaitTimeoutError
 from bench.core.timeline import Bypassed, NoPacketDrops, select
-from bench.live.waiting import wait_until
 from bench.runs import store
 from bench.runs.manifest import RunKind
 from bench.runs.store import RunState
@@ -18,7 +18,7 @@ from faults.errors import UserError
 from faults.unpatched import time
 
 if TYPE_CHECKING:
-    from bench.live.backend import LiveCluster
+    from bench.backends.live.backend import LiveCluster
 
 FIRST_WRITE_KEY = "bench-first"
 REPLICATION_DEADLINE_S = 5.0

@@ -12,6 +12,7 @@ from functools import partial
 
 from flask import Blueprint
 
+from bench.backends.live.backend import LiveCluster
 from bench.control import registry
 from bench.control.api import ControlServer, control_app
 from bench.control.command_log import recording_commands
@@ -20,7 +21,6 @@ from bench.control.dashboard.pages import cluster_blueprint, shared
 from bench.control.dashboard.recent import WINDOW_S, RecentActivity
 from bench.control.dashboard.violations import RunningChecks
 from bench.core.timeline import DumpReason
-from bench.live.backend import LiveCluster
 from faults.unpatched import time
 
 STATUS_TTL_S = 0.4

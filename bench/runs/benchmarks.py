@@ -10,10 +10,10 @@ from dataclasses import replace
 from pathlib import Path
 from typing import NamedTuple
 
+from bench.backends.live.backend import LiveCluster
 from bench.core.evidence import TraceRecord
 from bench.core.operations import Operation
 from bench.core.workload import OpGenerator, Rate
-from bench.live.backend import LiveCluster
 from bench.runs.manifest import RunKind
 from bench.runs.runner import open_run
 from bench.runs.specs import Requirements, spec_of

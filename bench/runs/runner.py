@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from bench import PROGRAM
+from bench.backends.live.backend import LiveCluster
 from bench.checkers.client_errors import unless_client_error
 from bench.checkers.fault_coverage import coverage_of
 from bench.checkers.notes import with_notes
@@ -47,7 +48,6 @@ from bench.core.verdict import (
     count_waivers,
     first_violation,
 )
-from bench.live.backend import LiveCluster
 from bench.runs import checking, store
 from bench.runs.checking import OUTCOME
 from bench.runs.outcomes import FAILED_WAIT, NEVER_SERVED, STOPPED, TIME_LIMIT, Phase, classify, timeout_fails_test

@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, Annotated, Literal, Protocol
 import msgspec
 from msgspec import Meta
 
+from bench.backends.live.capabilities import why_unsupported_here
 from bench.checkers.fault_coverage import some_fault_hit
 from bench.cluster.cluster import Cluster
 from bench.cluster.nemesis import Nemesis
@@ -24,7 +25,6 @@ from bench.core.steps import Steps, Wait
 from bench.core.verdict import Check, CheckResult, Verdict, Visibility
 from bench.core.violation import Precondition
 from bench.core.workload import Workload
-from bench.live.capabilities import why_unsupported_here
 from bench.rounds import Round
 from bench.runs import checking
 from bench.runs.check_table import AnyCheck

@@ -6,10 +6,10 @@ import random
 from collections.abc import Collection, Iterable, Sequence
 from typing import Any, NamedTuple
 
+from bench.backends.live.capabilities import unsupported_here, why_unsupported_here
 from bench.cluster.round_engine.modifiers import MODIFIERS
 from bench.core.case import Case, LoadSize, NodeSettings, Rounds, Settings
 from bench.core.verdict import Visibility
-from bench.live.capabilities import unsupported_here, why_unsupported_here
 from bench.rounds import Round
 from bench.runs.round_files import check_unsupported
 from bench.search.order import plan_rounds

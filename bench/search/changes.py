@@ -8,9 +8,9 @@ from statistics import median_low
 from typing import NamedTuple
 
 from bench import PROGRAM
+from bench.backends.live.capabilities import why_unsupported_here
 from bench.core.capabilities import NOT_LIVE
 from bench.core.timeline import RoundEnded
-from bench.live.capabilities import why_unsupported_here
 from bench.rounds import ROUNDS, Round
 from bench.rounds.observations import GETS_SNAPSHOT
 from bench.search.selection import faults_of

@@ -9,8 +9,8 @@ from concurrent.futures import wait
 from dataclasses import dataclass, replace
 from pathlib import Path
 
+from bench.backends.live.capabilities import unsupported_here
 from bench.core.case import Case
-from bench.live.capabilities import unsupported_here
 from bench.runs import store
 from bench.search.case_result import CaseResult
 from bench.search.case_runner import CaseRunner

@@ -1,6 +1,6 @@
 """The interfaces between the bench and a system under test.
 
-A `SystemDefinition` has what is known without a cluster. `bench.live` starts and queries nodes only through a `System`.
+A `SystemDefinition` has what is known without a cluster. `bench.backends.live` starts and queries nodes only through a `System`.
 Each has two implementations: one for the bundled node, and one for system configs (docs/guides/your-database.md).
 """
 
@@ -45,7 +45,7 @@ class NodePlan:
     proxy: Address
     """The address of the client link for the bench's own clients."""
     external: Address
-    """The address of the client link for all other clients, which users see (`bench.live.external_clients`)."""
+    """The address of the client link for all other clients, which users see (`bench.backends.live.external_clients`)."""
     peer: Address
     folder: Path
     trace: Path

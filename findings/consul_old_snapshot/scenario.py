@@ -8,7 +8,7 @@ import contextlib
 import pytest
 import requests
 
-from bench.live.backend import LiveCluster
+from bench.backends.live.backend import LiveCluster
 from raft_bench.api import WaitTimeoutError
 
 

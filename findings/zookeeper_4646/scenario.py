@@ -5,8 +5,8 @@ A follower acknowledges a new leader before it has persisted the entries that it
 
 import pytest
 
+from bench.backends.live.backend import LiveCluster
 from bench.checkers.calls import violation
-from bench.live.backend import LiveCluster
 from raft_bench.api import CheckResult, Evidence, Get, SlowDisk, Verdict
 
 

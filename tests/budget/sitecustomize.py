@@ -12,7 +12,7 @@ LOG_VARIABLE = "BENCH_TESTS_STARTS"
 TEST_VARIABLE = "PYTEST_CURRENT_TEST"
 """Pytest sets it during a test. The workers start without it, so their number does not change the counts."""
 FOLDER = os.path.dirname(__file__)
-BACKEND = "bench.live.backend"
+BACKEND = "bench.backends.live.backend"
 
 
 def record(kind: str) -> None:
@@ -49,7 +49,7 @@ class ImportWatcher:
             record(INTERPRETERS)
         if name != BACKEND:
             return None
-        spec = PathFinder.find_spec(name, sys.modules["bench.live"].__path__)
+        spec = PathFinder.find_spec(name, sys.modules["bench.backends.live"].__path__)
         if spec and spec.origin:
             spec.loader = BackendLoader(name, spec.origin)
         return spec

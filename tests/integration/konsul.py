@@ -7,7 +7,7 @@ import requests
 from prometheus_client.parser import text_string_to_metric_families
 
 from bench.api import Cluster
-from bench.live.backend import LiveCluster
+from bench.backends.live.backend import LiveCluster
 
 IS_LEADER = "konsul_raft_is_leader"
 LEADER_CHANGES = "konsul_raft_leader_changes_total"

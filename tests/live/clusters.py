@@ -14,10 +14,10 @@ from types import SimpleNamespace
 import psutil
 import pytest
 
+from bench.backends.live.backend import LiveCluster
+from bench.backends.live.waiting import wait_until
 from bench.core.case import Plan
 from bench.core.errors import WaitTimeoutError
-from bench.live.backend import LiveCluster
-from bench.live.waiting import wait_until
 from bench.runs import store
 from bench.runs.manifest import Manifest, RunKind
 from faults.processes.private_multiprocessing import CONTEXT
@@ -64,7 +64,7 @@ def time_out_when(is_stuck: Callable[[], object], monkeypatch: pytest.MonkeyPatc
     def awake_s() -> float:
         return time.monotonic() + (next(skips_s) if is_stuck() else 0)
 
-    monkeypatch.setattr("bench.live.waiting.stalls", SimpleNamespace(awake_s=awake_s))
+    monkeypatch.setattr("bench.backends.live.waiting.stalls", SimpleNamespace(awake_s=awake_s))
 
 
 def has_exited(pid: int) -> bool:

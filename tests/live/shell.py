@@ -11,8 +11,8 @@ from typing import Any
 
 import requests
 
-from bench.live.ports import Ports
-from bench.live.waiting import wait_until
+from bench.backends.live.ports import Ports
+from bench.backends.live.waiting import wait_until
 from tests import forked
 
 DEADLINE_S = 30.0

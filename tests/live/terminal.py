@@ -14,8 +14,8 @@ from typing import Any
 import psutil
 from click.testing import CliRunner
 
+from bench.backends.live.waiting import wait_until
 from bench.commands.main import cli
-from bench.live.waiting import wait_until
 from bench.runs.store import StoredRun, read
 from tests import forked
 from tests.docs import ROOT

@@ -73,7 +73,7 @@ def test_refusal(cluster):
 """
 KILL_A_SUPERVISOR = """
 import psutil, signal
-from bench.live.waiting import wait_until
+from bench.backends.live.waiting import wait_until
 from faults.host import host
 from faults.processes.managed import launch
 

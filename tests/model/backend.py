@@ -9,6 +9,10 @@ from typing import Any, TypeVar
 import pytest
 from msgspec.structs import replace
 
+from bench.backends.live.external_clients import ExternalClients
+from bench.backends.live.joins import JoinManager
+from bench.backends.live.log import ErrorScanner
+from bench.backends.live.statuses import MAX_PAUSE_S, StatusLog
 from bench.cluster.backend.injector import Injector, OnError
 from bench.cluster.backend.protocol import (
     Backend,
@@ -29,10 +33,6 @@ from bench.core.operations import Operation, Outcome, Request, Response
 from bench.core.status import DEFAULT_KEY, UNKNOWN_ROLE, NodeStatus, to_record
 from bench.core.timeline import BenchStalled, Exited, Killed, Ready, ShutDown, Started, StartSuppressed
 from bench.core.workload import ClientState, Rate
-from bench.live.external_clients import ExternalClients
-from bench.live.joins import JoinManager
-from bench.live.log import ErrorScanner
-from bench.live.statuses import MAX_PAUSE_S, StatusLog
 from bench.runs import runner
 from bench.simulated.clients import SimulatedClientGroup
 from bench.simulated.engine import Engine

@@ -1,4 +1,4 @@
-"""Hosts behind the bench's proxies, wired as in `bench.live`."""
+"""Hosts behind the bench's proxies, wired as in `bench.backends.live`."""
 
 import contextlib
 import threading
@@ -6,8 +6,8 @@ from collections.abc import Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
-from bench.live.ports import Ports
-from bench.live.watchdog import POLL_S
+from bench.backends.live.ports import Ports
+from bench.backends.live.watchdog import POLL_S
 from faults.links import Address, Link, LinkState, Mode, Route
 from faults.network.proxies import ToxiproxyNetwork
 from faults.network.toxiproxy import servers_by_source

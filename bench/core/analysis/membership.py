@@ -119,7 +119,7 @@ class Membership(dict[str, MemberState]):
         return is_undone or is_confirmed or self.get(node) is not MemberState.MEMBER
 
     def _is_removed_before_joins(self, node: str) -> bool:
-        """Return whether a join of the node begins with its removal (`bench.live.joins`)."""
+        """Return whether a join of the node begins with its removal (`bench.backends.live.joins`)."""
         return any(record.node == node for record in select(self._timeline, StartSuppressed))
 
     def _member_state(self, node: str, *, is_held_back: bool) -> MemberState:

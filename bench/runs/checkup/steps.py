@@ -6,6 +6,8 @@ from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
+from bench.backends.live.backend import LiveCluster
+from bench.backends.live.log import LAST_LINES
 from bench.cluster.recovery.phase import RecoveryMode, RecoveryPhase
 from bench.core.case import Case
 from bench.core.coverage import Coverage
@@ -16,8 +18,6 @@ from bench.core.steps import Restart, StartClients, Step, Steps, StopClients, Wa
 from bench.core.text.phrases import without_middle
 from bench.core.timeline import Record, Remark, UntrackedSyscall, select
 from bench.core.verdict import CheckResult, Verdict, by_precedence, distinct_violations, first_violation, signature
-from bench.live.backend import LiveCluster
-from bench.live.log import LAST_LINES
 from bench.runs import checking, store
 from bench.runs.check_table import AnyCheck
 from bench.runs.checkup.keys import KeyProbe

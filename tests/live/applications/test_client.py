@@ -11,7 +11,7 @@ import pytest
 import requests
 
 from bench.api import CLIENT, Cluster, Link, Mode, Settings, Verdict, cuts
-from bench.live.backend import LiveCluster
+from bench.backends.live.backend import LiveCluster
 from bench.report.terminal import explain
 from bench.runs.runner import Run
 from faults.errors import UserError

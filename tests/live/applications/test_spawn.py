@@ -10,8 +10,8 @@ import psutil
 import pytest
 
 from bench.api import CLIENT, Cluster, Link, Process, Settings, SlowDisk, Verdict, WaitTimeoutError, cuts
+from bench.backends.live.backend import LiveCluster
 from bench.core.timeline import Started, select
-from bench.live.backend import LiveCluster
 from bench.report.brief import brief
 from bench.report.run_view import view_of
 from bench.report.terminal import explain

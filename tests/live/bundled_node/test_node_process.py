@@ -9,7 +9,7 @@ from contextlib import ExitStack
 import pytest
 import requests
 
-from bench.live.waiting import wait_until
+from bench.backends.live.waiting import wait_until
 from faults.processes.managed import DEFAULT_OPEN_FILES, allow_open_files
 from tests import forked
 from tests.live.clusters import under_one_leader

@@ -15,7 +15,7 @@ from typing import Any
 import pytest
 import requests
 
-from bench.live.waiting import wait_until
+from bench.backends.live.waiting import wait_until
 from tests.live.clusters import under_one_leader
 from tests.live.shell import Cluster, Shell
 

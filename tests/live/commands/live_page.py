@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 from typing import TYPE_CHECKING
 
-from bench.live.waiting import wait_until
+from bench.backends.live.waiting import wait_until
 
 if TYPE_CHECKING:
     from selenium.webdriver import Chrome

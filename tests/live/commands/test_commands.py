@@ -12,8 +12,8 @@ from typing import Any
 import pytest
 import requests
 
+from bench.backends.live.waiting import wait_until
 from bench.core.operations import Outcome
-from bench.live.waiting import wait_until
 from bench.workloads.key_value.requests import Put
 from tests.live.clusters import under_one_leader
 from tests.live.terminal import Terminal, terminal_in

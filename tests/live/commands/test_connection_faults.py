@@ -6,9 +6,9 @@ import socket
 import pytest
 import requests
 
+from bench.backends.live.waiting import wait_until
 from bench.control.client import find
 from bench.core.timeline import FaultBegan
-from bench.live.waiting import wait_until
 from bench.runs import store
 from faults.links import Address
 from tests.live.clusters import TOYS, has_exited

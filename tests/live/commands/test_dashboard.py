@@ -15,8 +15,8 @@ from selenium.webdriver.common.by import By
 from selenium.webdriver.remote.webelement import WebElement
 from selenium.webdriver.support.select import Select
 
+from bench.backends.live.waiting import wait_until
 from bench.control.client import find, send_command
-from bench.live.waiting import wait_until
 from tests.live.browser import errors
 from tests.live.commands.live_page import Page, link
 from tests.live.terminal import Terminal, terminal_in

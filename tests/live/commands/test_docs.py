@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.live.waiting import wait_until
+from bench.backends.live.waiting import wait_until
 from tests.docs import PAGES, ROOT, apply_diff, commands, missing_lines, outline, pages_with, write_files
 from tests.forked import run_pytest
 from tests.live.clusters import TOYS

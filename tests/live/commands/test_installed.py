@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.live.waiting import wait_until
+from bench.backends.live.waiting import wait_until
 from bench.runs.manifest import code_digest
 from bench.scenarios.known_bugs import THIRD_PARTY_BUGS
 from tests.docs import ROOT, write_files

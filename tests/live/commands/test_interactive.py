@@ -12,8 +12,8 @@ from typing import TYPE_CHECKING
 import pytest
 import requests
 
+from bench.backends.live.waiting import wait_until
 from bench.control.client import find
-from bench.live.waiting import wait_until
 from tests.docs import PAGES, outline
 from tests.live.commands.live_page import Page
 from tests.live.databases import require

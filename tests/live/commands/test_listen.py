@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 import requests
 
-from bench.live.ports import Ports
+from bench.backends.live.ports import Ports
 from tests.docs import ROOT
 from tests.live.terminal import Terminal, terminal_in
 from tests.marks import require_program

@@ -17,11 +17,11 @@ import psutil
 import pytest
 import requests
 
-from bench.live.backend import LiveCluster
-from bench.live.monitoring.files import CONFIGURATION, FILES, faster, write_configuration
-from bench.live.monitoring.prometheus import Prometheus, find_prometheus
-from bench.live.ports import Ports
-from bench.live.waiting import wait_until
+from bench.backends.live.backend import LiveCluster
+from bench.backends.live.monitoring.files import CONFIGURATION, FILES, faster, write_configuration
+from bench.backends.live.monitoring.prometheus import Prometheus, find_prometheus
+from bench.backends.live.ports import Ports
+from bench.backends.live.waiting import wait_until
 from faults.errors import UserError
 from faults.links import CLIENT, Address, Link
 from tests.docs import ROOT

@@ -11,8 +11,8 @@ from typing import TYPE_CHECKING, Any
 import psutil
 import pytest
 
+from bench.backends.live.waiting import wait_until
 from bench.control.client import find
-from bench.live.waiting import wait_until
 from faults.processes.managed import is_alive
 from tests.forked import run_pytest
 from tests.live.browser import errors

@@ -14,10 +14,10 @@ import psutil
 import pytest
 import requests
 
+from bench.backends.live.ports import Ports
+from bench.backends.live.waiting import wait_until
 from bench.core.operations import Outcome
 from bench.core.timeline import Killed
-from bench.live.ports import Ports
-from bench.live.waiting import wait_until
 from bench.runs.store import RunState
 from bench.workloads.key_value.requests import Put
 from faults.errors import UserError

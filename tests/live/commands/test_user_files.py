@@ -7,9 +7,9 @@ import signal
 import psutil
 import pytest
 
+from bench.backends.live.waiting import wait_until
 from bench.core.timeline import FaultEnded, Killed, LinksUsed, Overloaded, ScenarioEnded, Status, ViewsPolled, select
 from bench.core.verdict import Verdict
-from bench.live.waiting import wait_until
 from bench.runs import store
 from bench.runs.checking import recheck
 from bench.runs.store import RunState, StoredRun

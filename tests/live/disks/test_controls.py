@@ -11,11 +11,11 @@ from typing import NamedTuple
 import psutil
 import pytest
 
+from bench.backends.live.backend import LiveCluster
+from bench.backends.live.waiting import wait_until
 from bench.cluster.cluster import Cluster
 from bench.cluster.recovery.phase import RecoveryMode
 from bench.core.verdict import Verdict
-from bench.live.backend import LiveCluster
-from bench.live.waiting import wait_until
 from bench.report.terminal import explain
 from bench.runs.runner import Run
 from bench.workloads.key_value.requests import Put
@@ -183,7 +183,7 @@ def run_control(control: Control, folder: Path, *, has_bug: bool) -> Run:
 def test_the_fault_finds_its_bug(name: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     control = CONTROLS[name]
     if control.bug == "stop_hangs":
-        monkeypatch.setattr("bench.live.node.STOP_DEADLINE_S", 0.1)
+        monkeypatch.setattr("bench.backends.live.node.STOP_DEADLINE_S", 0.1)
     run = run_control(control, tmp_path, has_bug=True)
     assert run.verdict is control.verdict, explain(run.stored)
     assert control.symptom in "\n".join((run.decisive.reason, *run.decisive.notes))

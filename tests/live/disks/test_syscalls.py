@@ -15,8 +15,8 @@ from typing import Any
 import psutil
 import pytest
 
-from bench.live.ports import Ports
-from bench.live.waiting import wait_until
+from bench.backends.live.ports import Ports
+from bench.backends.live.waiting import wait_until
 from faults.disk.data_loss import DataLoss
 from faults.disk.power_loss import SyncTracker
 from faults.links import Address, Link, LinkState, Mode, Route

@@ -9,7 +9,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.live.bypasses import Bypass, Bypasses
+from bench.backends.live.bypasses import Bypass, Bypasses
 from faults.links import Link
 from faults.processes.managed import launch_program
 from faults.syscalls.interceptor import SyscallInterceptor

@@ -24,14 +24,14 @@ import psutil
 import pytest
 import requests
 
+from bench.backends.live.links import LiveLinks
+from bench.backends.live.ports import Ports
+from bench.backends.live.toxiproxy_api import ToxiproxyApi
+from bench.backends.live.waiting import wait_until
 from bench.cluster.backend.injector import Injector
 from bench.cluster.backend.protocol import Backend
 from bench.cluster.network import Network
 from bench.core.timeline import BenchFailed, FaultBegan, FaultEnded, Record, Timeline
-from bench.live.links import LiveLinks
-from bench.live.ports import Ports
-from bench.live.toxiproxy_api import ToxiproxyApi
-from bench.live.waiting import wait_until
 from faults.kinds import Bandwidth, Cut, Delay, Toxic
 from faults.kinds.mechanisms import Hits
 from faults.links import Address, Link, LinkProxy, LinkState, Mode, Route

@@ -9,6 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from bench.backends.live.backend import LiveCluster
+from bench.backends.live.waiting import wait_until
 from bench.checkers.fault_coverage import faults_hit
 from bench.control.commands import Commands
 from bench.core.case import Plan
@@ -16,8 +18,6 @@ from bench.core.evidence import Evidence
 from bench.core.operations import Join, Outcome
 from bench.core.timeline import Bypassed, FaultEnded, LinksUsed, select
 from bench.core.verdict import CheckResult, Verdict
-from bench.live.backend import LiveCluster
-from bench.live.waiting import wait_until
 from bench.systems.konsul import KonsulSystem
 from bench.systems.module import NodeProcess
 from bench.systems.protocol import NodePlan

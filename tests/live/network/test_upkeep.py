@@ -13,7 +13,7 @@ from unittest import mock
 
 import pytest
 
-from bench.live.waiting import wait_until
+from bench.backends.live.waiting import wait_until
 from faults.links import UP, Link, LinkState, Mode, PortCut
 from faults.network import backlogs
 from faults.network.child_sockets import borrow_sockets, why_no_packet_drops

@@ -15,6 +15,7 @@ import psutil
 import pytest
 
 from bench.api import SlowDisk
+from bench.backends.live.backend import LiveCluster
 from bench.checkers.crashes import no_node_crashes
 from bench.checkers.fault_coverage import no_bench_failure
 from bench.core.case import Plan
@@ -29,7 +30,6 @@ from bench.core.operations import Operation, Outcome
 from bench.core.timeline import BenchFailed, Exited, select
 from bench.core.verdict import Verdict
 from bench.core.workload import OpGenerator
-from bench.live.backend import LiveCluster
 from bench.workloads.key_value.generators import distinct_writes
 from bench.workloads.key_value.requests import Get, Put
 from faults.kinds import ClockDrift, FailedFsync, FullDisk, Kill, Pause

@@ -1,4 +1,4 @@
-"""The parts of `bench.live`, each without a cluster: one process or none, and no `LiveBackend`."""
+"""The parts of `bench.backends.live`, each without a cluster: one process or none, and no `LiveBackend`."""
 
 from __future__ import annotations
 
@@ -10,20 +10,20 @@ from unittest.mock import MagicMock
 
 import pytest
 
+from bench.backends.live.disks import LiveDisks
+from bench.backends.live.external_clients import ExternalClients
+from bench.backends.live.joins import JoinManager
+from bench.backends.live.links import LiveLinks
+from bench.backends.live.node import LiveNode
+from bench.backends.live.ports import Ports
+from bench.backends.live.processes import MAX_RESTARTS, LiveProcesses
+from bench.backends.live.triggers import Triggers
+from bench.backends.live.waiting import wait_until
 from bench.cluster.backend.protocol import Watch
 from bench.cluster.backend.state import ClusterState, Lifecycle
 from bench.core.errors import NodeCrashedError
 from bench.core.history import History
 from bench.core.timeline import Exited, FileDamaged, Killed, Started, Timeline, Triggered, select
-from bench.live.disks import LiveDisks
-from bench.live.external_clients import ExternalClients
-from bench.live.joins import JoinManager
-from bench.live.links import LiveLinks
-from bench.live.node import LiveNode
-from bench.live.ports import Ports
-from bench.live.processes import MAX_RESTARTS, LiveProcesses
-from bench.live.triggers import Triggers
-from bench.live.waiting import wait_until
 from bench.systems.protocol import NodePlan
 from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
 from bench.systems.wire.http_api import HttpApi

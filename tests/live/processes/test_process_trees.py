@@ -14,9 +14,9 @@ from pathlib import Path
 import psutil
 import pytest
 
+from bench.backends.live.bypasses import Bypasses
+from bench.backends.live.waiting import wait_until
 from bench.core.timeline import ShutDown, select
-from bench.live.bypasses import Bypasses
-from bench.live.waiting import wait_until
 from bench.systems.spec import SystemSpec
 from faults.kinds import Kill, Shutdown
 from faults.links import Address, Link, Route

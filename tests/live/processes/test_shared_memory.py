@@ -13,7 +13,7 @@ from pathlib import Path
 
 import pytest
 
-from bench.live.waiting import wait_until
+from bench.backends.live.waiting import wait_until
 from faults.processes.managed import ManagedProcess, launch_program
 from faults.processes.shared_memory import FOLDER, IPC_RMID
 from tests.docs import ROOT

@@ -14,6 +14,8 @@ from pathlib import Path
 import psutil
 import pytest
 
+from bench.backends.live.backend import LiveCluster
+from bench.backends.live.waiting import wait_until
 from bench.core.case import Settings
 from bench.core.errors import (
     NoSuchNodeError,
@@ -22,8 +24,6 @@ from bench.core.errors import (
 from bench.core.operations import Outcome
 from bench.core.timeline import FaultBegan, FaultEnded, Killed, ShutDown, UnsyncedDataLost, select
 from bench.core.verdict import Verdict
-from bench.live.backend import LiveCluster
-from bench.live.waiting import wait_until
 from bench.workloads.key_value.durability import acknowledged_writes_survive
 from bench.workloads.key_value.requests import Freshness, Get
 from faults.kinds import Kill, Pause

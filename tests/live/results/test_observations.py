@@ -10,9 +10,9 @@ from pathlib import Path
 
 import pytest
 
+from bench.backends.live.backend import LiveCluster
+from bench.backends.live.waiting import wait_until
 from bench.cluster.cluster import Cluster
-from bench.live.backend import LiveCluster
-from bench.live.waiting import wait_until
 from bench.report.terminal import explain
 from tests.live.disks.store import graceful_stop, run_store
 

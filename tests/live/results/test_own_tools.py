@@ -9,12 +9,12 @@ from pathlib import Path
 import pytest
 import requests
 
+from bench.backends.live.backend import LiveCluster
+from bench.backends.live.waiting import wait_until
 from bench.cluster.cluster import Cluster
 from bench.core.analysis.periods import fault_periods
 from bench.core.timeline import Signalled, Started
 from bench.core.verdict import Verdict
-from bench.live.backend import LiveCluster
-from bench.live.waiting import wait_until
 from bench.report.terminal import explain
 from bench.runs.runner import Run
 from tests.live.databases import require

@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
+from bench.backends.live.waiting import wait_until
 from bench.cluster.cluster import Cluster
 from bench.commands.main import cli
 from bench.core.case import Case, PlannedRound, Rounds
@@ -22,7 +23,6 @@ from bench.core.timeline import (
     select,
 )
 from bench.core.verdict import Verdict
-from bench.live.waiting import wait_until
 from bench.report.terminal import explain
 from bench.runs.runner import run_case
 from bench.scenarios import test_basics

@@ -14,9 +14,9 @@ from pathlib import Path
 import psutil
 import pytest
 
+from bench.backends.live.ports import Ports
+from bench.backends.live.waiting import wait_until
 from bench.core.verdict import Verdict
-from bench.live.ports import Ports
-from bench.live.waiting import wait_until
 from bench.runs import store
 from bench.runs.manifest import ROOT, SOURCES
 from bench.runs.round_files import known_rounds

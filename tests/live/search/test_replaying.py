@@ -13,9 +13,9 @@ from pathlib import Path
 import psutil
 import pytest
 
+from bench.backends.live.waiting import wait_until
 from bench.core.case import Case, LoadSize, PlannedRound, Rounds, Settings
 from bench.core.timeline import RecoveryFinished, StallOutcome
-from bench.live.waiting import wait_until
 from bench.runs import case_file, store
 from tests import forked
 from tests.docs import ROOT

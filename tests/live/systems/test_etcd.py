@@ -9,6 +9,8 @@ from typing import Any
 
 import pytest
 
+from bench.backends.live.backend import LiveCluster
+from bench.backends.live.waiting import wait_until
 from bench.cluster.cluster import Cluster
 from bench.control.commands import Commands
 from bench.core.case import Case, Settings
@@ -16,8 +18,6 @@ from bench.core.operations import Outcome
 from bench.core.schedule import AnyAction, Clients, Schedule
 from bench.core.timeline import StateDigest, select
 from bench.core.verdict import Verdict
-from bench.live.backend import LiveCluster
-from bench.live.waiting import wait_until
 from bench.report.terminal import explain
 from bench.runs.runner import run_case
 from bench.scenarios import test_basics

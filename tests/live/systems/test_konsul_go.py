@@ -8,10 +8,10 @@ from pathlib import Path
 import pytest
 
 from bench.api import Mode
+from bench.backends.live.backend import LiveCluster
 from bench.cluster.cluster import Cluster
 from bench.core.operations import Outcome
 from bench.core.verdict import Verdict
-from bench.live.backend import LiveCluster
 from bench.report.terminal import explain
 from bench.scenarios import test_basics
 from bench.systems.spec import SystemSpec

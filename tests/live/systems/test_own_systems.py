@@ -161,7 +161,7 @@ def web_servers(folder: Path, line_7: str = "") -> str:
 
 
 def test_files_and_actions_of_a_config(tmp_path: Path, toxiproxy: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("bench.live.node.STOP_DEADLINE_S", 2)  # The action `stop` does not end the node.
+    monkeypatch.setattr("bench.backends.live.node.STOP_DEADLINE_S", 2)  # The action `stop` does not end the node.
     planned = plan(2, system=web_servers(tmp_path))
     with unopened(planned, tmp_path / "runs", toxiproxy) as found, found:
         n1, n2 = (found.backend.processes[node].plan.data for node in found.nodes)
@@ -307,7 +307,7 @@ def test_nothing_starts_without_the_syscall_interceptor(
 
 
 def test_a_node_that_ignores_sigterm_is_killed(here: Path, toxiproxy: Path, monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("bench.live.node.STOP_DEADLINE_S", 0.1)
+    monkeypatch.setattr("bench.backends.live.node.STOP_DEADLINE_S", 0.1)
     planned = plan(1, system=str(SystemSpec.of_command("sh stubborn.sh", "up")))
     with unopened(planned, here, toxiproxy) as found, found:
         assert left_behind(), "the search for processes misses a running node"

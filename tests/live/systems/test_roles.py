@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
+from bench.backends.live.backend import LiveCluster
 from bench.cluster.cluster import Cluster
 from bench.cluster.recovery.convergence import differing_views
 from bench.core.analysis import views
 from bench.core.verdict import Verdict
-from bench.live.backend import LiveCluster
 from bench.report.terminal import explain
 from bench.systems.spec import SystemSpec
 from faults.errors import UserError

@@ -11,8 +11,8 @@ from pathlib import Path
 
 import pytest
 
+from bench.backends.live.backend import LiveCluster
 from bench.core.errors import DidNotStartError, WaitTimeoutError
-from bench.live.backend import LiveCluster
 from bench.systems.spec import SystemSpec
 from faults.errors import UserError
 from faults.install.download import find_server

@@ -10,11 +10,11 @@ from pathlib import Path
 import pytest
 
 from bench.api import CLIENT, Link
+from bench.backends.live.backend import LiveCluster
 from bench.cluster.cluster import Cluster
 from bench.control.commands import Commands
 from bench.core.timeline import Bypassed, Status, select
 from bench.core.verdict import Verdict
-from bench.live.backend import LiveCluster
 from bench.report.terminal import explain
 from bench.runs.runner import Run
 from bench.scenarios import test_basics

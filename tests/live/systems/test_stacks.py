@@ -10,8 +10,8 @@ from pathlib import Path
 import psutil
 import pytest
 
+from bench.backends.live.waiting import wait_until
 from bench.core.timeline import Stack
-from bench.live.waiting import wait_until
 from bench.systems.stacks.hook_files import with_hooks
 from bench.systems.stacks.python import SIGNAL_OFFSET
 from bench.systems.stacks.runtimes import attach_commands, threads_of

@@ -6,11 +6,11 @@ import pytest
 from click.testing import CliRunner
 
 from bench.api import Cluster, Settings
+from bench.backends.live.backend import LiveCluster
 from bench.commands.main import cli
 from bench.control.commands import Commands
 from bench.core.case import Case, PlannedRound, Rounds
 from bench.core.verdict import Verdict
-from bench.live.backend import LiveCluster
 from bench.report.terminal import explain
 from bench.rounds import ROUNDS
 from bench.runs.runner import run_case

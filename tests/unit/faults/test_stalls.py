@@ -8,8 +8,8 @@ from types import SimpleNamespace
 
 import pytest
 
+from bench.backends.live.waiting import wait_until
 from bench.core.user_code.timeouts import TimeLimitError, time_limit
-from bench.live.waiting import wait_until
 from faults import stalls
 
 STALL_S = 3600.0

@@ -15,8 +15,8 @@ from typing import Any, BinaryIO, Protocol
 import msgspec
 import pytest
 
-from bench.live.ports import Ports
-from bench.live.waiting import wait_until
+from bench.backends.live.ports import Ports
+from bench.backends.live.waiting import wait_until
 from node import wire
 from node.config import Address, TransportLimits
 from node.dialling import resolve_host

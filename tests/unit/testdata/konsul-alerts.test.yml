@@ -2,7 +2,7 @@
 # `_` a node that has not been scraped yet.
 
 rule_files:
-  - ../../../bench/live/monitoring/konsul/konsul-alerts.yml
+  - ../../../bench/backends/live/monitoring/konsul/konsul-alerts.yml
 
 evaluation_interval: 15s
 

@@ -9,10 +9,10 @@ from pathlib import Path
 import pytest
 from click.testing import CliRunner, Result
 
+from bench.backends.live.waiting import wait_until
 from bench.commands import check
 from bench.commands.main import cli
 from bench.control import registry
-from bench.live.waiting import wait_until
 from bench.runs import store
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.store import Recording

@@ -8,7 +8,7 @@ import math
 import pytest
 from rich.console import Console
 
-from bench.live.waiting import wait_until
+from bench.backends.live.waiting import wait_until
 from bench.report.progress import Progress, showing
 
 

@@ -5,7 +5,7 @@ from unittest.mock import Mock
 import pytest
 
 from bench.api import FileSyscall
-from bench.live.log import reports_received_snapshot
+from bench.backends.live.log import reports_received_snapshot
 from bench.rounds.observations import Lag
 
 

@@ -9,12 +9,12 @@ from pathlib import Path
 
 import pytest
 
+from bench.backends.live.waiting import wait_until
 from bench.core.evidence import TraceRecord
 from bench.core.history import Completed, History, Invoked
 from bench.core.operations import Invoke, Outcome, Response
 from bench.core.timeline import Killed, Started
 from bench.core.verdict import CheckResult, Verdict
-from bench.live.waiting import wait_until
 from bench.runs import store
 from bench.runs.store import CheckResults, Recording, RunState, StoredRun
 from bench.workloads.key_value.requests import Get, Put

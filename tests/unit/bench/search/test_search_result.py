@@ -15,8 +15,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from bench.backends.live.waiting import wait_until
 from bench.core.verdict import CheckResult, Verdict
-from bench.live.waiting import wait_until
 from bench.search.case_runner import CaseRunner
 from bench.search.cases import SearchSpace
 from bench.search.explore import Search, run_seed

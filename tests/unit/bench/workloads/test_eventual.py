@@ -7,10 +7,10 @@ from random import Random
 
 import pytest
 
+from bench.backends.live.capabilities import unsupported_here
 from bench.core.operations import Leave, Operation, Outcome, Response
 from bench.core.timeline import BenchStalled, FaultBegan, FaultEnded, Started
 from bench.core.verdict import Verdict
-from bench.live.capabilities import unsupported_here
 from bench.scenarios import test_basics
 from bench.systems.spec import SystemSpec
 from bench.workloads import supported_workloads

@@ -14,7 +14,7 @@ import filelock
 import psutil
 import pytest
 
-from bench.live.waiting import wait_until
+from bench.backends.live.waiting import wait_until
 from faults.errors import UserError
 from faults.install.download import VERSION, cached_server, find_server, installed_server
 from faults.install.go_build import InstallStep, UnavailableError

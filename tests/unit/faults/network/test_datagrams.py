@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from bench.live.ports import Ports
+from bench.backends.live.ports import Ports
 from faults.errors import UserError
 from faults.links import LOCALHOST, Address, Link, Route
 from faults.network import datagrams

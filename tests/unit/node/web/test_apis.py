@@ -14,7 +14,7 @@ import msgspec
 import pytest
 from flask.testing import FlaskClient
 
-from bench.live.waiting import wait_until
+from bench.backends.live.waiting import wait_until
 from node import wire
 from node.client_requests import AddServer, Write
 from node.disk.storage import Storage

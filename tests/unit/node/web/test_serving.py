@@ -14,7 +14,7 @@ import pytest
 import requests
 from flask import Flask
 
-from bench.live.waiting import wait_until
+from bench.backends.live.waiting import wait_until
 from node import wire
 from node.client_requests import REQUEST_TIMEOUTS_S, ClientRequest, ClientResponse, Write
 from node.machine.kv import Decision, KeyValueStore, Result

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
+from bench.backends.live.waiting import wait_until
 from bench.core.operations import Invoke, Outcome, Request, Response
-from bench.live.waiting import wait_until
 from bench.systems.config.functions import ClientFile, FunctionConnection
 from bench.workloads.key_value.requests import Cas, Delete, Get, GetAll, Put
 from faults.errors import UserError

@@ -7,7 +7,7 @@ import threading
 
 import pytest
 
-from bench.live.waiting import wait_until
+from bench.backends.live.waiting import wait_until
 from bench.systems.config.functions import CallError
 from bench.systems.config.queries import Queries
 

@@ -1,0 +1,215 @@
+"""A program of the user's that runs beside the nodes.
+
+As for a node, the syscall interceptor redirects its connections to links of its own, whichever of a node's addresses it
+dials. It is no member: it has records of its own in the timeline, so the membership and the checks never see it.
+"""
+
+import logging
+import os
+import re
+import shlex
+import shutil
+import signal
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+
+from bench.backends.live.program import LiveProgram
+from bench.cluster.process import last_words
+from bench.core.errors import NodeCrashedError
+from bench.core.timeline import ApplicationStarted, ApplicationStopped, Timeline
+from bench.systems.program import ProgramProcess
+from bench.systems.protocol import NodePlan
+from faults.active import ActiveFaults
+from faults.errors import UserError
+from faults.kinds.mechanisms import Launch
+from faults.links import Address
+from faults.nodes import NodeState
+from faults.processes import proc, supervisor
+from faults.processes.managed import STOP_DEADLINE_S
+from faults.syscalls import seccomp
+from faults.syscalls.interceptor import SyscallInterceptor
+
+ADDRESS_FIELD = re.compile(r"\{(\w+)(\.host|\.port)?:(n\d+|all)\}")
+"""``{client:n1}``, ``{client.port:n1}``, or ``{client:all}`` for all nodes. Other braces stay, as JSON's must."""
+FIELD_LIKE = re.compile(r"\{(\w+)[.:][\w.:]+\}")
+"""A mistyped field if it begins with the name of a port, as ``{client:leader}`` does."""
+
+
+class LiveApplication(LiveProgram):
+    """An application through all its incarnations. Its output goes to `home` and `log`.
+
+    `new_interceptor` returns the interceptor for an incarnation. Starts and stops need the lock of `faults`.
+    """
+
+    def __init__(
+        self,
+        name: str,
+        launch: Launch,
+        home: Path,
+        new_interceptor: Callable[[], SyscallInterceptor],
+        log: logging.Handler,
+        timeline: Timeline,
+        faults: ActiveFaults[str, NodeState],
+    ) -> None:
+        super().__init__(name, faults)
+        self._launch = launch
+        self._home = home
+        self._new_interceptor = new_interceptor
+        self._log = log
+        self._timeline = timeline
+        self._lines: list[str] = []
+        self._exit_code: int | None = None
+        self._failure = ""
+        """The system config of an exit by itself with an error, until the test has seen it."""
+        self.is_finished = False
+        """Whether it must not start again, because its test is over."""
+        self._has_stopped_at_exec = False
+
+    def lines(self) -> Sequence[str]:
+        if incarnation := self.incarnation:
+            incarnation.printed()  # Reads what is waiting in its pipe.
+        return self._lines
+
+    @property
+    def exit_code(self) -> int | None:
+        self.reap()
+        return self._exit_code
+
+    def accept_exit(self) -> None:
+        self._failure = ""
+
+    def check(self) -> None:
+        self.reap()
+        failure = self._failure
+        self.accept_exit()
+        if failure:
+            raise NodeCrashedError(failure)
+
+    def describe(self) -> str:
+        state = self.state if self.exit_code is None else f"exited with status {self.exit_code}"
+        lines = self.lines()
+        return f"{state}; last output: {lines[-1] if lines else 'nothing'}"
+
+    def watch(self) -> None:
+        """Move the clocks of new processes, let those that wait for that continue, and notice an exit."""
+        stopped = [pid for pid in self.pids() if proc.state(pid) == proc.STOPPED] if self._has_stopped_at_exec else []
+        super().watch()
+        if stopped:
+            with self._faults.lock:
+                if not self.faults.paused:
+                    supervisor.send_signal(stopped, signal.SIGCONT)
+        self.reap()
+
+    def enforce_on_process(self, previous: NodeState, state: NodeState) -> None:
+        if interceptor := self.interceptor:
+            self._stop_at_exec_if_needed(interceptor)
+        super().enforce_on_process(previous, state)
+
+    def _stop_at_exec_if_needed(self, interceptor: SyscallInterceptor) -> None:
+        """An exec resets the clock, and a short job could be done before the next `watch`."""
+        interceptor.stops_after_exec = bool(self.faults.clock_offset_s) and seccomp.can_stop_after_call()
+        self._has_stopped_at_exec |= interceptor.stops_after_exec
+
+    def start(self) -> None:
+        self._home.mkdir(parents=True, exist_ok=True)
+        self._exit_code = None
+        self._timeline.record(ApplicationStarted(self._timeline.clock(), self.name, shlex.join(self._launch.command)))
+        interceptor = self._new_interceptor()
+        self._stop_at_exec_if_needed(interceptor)
+        launch = self._launch
+        inherited = {variable: value for variable, value in os.environ.items() if variable not in launch.unset}
+        self.incarnation = ProgramProcess(
+            launch.command,
+            name=self.name,
+            home=self._home,
+            interceptor=interceptor,
+            stream=self._log,
+            # Python buffers its output if that is a pipe, and a test would wait in vain for a line.
+            env={**inherited, "PYTHONUNBUFFERED": "1", **launch.env},
+            folder=Path(launch.folder),
+            on_line=self._lines.append,
+        )
+
+    def reap(self) -> None:
+        """Record an exit that the bench has not caused."""
+        if self.has_exited:
+            with self._faults.lock:
+                if self.has_exited:
+                    self.kill()
+
+    def kill(self) -> None:
+        """Kill it with SIGKILL, unless it has exited by itself, and record which it was."""
+        if incarnation := self.incarnation:
+            has_exited = self.has_exited
+            incarnation.process.kill()
+            self._record_stop(by_itself=has_exited or incarnation.process.exit_code != -signal.SIGKILL)
+
+    def stop_gracefully(self) -> None:
+        """Stop the program, and record that. Takes no lock, so that it can run in a thread of the lock's holder."""
+        if incarnation := self.incarnation:
+            incarnation.process.stop(STOP_DEADLINE_S, lambda: False)
+            self._record_stop(by_itself=False)
+
+    def _record_stop(self, *, by_itself: bool) -> None:
+        incarnation = self.incarnation
+        assert incarnation is not None
+        incarnation.drain_log()
+        code = incarnation.process.exit_code
+        assert code is not None
+        stopped = ApplicationStopped(self._timeline.clock(), self.name, code, by_itself, self.is_finished)
+        self._timeline.record(stopped)
+        if by_itself and code:
+            self._failure = f"{self.name} {stopped.phrase}; {last_words(self._lines)}"
+        self._exit_code = code
+        self.incarnation = None
+
+
+def resolve_launch(name: str, launch: Launch, nodes: Mapping[str, NodePlan]) -> Launch:
+    """Return the launch with the nodes' addresses in place of its fields, and with absolute paths. Raises UserError."""
+
+    def address(node: str, port: str, part: str | None) -> str:
+        plan = nodes.get(node)
+        if plan is not None and port == "client" and port not in plan.ports:
+            port = next(iter(plan.externals))
+        if plan is None or port not in plan.ports:
+            known = f"its ports are {', '.join(plan.ports)}" if plan else f"the nodes are {', '.join(nodes)}"
+            raise UserError(f"cannot spawn {name}: {node} has no port {port!r}; {known}")
+        found: Address = plan.externals.get(port, plan.ports[port])
+        return {".host": found.host, ".port": str(found.port), None: str(found)}[part]
+
+    def replacement(field: re.Match[str]) -> str:
+        port, part, node = field.groups()
+        if node != "all":
+            return address(node, port, part)
+        having = [other for other, plan in nodes.items() if port in plan.externals]
+        return ",".join(address(other, port, part) for other in having or nodes)
+
+    def fill(text: str) -> str:
+        filled = ADDRESS_FIELD.sub(replacement, text)
+        for field in FIELD_LIKE.finditer(filled):
+            if field[1] == "client" or any(field[1] in plan.ports for plan in nodes.values()):
+                forms = f"{{{field[1]}:n1}}, {{{field[1]}.port:n1}} or {{{field[1]}:all}}"
+                raise UserError(f"cannot spawn {name}: {field[0]} is no address; write it as {forms}")
+        return filled
+
+    folder = Path(launch.folder).absolute()
+    if not folder.is_dir():
+        raise UserError(f"cannot spawn {name}: there is no folder {folder}")
+    env = {variable: fill(value) for variable, value in launch.env.items()}
+    program, *arguments = map(fill, launch.command)
+    if any("\0" in text for text in (program, *arguments, *env, *env.values())) or any("=" in key for key in env):
+        raise UserError(f"cannot spawn {name}: no text may have a NUL, and no variable's name an =; remove it")
+    return Launch((_find_program(name, program, folder, env), *arguments), env, str(folder), launch.unset)
+
+
+def _find_program(name: str, program: str, folder: Path, env: Mapping[str, str]) -> str:
+    """Return the absolute path of the application's program. Raises UserError."""
+    if executable := shutil.which(folder / program if "/" in program else program, path=env.get("PATH")):
+        return str(Path(executable).absolute())
+    if (folder / program).is_file():
+        problem = f"{program!r} is not executable, or not on the PATH; put its interpreter first"
+    elif " " in program:
+        problem = f"there is no program {program!r}; give each argument as an item of its own"
+    else:
+        problem = f"there is no program {program!r}; install it, or give its path"
+    raise UserError(f"cannot spawn {name}: {problem}")

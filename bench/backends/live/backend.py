@@ -1,0 +1,490 @@
+"""The `Backend` of real processes. It connects the other parts of this package, from startup to cleanup."""
+
+import contextlib
+import logging
+import random
+import threading
+from collections import Counter
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import closing
+from dataclasses import replace
+from functools import cached_property, partial
+from itertools import chain
+from pathlib import Path
+from typing import Any, TypeVar
+
+import msgspec
+
+from bench.backends.live.application import LiveApplication
+from bench.backends.live.application_factory import ApplicationFactory
+from bench.backends.live.clients import LiveClientGroup, stop_all
+from bench.backends.live.connections import Connections
+from bench.backends.live.disks import LiveDisks
+from bench.backends.live.external_clients import ExternalClients
+from bench.backends.live.files import RunFiles
+from bench.backends.live.joins import JoinManager
+from bench.backends.live.layout import API_BASE, OWN_API_BASE, lay_out
+from bench.backends.live.links import LiveLinks
+from bench.backends.live.log import ErrorScanner, last_lines, log_warning, merged_log_handler, reports_received_snapshot
+from bench.backends.live.memory import MemoryLimit
+from bench.backends.live.monitoring.prometheus import Prometheus
+from bench.backends.live.node import LiveNode
+from bench.backends.live.ports import Ports
+from bench.backends.live.processes import LiveProcesses
+from bench.backends.live.stacks import LiveStacks
+from bench.backends.live.startup import LiveDeferredStart, await_healthy_nodes, form_cluster
+from bench.backends.live.state import LiveState
+from bench.backends.live.statuses import StatusLog
+from bench.backends.live.versions import first_versions
+from bench.backends.live.waiting import wait_until
+from bench.backends.live.watchdog import Watchdog
+from bench.cluster.backend.injector import Injector, OnError
+from bench.cluster.backend.protocol import Backend, ClientGroup, DeadlineClock, Watch
+from bench.cluster.backend.shards import find_shards
+from bench.cluster.backend.state import Lifecycle
+from bench.cluster.cluster import Cluster
+from bench.core.analysis.backoff import backoff_end_s
+from bench.core.analysis.periods import awake_between
+from bench.core.case import Plan
+from bench.core.errors import ClusterStoppedError, DidNotStartError, WaitTimeoutError
+from bench.core.operations import Join, Operation, Outcome, Request, Response
+from bench.core.status import DEFAULT_KEY, NodeStatus, members_of, to_record
+from bench.core.timeline import (
+    BenchFailed,
+    BenchStalled,
+    Bypassed,
+    DumpReason,
+    Exited,
+    FaultBegan,
+    FaultEnded,
+    NoPacketDrops,
+    Overloaded,
+    Ready,
+    Record,
+    Remark,
+    Started,
+    select,
+)
+from bench.core.workload import ClientState, Rate
+from bench.systems.protocol import Connection, NodePlan
+from bench.systems.spec import SystemSpec
+from faults import stalls
+from faults.host import host
+from faults.kinds.mechanisms import Mechanisms
+from faults.links import Address, Link
+from faults.network.toxiproxy import servers_by_source, start_servers
+from faults.processes.managed import allow_open_files
+from faults.unpatched import direct_loopback, reference_counted, time
+
+T = TypeVar("T")
+
+MAX_OPEN_FILES = 1 << 16
+"""High because each client has a connection to each node."""
+MAX_LOAD_PER_CORE = 4.0
+"""A higher load average is recorded, so that the result for an outage can name it as a possible cause."""
+SATURATED_SHARE = 0.95
+"""Cores that are less busy starve no node. The load average lags by a minute, and bursts of short threads raise it."""
+LOAD_INTERVAL_S = 5.0
+"""The least time between two such records. Linux updates the load average every 5 s."""
+SETUP_POLL_S = 0.1
+PROMETHEUS_BASE = 9090
+"""The first port to try, which is Prometheus's default."""
+DECLARE_FULL_DISK = 'use up --full-disk, or needs=["full_disk"] in the marker of a test'
+
+
+@reference_counted
+def _process_settings() -> Iterator[None]:
+    with allow_open_files(MAX_OPEN_FILES), direct_loopback():
+        yield
+
+
+class LiveBackend(Backend):
+    """Real processes of the plan's system. Files go to `recording`; `server` is the Toxiproxy binary."""
+
+    def __init__(
+        self,
+        plan: Plan,
+        recording: RunFiles,
+        *,
+        server: Path,
+        needs: Collection[str] = (),
+        left_out: Collection[str] = (),
+    ) -> None:
+        self.recording = recording
+        self._spec = SystemSpec.parse(plan.system)
+        system = self._spec.create_adapter()
+        self.system = system
+        self.operations = system.definition.operations
+        self.chosen_workload = system.definition.chosen_workload
+        self.roles = system.definition.roles
+        self.max_value_bytes = system.definition.max_value_bytes
+        self.forgets_after_s = system.definition.forgets_after_s
+        self.kept_entries = system.definition.kept_entries()
+        self._received_snapshots: Counter[str] = Counter()
+        self._toxiproxy_binary = server
+        self.warnings: list[str] = []
+        """Problems of the bench itself to show to the user, such as a Toxiproxy restart."""
+        self.prometheus: Prometheus | None = None
+        self._monitoring = contextlib.ExitStack()
+        """Stops Prometheus with the cluster."""
+        self._setup = contextlib.ExitStack()
+        """Ends the thread of a `DeferredStart`. The nodes stop first, which ends an action that blocks."""
+        self._restart_s = 0.0
+        """The time that a restarted node gets before any deadline applies."""
+        self._starting_until_s = 0.0
+        """The `awake_s` at which that time ends for the node that has started last."""
+        self._backoff_until_s = 0.0
+        """The time until which TCP may stay silent after the last heal."""
+        self._load_noted_s = -LOAD_INTERVAL_S  # The meter's first reading only begins its measurement.
+        self._cpu_meter = host.CpuMeter()
+        self._nodes: dict[str, LiveNode] = {}
+        """Empty until the cluster is opened, which assigns the ports. The parts share this dictionary."""
+        self._ports = Ports()
+        self._log = merged_log_handler(recording.log, recording.zero_s)
+
+        self.state: LiveState = LiveState(plan, system, recording, needs, left_out)
+        super().__init__(self.state, self._create_parts(self.state), DeadlineClock(self.state.read_clock))
+        self.timeline.listeners.append(self._on_record)
+
+    def _create_parts(self, state: LiveState) -> Mechanisms:
+        """Create the observers and the mechanisms, each from earlier ones. `opened` adds the callbacks."""
+        system = self.system
+        files = self.recording
+        nodes = self._nodes
+        timeline = state.timeline
+        applications: dict[str, LiveApplication] = {}
+        self._errors = ErrorScanner(system.definition.log_patterns, state.expected, timeline)
+        self._statuses = StatusLog(timeline, lambda node, index: system.digest(nodes[node].plan, index))
+        self._joins = JoinManager(state, joins_before_start=system.definition.joins_before_start)
+        self.external = ExternalClients(state.history, timeline, system.definition.http_api)
+        self.links: LiveLinks = LiveLinks(nodes, applications, system, timeline, state.plan.seed, self.external)
+        factory = ApplicationFactory(
+            state, system, files, self._log, self._ports, self.links, self.external, self._toxiproxy_binary
+        )
+        self.processes: LiveProcesses = LiveProcesses(
+            state, nodes, applications, factory, self._spec, self.links, self._joins, self._log
+        )
+        self.disks: LiveDisks = LiveDisks(state, nodes, system, self._joins.on_wipe)
+        self.stacks: LiveStacks = LiveStacks(state, self.processes, nodes, system, files.folder)
+        self.memory_limit = MemoryLimit(state.history, timeline, nodes, files.folder)
+        return Mechanisms(self.processes, self.disks, self.links)
+
+    @contextlib.contextmanager
+    def opened(self) -> Iterator[None]:
+        system = self.system
+        files = self.recording
+        self._log.addFilter(self._on_log_line)
+        self.disks.restart = self._intercept_writes
+        self._connections = Connections(self._connect)
+        system.prepare()
+        with _process_settings(), closing(self._log), closing(self._ports) as ports, contextlib.ExitStack() as exits:
+            exits.enter_context(stalls.watched())
+            files.log.touch()
+            plans, routes = lay_out(self.nodes, system.definition, ports, files)
+            external_routes = exits.enter_context(self.external.relayed(plans))
+            routes = [*external_routes, *routes]
+            self._create_nodes(plans)
+            api_address = partial(ports.first_free, OWN_API_BASE)
+            servers = servers_by_source(self._toxiproxy_binary, routes, api_address, files.toxiproxy_log)
+            exits.enter_context(self.links.opened(servers))
+            exited_helpers = exits.enter_context(system.running_helpers(plans[self.nodes[0]]))
+            exits.callback(stop_all, self.client_groups)
+            exits.enter_context(self._setup)
+            exits.enter_context(self.processes.opened(partial(self._joins.add_if_wiped, self), self.statuses))
+            exits.callback(self.links.proxies.close)
+            exits.callback(self._connections.close)
+            start_servers(servers.values())
+            self.links.proxies.sync_with_nodes()
+            exits.callback(self.links.api.close)
+            for source in servers:
+                self.links.api.serve(self.links.proxies, source, ports.first_free(API_BASE).port)
+            watchdog = Watchdog(lambda: chain(self._maintain(), exited_helpers()), self._on_failure, files.folder)
+            exits.callback(watchdog.close)
+            exits.enter_context(self._statuses.polling(self))
+            exits.enter_context(self.stacks.at_outages())
+            exits.enter_context(self._monitoring)
+            self.state.lifecycle = Lifecycle.STARTING
+            try:
+                yield
+            finally:
+                self.state.lifecycle = Lifecycle.STOPPED if self.lifecycle.has_been_ready else Lifecycle.ABORTED
+
+    def _create_nodes(self, plans: Mapping[str, NodePlan]) -> None:
+        for name in self.nodes:
+            plan = replace(plans[name], disk_can_fill="full_disk" in self.state.needs)
+            on_hang = partial(self.stacks.dump_node, DumpReason.STOP, name)
+            self._nodes[name] = LiveNode(
+                plan, self.plan, self.system, self.timeline, self.processes.faults, lambda: self.lifecycle, on_hang
+            )
+        for name, version in first_versions(self._spec, self.nodes):
+            self.processes.set_version(name, version)
+
+    def stop_recording(self) -> None:
+        """End the run, although the cluster keeps running."""
+        self.links.wait_for_scan()
+        self.links.scan_bypasses()
+        for node in self._nodes.values():
+            node.observe_version()
+        self.recording.stop_recording()
+        log_warning(self._log, "the scenario has ended; its cluster keeps running")
+
+    # Observation
+
+    def status(self, node: str, key: str = "") -> NodeStatus | None:
+        since_s = self.now_s
+        incarnation = self._nodes[node].incarnation
+        key = key or DEFAULT_KEY
+        is_running = self.processes.is_running(node)
+        status = self.read_status(node, key)
+        self._statuses.note_client_error(node, self.system.why_status_unreadable(node) if is_running else "")
+        if status is not None and incarnation is self._nodes[node].incarnation:
+            self.links.proxies.open_links_to(node)
+            always_has_term = self.guarantees.get("role_and_term") == "atomic"
+            record = to_record(node, status, since_s, self.now_s, always_has_term=always_has_term)
+            if not self.supports("terms"):
+                record = msgspec.structs.replace(record, term=None, key="" if self.supports("one_leader") else key)
+            self._statuses.note(record, incarnation)
+            self._joins.note(status)
+        return status
+
+    def read_status(self, node: str, key: str = "") -> NodeStatus | None:
+        if not self.processes.is_running(node):
+            return None
+        return self.system.status(self._nodes[node].plan, key or DEFAULT_KEY)
+
+    def poll_statuses(self, *, at_once: bool = False) -> None:
+        if at_once:
+            self._statuses.poll(self, self.nodes, at_once=True)
+
+    def monitor(self, speedup: int = 1) -> Prometheus:
+        """Start a Prometheus that scrapes the nodes. Raises UserError, or ValueError on a second call."""
+        if self.prometheus is not None:
+            raise ValueError(f"Prometheus is already monitoring the nodes: {self.prometheus}")
+        if not self.lifecycle.is_open:
+            raise ClusterStoppedError("cannot start Prometheus: the cluster is not open")
+        exits = self._monitoring
+        files = self.recording
+        ports = exits.enter_context(closing(Ports()))
+        server = Prometheus(ports.first_free(PROMETHEUS_BASE), files.prometheus_log)
+        exits.enter_context(server.running(files.prometheus_folder, self._scrape_targets, self._warn, speedup))
+        words = f"{server} monitors the nodes, with rule durations divided by {speedup}"
+        self.timeline.record(Remark(self.now_s, words))
+        self.prometheus = server
+        return server
+
+    def _scrape_targets(self) -> dict[str, Address]:
+        """Return the real port of each member, even if it is down, so Prometheus sees both sides of a partition."""
+        members = members_of(self.statuses().values()) or self.plan.members
+        return {node: self._nodes[node].plan.listen for node in self.nodes if node in members}
+
+    def watching(self, watch: Watch, needs: Collection[str]) -> contextlib.AbstractContextManager[None]:
+        for node in self.nodes:  # A process that is stopped at a call cannot be prepared.
+            if "full_disk" in needs:
+                self.disks.prepare_full_disk(node)
+            if "power_loss" in needs:
+                self.disks.expect_power_loss(node)
+        return self.processes.triggers.armed(watch)
+
+    # Callbacks of the parts
+
+    def _maintain(self) -> Iterator[str]:
+        self.state.record_stalls()
+        for program in (*self._nodes.values(), *self.processes.applications.values()):
+            program.watch()
+        self.processes.adopt_signals()
+        self.disks.maintain()
+        self.memory_limit.maintain()
+        self._record_overload()
+        return self.links.maintain()
+
+    def _record_overload(self) -> None:
+        if self.now_s < self._load_noted_s + LOAD_INTERVAL_S:
+            return
+        self._load_noted_s = self.now_s
+        load = self._cpu_meter.read()
+        if load.busy > SATURATED_SHARE and load.per_core > MAX_LOAD_PER_CORE:
+            self.timeline.record(Overloaded(self.now_s, load.per_core))
+
+    def received_snapshots(self, node: str) -> int:
+        return self._received_snapshots[node]
+
+    def _on_log_line(self, record: logging.LogRecord) -> bool:
+        """Look for errors, snapshots and triggers. As a logging filter, this lets every line pass."""
+        node = getattr(record, "node", "")
+        line = getattr(record, "printed", record.getMessage())
+        if node in self.nodes:
+            self._errors.scan(node, line)
+            if reports_received_snapshot(line):
+                self._received_snapshots[node] += 1
+            self.processes.triggers.on_event(node, line)
+        return True
+
+    def _on_record(self, record: Record) -> None:
+        if isinstance(record, FaultBegan | FaultEnded | Started):
+            self._statuses.note_change()
+            self.links.note_change()
+        if isinstance(record, FaultEnded):
+            self._backoff_until_s = backoff_end_s(self.timeline)
+        match record:
+            case Started():
+                self._starting_until_s = self.clock.awake_s + self._restart_s
+            case FaultEnded() if any(isinstance(target, Link) for target in record.targets):
+                self.links.scan_in_background()
+            case Exited():
+                log_warning(self._log, f"{record.node} {record.phrase}; last output: {last_lines(record.printed)}")
+            case Bypassed() | BenchStalled():
+                log_warning(self._log, f"the bench {record.phrase}")
+            case NoPacketDrops():
+                self._warn(record.effect)
+            case BenchFailed():
+                self._warn(record.detail)
+
+    def _on_failure(self, failure: str) -> None:
+        self.timeline.record(BenchFailed(self.now_s, failure))
+
+    def _warn(self, warning: str) -> None:
+        log_warning(self._log, warning)
+        self.warnings.append(warning)  # Last, because other threads wait for it and then read the log.
+
+    def _intercept_writes(self, node: str) -> None:
+        processes = self.processes
+        warning = f"{node} was restarted to intercept its writes; to avoid that, {DECLARE_FULL_DISK}"
+        self._warn(warning)
+        self.timeline.record(Remark(self.now_s, warning))
+        processes.restart([node])
+        with contextlib.suppress(WaitTimeoutError):  # Some systems respond only while they have a majority.
+            self.wait_until(lambda: processes.responds(node) or not processes.is_running(node), f"{node} responds")
+
+    # Clients
+
+    def call(self, client: int, node: str, request: Request) -> Operation:
+        self.lifecycle.require_open()
+        node = self.resolve(node)
+        number = self.history.invoked(client, node, request, self.now_s)
+        if self.is_forming and not self.processes.exists(node):  # An adapter can connect only after a first start.
+            return self.history.completed(number, Response(Outcome.FAILED, f"{node} is not running"), self.now_s)
+        response = self._joins.call(self, request, lambda step: self._connections.call(client, node, step))
+        if isinstance(request, Join) and request.node in self._nodes:
+            self._nodes[request.node].watch()  # An exit that is noticed after the join would count as a member's.
+        return self.history.completed(number, response, self.now_s)
+
+    def _create_client_group(self, clients: Sequence[ClientState], rate: Rate) -> ClientGroup:
+        rng = random.Random(f"{self.plan.seed}/workers/{len(self.client_groups)}")
+        return LiveClientGroup(clients, self.call, rate=rate, rng=rng, on_end=self._connections.end_client)
+
+    def disconnect_clients(self) -> None:
+        self._connections.end_client()
+
+    def _connect(self, client: int, node: str) -> Connection:
+        timeout_s = self.client_timeouts_s.get(client, self.plan.settings.client_timeout_s)
+        return self.system.connect(self._nodes[node].plan, self.processes.plans, timeout_s)
+
+    # Time
+
+    def deadline_s(self, timeout_s: float) -> float:
+        backoff_s = max(0.0, self._backoff_until_s - self.now_s)  # TCP's timers run on during a stall.
+        return max(self.clock.awake_s + backoff_s, self._starting_until_s) + timeout_s
+
+    @contextlib.contextmanager
+    def repeating(self, interval_s: float, action: Callable[[], None]) -> Iterator[None]:
+        def repeat() -> None:
+            while not stopping.wait(interval_s):
+                action()
+
+        stopping = threading.Event()
+        with ThreadPoolExecutor(1, "repeating") as thread:
+            repeats = thread.submit(repeat)
+            try:
+                yield
+            finally:
+                stopping.set()
+        repeats.result()
+
+    def pass_time(self, until_s: float) -> None:
+        time.sleep(max(0.0, until_s - self.now_s))
+        self.deferred_start.poll()
+        self.processes.reap()
+        self.fail_fast.raise_if_wanted()
+
+    def wait_until(self, condition: Callable[[], T | None], what: str, timeout_s: float = 20.0) -> T:
+        def describe_nodes() -> str:
+            states = {name: self.status(name) or node.describe_unresponsive() for name, node in self._nodes.items()}
+            states |= {name: application.describe() for name, application in self.processes.applications.items()}
+            return "".join(f"\n  {name}: {state}" for name, state in states.items())
+
+        def poll() -> T | None:
+            self.fail_fast.raise_if_wanted()
+            self.deferred_start.poll()
+            result = self.processes.poll(condition, what)
+            is_plain_start = not (self.lifecycle.has_been_ready or self.is_forming)  # A fault resembles a mistake.
+            if not result and is_plain_start and (mistake := self.system.why_misconfigured()):
+                raise DidNotStartError(mistake)
+            return result
+
+        return_s = round(self.deadline_s(0) - self.clock.awake_s)  # The time that nodes and links still need to return.
+        timeout_s = timeout_s * self.plan.settings.wait_factor + return_s
+        return wait_until(poll, what, timeout_s, seen=describe_nodes)
+
+    # The first start
+
+    @cached_property
+    def deferred_start(self) -> LiveDeferredStart:
+        return LiveDeferredStart(self, self.system, self._on_deferred, self._on_ready)
+
+    def await_started(self) -> float:
+        began_s = self.clock.awake_s
+        self._form_cluster()
+        await_healthy_nodes(self, held_back=self._joins.waiting)
+        self._on_ready()
+        return self.clock.awake_s - began_s
+
+    def start_all(self) -> None:
+        super().start_all()
+        self._on_ready()
+
+    def _on_deferred(self) -> None:
+        self._record_ready(startup_s=0.0)
+        self._setup.enter_context(self.repeating(SETUP_POLL_S, self.deferred_start.advance))
+
+    def _on_ready(self) -> None:
+        """Protect the files of the first start, which many systems never sync: the kernel would long have done so."""
+        if self.lifecycle.has_been_ready and not self.is_forming:
+            return
+        self.state.is_forming = False
+        for node in self._nodes.values():
+            node.assume_synced()
+            if incarnation := node.incarnation:
+                incarnation.printed()  # Reads the lines of the start, which a fault could otherwise overtake.
+        began_s = next((start.at_s for start in select(self.timeline, Started)), self.now_s)
+        self.state.record_stalls()
+        self._record_ready(awake_between(self.timeline, began_s, self.now_s))
+        self.state.lifecycle = Lifecycle.READY
+        find_shards(self)
+
+    def _record_ready(self, startup_s: float) -> None:
+        may_encode_values = self.system.definition.may_encode_values
+        ready = Ready(self.now_s, startup_s, self.supports("workload"), may_encode_values, self.is_forming)
+        self.timeline.record(ready)
+        self._restart_s = ready.restart_s
+
+    def _form_cluster(self) -> None:
+        if not self.lifecycle.has_been_ready and not self.supports("bootstrap_faults"):
+            self.await_formed(self.system.form_cluster())
+
+    def await_formed(self, reasons: Iterator[str]) -> None:
+        """Wait until all nodes respond, and `System.form_cluster` yields no more `reasons`. Raises WaitTimeoutError."""
+        system = self.system
+        plans = self.processes.plans
+        mistake = partial(system.why_misconfigured, has_timed_out=True)
+        form_cluster(self, reasons, lambda node: system.why_not_ready(plans[node]), self.recording.log, mistake)
+
+
+class LiveCluster(Cluster):
+    """A `Cluster` on a `LiveBackend`, whose arguments it takes."""
+
+    def __init__(self, plan: Plan, recording: RunFiles, *, on_error: OnError | None = None, **options: Any) -> None:
+        self.backend: LiveBackend = LiveBackend(plan, recording, **options)
+        super().__init__(self.backend, Injector(self.backend, on_error))
+        self.backend.processes.injector = self.injector
+        self.backend.links.api.injector = self.injector

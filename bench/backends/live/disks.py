@@ -1,0 +1,146 @@
+"""The data folders of live nodes, and the faults that change them between two incarnations."""
+
+import random
+import stat
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+
+from bench.backends.live.node import LiveNode
+from bench.cluster.backend.state import ClusterState
+from bench.core.timeline import FileDamaged, UnsyncedDataLost, UntrackedSyscall, select
+from bench.systems.protocol import System
+from faults.disk.damage import damage_file
+from faults.disk.data_loss import DataLoss
+from faults.disk.folder_trees import walk
+from faults.disk.sparse_files import copy_data
+from faults.kinds.mechanisms import Disks, Hits
+from faults.nodes import Damage
+from faults.processes import managed
+
+COPY = "data-copy"
+"""The name of the copy of a data folder, which is kept beside it."""
+MAX_KEPT_BYTES = 16 << 20
+"""The most data of a file that is kept as a power loss has left it. A longer copy would delay the node's start."""
+
+
+def power_loss_hits(node: str, loss: DataLoss, *, is_unused: bool) -> Hits:
+    """Return the hits of a power loss. `is_unused` means that acknowledged writes changed no node's data folder."""
+    hits = Hits(sum(loss.lost_bytes.values()) + len(loss.undone), "unsynced byte")
+    if not loss.files or is_unused:
+        found = "no file that the writes had changed" if loss.files else "no file"
+        why = f"the power loss found {found} in the data folder of {node}; make the command keep all data in {{data}}"
+        return hits._replace(missed=why, by_chance=not is_unused)
+    if loss.skipped:
+        name, why = next(iter(loss.skipped.items()))
+        return hits._replace(missed=f"the power loss had to skip the changed file {name} of {node}: {why}")
+    return hits
+
+
+class LiveDisks(Disks):
+    """The folders of `nodes`. `on_wipe` is called after each wipe."""
+
+    restart: Callable[[str], None]
+    """Restarts a node whose present process cannot get a full disk. It is set when the cluster opens."""
+
+    def __init__(
+        self, state: ClusterState, nodes: Mapping[str, LiveNode], system: System, on_wipe: Callable[[str], None]
+    ) -> None:
+        self._nodes = nodes
+        self._system = system
+        self._plan = state.plan
+        self._history = state.history
+        self._timeline = state.timeline
+        self._on_wipe = on_wipe
+        self._not_followed: set[str] = set()
+
+    def maintain(self) -> None:
+        """Update the copies of idle files, and record each interface that escapes the faults. Call this regularly."""
+        for name, node in list(self._nodes.items()):
+            node.synced.catch_up()
+            for interface, effect in node.synced.not_followed.copy().items():
+                if interface not in self._not_followed:
+                    self._not_followed.add(interface)
+                    self._timeline.record(UntrackedSyscall(self._timeline.clock(), name, interface, effect))
+
+    def compacts_after(self) -> int | None:
+        return self._system.definition.compacts_after(self._plan)
+
+    def state(self, node: str) -> dict[object, tuple[int, int]]:
+        """Return the size and the time of the last write of each file. A copy keeps both."""
+        files = walk(self._nodes[node].plan.data).items()
+        return {path: (file.st_size, file.st_mtime_ns) for path, file in files if stat.S_ISREG(file.st_mode)}
+
+    def hits(self, node: str) -> Mapping[str, int]:
+        return self._nodes[node].disk_hits.copy()
+
+    def prepare_full_disk(self, node: str) -> None:
+        live = self._nodes[node]
+        live.plan = replace(live.plan, disk_can_fill=True)
+        interceptor = live.interceptor if live.pid is not None else None
+        if interceptor and interceptor.space is None:
+            self.restart(node)
+
+    def expect_power_loss(self, node: str) -> None:
+        self._nodes[node].synced.expect_power_loss()
+
+    def discard_unsynced(self, node: str) -> Hits:
+        synced = self._nodes[node].synced
+        number = len(list(select(self._timeline, UnsyncedDataLost)))
+        loss = synced.lose_power(random.Random(f"{self._plan.seed}/power loss/{number}"))
+        self.maintain()
+        at_s = self._timeline.clock()
+        self._timeline.record(UnsyncedDataLost(at_s, node, synced.model, loss))
+        self._keep_files(node, loss, at_s)
+        has_writes = bool(self._history.writes)
+        is_unused = has_writes and not any(other.synced.was_written() for other in self._nodes.values())
+        if self._is_stateless(node) and not loss.files and not is_unused:
+            return Hits(0, "unsynced byte")
+        return power_loss_hits(node, loss, is_unused=is_unused)
+
+    def _keep_files(self, node: str, loss: DataLoss, at_s: float) -> None:
+        """Copy the files that a power loss has changed, before the node's recovery changes them again."""
+        plan = self._nodes[node].plan
+        for name in loss.lost_bytes:
+            if (plan.data / name).is_file():  # Its creation may have been lost too.
+                copy_data(plan.data / name, plan.folder / f"power-loss-{at_s:.1f}" / name, MAX_KEPT_BYTES)
+
+    def _is_stateless(self, node: str) -> bool:
+        """Return whether only nodes of other roles have files."""
+        stateful_roles = {role for other, role in self._system.definition.roles.items() if self.state(other)}
+        return bool(stateful_roles) and self._system.definition.roles[node] not in stateful_roles
+
+    def copy(self, node: str) -> None:
+        data = self._nodes[node].plan.data
+        managed.copy(data, data.with_name(COPY), data.parent)
+        self.copied |= {node}
+
+    def restore(self, node: str) -> None:
+        data = self._nodes[node].plan.data
+        managed.copy(data.with_name(COPY), data, data.parent)
+
+    def wipe(self, node: str) -> None:
+        data = self._nodes[node].plan.data
+        managed.wipe(data, data.parent)
+        self._on_wipe(node)
+
+    def prepare_deletion(self, node: str, kind: str) -> Callable[[], None]:
+        def delete() -> None:
+            for file in self._system.data_files(self._nodes[node].plan)[kind]:
+                file.unlink(missing_ok=True)
+
+        kinds = self._system.data_files(self._nodes[node].plan)
+        if kind not in kinds:
+            raise ValueError(f"{node} has no files called {kind}; there are {', '.join(kinds)}")
+        return delete
+
+    def damage(self, node: str, damage: Damage, pattern: str) -> int:
+        live = self._nodes[node]
+        number = len(list(select(self._timeline, FileDamaged)))
+        if pattern == "*" and self._system.definition.checksummed_files:
+            pattern = self._system.definition.checksummed_files
+        damaged = damage_file(live.plan.data, damage, pattern, random.Random(f"{self._plan.seed}/damage/{number}"))
+        live.assume_synced()  # Otherwise a later power loss would repair the damage.
+        if damaged is None:
+            return 0
+        self._timeline.record(FileDamaged(self._timeline.clock(), node, *damaged))
+        return damaged.length

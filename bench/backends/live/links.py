@@ -1,0 +1,347 @@
+"""The links of a live cluster: Toxiproxy for TCP, filters and a relay for UDP, and the traffic over and past them."""
+
+import contextlib
+import random
+from collections import Counter
+from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
+from concurrent.futures import Future, ThreadPoolExecutor
+from functools import partial
+
+from bench.backends.live.application import LiveApplication
+from bench.backends.live.bypasses import Bypass, Bypasses
+from bench.backends.live.external_clients import ExternalClients
+from bench.backends.live.node import LiveNode
+from bench.backends.live.program import LiveProgram
+from bench.backends.live.toxiproxy_api import ToxiproxyApi
+from bench.core.timeline import (
+    BenchFailed,
+    Bypassed,
+    HalfClosed,
+    LinksUsed,
+    NoPacketDrops,
+    RoundsPlanned,
+    Timeline,
+    select,
+)
+from bench.systems.protocol import System
+from faults import stalls
+from faults.active import ActiveFaults
+from faults.host import host
+from faults.kinds.mechanisms import Hits, Links
+from faults.links import CLIENT, UP, Address, Link, LinkProxy, LinkState, Mode, Route
+from faults.network.child_sockets import why_no_packet_drops
+from faults.network.datagrams import DatagramRelay
+from faults.network.proxies import ToxiproxyNetwork
+from faults.network.toxiproxy import ToxiproxyServer
+from faults.syscalls.interceptor import DatagramFilters, SyscallInterceptor
+
+STAY_BEHIND = (
+    "start it with cluster.spawn, give its library cluster.network.address_map(), "
+    "or make each node advertise its proxy, whose address is {public} in the system's config"
+)
+AS_A_ROLE = "no link leads to an application's own ports, so describe a program that accepts connections as a role"
+UNSEEN_REFUSALS = "only Linux counts refused connections; cut while a connection is open, or choose another mode"
+ACTIVITY_INTERVAL_S = 0.25
+"""The time between two records of the links' activity."""
+CALM_ACTIVITY_INTERVAL_S = 1.0
+"""The same once no fault has changed for `CALM_AFTER_S`. A cluster of `up` may run all day."""
+CALM_AFTER_S = 60.0
+SUSPENSION_POLL_S = stalls.MIN_STALL_S / 4
+"""The time between two checks for a suspended Toxiproxy, while none is."""
+
+
+class LiveLinks(Links):
+    """The links between `nodes`, `applications` and clients, which work only while they are `opened`.
+
+    `seed` decides which datagrams are lost.
+    `proxies` and `faults` raise RuntimeError before the links are opened, and stay readable afterwards.
+    """
+
+    def __init__(
+        self,
+        nodes: Mapping[str, LiveNode],
+        applications: Mapping[str, LiveApplication],
+        system: System,
+        timeline: Timeline,
+        seed: int,
+        external: ExternalClients,
+    ) -> None:
+        self._external = external
+        self._nodes = nodes
+        self._applications = applications
+        self._have_been_faulty: set[Link] = set()
+        self._half_closed: set[Link] = set()
+        self._to_applications: list[Bypass] = []
+        """The connections that an application has accepted. They matter only once their link has a fault."""
+        self._system = system
+        self._timeline = timeline
+        self._forwarded_s = stalls.awake_s()
+        """The last time at which no Toxiproxy was suspended."""
+        self._activity_noted_s = 0.0
+        self._changed_s = 0.0
+        """The time at which a fault last began or ended, or a node started."""
+        self._rng = random.Random(f"{seed}/datagrams")
+        self._dropped_datagrams = Counter[Link]()
+        self._datagram_relay: DatagramRelay | None = None
+        self._scanner = ThreadPoolExecutor(1, "bypasses")
+        self._last_scan: Future[frozenset[Link]] | None = None
+        self.bypasses = Bypasses((), system.definition.udp_ports)
+        self.api = ToxiproxyApi(timeline)
+        self._proxies: ToxiproxyNetwork | None = None
+
+    @property
+    def proxies(self) -> ToxiproxyNetwork:
+        if self._proxies is None:
+            raise RuntimeError("the links do not exist yet: the cluster has not been opened")
+        return self._proxies
+
+    @property
+    def faults(self) -> ActiveFaults[Link, LinkState]:
+        return self.proxies.faults
+
+    @contextlib.contextmanager
+    def opened(self, servers: Mapping[str, ToxiproxyServer]) -> Iterator[None]:
+        """Use these servers until the block ends. The caller starts them, and closes `proxies`."""
+        if reason := why_no_packet_drops():
+            if no_counts := host.LACKS.get("byte_counts"):
+                reason += f". {no_counts}"
+            self._timeline.record(NoPacketDrops(self._timeline.clock(), reason))
+        self._proxies = ToxiproxyNetwork(
+            servers,
+            self._on_restart,
+            self._down,
+            both_ways=self._system.definition.both_ways,
+            drops_packets=reason is None,
+        )
+        with self._scanner:
+            try:
+                self._add_routes(self._proxies.routes)
+                yield
+            finally:
+                if self._datagram_relay:
+                    self._datagram_relay.close()
+                self.wait_for_scan()
+
+    def add_application(self, name: str, server: ToxiproxyServer) -> None:
+        """Start the server that has the routes of a new application."""
+        self.proxies.add_client(name, server)
+        self._add_routes(server.routes)
+
+    def _add_routes(self, routes: Collection[Route]) -> None:
+        self.bypasses.add_routes(routes)
+        for route in routes:
+            if route.port_name in self._system.definition.udp_ports:
+                self._datagram_relay = self._datagram_relay or DatagramRelay(self._drops)
+                self._datagram_relay.add_route(route)
+
+    def follow_connections(self, interceptor: SyscallInterceptor) -> None:
+        """Let a program's interceptor report the connections that it opens and half-closes."""
+        interceptor.admits = self.proxies.admits
+        interceptor.on_half_close = self._on_half_close
+
+    def _on_half_close(self, port: int) -> None:
+        for route in self.proxies.routes:
+            if route.listen.port == port and route.link not in self._half_closed:
+                self._half_closed.add(route.link)
+                self._timeline.record(HalfClosed(self._timeline.clock(), route.link))
+
+    def _programs(self) -> dict[str, LiveProgram]:
+        return {**self._nodes, **self._applications}
+
+    def _down(self) -> list[str]:
+        return [name for name, program in self._programs().items() if program.pid is None]
+
+    def _on_restart(self, why: str) -> None:
+        failure = f"Toxiproxy needed a restart ({why}): every connection broke, so the leader may have changed"
+        self._timeline.record(BenchFailed(self._timeline.clock(), failure))
+
+    def maintain(self) -> Iterator[str]:
+        """Adjust the links to the nodes that run, and yield the failures of Toxiproxy. Call this periodically."""
+        self.proxies.maintain()
+        self._system.traffic.sample()
+        self._record_activity()
+        for link in sorted(self.proxies.leaks()):
+            yield f"bytes crossed a cut on a connection {link}; if a node sends with a TTL of 255, cut with mode hold"
+        for link in sorted(self.proxies.overdue()):
+            problem = f"connections {link} kept an old delay or limit, because the receiver of one of them hardly reads"
+            yield f"{problem}; change that fault while it reads, or reset the link first"
+        servers = self.proxies.servers
+        awake_s = stalls.awake_s()
+        is_due = awake_s >= self._forwarded_s + SUSPENSION_POLL_S
+        if is_due and not any(server.is_suspended() for server in servers):
+            self._forwarded_s = awake_s
+        elif awake_s > self._forwarded_s + stalls.MIN_STALL_S:  # After a stall, the bench may continue first.
+            yield "links forwarded nothing: a signal suspended Toxiproxy; run this again"
+        if next(iter(servers)).ran_out_of_files():  # All servers share one log.
+            yield "Toxiproxy ran out of file descriptors, and links are dead; raise the limit with ulimit -n"
+
+    def note_change(self) -> None:
+        """Record the activity of the links often from now on, as after a fault."""
+        self._changed_s = self._timeline.clock()
+
+    def _record_activity(self) -> None:
+        now_s = self._timeline.clock()
+        is_calm = now_s > self._changed_s + CALM_AFTER_S
+        if now_s >= self._activity_noted_s + (CALM_ACTIVITY_INTERVAL_S if is_calm else ACTIVITY_INTERVAL_S):
+            since_s, self._activity_noted_s = self._activity_noted_s, now_s
+            if used := self.proxies.activity():
+                self._timeline.record(LinksUsed(round(now_s, 4), round(since_s, 4), tuple(used)))
+
+    def client_routes(self, node: str, *, recorded: bool = False) -> dict[str, tuple[Address, Address]]:
+        plan = self._nodes[node].plan
+        public = plan.proxies if recorded else plan.externals
+        own = {**plan.ports, **plan.helper_ports}
+        return {name: (own[name], public.get(name, own[name])) for name in (*public, *own)}
+
+    def ports(self, node: str) -> list[str]:
+        if node not in self._nodes:
+            return []
+        _, peer_ports = self._system.definition.ports_of(node)
+        return list(peer_ports)
+
+    def link_proxies(self) -> list[LinkProxy]:
+        relays = self.api.relays
+        return [LinkProxy(route.link, relays[route.link.source].address, route.name) for route in self.proxies.routes]
+
+    def ports_on(self, link: Link) -> list[str]:
+        return [route.port_name for route in self.proxies.routes if route.link in (link, link.reverse)]
+
+    def startup_hint(self) -> str:
+        return next((record.effect for record in select(self._timeline, HalfClosed)), "")
+
+    def reset(self, links: Collection[Link]) -> int:
+        return self.proxies.reset(links)
+
+    def strand(self, links: Collection[Link]) -> Callable[[Collection[Link]], None]:
+        return self.proxies.strand(links)
+
+    def powered_off(self, node: str) -> contextlib.AbstractContextManager[None]:
+        return self.proxies.powered_off(node, self._nodes[node].pids())
+
+    # Hits
+
+    def count_hits(self, links: Sequence[Link], effect: LinkState) -> Callable[[Sequence[Link]], Hits]:
+        port = next((name for name, _ in effect.port_cuts), "")
+        units = _units_of(effect.on_port(port))
+        before = {unit: self._traffic(links, unit, port) for unit in units}
+        is_uncounted = "byte" in units and "byte_counts" in host.LACKS
+        open_before = self.proxies.count_connections(links, port) if is_uncounted else Counter[Link]()
+        self._have_been_faulty.update(links)
+        has_clients = any(CLIENT in link for link in links)
+        if has_clients:
+            self._scan_client_links(also_watch=links)
+
+        def hits(some: Sequence[Link]) -> Hits:
+            if has_clients:
+                self._scan_client_links()
+            for unit in units:
+                growth = self._traffic(links, unit, port) - before[unit]
+                amount = sum(growth[link] for link in some)
+                if amount:
+                    return Hits(amount, unit)
+            if is_uncounted:  # Toxiproxy's own metrics count the bytes of a connection only once it has closed.
+                affected = open_before | self.proxies.count_connections(links, port)
+                return Hits(sum(affected[link] for link in some), "connection")
+            if effect.cut is Mode.REFUSE and "interceptor" in host.LACKS:
+                return Hits(0, units[0], UNSEEN_REFUSALS, by_chance=True)
+            return Hits(0, units[0])
+
+        return hits
+
+    def _traffic(self, links: Sequence[Link], unit: str, port: str) -> Counter[Link]:
+        if unit == "message":
+            return self._external.messages.copy()
+        if unit == "datagram":
+            return self._dropped_datagrams.copy()
+        return self.proxies.traffic(links, unit, port)
+
+    # Datagrams
+
+    def datagram_filters(self, node: str) -> DatagramFilters:
+        """Return the filters for the node's interceptor, which drops datagrams because Toxiproxy carries no UDP."""
+        filters = {}
+        for peer in self._nodes.values():
+            for name, address in peer.plan.ports.items():
+                if peer.name != node and name in self._system.definition.udp_ports:
+                    filters[address] = partial(self._drops, Link(node, peer.name), name)
+        return filters
+
+    def _drops(self, link: Link, port: str) -> bool:
+        state = self.faults.states[link].on_port(port)
+        is_dropped = state.cut is not None or self._rng.random() < state.loss
+        if is_dropped:
+            self._dropped_datagrams[link] += 1
+        return is_dropped
+
+    # Bypasses
+
+    def scan_bypasses(self) -> frozenset[Link]:
+        """Scan all nodes, and return every link whose traffic has bypassed Toxiproxy so far."""
+        programs = self._programs()
+        pids = {name: program.pids() for name, program in programs.items()}
+        interceptors = {name: program.interceptor for name, program in programs.items()}
+        destinations = {name: interceptor.destinations for name, interceptor in interceptors.items() if interceptor}
+        for bypass in self.bypasses.scan(pids, destinations):
+            if bypass.link.target in self._nodes:
+                self._timeline.record(Bypassed(self._timeline.clock(), *bypass))
+            else:
+                self._to_applications.append(bypass)
+        self._record_bypasses_to_applications()
+        self._scan_client_links()
+        return frozenset(link for link in self.bypasses.links if link.target in self._nodes)
+
+    def _record_bypasses_to_applications(self) -> None:
+        for bypass in list(self._to_applications):
+            if self._have_been_faulty.intersection((bypass.link, bypass.link.reverse)):
+                with contextlib.suppress(ValueError):  # Another scan has just recorded it.
+                    self._to_applications.remove(bypass)
+                    destination, _, _ = bypass.detail.partition(";")
+                    self._timeline.record(Bypassed(self._timeline.clock(), bypass.link, f"{destination}; {AS_A_ROLE}"))
+
+    @property
+    def scans_rarely(self) -> bool:
+        """Whether faults must not wait for a scan. That is so in rounds, whose faults aim at short moments."""
+        return any(select(self._timeline, RoundsPlanned))
+
+    def scan_in_background(self) -> None:
+        """Scan without delaying a scenario, which may be measuring the time of a recovery."""
+        is_busy = self.scans_rarely and self._last_scan and not self._last_scan.done()
+        if any(node.pid for node in self._nodes.values()) and not is_busy:
+            self.wait_for_scan()
+            self._last_scan = self._scanner.submit(self.scan_bypasses)
+
+    def wait_for_scan(self) -> None:
+        """Wait for the background scan and re-raise its error, such as a full disk."""
+        if self._last_scan is not None:
+            self._last_scan.result()
+
+    def _scan_client_links(self, also_watch: Collection[Link] = ()) -> None:
+        """Record the clients that have bypassed a faulty link, and watch the links that are faulty now."""
+        faulty = {link for link, state in self.faults.states.items() if state != UP}.union(also_watch)
+        watched: dict[Address, str] = {}
+        for name, node in self._nodes.items():
+            if faulty.intersection((Link(CLIENT, name), Link(name, CLIENT))):
+                self._system.close_idle_connections(name)
+                watched |= dict.fromkeys(node.plan.ports.values(), name)
+        for address, client in sorted(self._system.traffic.watch(watched, self._is_relay).items()):
+            target = next(name for name, node in self._nodes.items() if address in node.plan.ports.values())
+            detail = f"TCP {address} by {client}; {STAY_BEHIND}"
+            self._timeline.record(Bypassed(self._timeline.clock(), Link(CLIENT, target), detail))
+
+    def _is_relay(self, inode: int) -> bool:
+        return self.proxies.has_borrowed(inode) or inode in self._external.inodes()
+
+
+def _units_of(effect: LinkState) -> list[str]:
+    """Return the counters that show whether an effect has met traffic. The first that has grown is reported."""
+    if effect.loss:
+        return ["datagram"]
+    if effect.stranded:
+        return ["packet"]
+    if effect.cut is Mode.REFUSE:
+        return ["connection", "packet", "datagram"]
+    if effect.cut is Mode.BLACKHOLE and why_no_packet_drops() is None:
+        return ["packet", "datagram"]
+    if effect.cut:
+        return ["byte", "connection", "datagram"]
+    return ["byte", "connection", "message"]  # A short connection can take its bytes with it before they are counted.

@@ -1,0 +1,160 @@
+"""A Prometheus server that the bench starts and queries."""
+
+import contextlib
+import os
+import re
+import shutil
+import threading
+from collections.abc import Callable, Iterator, Mapping
+from pathlib import Path
+from typing import NamedTuple
+
+from bench.backends.live.monitoring import files
+from faults import stalls
+from faults.errors import UserError
+from faults.links import Address
+from faults.network.http_client import HttpClient, HttpResponse
+from faults.processes import managed
+from faults.unpatched import time
+
+BINARY_VARIABLE = "PROMETHEUS"
+INSTALL_HINT = f"install it on PATH (Debian: apt install prometheus), or set {BINARY_VARIABLE} to its path"
+
+START_DEADLINE_S = 30.0
+RESPONSE_TIMEOUT_S = 10.0
+POLL_TIMEOUT_S = 1.0
+"""Short, because the dashboard polls twice a second and can use the previous result."""
+START_POLL_S = 0.02
+TARGET_REFRESH_S = 1.0
+
+GetTargets = Callable[[], Mapping[str, Address]]
+
+
+class Alert(NamedTuple):
+    name: str
+    severity: str
+    description: str
+
+
+def find_prometheus() -> Path:
+    """Return the binary that PROMETHEUS names, or the one on PATH. Raises UserError."""
+    configured = os.environ.get(BINARY_VARIABLE)
+    binary = shutil.which(configured or "prometheus")
+    if binary is None:
+        missing = (
+            f"{BINARY_VARIABLE} is {configured}, which is not executable" if configured else "there is no Prometheus"
+        )
+        raise UserError(f"{missing}; {INSTALL_HINT}")
+    return Path(binary).absolute()
+
+
+class Prometheus:
+    """A Prometheus process at `address`, whose output goes to `log`."""
+
+    def __init__(self, address: Address, log: Path) -> None:
+        self.url = f"http://{address}"
+        self._address = address
+        self._log = log
+        self._process: managed.ManagedProcess | None = None
+        """None until `running` starts it."""
+        self._last_alerts: list[Alert] = []
+        self._stopping = threading.Event()
+
+    def __str__(self) -> str:
+        """Return the URL, or the reason why the process exited."""
+        return self.url if self._is_alive() else self._describe_exit()
+
+    def _is_alive(self) -> bool:
+        return self._process is not None and self._process.alive
+
+    # Lifecycle
+
+    @contextlib.contextmanager
+    def running(
+        self, folder: Path, get_targets: GetTargets, warn: Callable[[str], None], speedup: int
+    ) -> Iterator[None]:
+        """Run the server until the block ends, and then delete its `folder`. Raises UserError.
+
+        `get_targets` is polled for the nodes' addresses. `warn` gets the reason if the process exits unexpectedly.
+        """
+        argv = [
+            str(find_prometheus()),
+            f"--config.file={folder / files.CONFIGURATION}",
+            f"--storage.tsdb.path={folder / 'data'}",
+            f"--web.listen-address={self._address}",
+            # By default, any website could read its API.
+            f"--web.cors.origin={re.escape(self.url)}",
+            "--log.level=warn",
+        ]
+        with contextlib.ExitStack() as exits:
+            exits.callback(managed.wipe, folder, folder.parent)
+            files.write_configuration(folder, speedup)
+            files.write_targets(folder, get_targets())
+            self._log.touch()
+            self._process = managed.launch_program(argv, env={}, output=self._log, name="prometheus")
+            exits.callback(self._process.kill)
+            self._wait_until_ready()
+            watcher = threading.Thread(target=self._watch, args=(folder, get_targets, warn), daemon=True)
+            watcher.start()
+            exits.callback(watcher.join)
+            exits.callback(self._stopping.set)
+            yield
+
+    def _wait_until_ready(self) -> None:
+        deadline_s = stalls.awake_s() + START_DEADLINE_S
+        while stalls.awake_s() < deadline_s:
+            try:
+                self._get("/-/ready", POLL_TIMEOUT_S)
+                return
+            except UserError:
+                self._require_alive()
+            time.sleep(START_POLL_S)
+        raise UserError(f"Prometheus did not start within {START_DEADLINE_S:g} s; see {self._log}")
+
+    def _watch(self, folder: Path, get_targets: GetTargets, warn: Callable[[str], None]) -> None:
+        while not self._stopping.wait(TARGET_REFRESH_S):
+            if not self._is_alive():
+                warn(f"monitoring stopped: Prometheus {self._describe_exit()}")
+                return
+            files.write_targets(folder, get_targets())
+
+    def _require_alive(self) -> None:
+        if not self._is_alive():
+            raise UserError(f"Prometheus {self._describe_exit()}")
+
+    def _describe_exit(self) -> str:
+        if self._process is None:
+            return "has not been started"
+        lines = self._log.read_text(errors="replace").splitlines()
+        last_line = lines[-1] if lines else ""
+        _, _, message = last_line.partition("msg=")
+        return f"exited with status {self._process.exit_code}; {message or last_line or 'no output'}"
+
+    # Queries
+
+    def alerts(self, timeout_s: float = RESPONSE_TIMEOUT_S) -> list[Alert]:
+        """Return the firing alerts. Raises UserError."""
+        alerts = self._get("/api/v1/alerts", timeout_s).json()["data"]["alerts"]
+        return [
+            Alert(alert["labels"]["alertname"], alert["labels"]["severity"], alert["annotations"]["description"])
+            for alert in alerts
+            if alert["state"] == "firing"
+        ]
+
+    def poll_alerts(self) -> list[Alert]:
+        """Return the firing alerts, the previous result if the request fails, or [] if the server has exited."""
+        with contextlib.suppress(UserError):
+            self._last_alerts = self.alerts(POLL_TIMEOUT_S)
+        return self._last_alerts if self._is_alive() else []
+
+    def fires(self, name: str) -> bool:
+        """Return whether this alert is firing for any node. Raises UserError."""
+        return any(alert.name == name for alert in self.alerts())
+
+    def _get(self, path: str, timeout_s: float) -> HttpResponse:
+        self._require_alive()
+        with contextlib.suppress(OSError), contextlib.closing(HttpClient(self._address, timeout_s)) as client:
+            response = client.request("GET", path)
+            if response.status_code == 200:
+                return response
+        raise UserError(f"Prometheus at {self.url} does not respond; see {self._log}")

@@ -1,0 +1,262 @@
+"""One live node through all its incarnations: its process, its version and its disk."""
+
+import logging
+import signal
+from collections import Counter
+from collections.abc import Callable, Mapping
+from dataclasses import replace
+from pathlib import Path
+
+from bench.backends.live.log import EXIT_LINES, last_lines
+from bench.backends.live.ports import listening_program
+from bench.backends.live.program import LiveProgram
+from bench.backends.live.versions import Footprint
+from bench.checkers.majorities import DYING_S
+from bench.cluster.backend.state import Lifecycle
+from bench.core.case import Plan
+from bench.core.errors import DidNotStartError
+from bench.core.timeline import Exited, Killed, PortTaken, ShutDown, Signalled, Started, Timeline, VersionRan
+from bench.systems.protocol import NodePlan, RunningNode, System
+from faults.active import ActiveFaults
+from faults.disk.power_loss import SyncTracker
+from faults.host import host
+from faults.nodes import HEALTHY, NodeState
+from faults.processes.managed import STOP_DEADLINE_S
+from faults.syscalls.breakpoints import FileWatcher
+
+DAEMON_HINT = ": it exited with status 0, as a daemon does; run it in the foreground"
+
+
+class LiveNode(LiveProgram):
+    """A node of `system`. Methods that start or stop it need the lock of `faults`, which has its active faults.
+
+    `lifecycle` returns that of the cluster, for the record of an exit. `on_hang` is called before the node is killed
+    because it has ignored a graceful stop.
+    """
+
+    def __init__(
+        self,
+        plan: NodePlan,
+        cluster_plan: Plan,
+        system: System,
+        timeline: Timeline,
+        faults: ActiveFaults[str, NodeState],
+        lifecycle: Callable[[], Lifecycle],
+        on_hang: Callable[[], object],
+    ) -> None:
+        super().__init__(plan.name, faults)
+        self._cluster_plan = cluster_plan
+        self._system = system
+        self._timeline = timeline
+        self._lifecycle = lifecycle
+        self._on_hang = on_hang
+        self.synced = SyncTracker(plan.data, cluster_plan.settings.disk or "ext4")
+        self.watcher = FileWatcher(plan.data)
+        self.plan = replace(plan, synced=self.synced, watcher=self.watcher)
+        self.disk_hits = Counter[str]()
+        """`SyscallInterceptor.hits` of all incarnations."""
+        self._is_first_start = True
+        self._is_port_taken = False
+        self._footprint: Footprint | None = None
+        self._old_footprint: Footprint | None = None
+        """The footprint of the previous version, until the node is ready with the present one."""
+        self._exited_s: float | None = None
+        self._ending_signal: signal.Signals | None = None
+        """The signal from outside that has ended the process, once `_exited_s` is set."""
+        self._pausing_signal: signal.Signals | None = None
+        """The last result of `ManagedProcess.pausing_signal`."""
+
+    # State
+
+    @property
+    def log(self) -> Path:
+        """The file with the node's own log."""
+        written = self.plan.folder / "node.log"
+        return written if written.exists() else self.plan.folder / "stdout.log"
+
+    def watch(self) -> None:
+        """Note the time of an exit, and move the clocks of new processes. Call this periodically."""
+        if self.has_exited and self._exited_s is None:
+            self._note_exit_unless_locked()
+        super().watch()
+
+    def _note_exit_unless_locked(self) -> None:
+        if not self._faults.lock.acquire(blocking=False):
+            return
+        try:
+            if self.incarnation and self.has_exited:  # It may just have been restarted.
+                self._note_own_exit(self.incarnation)
+        finally:
+            self._faults.lock.release()
+
+    def signal_from_outside(self) -> Signalled | None:
+        """Return a signal of the user's that has changed the node's state. Needs the lock of `faults`.
+
+        A pause or its end counts at the second call in a row that sees it, because a signal takes time to arrive.
+        """
+        incarnation = self.incarnation
+        if incarnation is None:
+            return None
+        if self.has_exited:
+            exited_s = self._note_own_exit(incarnation)
+            return Signalled(exited_s, self.name, self._ending_signal.name) if self._ending_signal else None
+        incarnation.process.follow_signal()
+        previous = self._pausing_signal
+        self._pausing_signal = incarnation.process.pausing_signal()
+        if previous is None or previous is not self._pausing_signal:
+            return None
+        if previous is signal.SIGSTOP:
+            incarnation.process.assume_paused()
+        return Signalled(self._timeline.clock(), self.name, previous.name)
+
+    def is_ready(self) -> bool:
+        """Return whether the node responds. Raises DidNotStartError if it has exited."""
+        incarnation = self.incarnation
+        if incarnation and not incarnation.process.alive:
+            if incarnation.process.exit_code != 0 and not self._is_port_taken:
+                self._check_ports()  # A node can take seconds to listen, and another program may have been faster.
+            why = DAEMON_HINT if incarnation.process.exit_code == 0 else ""
+            if not why and not self._lifecycle().has_been_ready and (hint := self._system.why_exited_early(self.plan)):
+                why = f": {hint}"
+            raise DidNotStartError(f"{self.name} did not start{why}; last output: {last_lines(incarnation.printed())}")
+        is_ready = self.state == "running" and self._system.is_ready(self.plan)
+        if is_ready and self._old_footprint:
+            self.observe_version()
+        return is_ready
+
+    def observe_version(self) -> None:
+        """Note the files that the node uses. Once it is ready after an upgrade, record what has changed."""
+        with self._faults.lock:
+            new = self._footprint
+            if new is None or self.pid is None:
+                return
+            old = self._old_footprint if self._old_footprint and self._system.is_ready(self.plan) else None
+            new.observe(self.pids())
+            if old:
+                self._old_footprint = None
+                self._timeline.record(
+                    VersionRan(self._timeline.clock(), self.name, new.version, new.changes_since(old))
+                )
+
+    def describe_unresponsive(self) -> str:
+        """Say why the node may not respond."""
+        incarnation = self.incarnation
+        if incarnation is None or self.state != "running":
+            return f"{self.state}, no response"
+        why = self._system.why_not_ready(self.plan)
+        printed = incarnation.printed()
+        config = "running, no response"
+        if why:
+            config += f": {why}"
+        if printed:
+            config += f"; last output: {last_lines(printed)}"
+        return config
+
+    # Starting and stopping
+
+    def start(self, peers: Mapping[str, NodePlan], log: logging.Handler, *, bootstrap: bool) -> None:
+        """Start a process. With `bootstrap`, a node without data takes part in bootstrapping the cluster."""
+        self._is_port_taken = False
+        self._exited_s = None
+        self._ending_signal = None
+        self._check_ports()
+        has_clients = self.name not in self._system.definition.without_clients
+        self._timeline.record(Started(self._timeline.clock(), self.name, self.plan.role, has_clients))
+        self.incarnation = self._system.start(
+            self.plan, self._cluster_plan, peers=peers, bootstrap=bootstrap, stream=log
+        )
+        if interceptor := self.interceptor:
+            interceptor.hits = self.disk_hits
+        self.enforce_on_disk(HEALTHY, self.faults)
+
+    def note_version(self) -> None:
+        """Begin to collect the files that the new process uses, if its version differs from the last one's."""
+        launch = self._system.launch(self.plan)
+        last = self._footprint
+        if launch and (last is None or last.version != launch.version):
+            self._footprint = Footprint(launch, self.plan.folder)
+            self._old_footprint = self._old_footprint or last
+
+    def _check_ports(self) -> None:
+        """Record any program that took one of the node's ports while the node was down."""
+        for address in self.plan.ports.values():
+            if (program := listening_program(address)) is not None:
+                self._timeline.record(PortTaken(self._timeline.clock(), self.name, str(address), program))
+                self._is_port_taken = True
+
+    def stop_gracefully(self) -> None:
+        """Stop the node, and record that. Takes no lock, so that it can run in a thread of the lock's holder."""
+        incarnation = self.incarnation
+        assert incarnation is not None
+        since_s = self._timeline.clock()
+        grace_s = STOP_DEADLINE_S * self._cluster_plan.settings.wait_factor
+        forced = incarnation.process.stop(grace_s, lambda: self._system.stop(self.plan), self._on_hang)
+        incarnation.drain_log()
+        self.incarnation = None
+        code = incarnation.process.exit_code
+        printed = last_lines(incarnation.printed())
+        exited_s = self._note_exit()
+        self._timeline.record(ShutDown(exited_s, self.name, code, printed, self._is_first_start, forced, since_s))
+
+    def kill_or_reap(self) -> Exited | None:
+        """Kill the node. If it has exited, record that instead, and return the record unless the user has caused it."""
+        incarnation = self.incarnation
+        if incarnation is None:
+            return None
+        self.observe_version()
+        has_exited = self.has_exited
+        incarnation.process.kill()
+        incarnation.drain_log()
+        self.incarnation = None
+        code = incarnation.process.exit_code
+        if code == -signal.SIGKILL and not has_exited:
+            self._timeline.record(Killed(self._timeline.clock(), self.name))
+            return None
+        exited_s = self._note_own_exit(incarnation)
+        printed = last_lines(incarnation.printed(), EXIT_LINES)
+        if self._ending_signal:
+            self._record_signal(self._ending_signal, exited_s, code, printed)
+            return None
+        exited = Exited(exited_s, self.name, code, printed, self._is_first_start)
+        self._timeline.record(exited)
+        return exited
+
+    def _record_signal(self, number: signal.Signals, exited_s: float, code: int | None, printed: str) -> None:
+        """Record a stop by a signal from outside like one by the bench."""
+        self._timeline.record(Signalled(exited_s, self.name, number.name))
+        if number is signal.SIGKILL:
+            self._timeline.record(Killed(exited_s, self.name))
+        else:
+            since_s = max(0.0, exited_s - DYING_S * self._cluster_plan.settings.wait_factor)
+            self._timeline.record(ShutDown(exited_s, self.name, code, printed, since_s=since_s))
+
+    def _note_own_exit(self, incarnation: RunningNode) -> float:
+        """Return `_note_exit` for an exit that the bench did not request, and note the signal that has caused it."""
+        if self._exited_s is None and self._lifecycle().has_been_ready:
+            self._ending_signal = incarnation.process.ending_signal(incarnation.printed())
+        return self._note_exit()
+
+    def _note_exit(self) -> float:
+        """Return the time at which the exit was first seen."""
+        if self._exited_s is None:
+            self._exited_s = self._timeline.clock()
+            self._is_first_start = not self._lifecycle().has_been_ready
+        return self._exited_s
+
+    # Faults
+
+    def assume_synced(self) -> None:
+        """Count the node's files as synced. A host without the interceptor has no power loss, and tracks no files."""
+        if "interceptor" not in host.LACKS:
+            self.synced.assume_synced()
+
+    def enforce_on_disk(self, previous: NodeState, state: NodeState) -> None:
+        """Fill the disk, or make fsync stall or fail, as `state` requires."""
+        interceptor = self.interceptor
+        if interceptor is None:
+            return
+        if interceptor.space is not None:
+            interceptor.space.is_full = state.disk_full
+        interceptor.extra_s = state.disk_latency_ms / 1000
+        if state.fsync_fails != previous.fsync_fails:
+            interceptor.fails_next = state.fsync_fails

@@ -1,0 +1,410 @@
+"""The processes of a live cluster: starts, stops, and the reaction to nodes that exit by themselves."""
+
+import contextlib
+import logging
+import threading
+from collections import Counter
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from dataclasses import replace
+from pathlib import Path
+from typing import Literal, TypeVar
+
+from bench.backends.live.application import LiveApplication
+from bench.backends.live.application_factory import ApplicationFactory
+from bench.backends.live.joins import JoinManager
+from bench.backends.live.links import LiveLinks
+from bench.backends.live.log import last_lines
+from bench.backends.live.node import LiveNode
+from bench.backends.live.node_output import NodeOutput
+from bench.backends.live.program import LiveProgram
+from bench.backends.live.triggers import Triggers
+from bench.backends.live.versions import fetch_version
+from bench.checkers.crashes import is_crash
+from bench.cluster.backend.injector import Injector
+from bench.cluster.backend.protocol import Watch
+from bench.cluster.backend.state import ClusterState
+from bench.core.analysis.other_clients import stop_requests
+from bench.core.errors import NodeCrashedError
+from bench.core.steps import Inject, command_of_signal
+from bench.core.timeline import Exited, Signalled, StartSuppressed, VersionSet
+from bench.systems.protocol import NodePlan, RunningNode
+from bench.systems.spec import SystemSpec
+from faults.disk import sparse_files
+from faults.kinds import Kill, Pause, Shutdown
+from faults.kinds.base import Trigger
+from faults.kinds.mechanisms import Launch, Processes, RunningProgram
+from faults.nodes import DOWN, NodeState
+from faults.processes.managed import pause_all, pause_all_but_helpers
+
+T = TypeVar("T")
+OnCrash = Literal["raise", "restart", "ignore"]
+
+MAX_RESTARTS = 2
+"""A node that keeps exiting stays down after this many restarts, until a fault or the recovery phase starts it."""
+
+
+class LiveProcesses(Processes):
+    """The processes of `nodes` and `applications`, whose output goes to `log`.
+
+    A node is restarted after a waived exit. A crash ends one wait, except while `supervised` or `unsupervised`.
+    """
+
+    injector: Injector
+    """The cluster's, which gets the faults that the user begins with signals."""
+
+    def __init__(
+        self,
+        state: ClusterState,
+        nodes: Mapping[str, LiveNode],
+        applications: dict[str, LiveApplication],
+        application_factory: ApplicationFactory,
+        system: SystemSpec,
+        links: LiveLinks,
+        joins: JoinManager,
+        log: logging.Handler,
+    ) -> None:
+        super().__init__(state.plan.nodes, state.plan.members)
+        self._nodes = nodes
+        self._applications = applications
+        self._application_factory = application_factory
+        self._system = system
+        self._timeline = state.timeline
+        self._links = links
+        self._joins = joins
+        self._state = state
+        self._log = log
+        self._outputs: dict[str, NodeOutput] = {}
+        self.triggers = Triggers(nodes, self.faults, state.timeline)
+        self._on_crash: OnCrash = "raise"
+        self._unraised: list[Exited] = []
+        self._restarts = Counter[str]()
+        self._announced: dict[str, RunningNode] = {}
+        self._unannounced: list[Signalled] = []
+
+    def opened(
+        self, before_start: Callable[[str], None], poll_statuses: Callable[[], object]
+    ) -> contextlib.AbstractContextManager[object]:
+        """Let nodes start during the block, and kill them at its end. Both callbacks may send requests."""
+        self._before_start = before_start
+        self._poll_statuses = poll_statuses
+        return contextlib.closing(self)
+
+    def __getitem__(self, node: str) -> LiveNode:
+        return self._nodes[node]
+
+    @property
+    def plans(self) -> dict[str, NodePlan]:
+        return {name: node.plan for name, node in self._nodes.items()}
+
+    def exists(self, node: str) -> bool:
+        return self._program(node).pid is not None
+
+    def is_running(self, node: str) -> bool:
+        return self._program(node).state == "running"
+
+    def _program(self, name: str) -> LiveProgram:
+        return self._applications.get(name) or self._nodes[name]
+
+    def responds(self, node: str) -> bool:
+        if node in self._applications:
+            return True  # Only the test can tell when an application is ready.
+        is_ready = self[node].is_ready()
+        if is_ready:
+            self._links.proxies.open_links_to(node)
+            self[node].watch()
+        return is_ready or node in self._joins.waiting
+
+    def address(self, node: str) -> str:
+        return str(self[node].plan.peer)
+
+    def _cannot_restart(self, node: str) -> bool:
+        return self.starts[node] > 0 and not self.exists(node) and not self._state.supports("restart")
+
+    def _incarnations(self, nodes: Iterable[str]) -> list[RunningNode]:
+        """Return the unreaped processes of these nodes."""
+        incarnations = [self._program(node).incarnation for node in nodes]
+        return [incarnation for incarnation in incarnations if incarnation is not None]
+
+    # Starting and stopping
+
+    def start(self, node: str) -> None:
+        if node in self._applications:
+            self._start_application(self._applications[node])
+            return
+        if self._cannot_restart(node):
+            self._timeline.record(StartSuppressed(self._state.now_s, node, "the system cannot restart a node"))
+            return
+        self._before_start(node)
+        if node in self._joins.waiting:
+            return
+        with self.faults.lock:
+            if self.exists(node) or not self.faults.states[node].may_start:
+                return
+            self._state.lifecycle.require_open()
+            self._kill_or_reap(node)
+            self.starts[node] += 1
+            self._restarts[node] = 0
+            self[node].plan = replace(self[node].plan, datagram_filters=self._links.datagram_filters(node))
+            self[node].start(self.plans, self._log, bootstrap=node in self.founders)
+            if interceptor := self[node].interceptor:
+                self._links.follow_connections(interceptor)
+            self[node].note_version()
+
+    def stop_gracefully(self, nodes: Sequence[str]) -> None:
+        first, *others = [self._applications.get(name) or self[name] for name in nodes]
+
+        def stop_all() -> None:
+            with ThreadPoolExecutor(len(nodes), "shutdown") as threads:
+                stops = [threads.submit(program.stop_gracefully) for program in others]
+                first.stop_gracefully()  # In this thread, where a time limit can interrupt it.
+            for stop in stops:
+                stop.result()
+
+        with self.faults.lock:
+            for name in nodes:
+                if name in self._applications:
+                    self._applications[name].reap()
+                else:
+                    self[name].observe_version()
+            self._end(stop_all)
+
+    def _kill_or_reap(self, node: str) -> Exited | None:
+        return self._end(self[node].kill_or_reap) if self[node].incarnation else None
+
+    def _end(self, stop: Callable[[], T]) -> T:
+        """Scan for bypasses while the node's connections are open, and then stop it."""
+        if not (self._state.lifecycle.is_open and self._links.scans_rarely):
+            self._links.scan_bypasses()
+        self._links.proxies.count_bytes()
+        result = stop()
+        self._links.proxies.sync_with_nodes()
+        return result
+
+    def close(self) -> None:
+        """Kill all nodes for good."""
+        with self.faults.lock:
+            try:
+                for name in self._applications:
+                    self.finish_application(name)
+                for name in self._nodes:
+                    self._kill_or_reap(name)
+            finally:
+                # An adapter that raises or hangs must not leave the other nodes running.
+                for incarnation in self._incarnations([*self._applications, *self._nodes]):
+                    incarnation.process.kill()
+        for node in self._nodes.values():
+            node.synced.close()
+            sparse_files.punch_holes(node.plan.data)
+
+    # Applications
+
+    @property
+    def applications(self) -> Mapping[str, LiveApplication]:
+        return self._applications.copy()
+
+    def program(self, name: str) -> RunningProgram:
+        if name in self._applications:
+            return self._applications[name]
+        assert isinstance(self._log, logging.FileHandler)
+        output = NodeOutput(self[name], Path(self._log.baseFilename), self._timeline)
+        return self._outputs.setdefault(name, output)
+
+    def add_application(self, name: str, launch: Launch) -> None:
+        application = self._application_factory.create(name, launch, self.plans, self.faults)
+        with self.faults.lock:
+            self.faults.extend([name])
+            self._applications[name] = application
+
+    def _start_application(self, application: LiveApplication) -> None:
+        with self.faults.lock:
+            application.reap()
+            if application.incarnation or application.is_finished or not application.faults.may_start:
+                return
+            self._state.lifecycle.require_open()
+            self.starts[application.name] += 1
+            application.start()
+
+    def finish_application(self, name: str) -> None:
+        with self.faults.lock:
+            self._applications[name].is_finished = True
+            self._kill_application(name)
+
+    def _kill_application(self, name: str) -> None:
+        if self._applications[name].incarnation:
+            self._end(self._applications[name].kill)
+
+    # Faults
+
+    def _enforce(self, node: str, previous: NodeState, state: NodeState) -> None:
+        if node in self._nodes:
+            self[node].enforce_on_disk(previous, state)
+            if state.down:
+                self._kill_or_reap(node)
+        elif state.down:
+            self._kill_application(node)
+        self._program(node).enforce_on_process(previous, state)
+        if previous.paused and (self.exists(node) or self._was_stopped_by_user(node)):
+            return  # A start would undo a kill that `adopt_signals` has not yet turned into a fault.
+        if not previous.may_start or (previous.may_stop_node and not state.may_stop_node):
+            self.start(node)
+
+    def _was_stopped_by_user(self, node: str) -> bool:
+        return node in self._nodes and self[node].has_exited and self[node].signal_from_outside() is not None
+
+    @contextlib.contextmanager
+    def killed_during_fsync(self, node: str) -> Iterator[Callable[[], bool]]:
+        def kill(name: str) -> None:
+            killed.set()
+            down.enter_context(self.faults.applied([name], DOWN))
+
+        trigger = Trigger("sync")
+        killed = threading.Event()
+        watch = Watch(trigger, lambda name, event: name == node and trigger.matches(event), kill)
+        with contextlib.ExitStack() as down, self.triggers.armed(watch):
+            yield killed.is_set
+
+    def halt(self, nodes: Collection[str], *, spare_helpers: bool = False) -> None:
+        programs = [incarnation.process for incarnation in self._incarnations(nodes)]
+        if spare_helpers:
+            pause_all_but_helpers(programs)
+        else:
+            pause_all(programs)
+
+    def why_clock_jump_missed(self, node: str) -> str:
+        return self._program(node).why_clock_jump_missed()
+
+    def set_version(self, node: str, system: str | None = None) -> None:
+        version = fetch_version(self._system, system)
+        self[node].plan = replace(self[node].plan, version=version)
+        self._timeline.record(VersionSet(self._state.now_s, node, version.name))
+
+    # Signals from outside
+
+    def adopt_signals(self) -> None:
+        """Turn the user's signals into faults, unless a fault is just changing. Call this periodically."""
+        if not self.faults.lock.acquire(blocking=False):
+            return
+        try:
+            for node in self._nodes:
+                self._adopt_signal(node)
+        finally:
+            self.faults.lock.release()
+
+    def settle(self, nodes: Iterable[str]) -> None:
+        for node in filter(self._nodes.__contains__, nodes):
+            incarnation = self[node].incarnation
+            if incarnation and self[node].state == "running":
+                incarnation.process.wait_while_exiting()
+            with self.faults.lock:
+                self._adopt_signal(node)
+
+    def _adopt_signal(self, node: str) -> None:
+        """Begin or end the fault that a signal of the user's stands for. While `supervised`, none lasts."""
+        lifecycle = self._state.lifecycle
+        signalled = self[node].signal_from_outside() if lifecycle.is_open and lifecycle.has_been_ready else None
+        if signalled is None:
+            return
+        match command_of_signal(node, signalled.signal):
+            case Inject(Kill() | Shutdown() as stop):  # The node records the signal with its exit.
+                self.injector.adopt(stop, signalled.at_s)
+                self._end_unless_wanted(node, type(stop))
+            case Inject(Pause() as pause):
+                self._timeline.record(signalled)
+                self.injector.adopt(pause, signalled.at_s)
+                self._end_unless_wanted(node, Pause)
+            case _:
+                if not any(isinstance(injection.fault, Pause) for injection in self.injector.active(node)):
+                    return  # The recovery phase has paused it, and ends that by itself.
+                self._timeline.record(signalled)
+                self.injector.heal([node], lambda fault: isinstance(fault, Pause))
+        self._unannounced.append(signalled)
+
+    def _end_unless_wanted(self, node: str, kind: type[Kill | Shutdown | Pause]) -> None:
+        if self._on_crash == "restart":  # Rounds and recovery phases expect that only their own faults are active.
+            self.injector.heal([node], lambda fault: isinstance(fault, kind))
+
+    # Exits
+
+    def supervised(self) -> contextlib.AbstractContextManager[None]:
+        return self._reacting("restart")
+
+    def unsupervised(self) -> contextlib.AbstractContextManager[None]:
+        """Let no crash end a wait during the block. In an interactive run, the user decides what follows."""
+        return self._reacting("ignore")
+
+    @contextlib.contextmanager
+    def _reacting(self, on_crash: OnCrash) -> Iterator[None]:
+        previous = self._on_crash
+        self._on_crash = on_crash
+        self._unraised = []
+        try:
+            yield
+        finally:
+            self._on_crash = previous
+
+    def poll(self, condition: Callable[[], T | None], what: str) -> T | None:
+        """Return the condition's value. If that is falsy and a node has crashed, raise NodeCrashedError instead."""
+        # Look first, so that the condition sees these exits: it may wait for one, or raise DidNotStartError.
+        exited = self._exited()
+        result = condition()
+        if result or self._on_crash == "ignore":
+            return result
+        if not self._state.lifecycle.has_been_ready:
+            for node in exited:
+                self.responds(node)  # Raises DidNotStartError.
+        self._reap(exited)
+        crashes, self._unraised = self._unraised, []
+        if crashes:
+            crash = crashes[0]
+            raise NodeCrashedError(
+                f"{crash.node} {crash.phrase} while waiting until: {what}; last output: {last_lines(crash.printed)}"
+            )
+        return result
+
+    def _exited(self) -> list[str]:
+        """Return the nodes that have exited and are not reaped yet, unless the end of a fault will restart them."""
+        exited = (node for node in self._nodes.values() if node.has_exited)
+        return [node.name for node in exited if node.faults.may_start and not node.faults.may_stop_node]
+
+    def reap(self) -> list[str]:
+        self._reap(self._exited())
+        return [name for name, node in self._nodes.items() if node.incarnation is None]
+
+    def _reap(self, nodes: Iterable[str]) -> None:
+        """Record the exits of these nodes, and restart those that should run."""
+        for node in nodes:
+            with self.faults.lock:
+                self._adopt_signal(node)
+                exited = self._kill_or_reap(node) if self[node].has_exited else None
+                if exited is None:
+                    continue
+                if self._state.membership().awaits_removal(exited.at_s):
+                    self._poll_statuses()  # The leader's members show whether another client has removed the node.
+                membership = self._state.membership()
+                if node not in membership.members or membership.was_asked_to_leave(node, exited.at_s):
+                    continue  # The recovery phase starts it if it turns out to be a member.
+                evidence = self._state.evidence()
+                may_be_requested = stop_requests(exited, evidence) or membership.awaits_removal(exited.at_s)
+                if self._on_crash != "restart" and may_be_requested:
+                    continue  # It stays down, as after `shutdown`. The checks decide whether it has crashed.
+                if self._on_crash != "restart" and is_crash(exited, evidence):
+                    self._unraised.append(exited)
+                elif self._restarts[node] < MAX_RESTARTS:
+                    restarts = self._restarts[node]  # `start` resets the count.
+                    self.start(node)
+                    self._restarts[node] = restarts + 1
+
+    def announcements(self) -> Iterator[str]:
+        """Describe each signal from outside, and each exit that the bench did not cause, since the last call."""
+        with self.faults.lock:  # The bench holds it from its own kill until it has reaped the node.
+            for name in [name for name, node in self._nodes.items() if node.has_exited]:
+                self._adopt_signal(name)
+            signals, self._unannounced = self._unannounced, []
+            exited = {name: node.incarnation for name, node in self._nodes.items() if node.has_exited}
+        yield from (f"{signalled.node} {signalled.phrase}" for signalled in signals)
+        for name, incarnation in exited.items():
+            if incarnation is not None and self._announced.get(name) is not incarnation:
+                self._announced[name] = incarnation
+                status = incarnation.process.exit_code
+                yield f"{name} exited with status {status}; last output: {last_lines(incarnation.printed())}"

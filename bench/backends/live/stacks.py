@@ -1,0 +1,106 @@
+"""The dumps of the nodes' stacks: of a healthy cluster, during an outage, at a stop that hangs, and on request."""
+
+import contextlib
+import threading
+from collections.abc import Iterator, Mapping, Sequence
+from concurrent.futures import ThreadPoolExecutor
+from functools import partial
+from pathlib import Path
+
+from bench.backends.live.node import LiveNode
+from bench.checkers.liveness import ACCESSES, healthy_majority_is_available
+from bench.cluster.backend.protocol import Stacks
+from bench.cluster.backend.state import ClusterState
+from bench.core.timeline import DumpReason, StacksDumped, select
+from bench.core.verdict import Verdict
+from bench.systems.protocol import System
+from bench.systems.stacks.hook_files import hooks_requested, why_no_hook
+from bench.systems.stacks.python import has_event_loop
+from bench.systems.stacks.runtimes import threads_of
+from bench.systems.stacks.threads import NoStacksError, as_text, counted_stacks, from_text
+from faults.kinds.mechanisms import Processes
+
+POLL_S = 0.25
+CHECK_SHARE = 0.1
+"""The share of the time for checks while requests fail. They fail for long if a majority is down."""
+MAX_OUTAGES = 5
+"""The most outages of a run that get stacks."""
+
+
+class LiveStacks(Stacks):
+    """Dumps `nodes` into their folders below the run's `folder`, and records a summary in the timeline."""
+
+    def __init__(
+        self, state: ClusterState, processes: Processes, nodes: Mapping[str, LiveNode], system: System, folder: Path
+    ) -> None:
+        self._state = state
+        self._processes = processes
+        self._nodes = nodes
+        self._system = system
+        self._folder = folder
+        self._outages_s: set[float | None] = set()
+        """The starts of the outages that have their stacks."""
+
+    def dump(self, dump_reason: DumpReason, nodes: Sequence[str] = ()) -> list[StacksDumped]:
+        is_known = any(dumped.dump_reason is dump_reason for dumped in select(self._state.timeline, StacksDumped))
+        if dump_reason is DumpReason.HEALTH and is_known:
+            return []
+        # A dump may stop a process for a moment, which must not end a pause or look like the user's signal.
+        with self._processes.faults.lock, ThreadPoolExecutor(thread_name_prefix="stacks") as threads:
+            running = [node for node in nodes or self._nodes if self._processes.is_running(node)]
+            return list(threads.map(partial(self.dump_node, dump_reason), running))
+
+    def dump_node(self, dump_reason: DumpReason, name: str) -> StacksDumped:
+        """Dump one node, while some thread holds the lock of the faults."""
+        node = self._nodes[name]
+        at_s = self._state.now_s
+        try:
+            text = self._system.stacks(node.plan)
+            may_stop = dump_reason is not DumpReason.HEALTH
+            threads = threads_of(node.pids(), may_stop=may_stop) if text is None else from_text(text)
+        except NoStacksError as error:
+            dumped = StacksDumped(at_s, name, dump_reason, problem=str(error))
+        else:
+            file = node.plan.folder / f"stacks-{at_s:.1f}-{dump_reason}.txt"
+            file.write_text(text or as_text(threads))
+            problem = why_no_hook() if has_event_loop(threads) and not hooks_requested() else ""
+            path = str(file.relative_to(self._folder))
+            dumped = StacksDumped(at_s, name, dump_reason, counted_stacks(threads), path, problem)
+        self._state.timeline.record(dumped)
+        return dumped
+
+    @contextlib.contextmanager
+    def at_outages(self) -> Iterator[None]:
+        """During the block, dump all nodes as soon as the history shows an outage. The dump cannot then cause one."""
+        ended = threading.Event()
+        thread = threading.Thread(target=self._watch, args=(ended,), name="outages", daemon=True)
+        thread.start()
+        try:
+            yield
+        finally:
+            ended.set()
+            thread.join()
+
+    def _watch(self, ended: threading.Event) -> None:
+        state = self._state
+        pause_s = POLL_S
+        while not ended.wait(pause_s) and len(self._outages_s) < MAX_OUTAGES:
+            since_s = state.now_s
+            results = healthy_majority_is_available(state.evidence()) if self._do_requests_fail() else []
+            pause_s = max(POLL_S, (state.now_s - since_s) / CHECK_SHARE)
+            outages_s = {result.since_s for result in results if result.verdict is Verdict.OUTAGE}
+            if outages_s - self._outages_s:
+                self._outages_s |= outages_s
+                self.dump(DumpReason.OUTAGE)
+
+    def _do_requests_fail(self) -> bool:
+        """Return whether all writes or all linearizable reads have failed for nearly a deadline. This is cheap."""
+        state = self._state
+        since_s = state.now_s - state.plan.settings.deadline_s + POLL_S
+        waiting = [op for op in state.history.in_flight() if op.invoked_s < since_s]
+        recent = [*state.history.completed_since(since_s), *waiting]
+        for access in ACCESSES:
+            were_served = [op.is_final for op in recent if op.request.access is access]
+            if were_served and not any(were_served):
+                return True
+        return False

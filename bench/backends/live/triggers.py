@@ -1,0 +1,82 @@
+"""The events at which faults can begin: the nodes' file syscalls, and the lines in their logs."""
+
+import contextlib
+import threading
+from collections.abc import Iterator, Mapping
+from functools import partial
+
+from bench.backends.live.node import LiveNode
+from bench.cluster.backend.protocol import Watch
+from bench.core.timeline import Timeline, Triggered
+from faults.active import ActiveFaults
+from faults.disk.file_syscalls import FileSyscall
+from faults.nodes import NodeState
+from faults.syscalls.breakpoints import Breakpoint
+
+MAX_EVENT_LENGTH = 300
+"""The characters of an event that the timeline keeps. A log line can have any length."""
+
+
+class Triggers:
+    """The armed watches of a cluster. Each fires at most once, in a thread of its own. Thread-safe."""
+
+    def __init__(self, nodes: Mapping[str, LiveNode], faults: ActiveFaults[str, NodeState], timeline: Timeline) -> None:
+        self._nodes = nodes
+        self._faults = faults
+        self._timeline = timeline
+        self._armed: list[Watch] = []
+        self._firing: dict[Watch, threading.Thread] = {}
+        self._errors: dict[Watch, BaseException] = {}
+        self._lock = threading.Lock()
+
+    @contextlib.contextmanager
+    def armed(self, watch: Watch) -> Iterator[None]:
+        """Wait for the watch's event during the block. Its end waits for the thread, and re-raises its error."""
+        with self._lock:
+            self._armed.append(watch)
+            self._connect()
+        try:
+            yield
+        finally:
+            with self._lock:
+                self._armed.remove(watch)
+                self._connect()
+            if firing := self._firing.pop(watch, None):
+                firing.join()
+        if error := self._errors.pop(watch, None):
+            raise error
+
+    def _connect(self) -> None:
+        """Look up the paths of file syscalls only while a watch needs them."""
+        is_needed = any(watch.trigger.call for watch in self._armed)
+        for name, node in self._nodes.items():
+            node.watcher.on_call = partial(self.on_event, name) if is_needed else None
+
+    def on_event(self, node: str, event: FileSyscall | str) -> Breakpoint | None:
+        """Fire the first watch that waits for this call or log line, and return the breakpoint for a call."""
+        with self._lock:
+            waiting = (watch for watch in self._armed if watch not in self._firing)
+            watch = next((watch for watch in waiting if watch.accepts(node, event)), None)
+            if watch is None:
+                return None
+            point = None if isinstance(event, str) else Breakpoint(after=watch.trigger.after, holds=watch.holds)
+            self._firing[watch] = threading.Thread(
+                target=self._fire, args=(watch, node, str(event), point), name="trigger", daemon=True
+            )
+            self._firing[watch].start()
+            return point
+
+    def _fire(self, watch: Watch, node: str, event: str, point: Breakpoint | None) -> None:
+        if point and not point.wait():
+            self._firing.pop(watch, None)  # Another fault was faster, so the watch waits for the next event.
+            return
+        try:
+            self._timeline.record(Triggered(self._timeline.clock(), node, watch.trigger, event[:MAX_EVENT_LENGTH]))
+            watch.fire(node)
+        except BaseException as error:  # noqa: BLE001
+            self._errors[watch] = error
+        finally:
+            with self._faults.lock:
+                incarnation = self._nodes[node].incarnation
+                if point and incarnation and not self._faults.states[node].paused:
+                    incarnation.process.resume()

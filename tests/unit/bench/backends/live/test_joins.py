@@ -1,0 +1,33 @@
+"""Joins and evictions of third-party nodes."""
+
+from bench.backends.live.joins import JoinManager
+from bench.core.operations import Join, Leave, Outcome, Request, Response
+from bench.core.status import NodeStatus
+from bench.core.timeline import Evicted, select
+from bench.simulated.backend import SimulatedBackend
+from tests.plans import plan
+
+
+def test_a_spare_may_start_only_after_a_leave_and_a_join_that_succeeds() -> None:
+    def refuse_join(request: Request) -> Response:
+        sent.append(request)
+        return Response(Outcome.FAILED if isinstance(request, Join) else Outcome.OK)
+
+    sent: list[Request] = []
+    backend = SimulatedBackend(plan(1, spare=1))
+    joins = JoinManager(backend.state, joins_before_start=True)
+    assert joins.call(backend, Join("n2"), refuse_join).outcome is Outcome.FAILED
+    assert sent == [Leave("n2"), Join("n2")]
+    assert joins.waiting == {"n2"}
+
+
+def test_a_request_to_remove_an_evicted_member_is_not_its_return() -> None:
+    backend = SimulatedBackend(plan(2))
+    backend.state.plan = plan(2, system="etcd")
+    joins = JoinManager(backend.state, joins_before_start=False)
+    without_n2 = NodeStatus("n1", "Leader", addresses={"n1": "n1:1"})
+    joins.note(without_n2)
+    backend.history.invoked(0, "n1", Leave("n2"), backend.now_s)
+    joins.note(without_n2)
+    assert backend.membership().was_asked_to_leave("n2", backend.now_s)
+    assert [(eviction.node, eviction.is_back) for eviction in select(backend.timeline, Evicted)] == [("n2", False)]

@@ -1,0 +1,41 @@
+"""The waits at the first start."""
+
+from collections.abc import Iterator
+from pathlib import Path
+from unittest.mock import Mock
+
+import pytest
+
+from bench.backends.live.startup import LiveDeferredStart, form_cluster
+from bench.core.errors import WaitTimeoutError
+from bench.simulated.backend import SimulatedCluster
+from tests.plans import plan
+
+
+def test_a_cluster_that_never_forms_gives_its_last_reason() -> None:
+    with SimulatedCluster(plan(1)) as cluster:
+        form_cluster(cluster.backend, iter(["no leader yet"]), str, Path("log"))
+        with pytest.raises(WaitTimeoutError, match="not ready after 60 s: no leader; see log"):
+            form_cluster(cluster.backend, iter(lambda: "no leader", ""), str, Path("log"))
+
+
+def test_a_deferred_start_whose_setup_keeps_failing_gives_the_reason() -> None:
+    system = Mock(initialise=lambda: iter(["init has failed"]))
+    with SimulatedCluster(plan(1)) as cluster:
+        start = LiveDeferredStart(cluster.backend, system, on_begin=Mock(), on_formed=Mock())
+        start.begin()
+        start.advance()
+        with pytest.raises(WaitTimeoutError, match="init has failed"):
+            start.finish()
+
+
+def test_a_cluster_whose_requests_postpone_its_election_gets_the_time_for_one() -> None:
+    with SimulatedCluster(plan(1)) as cluster:
+
+        def reasons() -> Iterator[str]:
+            requested_s = cluster.now_s
+            while cluster.now_s < requested_s + 2:
+                requested_s = cluster.now_s
+                yield "no leader"
+
+        form_cluster(cluster.backend, reasons(), str, Path("log"))
