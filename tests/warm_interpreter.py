@@ -31,7 +31,7 @@ PACKAGES = (
     "bench.backends.live",
     "bench.report",
     "bench.runs",
-    "bench.simulated",
+    "bench.backends.simulated",
     "bench.systems",
 )
 """Their modules are imported in advance. The plugin is not, because pytest would warn that it cannot rewrite it."""

@@ -99,7 +99,7 @@ jobs:
       - run: python -m venv .venv && .venv/bin/pip install -q -r requirements-dev.txt
       - run: .venv/bin/python -m bench up 3 --detach && .venv/bin/python -m bench down
       - run: .venv/bin/pytest tests/integration
-      - run: .venv/bin/pytest tests/unit/bench/checkers tests/unit/bench/simulated
+      - run: .venv/bin/pytest tests/unit/bench/checkers tests/unit/bench/backends/simulated
 
   arm64: # With only the runtime's packages, so this also tests that tests/live skips what needs more.
     runs-on: ubuntu-24.04-arm

@@ -154,7 +154,7 @@ def describe_check(check: str) -> str:
 
 
 def _about(seeded_bug: str) -> str:
-    from bench.simulated.seeded_bugs import about  # Slow to import.
+    from bench.backends.simulated.seeded_bugs import about  # Slow to import.
 
     return about(seeded_bug)
 

@@ -61,7 +61,7 @@ from faults.install.download import find_server
 from faults.processes.signals import preserving_interrupt
 
 if TYPE_CHECKING:
-    from bench.simulated.backend import SimulatedCluster
+    from bench.backends.simulated.backend import SimulatedCluster
 
 LIMITS_S = {Phase.START: 120.0, Phase.RECOVERY: LIMIT_S, Phase.STOP: 120.0}
 """The time limit of each phase around the test, at a timeout scale of 1."""
@@ -232,7 +232,7 @@ class Session:
         plan = spec.manifest.plan
         options: dict[str, Any] = {"needs": spec.needs, "left_out": spec.left_out, "on_error": self._keeps_faults_after}
         if spec.manifest.backend != "live":
-            from bench.simulated.backend import SimulatedCluster  # Slow to import.
+            from bench.backends.simulated.backend import SimulatedCluster  # Slow to import.
 
             self._simulated = SimulatedCluster(plan, self._recording, observer=spec.observer, **options)
             return self._simulated

@@ -41,7 +41,7 @@ from faults.errors import UserError, require_known
 from faults.kinds import Fault
 
 if TYPE_CHECKING:
-    from bench.simulated.observer import Observer
+    from bench.backends.simulated.observer import Observer
 
 LIMIT_S = 300.0
 """The time limit of a test at a timeout scale of 1, many times the duration of the longest built-in scenario."""
@@ -296,7 +296,7 @@ def _without_unmet_needs(case: Case, system: SystemSpec, backend: str) -> tuple[
 
     def why_unsupported(need: str) -> str | None:
         if backend != "live":
-            from bench.simulated.backend import why_not_simulated  # Slow to import.
+            from bench.backends.simulated.backend import why_not_simulated  # Slow to import.
 
             return why_not_simulated(need)
         return why_unsupported_here(need, system) or system.definition.why_unsupported(need)

@@ -6,7 +6,7 @@ ends, and how reports describe it. Its row in the table `KINDS` says where it wo
 * `base`: `Fault`, which states what all faults have in common, and the `Trigger` at which one can begin.
 * `nodes`: faults of processes, disks, clocks and addresses.
 * `links`: faults of the network.
-* `mechanisms`: the interfaces on which a fault acts. `bench.backends.live` and `bench.simulated` implement them.
+* `mechanisms`: the interfaces on which a fault acts. `bench.backends.live` and `bench.backends.simulated` implement them.
 
 Adding a fault
 --------------
@@ -30,11 +30,11 @@ Adding a fault
    changes the schedules of existing seeds.
 
 If no mechanism has the effect yet, add a field to `faults.nodes.NodeState` or `faults.links.LinkState`, or a method in
-`mechanisms`. Implement that in `bench.backends.live`, `bench.simulated` or both.
+`mechanisms`. Implement that in `bench.backends.live`, `bench.backends.simulated` or both.
 
 Then add an instance to `EXAMPLES` in tests/unit/faults/kinds/test_kinds.py and the kind to docs/reference/glossary.md,
 and run `python -m tools.references`. Give the fault a control: a bug that it finds, and the corrected twin. See
-tests/unit/bench/simulated/test_controls.py, or tests/live/disks/test_controls.py for real processes.
+tests/unit/bench/backends/simulated/test_controls.py, or tests/live/disks/test_controls.py for real processes.
 """
 
 from typing import NamedTuple, get_args

@@ -13,6 +13,8 @@ from bench.backends.live.external_clients import ExternalClients
 from bench.backends.live.joins import JoinManager
 from bench.backends.live.log import ErrorScanner
 from bench.backends.live.statuses import MAX_PAUSE_S, StatusLog
+from bench.backends.simulated.clients import SimulatedClientGroup
+from bench.backends.simulated.engine import Engine
 from bench.cluster.backend.injector import Injector, OnError
 from bench.cluster.backend.protocol import (
     Backend,
@@ -34,8 +36,6 @@ from bench.core.status import DEFAULT_KEY, UNKNOWN_ROLE, NodeStatus, to_record
 from bench.core.timeline import BenchStalled, Exited, Killed, Ready, ShutDown, Started, StartSuppressed
 from bench.core.workload import ClientState, Rate
 from bench.runs import runner
-from bench.simulated.clients import SimulatedClientGroup
-from bench.simulated.engine import Engine
 from bench.systems.spec import SystemSpec
 from bench.systems.wire.connection import DecodedConnection
 from bench.workloads.key_value.requests import Put

@@ -8,7 +8,7 @@ from tools.fuzz_node.invariants import Invariants
 @pytest.fixture
 def invariants(monkeypatch: pytest.MonkeyPatch) -> None:
     """Check the fuzzer's invariants in every simulated cluster."""
-    monkeypatch.setattr("bench.simulated.simulator.Observer", Invariants)
+    monkeypatch.setattr("bench.backends.simulated.simulator.Observer", Invariants)
 
 
 @pytest.fixture

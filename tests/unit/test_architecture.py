@@ -51,7 +51,9 @@ def test_the_raft_core_uses_no_global_randomness() -> None:
 
 def test_only_the_raft_core_assigns_its_state() -> None:
     assigned = (
-        node for node in attributes("node/**/*.py", "bench/simulated/**/*.py") if isinstance(node.ctx, ast.Store)
+        node
+        for node in attributes("node/**/*.py", "bench/backends/simulated/**/*.py")
+        if isinstance(node.ctx, ast.Store)
     )
     owners = {ast.unparse(node.value) for node in assigned if node.attr in RAFT_STATE}
     assert [owner for owner in owners if owner.endswith(("raft", "core"))] == []

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from bench.api import Cluster, Operation, Outcome, Put, Verdict
+from bench.backends.simulated.backend import SimulatedBackend, SimulatedCluster
 from bench.core.operations import Request, Response
-from bench.simulated.backend import SimulatedBackend, SimulatedCluster
 from node import seeded_bugs
 from tests.integration import test_elections, test_membership
 from tests.integration.node_checks import no_disruptive_elections

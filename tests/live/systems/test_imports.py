@@ -12,7 +12,7 @@ from bench.systems.spec import SystemSpec
 from faults.errors import UserError
 
 ROOT = Path(__file__).parents[3]
-UNNEEDED = {"bench.simulated", "node", "flask", "jinja2", "networkx", "rich"}
+UNNEEDED = {"bench.backends.simulated", "node", "flask", "jinja2", "networkx", "rich"}
 TEST = """
 import pytest
 

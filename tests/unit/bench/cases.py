@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import random
 
+from bench.backends.simulated.backend import SimulatedCluster
 from bench.checkers.crashes import no_node_crashes
 from bench.checkers.liveness import service_recovers
 from bench.cluster.cluster import Cluster
@@ -12,7 +13,6 @@ from bench.cluster.recovery.phase import RecoveryPhase
 from bench.core.case import Case, Rounds
 from bench.core.evidence import Evidence
 from bench.core.verdict import CheckResult, Verdict
-from bench.simulated.backend import SimulatedCluster
 from bench.workloads import WORKLOADS
 from tools.fuzz_node.schedules import generate
 

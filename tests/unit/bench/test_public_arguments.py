@@ -12,12 +12,12 @@ import msgspec
 import pytest
 
 from bench import api
+from bench.backends.simulated.backend import SimulatedCluster
 from bench.cluster.backend.protocol import ClientGroup
 from bench.cluster.client import Client
 from bench.cluster.network import Network
 from bench.cluster.round_engine.load import Load
 from bench.core.operations import Request
-from bench.simulated.backend import SimulatedCluster
 from bench.workloads.key_value.generators import distinct_writes
 from bench.workloads.key_value.requests import Item
 from faults.errors import UserError

@@ -16,6 +16,7 @@ import pytest
 from click.testing import CliRunner, Result
 
 from bench import PROGRAM
+from bench.backends.simulated.backend import SimulatedCluster
 from bench.commands.main import cli
 from bench.core.case import Case, PlannedRound
 from bench.core.steps import Spawn, Steps
@@ -23,7 +24,6 @@ from bench.core.verdict import Verdict
 from bench.runs import case_file, store
 from bench.runs.runner import run_case
 from bench.scenarios.known_bugs import BUGS
-from bench.simulated.backend import SimulatedCluster
 from bench.steps.runner import run_steps
 from bench.systems.spec import SystemSpec
 from faults.errors import UserError

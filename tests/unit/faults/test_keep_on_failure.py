@@ -8,9 +8,9 @@ from contextlib import contextmanager
 
 import pytest
 
+from bench.backends.simulated.backend import SimulatedCluster
 from bench.cluster.cluster import Cluster
 from bench.core.timeline import FaultBegan, FaultEnded, ScenarioFailed, select
-from bench.simulated.backend import SimulatedCluster
 from faults.kinds import Delay, Pause
 from faults.links import UP, Link, LinkState
 from tests.plans import plan

@@ -3,8 +3,8 @@
 from collections.abc import Callable, Mapping
 from typing import Any
 
+from bench.backends.simulated.requests import ClientCall
 from bench.core.operations import Join, Leave, TakeSnapshot
-from bench.simulated.requests import ClientCall
 from node.raft import Suffrage, TimeoutNow
 from tools.fuzz_node.invariants.ledger import Disk, Ledger, ServerStep
 from tools.fuzz_node.invariants.violation import violated

@@ -9,10 +9,10 @@ from typing import NamedTuple
 
 import msgspec
 
+from bench.backends.simulated import observer
+from bench.backends.simulated.clock import DriftingClock
+from bench.backends.simulated.disk import Content, DiskWrite
 from bench.checkers.traces.transitions import TraceChecker
-from bench.simulated import observer
-from bench.simulated.clock import DriftingClock
-from bench.simulated.disk import Content, DiskWrite
 from node.machine.kv import Batch, Command, DeleteKey, KeyValueStore, Result, SetKey, Value
 from node.raft import (
     AppendEntries,

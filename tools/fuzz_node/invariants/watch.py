@@ -4,13 +4,13 @@ import hashlib
 import math
 from collections.abc import Sequence
 
+from bench.backends.simulated.clock import DriftingClock
+from bench.backends.simulated.disk import Content, DiskWrite
+from bench.backends.simulated.observer import Observer, PeerItem
+from bench.backends.simulated.requests import ClientCall
 from bench.checkers.traces.transitions import result_of
 from bench.core.errors import ViolationError
 from bench.core.evidence import TraceRecord
-from bench.simulated.clock import DriftingClock
-from bench.simulated.disk import Content, DiskWrite
-from bench.simulated.observer import Observer, PeerItem
-from bench.simulated.requests import ClientCall
 from bench.workloads.key_value.requests import Freshness, Get, GetAll
 from node.client_requests import ClientResponse
 from node.machine.kv import KeyValueStore, Result

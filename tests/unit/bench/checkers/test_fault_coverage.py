@@ -4,12 +4,12 @@ from __future__ import annotations
 
 import pytest
 
+from bench.backends.simulated.backend import SimulatedCluster
 from bench.checkers.fault_coverage import faults_hit, some_fault_hit
 from bench.core.evidence import Evidence
 from bench.core.timeline import FaultBegan, FaultEnded
 from bench.core.verdict import Verdict
 from bench.core.workload import Rate
-from bench.simulated.backend import SimulatedCluster
 from faults.kinds import AnyFault, ClockDrift, Kill, Pause, Shutdown, Toxic
 from faults.kinds.mechanisms import Hits
 from faults.links import CLIENT, Link

@@ -12,6 +12,7 @@ from typing import Any
 import msgspec
 import pytest
 
+from bench.backends.simulated.backend import SimulatedCluster
 from bench.checkers.linearizability import Budget, LinearizabilityResult, check_linearizable
 from bench.checkers.models import ILLEGAL, Call, Model, append, counter, register, set_model
 from bench.checkers.order_search import ObjectHistory
@@ -21,7 +22,6 @@ from bench.core.timeline import (
     Record,
 )
 from bench.core.verdict import CheckResult, Verdict
-from bench.simulated.backend import SimulatedCluster
 from bench.workloads.key_value.linearizability import MODELS, calls_of, kv, linearizable
 from bench.workloads.key_value.log_order import linearizes_in_log_order
 from bench.workloads.key_value.requests import Cas, Delete, DeleteAll, Freshness, Get, GetAll, Item, Put, SetAll

@@ -9,6 +9,8 @@ from dataclasses import replace
 
 import pytest
 
+from bench.backends.simulated.backend import SimulatedCluster
+from bench.backends.simulated.observer import Observer
 from bench.checkers.liveness import healthy_majority_is_available, service_recovers
 from bench.checkers.majorities import majorities
 from bench.checkers.notes import with_notes
@@ -39,8 +41,6 @@ from bench.core.timeline import (
 from bench.core.verdict import CheckResult, Verdict, distinct_violations
 from bench.core.workload import OpGenerator, Rate
 from bench.runs.checking import check_all
-from bench.simulated.backend import SimulatedCluster
-from bench.simulated.observer import Observer
 from bench.workloads.key_value.generators import distinct_writes
 from bench.workloads.key_value.requests import Freshness, Get, Put
 from faults.kinds import (

@@ -9,6 +9,7 @@ from typing import Any
 import msgspec
 import pytest
 
+from bench.backends.simulated.backend import SimulatedCluster
 from bench.checkers.statuses import statuses_are_consistent
 from bench.core.errors import ViolationError
 from bench.core.evidence import Evidence
@@ -20,7 +21,6 @@ from bench.core.timeline import (
     Status,
 )
 from bench.core.verdict import Verdict
-from bench.simulated.backend import SimulatedCluster
 from bench.systems.konsul import KonsulDefinition
 from faults.kinds import (
     ClockDrift,

@@ -4,13 +4,13 @@ from dataclasses import replace
 
 import pytest
 
+from bench.backends.simulated.backend import SimulatedCluster
 from bench.core.evidence import Evidence
 from bench.core.operations import Invoke, Operation, Outcome, Response
 from bench.core.timeline import KeysShared, Record, RequestEffect, UnrecordedRequest, UnrecordedResponse
 from bench.core.verdict import CheckResult, Verdict, by_precedence
 from bench.core.workload import Rate
 from bench.runs.checking import check_all
-from bench.simulated.backend import SimulatedCluster
 from bench.workloads.eventual import EVENTUAL
 from bench.workloads.key_value import CLIENTS
 from bench.workloads.key_value.requests import Cas, Delete, Freshness, Get, GetAll, Put

@@ -8,13 +8,13 @@ from typing import Any
 
 import pytest
 
+from bench.backends.simulated.backend import SimulatedBackend, SimulatedCluster
 from bench.cluster.cluster import Cluster
 from bench.cluster.recovery.convergence import has_converged
 from bench.core.case import NodeSettings, Settings
 from bench.core.errors import NoSuchNodeError, ViolationError, WaitTimeoutError
 from bench.core.status import NodeStatus, leader_among, members_of
 from bench.core.timeline import Killed, Remark, Started, select
-from bench.simulated.backend import SimulatedBackend, SimulatedCluster
 from faults.cuts import between
 from faults.errors import UserError
 from faults.kinds import ClockDrift, Kill

@@ -6,6 +6,7 @@ import math
 
 import pytest
 
+from bench.backends.simulated.backend import SimulatedBackend
 from bench.checkers.crashes import no_node_crashes
 from bench.checkers.liveness import recovery_deadline_s, service_recovers
 from bench.cluster.cluster import Cluster
@@ -17,7 +18,6 @@ from bench.core.status import NodeStatus
 from bench.core.timeline import Converged, Killed, RecoveryBegan, RecoveryFinished, StallOutcome, select
 from bench.core.verdict import Verdict, by_precedence
 from bench.runs.checking import check_all
-from bench.simulated.backend import SimulatedBackend
 from bench.workloads.key_value.durability import acknowledged_writes_survive
 from bench.workloads.key_value.requests import WriteRequest
 from faults.kinds import Kill

@@ -6,11 +6,11 @@ from collections.abc import Iterator
 
 import pytest
 
+from bench.backends.simulated.backend import SimulatedCluster
 from bench.cluster.cluster import Cluster
 from bench.control.background import BackgroundWorkload
 from bench.core.operations import Outcome
 from bench.core.timeline import Remark, select
-from bench.simulated.backend import SimulatedCluster
 from faults.errors import UserError
 from tests.plans import plan
 

@@ -18,13 +18,13 @@ import requests
 from click.testing import CliRunner
 from flask.testing import FlaskClient
 
+from bench.backends.simulated.backend import SimulatedCluster
 from bench.commands.main import cli
 from bench.control import handover, registry
 from bench.control.api import ControlServer, control_app
 from bench.control.client import send_command
 from bench.control.commands import CommandHandler, Commands
 from bench.core.timeline import FaultBegan, select
-from bench.simulated.backend import SimulatedCluster
 from faults.errors import UserError
 from faults.kinds import Cut, Delay
 from faults.links import Link, Mode

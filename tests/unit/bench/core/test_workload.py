@@ -12,6 +12,7 @@ from typing import Any
 import msgspec
 import pytest
 
+from bench.backends.simulated.backend import SimulatedCluster
 from bench.cluster.client import Client
 from bench.core.history import History, merge_attempts
 from bench.core.operations import (
@@ -26,7 +27,6 @@ from bench.core.operations import (
     WriteAttempt,
 )
 from bench.core.workload import ClientState, OpGenerator, Rate, Workload, retrying, until_done
-from bench.simulated.backend import SimulatedCluster
 from bench.systems.spec import SystemSpec
 from bench.workloads import WORKLOADS, find_workload, make_generator
 from bench.workloads.key_value import KEY_VALUE

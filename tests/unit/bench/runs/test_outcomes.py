@@ -11,6 +11,8 @@ from pathlib import Path
 import pytest
 
 from bench.api import CheckResult, Cluster, Evidence, UserError, Verdict, WaitTimeoutError, cuts
+from bench.backends.simulated import backend as simulated
+from bench.backends.simulated.backend import SimulatedBackend, SimulatedCluster
 from bench.cluster.recovery.phase import RecoveryPhase
 from bench.cluster.round_engine.runner import NeverServedError
 from bench.core.errors import (
@@ -25,8 +27,6 @@ from bench.core.user_code.timeouts import TimeLimitError
 from bench.runs import store
 from bench.runs.checking import recheck
 from bench.runs.runner import Run
-from bench.simulated import backend as simulated
-from bench.simulated.backend import SimulatedBackend, SimulatedCluster
 from faults.links import UP
 from tests.runs import run_test
 
@@ -127,7 +127,7 @@ def test_an_assertion_of_the_bench_is_an_error_with_its_whole_traceback(tmp_path
     outcome = run(start_twice, tmp_path).decisive
     assert outcome.verdict is Verdict.ERROR
     assert outcome.reason.startswith("an assertion of the bench failed: test_outcomes.py")
-    assert any("bench/simulated/node.py" in line for line in outcome.details)
+    assert any("bench/backends/simulated/node.py" in line for line in outcome.details)
 
 
 def test_an_assertion_of_a_library_that_the_test_calls_is_failed(tmp_path: Path) -> None:

@@ -15,6 +15,9 @@ from unittest.mock import Mock
 import msgspec
 import pytest
 
+from bench.backends.simulated import backend as simulated
+from bench.backends.simulated.backend import SimulatedBackend
+from bench.backends.simulated.clients import SimulatedClientGroup
 from bench.checkers.traces import transitions
 from bench.cluster.cluster import Cluster
 from bench.cluster.nemesis import Nemesis
@@ -36,9 +39,6 @@ from bench.runs.specs import LEFT_OUT
 from bench.runs.store import RunOverError, RunState
 from bench.scenarios import test_basics
 from bench.scenarios.known_bugs import BUGS
-from bench.simulated import backend as simulated
-from bench.simulated.backend import SimulatedBackend
-from bench.simulated.clients import SimulatedClientGroup
 from bench.workloads import WORKLOADS
 from faults.errors import UserError
 from faults.kinds import Cut, Delay, JoinAtWrongAddress, MessageFaults, SlowDisk

@@ -7,6 +7,7 @@ from pathlib import Path
 
 import pytest
 
+from bench.backends.simulated.backend import SimulatedCluster
 from bench.core.capabilities import NOT_SIMULATED
 from bench.core.case import Case
 from bench.core.errors import ViolationError
@@ -17,7 +18,6 @@ from bench.rounds import ROUNDS
 from bench.runs.checking import recheck
 from bench.runs.runner import run_case
 from bench.runs.store import runs_in
-from bench.simulated.backend import SimulatedCluster
 from faults.kinds import ClockDrift, Cut, MessageFaults
 from node.machine.kv import KeyValueStore, Result
 from node.raft import Entry
@@ -90,7 +90,7 @@ def test_scenario_cannot_suppress_a_violation(tmp_path: Path, monkeypatch: pytes
         with contextlib.suppress(Exception):
             cluster.client(cluster.wait_for_leader()).put("x", "1")
 
-    monkeypatch.setattr("bench.simulated.simulator.Observer", ForbidCommands)
+    monkeypatch.setattr("bench.backends.simulated.simulator.Observer", ForbidCommands)
     finished = run_test(scenario, tmp_path, backend="simulated")
     assert finished.results[0].check == "nobody_performs_anything"
 

@@ -7,9 +7,9 @@ import pytest
 
 from bench import api
 from bench.api import Cut, Delay, Kill, Link, Mode, Pause, PowerLoss, Shutdown, Trigger, UserError, cuts
+from bench.backends.simulated.backend import SimulatedCluster
 from bench.core import steps
 from bench.core.operations import Access, Invoke, Join, Leave, TakeSnapshot
-from bench.simulated.backend import SimulatedCluster
 from bench.steps.codegen import write_steps
 from bench.steps.runner import run_steps
 from tests.plans import plan

@@ -11,6 +11,7 @@ from unittest.mock import MagicMock
 import pytest
 
 from bench.api import CLIENT, Cluster, Cut, Delay, Evidence, Get, Kill, Link, Pause, Put, Toxic, cuts
+from bench.backends.simulated.backend import SimulatedCluster
 from bench.control.command_log import recording_commands
 from bench.core import steps
 from bench.core.analysis.periods import fault_periods
@@ -19,7 +20,6 @@ from bench.core.operations import Invoke, Request, TakeSnapshot, Transfer
 from bench.core.steps import Steps
 from bench.core.timeline import FaultBegan, UserCommand
 from bench.runs import case_file
-from bench.simulated.backend import SimulatedCluster
 from bench.steps.codegen import write_steps, write_test
 from bench.steps.derivation import derive_steps
 from bench.steps.runner import run_steps

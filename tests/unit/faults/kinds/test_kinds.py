@@ -9,10 +9,10 @@ from typing import get_args
 import msgspec
 import pytest
 
+from bench.backends.simulated.backend import SimulatedCluster
 from bench.core.analysis.periods import fault_periods
 from bench.core.errors import UnsupportedError
 from bench.core.workload import Rate
-from bench.simulated.backend import SimulatedCluster
 from faults import kinds
 from faults.errors import UserError
 from faults.kinds import AnyFault, Fault

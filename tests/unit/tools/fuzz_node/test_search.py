@@ -14,15 +14,15 @@ from typing import Any
 import pytest
 from click import testing
 
+from bench.backends.simulated import http_server
+from bench.backends.simulated.process import SimulatedProcess
+from bench.backends.simulated.simulator import Simulator
 from bench.core.case import Case, PlannedRound, Rounds
 from bench.core.schedule import Schedule
 from bench.core.verdict import CheckResult, Verdict, Visibility
 from bench.runs import case_file
 from bench.runs.runner import run_case
 from bench.scenarios.known_bugs import BUGS
-from bench.simulated import http_server
-from bench.simulated.process import SimulatedProcess
-from bench.simulated.simulator import Simulator
 from bench.workloads.key_value import CLIENTS, KEY_VALUE
 from faults.kinds import Pause
 from node.client_requests import Read

@@ -1,10 +1,10 @@
 """Joins and evictions of third-party nodes."""
 
 from bench.backends.live.joins import JoinManager
+from bench.backends.simulated.backend import SimulatedBackend
 from bench.core.operations import Join, Leave, Outcome, Request, Response
 from bench.core.status import NodeStatus
 from bench.core.timeline import Evicted, select
-from bench.simulated.backend import SimulatedBackend
 from tests.plans import plan
 
 

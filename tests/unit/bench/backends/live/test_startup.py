@@ -7,8 +7,8 @@ from unittest.mock import Mock
 import pytest
 
 from bench.backends.live.startup import LiveDeferredStart, form_cluster
+from bench.backends.simulated.backend import SimulatedCluster
 from bench.core.errors import WaitTimeoutError
-from bench.simulated.backend import SimulatedCluster
 from tests.plans import plan
 
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 import pytest
 
 from bench.backends.live.statuses import StatusLog
+from bench.backends.simulated.backend import SimulatedCluster
 from bench.core.timeline import StateDigest, Status, select
-from bench.simulated.backend import SimulatedCluster
 from tests.plans import plan
 
 

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from bench.backends.simulated.backend import SimulatedCluster
 from bench.checkers.traces.rules import RULES
 from bench.checkers.traces.transitions import traces_follow_raft
 from bench.cluster.cluster import Cluster
@@ -20,7 +21,6 @@ from bench.core.verdict import CheckResult, Verdict
 from bench.runs import case_file
 from bench.scenarios import test_basics, test_extended
 from bench.scenarios.known_bugs import BUGS
-from bench.simulated.backend import SimulatedCluster
 from faults.kinds import (
     ClockDrift,
     DiskLoss,

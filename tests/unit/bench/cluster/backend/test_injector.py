@@ -9,6 +9,7 @@ from contextlib import ExitStack
 import pytest
 from msgspec.structs import replace
 
+from bench.backends.simulated.backend import SimulatedBackend, SimulatedCluster
 from bench.cluster.cluster import Cluster
 from bench.core.analysis.periods import fault_periods
 from bench.core.case import Case, NodeSettings, Settings
@@ -16,7 +17,6 @@ from bench.core.errors import NoSuchNodeError
 from bench.core.operations import Leave
 from bench.core.schedule import AnyAction, Clients, Schedule
 from bench.core.timeline import FaultEnded, select
-from bench.simulated.backend import SimulatedBackend, SimulatedCluster
 from faults import cuts
 from faults.errors import UserError
 from faults.kinds import (

@@ -7,6 +7,7 @@ from dataclasses import replace
 import msgspec
 import pytest
 
+from bench.backends.simulated.backend import SimulatedCluster
 from bench.cluster.recovery.attempt import RecoveryAttempt, StallError, new_recovery
 from bench.cluster.recovery.checklist import CheckState, RecoveryCheck, recovery_checks, recovery_checks_pass
 from bench.cluster.recovery.phase import RecoveryPhase
@@ -15,7 +16,6 @@ from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation, Outcome, Request, Response
 from bench.core.timeline import BareMajority, Converged, DigestFailed, Record, RoundsPlanned, Stopped, select
 from bench.core.verdict import Verdict
-from bench.simulated.backend import SimulatedCluster
 from bench.workloads import WORKLOADS
 from bench.workloads.key_value.requests import Cas, Get
 from tests.plans import plan

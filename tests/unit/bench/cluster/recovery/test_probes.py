@@ -6,6 +6,7 @@ from dataclasses import replace
 
 import pytest
 
+from bench.backends.simulated.backend import SimulatedBackend, why_not_simulated
 from bench.checkers.liveness import service_recovers
 from bench.cluster.cluster import Cluster
 from bench.cluster.recovery.checklist import recovery_checks_pass
@@ -16,7 +17,6 @@ from bench.core.status import NodeStatus, to_record
 from bench.core.timeline import Probed, RecoveryFinished, select
 from bench.core.verdict import Verdict
 from bench.core.workload import OpGenerator, Workload, each_served
-from bench.simulated.backend import SimulatedBackend, why_not_simulated
 from bench.workloads import WORKLOADS
 from bench.workloads.key_value.durability import acknowledged_writes_survive
 from bench.workloads.key_value.requests import Freshness, Get, Put

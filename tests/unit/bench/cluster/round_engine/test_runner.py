@@ -10,6 +10,7 @@ from pathlib import Path
 
 import pytest
 
+from bench.backends.simulated.backend import SimulatedCluster
 from bench.cluster.round_engine.runner import RoundRunner
 from bench.core.case import Case, LoadSize
 from bench.core.operations import Outcome
@@ -22,7 +23,6 @@ from bench.runs.checking import recheck
 from bench.runs.runner import Run, run_case
 from bench.search.context import SearchContext
 from bench.search.selection import FAULT_NAMES
-from bench.simulated.backend import SimulatedCluster
 from bench.workloads import WORKLOADS
 from bench.workloads.key_value.requests import Cas, Delete, Get, GetAll, Put
 from faults.errors import UserError

@@ -10,11 +10,11 @@ from pathlib import Path
 import pytest
 from flask.testing import FlaskClient
 
+from bench.backends.simulated.backend import SimulatedCluster
 from bench.checkers.availability import skips_of
 from bench.control.api import control_app
 from bench.control.dashboard.pages import cluster_blueprint, shared
 from bench.control.dashboard.recent import TAIL_BYTES, WINDOW_S, RecentActivity
-from bench.simulated.backend import SimulatedCluster
 from bench.workloads.key_value.requests import Put
 from tests.plans import plan
 

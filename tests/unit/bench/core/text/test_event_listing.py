@@ -7,6 +7,7 @@ import math
 import msgspec
 import pytest
 
+from bench.backends.simulated.backend import SimulatedCluster
 from bench.core.analysis.periods import active_faults
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.operations import Operation, Outcome, Response
@@ -23,7 +24,6 @@ from bench.core.timeline import (
     ScenarioFailed,
     Started,
 )
-from bench.simulated.backend import SimulatedCluster
 from bench.workloads.key_value.requests import Get, Put
 from faults.kinds import (
     ClockDrift,

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import pytest
 
+from bench.backends.simulated.backend import SimulatedCluster
 from bench.core.errors import NoSuchNodeError, WaitTimeoutError
 from bench.core.operations import Operation, Outcome, Request, Response
 from bench.core.text.phrases import ElectionBlockers, describe_blockers, no_node_has_role
-from bench.simulated.backend import SimulatedCluster
 from bench.workloads.key_value.requests import Delete, Freshness, Get, Put, not_served
 from faults.cuts import between, isolate, split
 from faults.links import Link

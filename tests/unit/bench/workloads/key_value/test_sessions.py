@@ -8,6 +8,7 @@ from functools import partial
 import msgspec
 import pytest
 
+from bench.backends.simulated.backend import SimulatedCluster
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome, Response
 from bench.core.timeline import (
@@ -18,7 +19,6 @@ from bench.core.timeline import (
     Started,
 )
 from bench.core.verdict import Verdict
-from bench.simulated.backend import SimulatedCluster
 from bench.workloads.key_value.requests import Cas, Delete, DeleteAll, Freshness, Item, Put, SetAll
 from bench.workloads.key_value.sessions import (
     batch_reads_are_atomic,

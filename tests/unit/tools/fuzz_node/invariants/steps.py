@@ -9,9 +9,9 @@ from typing import Any
 import msgspec
 import pytest
 
+from bench.backends.simulated.clock import DriftingClock
+from bench.backends.simulated.disk import DiskWrite
 from bench.core.errors import ViolationError
-from bench.simulated.clock import DriftingClock
-from bench.simulated.disk import DiskWrite
 from node.machine.state_machine import StateMachine
 from node.raft import Effects, Entry, EntryKind, FlowLimits, HardState, Log, Raft, Timing
 from node.raft.transitions import Committed, MembershipChanged, Role, RoleChanged, Transition

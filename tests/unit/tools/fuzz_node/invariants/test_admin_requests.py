@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
+from bench.backends.simulated.requests import ClientCall
 from bench.core.operations import Join, Leave, Request, TakeSnapshot
-from bench.simulated.requests import ClientCall
 from node.raft import Configuration, EntryKind, TimeoutNow
 from tests.unit.tools.fuzz_node.invariants.steps import ABC, assert_violated, disks, entries, entry, step
 from tools.fuzz_node.invariants import Ledger, admin_requests

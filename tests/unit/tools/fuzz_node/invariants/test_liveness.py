@@ -7,8 +7,8 @@ from collections.abc import Sequence
 import msgspec
 import pytest
 
+from bench.backends.simulated.requests import ClientCall
 from bench.core.errors import ViolationError
-from bench.simulated.requests import ClientCall
 from bench.workloads.key_value.requests import Get
 from node.client_requests import AddServer, ClientRequest, Consistency, MakeSnapshot, Read, TransferLeadership, Write
 from node.raft import Entry, Role, TimeoutNow

@@ -7,7 +7,7 @@ from typing import Any
 import msgspec
 import pytest
 
-from bench.simulated.disk import DiskWrite
+from bench.backends.simulated.disk import DiskWrite
 from node.raft import Configuration, HardState, Log, Snapshot, SnapshotMeta
 from node.raft.transitions import Role
 from tests.unit.tools.fuzz_node.invariants.steps import (

@@ -5,8 +5,8 @@ from __future__ import annotations
 import msgspec
 import pytest
 
+from bench.backends.simulated.disk import DiskWrite
 from bench.core.errors import ViolationError
-from bench.simulated.disk import DiskWrite
 from node.raft import Configuration
 from tests.unit.tools.fuzz_node.invariants.steps import CLOCK, INITIAL_STATUS, raft
 from tools.fuzz_node.invariants import Invariants

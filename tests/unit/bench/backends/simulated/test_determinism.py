@@ -10,12 +10,12 @@ from pathlib import Path
 
 import pytest
 
+from bench.backends.simulated.backend import SimulatedCluster
 from bench.runs.store import runs_in
 from bench.scenarios import test_basics
-from bench.simulated.backend import SimulatedCluster
 from tests.plans import plan
 
-ROOT = Path(__file__).parents[4]
+ROOT = Path(__file__).parents[5]
 
 
 def digest(seed: int) -> str:

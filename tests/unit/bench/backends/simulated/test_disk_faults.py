@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from bench.simulated.backend import SimulatedCluster
+from bench.backends.simulated.backend import SimulatedCluster
 from faults.kinds import (
     FailedFsync,
 )

@@ -4,15 +4,15 @@ from __future__ import annotations
 
 import pytest
 
+from bench.backends.simulated.observer import Observer
+from bench.backends.simulated.requests import ClientCall, parse_request
+from bench.backends.simulated.simulator import Simulator
 from bench.core.operations import Operation, Outcome, Request, Response, Transfer
-from bench.simulated.observer import Observer
-from bench.simulated.requests import ClientCall, parse_request
-from bench.simulated.simulator import Simulator
 from bench.workloads.key_value.requests import Freshness, Get, GetAll, Item, Put, SetAll
 from node.client_requests import RESPONSE_TIMEOUT_S, ClientResponse, Consistency, Read, Write
 from node.machine.kv import Command, SetKey
 from node.web.replies import Reply
-from tests.unit.bench.simulated.simulators import call, followers_of, leader_of, pass_time, put, start_cluster
+from tests.unit.bench.backends.simulated.simulators import call, followers_of, leader_of, pass_time, put, start_cluster
 
 
 def begin_call(simulator: Simulator, node: str, request: Request) -> list[Operation]:

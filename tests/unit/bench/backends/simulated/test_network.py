@@ -7,11 +7,11 @@ from types import SimpleNamespace
 
 import pytest
 
-from bench.simulated.engine import Engine
-from bench.simulated.network import BufferLimits, SimulatedNetwork
+from bench.backends.simulated.engine import Engine
+from bench.backends.simulated.network import BufferLimits, SimulatedNetwork
 from faults.links import CLIENT, Link, LinkState, Mode
 from node.rounds import ConnectionChanged, PeerUnreachable
-from tests.unit.bench.simulated.simulators import cutting
+from tests.unit.bench.backends.simulated.simulators import cutting
 
 LINK = Link("a", "b")
 

@@ -7,6 +7,10 @@ from typing import Any, TypeVar
 
 import msgspec
 
+from bench.backends.simulated.clients import SimulatedClientGroup
+from bench.backends.simulated.mechanisms import SimulatedDisks, SimulatedLinks, SimulatedProcesses
+from bench.backends.simulated.observer import Observer
+from bench.backends.simulated.simulator import Simulator
 from bench.cluster.backend.injector import Injector, OnError
 from bench.cluster.backend.protocol import Backend, ClientGroup, Recorder, new_history_and_timeline
 from bench.cluster.backend.state import ClusterState
@@ -19,10 +23,6 @@ from bench.core.operations import Operation, Request
 from bench.core.status import NodeStatus
 from bench.core.timeline import Status
 from bench.core.workload import ClientState, Rate
-from bench.simulated.clients import SimulatedClientGroup
-from bench.simulated.mechanisms import SimulatedDisks, SimulatedLinks, SimulatedProcesses
-from bench.simulated.observer import Observer
-from bench.simulated.simulator import Simulator
 from bench.systems.konsul import KonsulDefinition
 from bench.systems.konsul_http import why_no_function
 from bench.systems.spec import SystemSpec

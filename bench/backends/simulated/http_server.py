@@ -12,9 +12,9 @@ import math
 from collections.abc import Callable
 from typing import Any
 
-from bench.simulated import requests
-from bench.simulated.process import SimulatedProcess
-from bench.simulated.requests import ClientCall, parse_request
+from bench.backends.simulated import requests
+from bench.backends.simulated.process import SimulatedProcess
+from bench.backends.simulated.requests import ClientCall, parse_request
 from bench.workloads.key_value.requests import Freshness, Get, GetAll
 from node.client_requests import REQUEST_TIMEOUTS_S, ClientResponse, Read
 from node.raft import LogPosition

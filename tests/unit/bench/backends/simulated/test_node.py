@@ -8,18 +8,26 @@ from typing import TypeVar
 import msgspec
 import pytest
 
+from bench.backends.simulated.disk import DiskWrite
+from bench.backends.simulated.network import initial_address
+from bench.backends.simulated.observer import Observer
+from bench.backends.simulated.simulator import Simulator
 from bench.core.case import NodeSettings, Settings
 from bench.core.operations import Join, Leave, Outcome, TakeSnapshot, Transfer
-from bench.simulated.disk import DiskWrite
-from bench.simulated.network import initial_address
-from bench.simulated.observer import Observer
-from bench.simulated.simulator import Simulator
 from bench.workloads.key_value.requests import Cas, Freshness, Get, Put
 from faults import cuts
 from faults.links import CLIENT, Link, LinkState, Mode, peer_links
 from node.raft import Configuration, Role
 from node.raft.transitions import RoleChanged, SnapshotInstalled, TermChanged
-from tests.unit.bench.simulated.simulators import call, cutting, followers_of, leader_of, pass_time, put, start_cluster
+from tests.unit.bench.backends.simulated.simulators import (
+    call,
+    cutting,
+    followers_of,
+    leader_of,
+    pass_time,
+    put,
+    start_cluster,
+)
 
 T = TypeVar("T", bound=msgspec.Struct)
 SMALL_SNAPSHOTS = Settings(node=NodeSettings(snapshot_threshold=20, trailing_logs=5))

@@ -5,11 +5,11 @@ from __future__ import annotations
 from collections.abc import Collection
 from contextlib import AbstractContextManager
 
+from bench.backends.simulated.network import SimulatedNetwork
+from bench.backends.simulated.observer import Observer
+from bench.backends.simulated.simulator import Simulator
 from bench.core.case import Settings
 from bench.core.operations import Operation, Request
-from bench.simulated.network import SimulatedNetwork
-from bench.simulated.observer import Observer
-from bench.simulated.simulator import Simulator
 from bench.workloads.key_value.requests import Put
 from faults.links import Link, LinkState, Mode
 from node.raft import Role

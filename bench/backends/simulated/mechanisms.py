@@ -9,16 +9,16 @@ from contextlib import ExitStack
 from dataclasses import replace
 from pathlib import Path
 
+from bench.backends.simulated.disk import Content
+from bench.backends.simulated.node import SimulatedNode
+from bench.backends.simulated.process import SimulatedProcess
+from bench.backends.simulated.simulator import Simulator
 from bench.checkers.traces.clocks import drift_is_bounded
 from bench.cluster.backend.protocol import Backend, requesting
 from bench.cluster.backend.state import ClusterState
 from bench.core.errors import UnsupportedError, ViolationError
 from bench.core.operations import Join, Outcome
 from bench.core.timeline import Exited, Killed, Started, Stopped
-from bench.simulated.disk import Content
-from bench.simulated.node import SimulatedNode
-from bench.simulated.process import SimulatedProcess
-from bench.simulated.simulator import Simulator
 from faults.active import ActiveFaults
 from faults.kinds.mechanisms import Disks, Hits, Links, Processes
 from faults.links import CLIENT, Address, Link, LinkState

@@ -4,15 +4,15 @@ from collections.abc import Callable, Iterable
 
 import msgspec
 
+from bench.backends.simulated import requests
+from bench.backends.simulated.environment import Environment
+from bench.backends.simulated.network import initial_address
+from bench.backends.simulated.node import SimulatedNode
+from bench.backends.simulated.observer import Observer
+from bench.backends.simulated.requests import ClientCall
 from bench.core.case import Settings
 from bench.core.history import History
 from bench.core.operations import Join, Operation, Request, Response
-from bench.simulated import requests
-from bench.simulated.environment import Environment
-from bench.simulated.network import initial_address
-from bench.simulated.node import SimulatedNode
-from bench.simulated.observer import Observer
-from bench.simulated.requests import ClientCall
 from faults.links import CLIENT
 from node.client_requests import RESPONSE_TIMEOUT_S
 from node.raft import Configuration

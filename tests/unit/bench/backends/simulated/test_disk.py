@@ -6,7 +6,7 @@ import random
 
 import pytest
 
-from bench.simulated.disk import Content, DiskError, DiskWrite, SimulatedDisk
+from bench.backends.simulated.disk import Content, DiskError, DiskWrite, SimulatedDisk
 from node.raft import Configuration, Entry, EntryKind, HardState, Snapshot
 from node.raft.snapshot import SnapshotMeta
 

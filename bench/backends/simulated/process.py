@@ -12,11 +12,11 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass, field
 from typing import Any, Protocol
 
-from bench.simulated.clock import DriftingClock
-from bench.simulated.disk import DiskError, DiskWrite, SimulatedDisk
-from bench.simulated.environment import Environment
-from bench.simulated.network import Envelope
-from bench.simulated.observer import PeerItem
+from bench.backends.simulated.clock import DriftingClock
+from bench.backends.simulated.disk import DiskError, DiskWrite, SimulatedDisk
+from bench.backends.simulated.environment import Environment
+from bench.backends.simulated.network import Envelope
+from bench.backends.simulated.observer import PeerItem
 from node.client_requests import ClientResponse
 from node.raft import Effects, Raft, Snapshot, Transition
 from node.raft.messages import AnyMessage

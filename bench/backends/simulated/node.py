@@ -5,15 +5,15 @@ from typing import Any
 
 import msgspec
 
+from bench.backends.simulated import requests
+from bench.backends.simulated.clock import DriftingClock
+from bench.backends.simulated.disk import Content, SimulatedDisk
+from bench.backends.simulated.environment import Environment
+from bench.backends.simulated.http_server import SimulatedHttpServer
+from bench.backends.simulated.network import Envelope, client_address, initial_address
+from bench.backends.simulated.process import SimulatedProcess
+from bench.backends.simulated.requests import ClientCall
 from bench.core.evidence import TraceRecord
-from bench.simulated import requests
-from bench.simulated.clock import DriftingClock
-from bench.simulated.disk import Content, SimulatedDisk
-from bench.simulated.environment import Environment
-from bench.simulated.http_server import SimulatedHttpServer
-from bench.simulated.network import Envelope, client_address, initial_address
-from bench.simulated.process import SimulatedProcess
-from bench.simulated.requests import ClientCall
 from node.client_requests import ClientResponse
 from node.machine.kv import Result
 from node.machine.state_machine import FrozenState, StateMachine

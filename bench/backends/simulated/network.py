@@ -18,7 +18,7 @@ from typing import Any, NamedTuple
 
 import msgspec
 
-from bench.simulated.engine import Engine
+from bench.backends.simulated.engine import Engine
 from faults.active import ActiveFaults
 from faults.links import CLIENT, UP, Link, LinkState, Mode, client_links, peer_links
 from node.peers import Origin

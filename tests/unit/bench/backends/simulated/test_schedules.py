@@ -6,11 +6,11 @@ import itertools
 
 import pytest
 
+from bench.backends.simulated.backend import SimulatedCluster
+from bench.backends.simulated.simulator import Simulator
 from bench.core.case import Case, NodeSettings, Settings
 from bench.core.operations import Leave, Outcome
 from bench.core.schedule import Admin, AnyAction, Clients, Schedule
-from bench.simulated.backend import SimulatedCluster
-from bench.simulated.simulator import Simulator
 from bench.workloads.key_value.requests import Cas, Delete, Put, SetAll, WriteRequest
 from faults.kinds import Bandwidth, Cut, Delay, FullDisk, JoinAtWrongAddress, Kill, Move, Pause, SlowDisk
 from faults.links import Link, Mode

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import msgspec
 
-from bench.simulated.backend import SimulatedCluster
+from bench.backends.simulated.backend import SimulatedCluster
 from node.raft.transitions import Transition
 from node.trace import Trace
 from tests.plans import plan

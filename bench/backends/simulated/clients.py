@@ -2,10 +2,10 @@
 
 from collections.abc import Callable, Sequence
 
+from bench.backends.simulated.engine import Engine
 from bench.core.errors import NoSuchNodeError
 from bench.core.operations import Access, Operation, Request
 from bench.core.workload import ClientState, Rate
-from bench.simulated.engine import Engine
 
 Call = Callable[[int, str, Request, Callable[[Operation], None]], None]
 """Sends a client's request to a node, and passes the completed operation to a callback."""

@@ -8,12 +8,12 @@ from typing import Any
 
 import pytest
 
+from bench.backends.simulated.clock import DriftingClock
+from bench.backends.simulated.disk import DiskWrite, SimulatedDisk
+from bench.backends.simulated.environment import Environment
+from bench.backends.simulated.observer import Observer
+from bench.backends.simulated.process import SimulatedProcess
 from bench.core.case import Settings
-from bench.simulated.clock import DriftingClock
-from bench.simulated.disk import DiskWrite, SimulatedDisk
-from bench.simulated.environment import Environment
-from bench.simulated.observer import Observer
-from bench.simulated.process import SimulatedProcess
 from node.client_requests import ClientResponse, MakeSnapshot, Write
 from node.machine.kv import Command, SetKey
 from node.machine.state_machine import StateMachine

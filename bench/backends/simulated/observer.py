@@ -6,11 +6,11 @@ response. It must not change anything. To stop the run, it raises an exception.
 
 from collections.abc import Sequence
 
+from bench.backends.simulated.clock import DriftingClock
+from bench.backends.simulated.disk import Content, DiskWrite
+from bench.backends.simulated.requests import ClientCall
 from bench.core.evidence import TraceRecord
 from bench.core.operations import Response
-from bench.simulated.clock import DriftingClock
-from bench.simulated.disk import Content, DiskWrite
-from bench.simulated.requests import ClientCall
 from node.client_requests import ClientResponse
 from node.machine.kv import KeyValueStore, Result
 from node.machine.state_machine import FrozenState

@@ -2,15 +2,15 @@
 
 from collections.abc import Collection, Iterable
 
+from bench.backends.simulated import requests
+from bench.backends.simulated.digest import RunDigest
+from bench.backends.simulated.engine import Engine
+from bench.backends.simulated.network import BufferLimits, SimulatedNetwork
+from bench.backends.simulated.observer import Observer
+from bench.backends.simulated.requests import ClientCall
 from bench.core.case import Settings
 from bench.core.operations import Response
 from bench.core.text.events import Event
-from bench.simulated import requests
-from bench.simulated.digest import RunDigest
-from bench.simulated.engine import Engine
-from bench.simulated.network import BufferLimits, SimulatedNetwork
-from bench.simulated.observer import Observer
-from bench.simulated.requests import ClientCall
 from node.seeded_bugs import Parts
 
 
