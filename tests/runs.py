@@ -7,10 +7,10 @@ from typing import Any
 
 from bench.cluster.recovery.phase import RecoveryMode
 from bench.core.case import Case, NodeSettings, PlannedRound, Rounds, Settings
-from bench.rounds import ROUNDS
 from bench.runs.manifest import RunKind
 from bench.runs.runner import OnFailure, Run, open_run, run_case
 from bench.runs.specs import Requirements, spec_of
+from bench.scenarios.rounds import ROUNDS
 from bench.systems.spec import SystemSpec
 from bench.workloads import default_workload
 

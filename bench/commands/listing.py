@@ -9,9 +9,9 @@ from rich.table import Table
 
 from bench import PROGRAM
 from bench.report.console import console
-from bench.rounds import ROUNDS, Round
 from bench.runs import round_files
 from bench.scenarios.known_bugs import BUGS, THIRD_PARTY_BUGS
+from bench.scenarios.rounds import ROUNDS, Round
 from bench.search.selection import find_rounds
 
 

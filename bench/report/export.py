@@ -17,10 +17,10 @@ from bench.core.verdict import CheckResult, first_violation
 from bench.report import page, terminal
 from bench.report.redaction import has_credentials, redact, redact_source
 from bench.report.run_view import RunView, view_of
-from bench.rounds import ROUNDS
 from bench.runs import case_file, store
 from bench.runs.manifest import RunKind
 from bench.runs.store import StoredRun
+from bench.scenarios.rounds import ROUNDS
 from bench.systems.bundle import Bundle, contents_of
 from bench.systems.config import schema
 from bench.systems.config.templates import fields_in, settings_fields

@@ -14,11 +14,11 @@ from bench.core.steps import Administer, Inject, Restart, Send, Spawn, Step, Ste
 from bench.core.timeline import UnrecordedRequest, UserCommand
 from bench.core.verdict import CheckResult, Verdict, first_violation
 from bench.core.violation import StoredViolation
-from bench.rounds import ROUNDS
 from bench.runs import case_file, checking, interactive, store
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.reproduction import stored_violation
 from bench.runs.store import StoredRun
+from bench.scenarios.rounds import ROUNDS
 from bench.steps.codegen import write_rounds, write_steps, write_test
 from bench.systems.spec import DEFAULT_SYSTEM
 from bench.workloads.custom import OWN

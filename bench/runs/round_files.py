@@ -6,7 +6,7 @@ from bench.cluster.round_engine.fault_round import gather
 from bench.cluster.round_engine.modifiers import MODIFIERS
 from bench.core.capabilities import CAPABILITIES
 from bench.core.user_code.loading import execute_file
-from bench.rounds import ROUNDS, Round
+from bench.scenarios.rounds import ROUNDS, Round
 from bench.systems.protocol import SystemDefinition
 from bench.workloads import FUNCTIONS
 from faults.errors import UserError

@@ -25,11 +25,11 @@ from bench.core.steps import Steps, Wait
 from bench.core.verdict import Check, CheckResult, Verdict, Visibility
 from bench.core.violation import Precondition
 from bench.core.workload import Workload
-from bench.rounds import Round
 from bench.runs import checking
 from bench.runs.check_table import AnyCheck
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.round_files import check_unsupported, known_rounds
+from bench.scenarios.rounds import Round
 from bench.steps.runner import run_steps
 from bench.systems.protocol import SystemDefinition
 from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec

@@ -10,8 +10,8 @@ from bench.backends.live.capabilities import unsupported_here, why_unsupported_h
 from bench.cluster.round_engine.modifiers import MODIFIERS
 from bench.core.case import Case, LoadSize, NodeSettings, Rounds, Settings
 from bench.core.verdict import Visibility
-from bench.rounds import Round
 from bench.runs.round_files import check_unsupported
+from bench.scenarios.rounds import Round
 from bench.search.order import plan_rounds
 from bench.search.selection import RoundSpec, fitting
 from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec

@@ -13,9 +13,9 @@ from bench.checkers.liveness import recovery_deadline_s
 from bench.core.analysis.periods import likely_round
 from bench.core.case import Case, Settings
 from bench.core.verdict import Verdict
-from bench.rounds import Round
 from bench.runs import case_file, round_files
 from bench.runs.manifest import code_digest
+from bench.scenarios.rounds import Round
 from bench.search.attempts import CaseAttempt
 from bench.search.case_result import CaseResult, RunCase
 from bench.search.case_runner import CaseRunner

@@ -8,8 +8,8 @@ from typing import NamedTuple
 from bench import PROGRAM
 from bench.cluster.round_engine.modifiers import MODIFIERS
 from bench.core.capabilities import NOT_LIVE, OPERATOR_ACTIONS
-from bench.rounds import Round
-from bench.rounds.random_faults import optional_needs, overlapping_faults
+from bench.scenarios.rounds import Round
+from bench.scenarios.rounds.random_faults import optional_needs, overlapping_faults
 from faults.errors import UserError, require_known
 from faults.kinds import KINDS
 

@@ -9,9 +9,9 @@ from bench.core.analysis.periods import reproduces_in_recovery, round_of
 from bench.core.case import Rounds
 from bench.core.coverage import Coverage, unmet_preconditions
 from bench.core.verdict import CheckResult, Verdict
-from bench.rounds.random_faults import overlapping_faults
 from bench.runs import case_file
 from bench.scenarios.known_bugs import THIRD_PARTY_BUGS
+from bench.scenarios.rounds.random_faults import overlapping_faults
 from bench.search.case_result import CaseResult
 from bench.search.cases import SIZES, SearchSpace
 from bench.search.changes import (

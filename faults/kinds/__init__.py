@@ -25,7 +25,7 @@ Adding a fault
 2. In this file, add a row for its `kind` to `KINDS`, and the class to `AnyFault` and `__all__`. `Cluster.inject`,
    cases, ``--faults``, system configs, the control API, reports and shrinking then accept it.
 3. Export the class from `bench.api`.
-4. Inject it in a round in `bench.rounds`, whose `needs` name the kind. A search then runs it, and reports
+4. Inject it in a round in `bench.scenarios.rounds`, whose `needs` name the kind. A search then runs it, and reports
    if it never hits. For the node's fuzzer, add a pattern to `tools.fuzz_node.schedules` instead, which
    changes the schedules of existing seeds.
 

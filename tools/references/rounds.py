@@ -7,7 +7,7 @@ from types import ModuleType
 from bench.cluster.round_engine.fault_round import gather
 from bench.cluster.round_engine.modifiers import MODIFIERS, Modifier
 from bench.core.capabilities import CAPABILITIES
-from bench.rounds import MODULES, ROUNDS, Round
+from bench.scenarios.rounds import MODULES, ROUNDS, Round
 from tools.references import markdown
 
 INTRODUCTION = """# Rounds
@@ -68,7 +68,7 @@ def _topic(module: ModuleType) -> Iterator[str]:
         families.setdefault(declared.family, []).append(declared)
     yield f"## {file.replace('_', ' ').capitalize()}"
     yield markdown.from_docstring(inspect.getdoc(module) or "")
-    yield f"Their code is in [{file}.py](../../bench/rounds/{file}.py)."
+    yield f"Their code is in [{file}.py](../../bench/scenarios/rounds/{file}.py)."
     for family, variants in families.items():
         yield f"### {family}"
         yield markdown.from_docstring(inspect.getdoc(getattr(module, family)) or "")

@@ -1,4 +1,4 @@
-"""The code that runs rounds on a cluster under load. The rounds themselves are in `bench.rounds`.
+"""The code that runs rounds on a cluster under load. The rounds themselves are in `bench.scenarios.rounds`.
 
 * `fault_round`: the decorator that declares a round.
 * `runner`: the loop that runs one round after the other, and heals the cluster in between.

@@ -15,10 +15,10 @@ from bench.cluster.cluster import Cluster
 from bench.core.capabilities import CAPABILITIES
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
-from bench.rounds import ROUNDS
 from bench.runs.checking import recheck
 from bench.runs.runner import Run
 from bench.scenarios import test_basics, test_extended
+from bench.scenarios.rounds import ROUNDS
 from tests.marks import long_except
 from tests.runs import run_round, run_test
 

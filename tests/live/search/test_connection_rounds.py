@@ -13,7 +13,7 @@ from tests.live.search.connection_controls import CONTROLS, Control
 from tests.live.toys.quorum import BUGS
 from tests.marks import long_except
 from tests.round_orders import planned_round
-from tests.unit.bench.rounds.controls import IDLE
+from tests.unit.bench.scenarios.rounds.controls import IDLE
 
 SETTINGS = Settings(
     client_timeout_s=2,

@@ -9,8 +9,8 @@ from bench.core.case import Case, NodeSettings, PlannedRound, Rounds, Settings
 from bench.core.timeline import RoundEnded
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
-from bench.rounds import ROUNDS
 from bench.runs.runner import Run, run_case
+from bench.scenarios.rounds import ROUNDS
 from bench.search.context import SearchContext
 from faults.processes import wall_clock
 from tests import members
@@ -19,7 +19,7 @@ from tests.live.search import connection_controls as connections
 from tests.live.toys.raft import BUGS
 from tests.marks import long_except
 from tests.round_orders import as_listed, planned_round
-from tests.unit.bench.rounds import controls as simulated
+from tests.unit.bench.scenarios.rounds import controls as simulated
 
 TOY = TOYS / "raft.toml"
 SETTINGS = Settings(

@@ -12,8 +12,8 @@ from bench.control.commands import Commands
 from bench.core.case import Case, PlannedRound, Rounds
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
-from bench.rounds import ROUNDS
 from bench.runs.runner import run_case
+from bench.scenarios.rounds import ROUNDS
 from tests.marks import long_except
 from tests.members import CONTROLS, SYSTEM, run_members
 from tests.runs import run_round

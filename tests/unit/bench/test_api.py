@@ -7,11 +7,11 @@ from pathlib import Path
 
 import pytest
 
-from bench import api, rounds
+from bench import api
 from bench.cluster.client import Client
 from bench.cluster.network import Network
 from bench.cluster.round_engine.load import Load
-from bench.scenarios import test_basics, test_extended
+from bench.scenarios import rounds, test_basics, test_extended
 from tests.docs import PAGES
 
 ROUND_FILES = sorted(set(Path(rounds.__file__).parent.glob("*.py")) - {Path(rounds.__file__)})
@@ -53,7 +53,7 @@ def test_the_built_in_rounds_and_scenarios_use_only_the_api(file: Path) -> None:
     others = {
         module
         for module in ours
-        if module != "bench.api" and not module.startswith(("bench.rounds", test_basics.__name__))
+        if module != "bench.api" and not module.startswith(("bench.scenarios.rounds", test_basics.__name__))
     }
     # That round builds a schedule, which is pure data.
     schedules = {"bench.core.operations", "bench.core.schedule", "faults"}

@@ -6,7 +6,7 @@ import pytest
 from click.testing import CliRunner
 
 from bench.commands.main import cli
-from bench.rounds import ROUNDS
+from bench.scenarios.rounds import ROUNDS
 
 
 def rows(*arguments: str) -> list[str]:

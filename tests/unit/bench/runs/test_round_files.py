@@ -118,7 +118,7 @@ def test_load_timeout_reports_the_line(write: Write, monkeypatch: pytest.MonkeyP
     ("content", "message"),
     [
         ("x = 1\n", "has no round"),
-        ("from bench.rounds.random_faults import overlapping_faults\n", "has no round"),
+        ("from bench.scenarios.rounds.random_faults import overlapping_faults\n", "has no round"),
         (GOOD + "mine_too = fault_round(nodes=3)(other)\n", "two rounds are called other"),
     ],
 )

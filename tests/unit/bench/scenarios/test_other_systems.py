@@ -13,8 +13,8 @@ from bench.cluster.cluster import Cluster
 from bench.cluster.round_engine.runner import RoundRunner
 from bench.core.case import LoadSize, PlannedRound
 from bench.core.status import NodeStatus
-from bench.rounds import ROUNDS
 from bench.scenarios import test_basics
+from bench.scenarios.rounds import ROUNDS
 from bench.workloads import default_workload
 from tests.plans import plan
 

@@ -14,10 +14,10 @@ from bench.core.errors import ViolationError
 from bench.core.schedule import Clients, Schedule
 from bench.core.verdict import Verdict
 from bench.report.terminal import explain
-from bench.rounds import ROUNDS
 from bench.runs.checking import recheck
 from bench.runs.runner import run_case
 from bench.runs.store import runs_in
+from bench.scenarios.rounds import ROUNDS
 from faults.kinds import ClockDrift, Cut, MessageFaults
 from node.machine.kv import KeyValueStore, Result
 from node.raft import Entry

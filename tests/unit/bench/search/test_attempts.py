@@ -15,7 +15,7 @@ import pytest
 from bench.commands.explore.summary import summary_text
 from bench.core.verdict import CheckResult, Verdict
 from bench.core.violation import FailureSignature
-from bench.rounds import ROUNDS
+from bench.scenarios.rounds import ROUNDS
 from bench.search.case_result import CaseResult
 from bench.search.case_runner import CaseRunner
 from bench.search.cases import SearchSpace

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from bench.rounds import ROUNDS
+from bench.scenarios.rounds import ROUNDS
 from bench.search.cases import SearchSpace
 from bench.search.changes import Skipped, config_changes, rank
 from bench.systems.spec import SystemSpec

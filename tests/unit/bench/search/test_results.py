@@ -9,10 +9,10 @@ from msgspec.structs import replace
 
 from bench.core.case import Case
 from bench.core.verdict import CheckResult, Verdict
-from bench.rounds import ROUNDS
 from bench.runs import case_file
 from bench.runs.runner import run_case
 from bench.scenarios.known_bugs import BUGS
+from bench.scenarios.rounds import ROUNDS
 from bench.search.case_result import CaseResult
 from bench.search.case_runner import CaseRunner
 from bench.search.cases import SearchSpace

@@ -13,7 +13,7 @@ import pytest
 from bench.core.capabilities import NOT_LIVE
 from bench.core.case import Case, Rounds
 from bench.core.verdict import Verdict
-from bench.rounds import ROUNDS
+from bench.scenarios.rounds import ROUNDS
 from bench.search.cases import SearchSpace
 from bench.search.context import CaseEvent, SearchContext
 from bench.search.load import WINDOW_S, ClusterCount

@@ -10,7 +10,7 @@ import pytest
 from bench.api import Cluster, fault_round
 from bench.cluster.round_engine.fault_round import gather
 from bench.core.capabilities import CAPABILITIES
-from bench.rounds import ROUNDS, Round
+from bench.scenarios.rounds import ROUNDS, Round
 from bench.search.selection import find_rounds
 from faults.errors import UserError
 
@@ -82,7 +82,7 @@ def test_rounds_keep_definition_order() -> None:
 
 
 def test_imported_rounds_are_not_collected() -> None:
-    borrowed = "from bench.rounds.random_faults import overlapping_faults\n"
+    borrowed = "from bench.scenarios.rounds.random_faults import overlapping_faults\n"
     assert list(gather(module_of(borrowed, FIRST))) == ["first"]
 
 

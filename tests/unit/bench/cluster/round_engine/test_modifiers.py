@@ -13,14 +13,14 @@ from bench.core.capabilities import NOT_SIMULATED
 from bench.core.case import Case
 from bench.core.verdict import Verdict, Visibility
 from bench.report.terminal import explain
-from bench.rounds import ROUNDS
 from bench.runs.runner import Run
+from bench.scenarios.rounds import ROUNDS
 from faults.errors import UserError
 from faults.kinds import Pause
 from tests.marks import long_except
 from tests.round_cases import case_of, simulate
 from tests.round_orders import planned_round
-from tests.unit.bench.rounds.controls import COMPACTING, SIMULATED, Control, run_once
+from tests.unit.bench.scenarios.rounds.controls import COMPACTING, SIMULATED, Control, run_once
 
 NAMES = [name for name, declared in MODIFIERS.items() if NOT_SIMULATED.keys().isdisjoint(declared.needs)]
 PAIRS = [

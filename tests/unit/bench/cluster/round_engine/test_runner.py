@@ -18,9 +18,9 @@ from bench.core.timeline import FaultBegan, Killed, RecoveryFinished, Started
 from bench.core.verdict import Verdict
 from bench.core.workload import Workload
 from bench.report.terminal import explain
-from bench.rounds import ROUNDS
 from bench.runs.checking import recheck
 from bench.runs.runner import Run, run_case
+from bench.scenarios.rounds import ROUNDS
 from bench.search.context import SearchContext
 from bench.search.selection import FAULT_NAMES
 from bench.workloads import WORKLOADS

@@ -16,8 +16,8 @@ from bench.api import (
     Transfer,
     fault_round,
 )
-from bench.rounds.connections import wait_until_it_takes_part
-from bench.rounds.observations import COMPACTION_DELAY_S, unrefused_requests
+from bench.scenarios.rounds.connections import wait_until_it_takes_part
+from bench.scenarios.rounds.observations import COMPACTION_DELAY_S, unrefused_requests
 
 IDLE_WAITS = 1.75
 """The usual wait proves an outage of writes with a margin, and an operator's request has twice that deadline."""

@@ -13,7 +13,7 @@ from bench.core.verdict import Verdict
 from bench.steps.from_rounds import candidate_steps
 from faults.kinds import Cut, Fault, Kill, Pause
 from tests.round_cases import simulate
-from tests.unit.bench.rounds.controls import COMPACTING
+from tests.unit.bench.scenarios.rounds.controls import COMPACTING
 
 pytestmark = pytest.mark.usefixtures("few_reads")
 
@@ -36,7 +36,7 @@ def burst(*left_out: str, nodes: int = 3, seeded_bug: str | None = None, seed: i
 def test_only_faults_that_overlap_and_hit_count(
     second: Fault, is_reached: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("bench.rounds.random_faults.draw_schedule", lambda *_: [Kill("n2", for_s=1), second])
+    monkeypatch.setattr("bench.scenarios.rounds.random_faults.draw_schedule", lambda *_: [Kill("n2", for_s=1), second])
     assert bool(simulate(burst("slow_disk"), tmp_path).coverage.reached) == is_reached
 
 

@@ -16,7 +16,7 @@ from bench.api import (
     fault_round,
     peer_links,
 )
-from bench.rounds.observations import reads_on, status_of
+from bench.scenarios.rounds.observations import reads_on, status_of
 
 DAY_S = 86_400
 """A jump of a clock that outlasts most leases, sessions and expiry times."""

@@ -1,9 +1,9 @@
 """Rounds in which logs differ, and nodes must truncate them or catch up."""
 
 from bench.api import Cluster, Kill, Link, Mode, RoundContext, Sides, cuts, fault_round
-from bench.rounds.crash_points import fall_behind
-from bench.rounds.elections import cut_at_vote, wait_for_victory
-from bench.rounds.observations import COMPACTION_DELAY_S, has_tail
+from bench.scenarios.rounds.crash_points import fall_behind
+from bench.scenarios.rounds.elections import cut_at_vote, wait_for_victory
+from bench.scenarios.rounds.observations import COMPACTION_DELAY_S, has_tail
 
 LARGE_VALUE = 9000
 """The bytes of a value of which a few make a limited link take noticeable time."""

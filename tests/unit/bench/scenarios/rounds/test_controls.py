@@ -10,11 +10,11 @@ import pytest
 from msgspec.structs import replace
 
 from bench.core.verdict import Verdict, Visibility
-from bench.rounds import ROUNDS
+from bench.scenarios.rounds import ROUNDS
 from node.rounds import Delivery, RoundOutput
 from node.server import Server
 from tests.marks import long_except
-from tests.unit.bench.rounds.controls import COMPACTING, CONTROLS, SIMULATED, Control, run_once
+from tests.unit.bench.scenarios.rounds.controls import COMPACTING, CONTROLS, SIMULATED, Control, run_once
 
 SIZES = (3, 4, 5)
 SEEDS = range(10)

@@ -24,7 +24,7 @@ from bench.api import (
     WaitTimeoutError,
     fault_round,
 )
-from bench.rounds.observations import COMPACTION_DELAY_S, GETS_SNAPSHOT, Lag
+from bench.scenarios.rounds.observations import COMPACTION_DELAY_S, GETS_SNAPSHOT, Lag
 
 FAULTS_AT_POINTS: dict[str, Callable[[str], Kill | PowerLoss | FullDisk]] = {
     "kill": Kill,

@@ -16,7 +16,7 @@ from bench.api import (
     cuts,
     fault_round,
 )
-from bench.rounds.observations import highest_term, requests_to, status_of, unrefused_requests
+from bench.scenarios.rounds.observations import highest_term, requests_to, status_of, unrefused_requests
 
 ELECTS = ("cut", "leader", "one_leader")
 

@@ -1,7 +1,7 @@
 """Rounds that test whether an acknowledged write was really committed, and took effect once."""
 
 from bench.api import Cluster, DiskLoss, FailedFsync, Kill, Link, PowerLoss, RoundContext, SlowDisk, cuts, fault_round
-from bench.rounds.observations import open_writes, requests_to
+from bench.scenarios.rounds.observations import open_writes, requests_to
 
 HARMS = {
     "cut": ["cut"],

@@ -6,7 +6,7 @@ import pytest
 
 from bench.api import FileSyscall
 from bench.backends.live.log import reports_received_snapshot
-from bench.rounds.observations import Lag
+from bench.scenarios.rounds.observations import Lag
 
 
 @pytest.mark.parametrize(

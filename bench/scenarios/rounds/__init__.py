@@ -7,7 +7,7 @@ Each module has the rounds of one topic. `observations` has the signs that a rou
 """
 
 from bench.cluster.round_engine.fault_round import Round, gather
-from bench.rounds import (
+from bench.scenarios.rounds import (
     commits,
     connections,
     crash_points,
