@@ -1,4 +1,4 @@
-"""The record of the commands that a person gives, from which `bench.steps` derives a test."""
+"""The record of the commands that a person gives, from which `bench.scenarios.steps` derives a test."""
 
 import contextlib
 import itertools

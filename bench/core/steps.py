@@ -1,4 +1,4 @@
-"""The steps of a run that a person made by hand, as data. `bench.steps` derives, runs and prints them.
+"""The steps of a run that a person made by hand, as data. `bench.scenarios.steps` derives, runs and prints them.
 
 The timeline has each command with the names of its nodes. A case has the commands with waits between them, and calls
 most nodes by their parts, such as ``old_leader``. `AwaitLeader` and `PickFollower` assign those parts.

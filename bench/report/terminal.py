@@ -33,7 +33,7 @@ from bench.runs.manifest import Manifest, RunKind
 from bench.runs.specs import LEFT_OUT
 from bench.runs.store import CASE, RunState, StoredRun
 from bench.scenarios.rounds import ROUNDS
-from bench.steps.codegen import write_steps
+from bench.scenarios.steps.codegen import write_steps
 from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
 from bench.systems.stacks import hook_files
 from faults.phrases import listed, times

@@ -19,7 +19,7 @@ from bench.runs.manifest import Manifest, RunKind
 from bench.runs.reproduction import stored_violation
 from bench.runs.store import StoredRun
 from bench.scenarios.rounds import ROUNDS
-from bench.steps.codegen import write_rounds, write_steps, write_test
+from bench.scenarios.steps.codegen import write_rounds, write_steps, write_test
 from bench.systems.spec import DEFAULT_SYSTEM
 from bench.workloads.custom import OWN
 from bench.workloads.key_value.linearizability import linearizable

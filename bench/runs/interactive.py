@@ -10,7 +10,7 @@ from bench.runs import checking, store
 from bench.runs.manifest import RunKind
 from bench.runs.reproduction import stored_violation
 from bench.runs.store import StoredRun
-from bench.steps.derivation import derive_steps
+from bench.scenarios.steps.derivation import derive_steps
 from faults.errors import UserError
 
 

@@ -22,8 +22,8 @@ from bench.core.timeline import Overloaded
 from bench.core.verdict import Verdict
 from bench.runs.checking import OUTCOME
 from bench.runs.outcomes import STOPPED
+from bench.scenarios.steps.from_rounds import candidate_steps
 from bench.search.case_result import CaseResult
-from bench.steps.from_rounds import candidate_steps
 from faults.kinds import Stop
 
 ROUNDS_PER_ATTEMPT = 6

@@ -10,7 +10,7 @@ from bench.core.case import Case, PlannedRound, Rounds
 from bench.core.steps import Steps
 from bench.core.timeline import FaultBegan
 from bench.core.verdict import Verdict
-from bench.steps.from_rounds import candidate_steps
+from bench.scenarios.steps.from_rounds import candidate_steps
 from faults.kinds import Cut, Fault, Kill, Pause
 from tests.round_cases import simulate
 from tests.unit.bench.scenarios.rounds.controls import COMPACTING

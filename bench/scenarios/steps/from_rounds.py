@@ -22,7 +22,7 @@ from bench.core.operations import Access, AdminRequest, Invoke, Operation
 from bench.core.steps import Command, Step
 from bench.core.timeline import FaultArmed, FaultBegan, FaultEnded, RoundEnded, Status, Triggered, UserCommand
 from bench.core.verdict import Anomaly, CheckResult, Verdict, signature
-from bench.steps.derivation import REPLICATION_S, derive_steps, with_state
+from bench.scenarios.steps.derivation import REPLICATION_S, derive_steps, with_state
 from bench.workloads.key_value.requests import Freshness, Get, Put
 from faults.kinds import AnyFault, NodeFault, Stop
 from faults.kinds.base import ANY

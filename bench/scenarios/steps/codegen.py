@@ -21,7 +21,7 @@ from bench.core.operations import Request
 from bench.core.steps import NODE_FIELD, Step
 from bench.core.violation import StoredViolation
 from bench.core.workload import Rate
-from bench.steps.calls import MethodCall, call_of
+from bench.scenarios.steps.calls import MethodCall, call_of
 from bench.workloads import request_types
 from bench.workloads.key_value.requests import Freshness, Get, WriteRequest
 from faults import cuts

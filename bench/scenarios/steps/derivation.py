@@ -24,7 +24,7 @@ from bench.core.timeline import (
     UnrecordedResponse,
     UserCommand,
 )
-from bench.steps.node_aliases import NodeAliases, renamed
+from bench.scenarios.steps.node_aliases import NodeAliases, renamed
 from faults import cuts
 from faults.kinds import Cut, Pause, Shutdown, Stop, Target, Toxic
 from faults.kinds.links import OnLinks

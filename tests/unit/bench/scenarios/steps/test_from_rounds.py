@@ -6,8 +6,8 @@ from bench.core.operations import Operation, Outcome, Response, Transfer
 from bench.core.timeline import FaultArmed, Killed, Record, RoundEnded, Started, Status, Triggered
 from bench.core.verdict import Anomaly, CheckResult, Verdict
 from bench.core.violation import FailureSignature
-from bench.steps.codegen import write_steps
-from bench.steps.from_rounds import candidate_steps
+from bench.scenarios.steps.codegen import write_steps
+from bench.scenarios.steps.from_rounds import candidate_steps
 from bench.workloads.key_value.requests import Cas, Freshness, Get, Put
 from faults.kinds import Cut, Kill, Pause, PowerLoss, SlowDisk, Trigger
 from tests.unit.bench.records import NODES, active, in_order

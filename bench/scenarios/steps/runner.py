@@ -7,7 +7,7 @@ from typing import Any
 
 from bench.cluster.cluster import Cluster
 from bench.core.steps import Spawn, Step
-from bench.steps.calls import MethodCall, call_of
+from bench.scenarios.steps.calls import MethodCall, call_of
 from faults.errors import UserError
 
 
