@@ -16,7 +16,7 @@ A pytest test needs no import, because the fixture `cluster` is a `Cluster`. Sta
 docs/guides/pytest.md is the guide.
 """
 
-from bench.checkers.models import ILLEGAL
+from bench.checkers.linearizability.models import ILLEGAL
 from bench.cluster.cluster import Cluster
 from bench.cluster.process import Process
 from bench.cluster.round_engine.context import RoundContext, Sides

@@ -14,7 +14,7 @@ import click
 from bench import PROGRAM
 from bench.checkers.edn import parse_edn
 from bench.checkers.jepsen import NO_RW_REGISTER
-from bench.checkers.models import Call, Model, as_model, register
+from bench.checkers.linearizability.models import Call, Model, as_model, register
 from bench.commands.common.options import GoDuration, name_option, refuse, system_option
 from bench.control import registry
 from bench.control.client import find, send_command

@@ -3,10 +3,10 @@
 import sys
 from collections.abc import Iterable
 
-from bench.checkers.calls import describe_call
-from bench.checkers.linearizability import Budget, LinearizabilityResult, check_linearizable
-from bench.checkers.models import ILLEGAL, READS, Call, Model, format_value, register
-from bench.checkers.sets_and_counters import check_in_one_pass
+from bench.checkers.linearizability.calls import describe_call
+from bench.checkers.linearizability.checker import Budget, LinearizabilityResult, check_linearizable
+from bench.checkers.linearizability.models import ILLEGAL, READS, Call, Model, format_value, register
+from bench.checkers.linearizability.sets_and_counters import check_in_one_pass
 from bench.core.user_code.timeouts import TimeLimitError, time_limit
 from bench.core.verdict import Verdict
 from bench.workloads.key_value.linearizability import MODELS

@@ -5,8 +5,8 @@ import re
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
 
-from bench.checkers.calls import as_calls, check_calls
-from bench.checkers.models import Model, as_model
+from bench.checkers.linearizability.calls import as_calls, check_calls
+from bench.checkers.linearizability.models import Model, as_model
 from bench.core.evidence import Evidence
 from bench.core.operations import Invoke, Operation, Request
 from bench.core.verdict import Check, CheckResult, Verdict

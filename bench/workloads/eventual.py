@@ -12,7 +12,7 @@ from functools import partial
 from random import Random
 from typing import NamedTuple
 
-from bench.checkers.calls import violation
+from bench.checkers.linearizability.calls import violation
 from bench.checkers.liveness import first_unwaived, healed_s, settling_s
 from bench.checkers.symptoms import Outage
 from bench.core.analysis.backoff import backoff_end_s

@@ -12,7 +12,7 @@ from functools import partial
 from random import Random
 from typing import Any, ClassVar, Literal
 
-from bench.checkers.calls import violation
+from bench.checkers.linearizability.calls import violation
 from bench.checkers.liveness import healed_s, settling_s
 from bench.core.analysis.backoff import backoff_end_s
 from bench.core.analysis.periods import after_awake

@@ -6,7 +6,7 @@ A follower acknowledges a new leader before it has persisted the entries that it
 import pytest
 
 from bench.backends.live.backend import LiveCluster
-from bench.checkers.calls import violation
+from bench.checkers.linearizability.calls import violation
 from raft_bench.api import CheckResult, Evidence, Get, SlowDisk, Verdict
 
 

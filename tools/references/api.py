@@ -14,7 +14,7 @@ from types import ModuleType
 from typing import Any, NamedTuple
 
 from bench import api
-from bench.checkers import models
+from bench.checkers.linearizability import models
 from bench.cluster.client import Client
 from bench.cluster.network import Network
 from bench.core.operations import Request

@@ -13,7 +13,7 @@ Most wrong reads return an old value, and the later reads of the key decide the 
 import math
 from dataclasses import replace
 
-from bench.checkers.calls import violation
+from bench.checkers.linearizability.calls import violation
 from bench.core.analysis.other_clients import unrecorded_writes
 from bench.core.analysis.periods import cluster_fault_periods
 from bench.core.evidence import Evidence

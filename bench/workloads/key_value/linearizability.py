@@ -4,10 +4,10 @@ from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from dataclasses import replace
 
-from bench.checkers import models
-from bench.checkers.calls import as_calls, check_calls, violation
 from bench.checkers.fault_coverage import duplicated_writes
-from bench.checkers.models import Call, Model
+from bench.checkers.linearizability import models
+from bench.checkers.linearizability.calls import as_calls, check_calls, violation
+from bench.checkers.linearizability.models import Call, Model
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation
 from bench.core.verdict import Anomaly, CheckResult, Verdict

@@ -4,7 +4,7 @@ The indexes fix the order of all acknowledged or observed writes. The heuristic 
 each read-only call at its earliest legal position. If necessary, it first places a write of unknown outcome (usually a
 deletion). At a dead end it backtracks by up to `MAX_BACKTRACK_WRITES` writes.
 
-Success proves linearizability in a few steps per call. Failure proves nothing, and `bench.checkers.order_search`
+Success proves linearizability in a few steps per call. Failure proves nothing, and `bench.checkers.linearizability.order_search`
 must decide.
 """
 
@@ -18,8 +18,8 @@ from collections import defaultdict
 from collections.abc import Hashable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple, TypeVar
 
-from bench.checkers.models import ILLEGAL, Call
-from bench.checkers.order_search import ObjectHistory
+from bench.checkers.linearizability.models import ILLEGAL, Call
+from bench.checkers.linearizability.order_search import ObjectHistory
 from bench.core.operations import Operation
 from bench.workloads.key_value.model import enabling_kinds, kinds_of, observed_indexes, write_index
 

@@ -11,9 +11,9 @@ from collections import defaultdict
 from collections.abc import Callable, Hashable, Iterable, Iterator, Mapping, Sequence
 from typing import Any, NamedTuple
 
-from bench.checkers import models
 from bench.checkers.edn import Symbol, text
-from bench.checkers.models import ILLEGAL, Call, Model, StepFunction
+from bench.checkers.linearizability import models
+from bench.checkers.linearizability.models import ILLEGAL, Call, Model, StepFunction
 from bench.core.text.phrases import short
 from bench.workloads.key_value.requests import Item
 

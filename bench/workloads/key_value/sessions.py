@@ -16,7 +16,7 @@ from dataclasses import replace
 from functools import cache
 from typing import NamedTuple
 
-from bench.checkers.calls import violation
+from bench.checkers.linearizability.calls import violation
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Operation
 from bench.core.text.phrases import short

@@ -7,7 +7,7 @@ from collections import defaultdict
 from collections.abc import Collection, Sequence
 from dataclasses import replace
 
-from bench.checkers.calls import violation
+from bench.checkers.linearizability.calls import violation
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation
 from bench.core.text.phrases import short

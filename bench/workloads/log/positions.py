@@ -10,8 +10,8 @@ from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from typing import NamedTuple
 
-from bench.checkers.calls import violation
 from bench.checkers.fault_coverage import duplicated_writes
+from bench.checkers.linearizability.calls import violation
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome
 from bench.core.text.phrases import short

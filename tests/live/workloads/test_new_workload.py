@@ -16,8 +16,8 @@ from tests.docs import ROOT
 from tests.live.client_only import describe
 
 WORKLOAD = """
-from bench.checkers.calls import as_calls, check_calls
-from bench.checkers.models import counter
+from bench.checkers.linearizability.calls import as_calls, check_calls
+from bench.checkers.linearizability.models import counter
 from bench.core.operations import Access, Invoke
 from bench.core.workload import Workload, each_served
 

@@ -1,4 +1,4 @@
-"""Random histories and a brute-force oracle to compare with `bench.checkers.linearizability`.
+"""Random histories and a brute-force oracle to compare with `bench.checkers.linearizability.checker`.
 
 `python -m tests.unit.bench.brute_force 100000` compares that many histories and prints counts per model.
 """
@@ -12,8 +12,8 @@ from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from typing import Any, NamedTuple
 
-from bench.checkers.models import Call
-from bench.checkers.order_search import DeadEnd, ObjectHistory, breadth_first, depth_first
+from bench.checkers.linearizability.models import Call
+from bench.checkers.linearizability.order_search import DeadEnd, ObjectHistory, breadth_first, depth_first
 from bench.workloads.key_value.linearizability import MODELS
 from bench.workloads.key_value.log_order import linearizes_in_log_order
 from bench.workloads.key_value.requests import Item

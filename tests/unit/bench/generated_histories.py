@@ -12,7 +12,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from typing import Any
 
-from bench.checkers.models import Call
+from bench.checkers.linearizability.models import Call
 from bench.core.verdict import Verdict
 
 Invocation = tuple[str, Any, str | None]

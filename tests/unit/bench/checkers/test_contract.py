@@ -7,7 +7,7 @@ from random import Random
 import pytest
 
 from bench.checkers.crashes import no_node_crashes
-from bench.checkers.linearizability import check_linearizable
+from bench.checkers.linearizability.checker import check_linearizable
 from bench.checkers.statuses import statuses_are_consistent
 from bench.core.evidence import Evidence
 from bench.core.operations import Join, Leave, Operation, Outcome, Request, Response

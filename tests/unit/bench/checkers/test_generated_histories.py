@@ -6,8 +6,8 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from bench.checkers.linearizability import check_linearizable
-from bench.checkers.models import register
+from bench.checkers.linearizability.checker import check_linearizable
+from bench.checkers.linearizability.models import register
 from bench.core.verdict import Verdict
 from tests.unit.bench.brute_force import cross_check
 from tests.unit.bench.generated_histories import MUTATIONS, Shape, mutated, of_registers

@@ -279,7 +279,7 @@ INVOKE = '{:process 0, :type :invoke, :f :%s, :key "k", :value %s}\n'
 OK = INVOKE.replace(":invoke", ":ok")
 WRITTEN = INVOKE % ("put", '"a"') + OK % ("put", '"a"') + INVOKE % ("get", "nil")
 MODEL = """\
-from bench.checkers.models import ILLEGAL, Model
+from bench.checkers.linearizability.models import ILLEGAL, Model
 
 def step(state, call):
     if call.function == "put":

@@ -13,8 +13,8 @@ import pytest
 
 from bench.checkers.edn import Boolean, Double, Symbol, parse_edn
 from bench.checkers.edn import text as edn_text
-from bench.checkers.linearizability import check_linearizable
-from bench.checkers.models import ILLEGAL, Call, Model, register
+from bench.checkers.linearizability.checker import check_linearizable
+from bench.checkers.linearizability.models import ILLEGAL, Call, Model, register
 from bench.core.verdict import Verdict
 from bench.workloads.key_value.history_formats import jepsen, porcupine, read
 from bench.workloads.key_value.linearizability import MODELS, kv

@@ -3,8 +3,8 @@
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 
-from bench.checkers.linearizability import Budget, check_linearizable
-from bench.checkers.models import Call, Model
+from bench.checkers.linearizability.checker import Budget, check_linearizable
+from bench.checkers.linearizability.models import Call, Model
 from bench.core.operations import Access, Operation, Outcome
 from bench.core.text import phrases
 from bench.core.text.event_listing import line

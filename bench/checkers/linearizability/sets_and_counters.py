@@ -8,8 +8,8 @@ import math
 from collections import Counter
 from collections.abc import Iterator, Sequence
 
-from bench.checkers.linearizability import Budget, LinearizabilityResult, check_linearizable, why_malformed
-from bench.checkers.models import READS, Call, Model, amount, by_key, counter, format_value, set_model
+from bench.checkers.linearizability.checker import Budget, LinearizabilityResult, check_linearizable, why_malformed
+from bench.checkers.linearizability.models import READS, Call, Model, amount, by_key, counter, format_value, set_model
 from bench.core.verdict import Verdict
 from faults.phrases import counted
 

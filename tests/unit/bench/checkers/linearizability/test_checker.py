@@ -13,9 +13,9 @@ import msgspec
 import pytest
 
 from bench.backends.simulated.backend import SimulatedCluster
-from bench.checkers.linearizability import Budget, LinearizabilityResult, check_linearizable
-from bench.checkers.models import ILLEGAL, Call, Model, append, counter, register, set_model
-from bench.checkers.order_search import ObjectHistory
+from bench.checkers.linearizability.checker import Budget, LinearizabilityResult, check_linearizable
+from bench.checkers.linearizability.models import ILLEGAL, Call, Model, append, counter, register, set_model
+from bench.checkers.linearizability.order_search import ObjectHistory
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome, Request, Response
 from bench.core.timeline import (
@@ -498,7 +498,7 @@ def test_duplicate_of_a_rejected_request_may_apply() -> None:
 
 
 def test_budget_grows_with_the_history(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("bench.checkers.calls.BUDGET", Budget(steps=10))
+    monkeypatch.setattr("bench.checkers.linearizability.calls.BUDGET", Budget(steps=10))
     assert check_run(*(done(at_s, Put("k", "v"), at_s) for at_s in range(1, 100))).verdict is Verdict.VALID
 
 

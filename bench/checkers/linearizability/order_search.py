@@ -27,7 +27,7 @@ from collections import deque
 from collections.abc import Generator, Hashable, Iterator, Sequence
 from typing import Any, NamedTuple
 
-from bench.checkers.models import ILLEGAL, Call, Model
+from bench.checkers.linearizability.models import ILLEGAL, Call, Model
 
 STEPS_PER_YIELD = 256
 """A search yields its cost after this many steps, so that the caller can check the budget and run another search."""
