@@ -13,7 +13,6 @@ import click
 
 from bench import PROGRAM
 from bench.checkers.edn import parse_edn
-from bench.checkers.jepsen import NO_RW_REGISTER
 from bench.checkers.linearizability.models import Call, Model, as_model, register
 from bench.commands.common.options import GoDuration, name_option, refuse, system_option
 from bench.control import registry
@@ -31,7 +30,8 @@ from bench.runs.manifest import RunKind, code_digest
 from bench.runs.store import RunState, StoredRun
 from bench.systems.spec import SystemSpec
 from bench.workloads import default_workload, transactions
-from bench.workloads.key_value import history_formats
+from bench.workloads.jepsen import key_value as history_formats
+from bench.workloads.jepsen.events import NO_RW_REGISTER
 from bench.workloads.key_value.linearizability import MODELS, calls_of
 from faults.errors import UserError, require_known
 

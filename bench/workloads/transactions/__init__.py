@@ -9,7 +9,7 @@ from collections.abc import Iterable, Mapping
 from typing import Any
 
 from bench.core.history import parse_lines
-from bench.workloads.transactions import formats
+from bench.workloads.jepsen import transactions as formats
 from bench.workloads.transactions.checker import LEVELS, IsolationResult, TransactionAnomaly, check_transactions
 from bench.workloads.transactions.workload import TRANSACTIONS, transactions_in
 

@@ -11,7 +11,7 @@ from bench.checkers.linearizability.checker import check_linearizable
 from bench.checkers.linearizability.models import Call, Model, counter, set_model
 from bench.checkers.linearizability.sets_and_counters import check_in_one_pass
 from bench.core.verdict import Verdict
-from bench.workloads.key_value import history_formats
+from bench.workloads.jepsen import key_value as history_formats
 from tests.unit.bench.brute_force import has_an_order
 
 

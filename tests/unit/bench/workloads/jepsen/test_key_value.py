@@ -16,7 +16,7 @@ from bench.checkers.edn import text as edn_text
 from bench.checkers.linearizability.checker import check_linearizable
 from bench.checkers.linearizability.models import ILLEGAL, Call, Model, register
 from bench.core.verdict import Verdict
-from bench.workloads.key_value.history_formats import jepsen, porcupine, read
+from bench.workloads.jepsen.key_value import jepsen, porcupine, read
 from bench.workloads.key_value.linearizability import MODELS, kv
 from bench.workloads.key_value.requests import Item
 from faults.errors import UserError

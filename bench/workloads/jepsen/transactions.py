@@ -6,8 +6,8 @@ from typing import Any
 
 import msgspec
 
-from bench.checkers.jepsen import JepsenEvent, client_events, pairs, parse, plain
 from bench.core.operations import Outcome
+from bench.workloads.jepsen.events import JepsenEvent, client_events, pairs, parse, plain
 from bench.workloads.transactions.checker import MicroAppend, MicroOperations, Transaction
 from faults.errors import error_at_line
 

@@ -23,9 +23,9 @@ from typing import Any, TypeGuard
 import msgspec
 
 from bench.checkers.edn import Boolean, Map, Symbol, from_json, parse_edn, text
-from bench.checkers.jepsen import REFUSED_KEY, JepsenEvent, Numbered, client_events, pairs, parse
 from bench.checkers.linearizability.models import Call
 from bench.core import history
+from bench.workloads.jepsen.events import REFUSED_KEY, JepsenEvent, Numbered, client_events, pairs, parse
 from bench.workloads.key_value.linearizability import MODELS, calls_of
 from bench.workloads.key_value.model import BATCHES, READS_OF_KEYS
 from bench.workloads.key_value.requests import REQUEST_TYPES, Item
