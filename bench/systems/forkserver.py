@@ -4,7 +4,7 @@ from faults.processes import managed
 from faults.unpatched import PRIVATE_PREFIX
 
 PRELOADED = [
-    "bench.systems.module",
+    "bench.systems.bundled.module",
     "node.__main__",
     "encodings.idna",
     f"{PRIVATE_PREFIX}multiprocessing.queues",

@@ -168,7 +168,7 @@ class SystemSpec:
 
     def create_adapter(self) -> System:
         """Return a new adapter, for the nodes of one cluster. Raises UserError."""
-        factory = "config.system:ConfiguredSystem" if self.is_third_party else "konsul:KonsulSystem"
+        factory = "config.system:ConfiguredSystem" if self.is_third_party else "bundled.konsul:KonsulSystem"
         adapter: System = _create(factory, self.definition)
         return adapter
 
@@ -218,7 +218,7 @@ def _load(version: SystemSpec) -> SystemDefinition:
     definition: SystemDefinition
     (words,) = version.variants
     if version == DEFAULT_SYSTEM:
-        definition = _create("konsul:KonsulDefinition", str(version))
+        definition = _create("bundled.konsul:KonsulDefinition", str(version))
     elif version.source == COMMAND:
         definition = _create("config.definition:from_command", str(version), *words)
     elif file := version.config_file:

@@ -37,7 +37,7 @@ def attributes(*patterns: str) -> Iterator[ast.Attribute]:
         "node/identity.py",
         "bench/control/api.py",
         "bench/control/dashboard/recent.py",
-        "bench/systems/konsul_http.py",
+        "bench/systems/bundled/konsul_http.py",
     ],
 )
 def test_threaded_code_creates_its_decoders_in_advance(file: str) -> None:

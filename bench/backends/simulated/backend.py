@@ -23,8 +23,8 @@ from bench.core.operations import Operation, Request
 from bench.core.status import NodeStatus
 from bench.core.timeline import Status
 from bench.core.workload import ClientState, Rate
-from bench.systems.konsul import KonsulDefinition
-from bench.systems.konsul_http import why_no_function
+from bench.systems.bundled.konsul import KonsulDefinition
+from bench.systems.bundled.konsul_http import why_no_function
 from bench.systems.spec import SystemSpec
 from faults.errors import UserError
 from faults.kinds.mechanisms import Mechanisms

@@ -1,6 +1,6 @@
 """Conversion between client operations and the node's HTTP requests and replies.
 
-The live client (`bench.systems.konsul_http`) builds requests and parses replies, and the real endpoints
+The live client (`bench.systems.bundled.konsul_http`) builds requests and parses replies, and the real endpoints
 (`node.web.endpoints`) handle them. This module only replaces Flask's routing and skips the JSON encoding.
 """
 
@@ -14,7 +14,8 @@ from urllib.parse import parse_qsl, unquote
 import msgspec
 
 from bench.core.operations import Outcome, Request, Response
-from bench.systems import http_request, konsul_http
+from bench.systems import http_request
+from bench.systems.bundled import konsul_http
 from bench.workloads.key_value.requests import Freshness, Get
 from node.client_requests import ClientRequest
 from node.web.endpoints import ENDPOINTS, Endpoint

@@ -18,8 +18,8 @@ from bench.core.evidence import Evidence
 from bench.core.operations import Join, Outcome
 from bench.core.timeline import Bypassed, FaultEnded, LinksUsed, select
 from bench.core.verdict import CheckResult, Verdict
-from bench.systems.konsul import KonsulSystem
-from bench.systems.module import NodeProcess
+from bench.systems.bundled.konsul import KonsulSystem
+from bench.systems.bundled.module import NodeProcess
 from bench.systems.protocol import NodePlan
 from bench.systems.spec import DEFAULT_SYSTEM
 from faults import cuts

@@ -15,8 +15,8 @@ from bench.core.timeline import Exited, Record, Started, Status
 from bench.core.verdict import Verdict, combined
 from bench.runs.check_table import BUILT_IN_CHECKS
 from bench.runs.checking import check_all, needs_traces
+from bench.systems.bundled.konsul import KonsulDefinition
 from bench.systems.config.schema import GUARANTEES
-from bench.systems.konsul import KonsulDefinition
 from bench.systems.spec import SystemSpec
 from bench.workloads import WORKLOADS
 from bench.workloads.key_value import CLIENTS, KEY_VALUE

@@ -21,7 +21,7 @@ from bench.core.timeline import (
     Status,
 )
 from bench.core.verdict import Verdict
-from bench.systems.konsul import KonsulDefinition
+from bench.systems.bundled.konsul import KonsulDefinition
 from faults.kinds import (
     ClockDrift,
     DiskLoss,

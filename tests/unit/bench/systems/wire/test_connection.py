@@ -15,7 +15,7 @@ from redis import Connection
 
 from bench.core.operations import Join, Leave, Outcome, Request, TakeSnapshot, Transfer
 from bench.core.timeline import value_digest
-from bench.systems.konsul_http import HTTP_API, build_request
+from bench.systems.bundled.konsul_http import HTTP_API, build_request
 from bench.systems.wire.connection import DecodedConnection
 from bench.systems.wire.decoder import Complete, Write
 from bench.systems.wire.http_api import HttpApi, HttpTemplate

@@ -13,7 +13,7 @@ from bench.backends.simulated.backend import SimulatedCluster
 from bench.core.history import History
 from bench.core.operations import Operation, Request, Response
 from bench.core.workload import FULL_SPEED, ClientState, OpGenerator
-from bench.systems.konsul_http import build_request, parse_response
+from bench.systems.bundled.konsul_http import build_request, parse_response
 from bench.workloads.key_value.requests import Cas, Delete, DeleteAll, Freshness, Get, GetAll, Item, Put, SetAll
 from node.machine.kv import KeyValueStore
 from node.standalone import Standalone

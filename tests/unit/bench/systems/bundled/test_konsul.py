@@ -17,9 +17,9 @@ import pytest
 
 from bench.core.case import NodeSettings, Plan, Settings
 from bench.core.operations import Join, Leave, Operation, Outcome, Request, Response, TakeSnapshot, Transfer
+from bench.systems.bundled.konsul import environment
+from bench.systems.bundled.konsul_http import build_request, parse_response
 from bench.systems.http_request import HttpRequest
-from bench.systems.konsul import environment
-from bench.systems.konsul_http import build_request, parse_response
 from bench.systems.protocol import NodePlan
 from bench.systems.spec import DEFAULT_SYSTEM, NAMES, SystemSpec
 from bench.workloads import WORKLOADS

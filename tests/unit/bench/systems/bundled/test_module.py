@@ -8,7 +8,7 @@ from types import SimpleNamespace
 
 import pytest
 
-from bench.systems.module import close_write_end, drain_log, multiprocessing_logging, run_module
+from bench.systems.bundled.module import close_write_end, drain_log, multiprocessing_logging, run_module
 from faults.processes.managed import launch
 from faults.processes.private_multiprocessing import CONTEXT
 from tests.unit.bench.systems import aborting_node

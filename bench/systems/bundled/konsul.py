@@ -8,8 +8,9 @@ from bench.core.capabilities import NEVER_DROPS_PEERS
 from bench.core.case import Plan
 from bench.core.operations import Request, Response
 from bench.core.status import DEFAULT_KEY, NodeStatus
-from bench.systems import forkserver, konsul_http
-from bench.systems.konsul_http import (
+from bench.systems import forkserver
+from bench.systems.bundled import konsul_http
+from bench.systems.bundled.konsul_http import (
     HTTP_API,
     STATUS,
     UNREADABLE,
@@ -18,7 +19,7 @@ from bench.systems.konsul_http import (
     parse_response,
     redirect_target,
 )
-from bench.systems.module import NodeProcess
+from bench.systems.bundled.module import NodeProcess
 from bench.systems.protocol import MissingCapability, NodePlan, System, SystemDefinition
 from bench.systems.sessions import HttpConnection, ThreadLocalSession
 from faults.network.http_client import HttpResponse

@@ -7,7 +7,7 @@ import json
 import pytest
 
 from bench.core.operations import Outcome
-from bench.systems.konsul_http import parse_response
+from bench.systems.bundled.konsul_http import parse_response
 from bench.workloads.key_value.requests import Put
 from node.client_requests import BUSY, ERROR_CODES, NOT_LEADER, REFUSALS, ErrorCode
 
