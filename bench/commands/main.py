@@ -25,7 +25,7 @@ GROUPS = {
         "stacks": ("stacks", "Show where the nodes are stuck."),
         "down": ("down", "Stop a cluster."),
         "init": ("init", "Write a config of your system, and a first test."),
-        "doctor": ("doctor", "Check what this machine can run, or try a system config."),
+        "doctor": ("doctor.command", "Check what this machine can run, or try a system config."),
     },
     "Faults": {
         "kill": ("faults", "Kill nodes."),

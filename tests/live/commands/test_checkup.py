@@ -10,8 +10,8 @@ from pathlib import Path
 
 import pytest
 
-from bench.runs.checkup.results import StepResult
-from bench.runs.checkup.steps import check_up
+from bench.commands.doctor.checkup.results import StepResult
+from bench.commands.doctor.checkup.steps import check_up
 from bench.search.changes import snapshots_seen
 from bench.search.settings_probe import probe_settings
 from bench.systems.spec import SHIPPED, SystemSpec

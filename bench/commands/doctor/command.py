@@ -69,7 +69,7 @@ def doctor_command(system: SystemSpec | None, no_start: bool, timeout_scale: flo
     if not all(row.ok for row in required):
         sys.exit(2)
     if system and starts_cluster:
-        from bench.commands.checkup import print_checkup  # Slow to import.
+        from bench.commands.doctor.system import print_checkup  # Slow to import.
 
         passed = print_checkup(system, timeout_scale)
         sys.exit(0 if passed else 1)

@@ -9,6 +9,8 @@ from typing import NamedTuple
 from bench.backends.live.backend import LiveCluster
 from bench.backends.live.log import LAST_LINES
 from bench.cluster.recovery.phase import RecoveryMode, RecoveryPhase
+from bench.commands.doctor.checkup.keys import KeyProbe
+from bench.commands.doctor.checkup.results import StepError, StepResult
 from bench.core.case import Case
 from bench.core.coverage import Coverage
 from bench.core.errors import DidNotStartError, UnsupportedError, WaitTimeoutError
@@ -20,8 +22,6 @@ from bench.core.timeline import Record, Remark, UntrackedSyscall, select
 from bench.core.verdict import CheckResult, Verdict, by_precedence, distinct_violations, first_violation, signature
 from bench.runs import checking, store
 from bench.runs.check_table import AnyCheck
-from bench.runs.checkup.keys import KeyProbe
-from bench.runs.checkup.results import StepError, StepResult
 from bench.runs.manifest import RunKind
 from bench.runs.reproduction import find_in, retry, stored_violation, with_rate
 from bench.runs.runner import Run, open_run, run_case

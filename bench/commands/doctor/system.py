@@ -9,12 +9,12 @@ from rich.text import Text
 
 from bench import PROGRAM
 from bench.commands.common.prerequisites import fetch_programs
+from bench.commands.doctor.checkup.results import StepResult
+from bench.commands.doctor.checkup.steps import REPLAY_ATTEMPTS, Replay, check_up
 from bench.core.verdict import Verdict
 from bench.report import terminal
 from bench.report.console import console, print_lines, write_report
 from bench.runs import store
-from bench.runs.checkup.results import StepResult
-from bench.runs.checkup.steps import REPLAY_ATTEMPTS, Replay, check_up
 from bench.runs.folders import runs_folder
 from bench.runs.runner import Run
 from bench.search.changes import config_changes, measured_failovers_s, settings_changes, snapshots_seen

@@ -14,12 +14,12 @@ from typing import NamedTuple
 import msgspec
 
 from bench.backends.live.backend import LiveCluster
+from bench.commands.doctor.checkup.results import StepError
 from bench.core.errors import DidNotStartError, WaitTimeoutError
 from bench.core.operations import Access, Invoke, Outcome, Request, Response
 from bench.core.steps import Send, Step
 from bench.core.text.phrases import short
 from bench.core.verdict import Anomaly, CheckResult, Verdict
-from bench.runs.checkup.results import StepError
 from bench.systems.config.http import ConfiguredConnection, templates_of
 from bench.systems.config.schema import MIN_VALUE_BYTES
 from bench.systems.config.system import ConfiguredSystem
