@@ -57,7 +57,7 @@ GROUPS = {
         "member": ("clients", "Add or remove a node, transfer leadership, take a snapshot."),
     },
     "Measurements": {
-        "measure": ("measure", "Measure failover, elections, start and write latency."),
+        "measure": ("measure.command", "Measure failover, elections, start and write latency."),
     },
     "Search": {
         "explore": ("explore.command", "Search for bugs by injecting faults under load."),

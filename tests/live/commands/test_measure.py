@@ -10,8 +10,8 @@ import pytest
 from click.testing import CliRunner
 
 from bench.commands.main import cli
+from bench.commands.measure.benchmarks import LEADER_FAULTS, MEASUREMENTS, Measurement, sample_interleaved
 from bench.core.case import PROFILES
-from bench.runs.benchmarks import LEADER_FAULTS, MEASUREMENTS, Measurement, sample_interleaved
 from bench.systems.spec import SystemSpec
 from tests.live.clusters import TOYS
 

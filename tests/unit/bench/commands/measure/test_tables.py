@@ -2,7 +2,7 @@
 
 import re
 
-from bench.report.benchmarks import Series, svg
+from bench.commands.measure.tables import Series, svg
 
 
 def test_percentiles_are_measured_values_by_nearest_rank() -> None:

@@ -13,9 +13,9 @@ from rich.table import Column, Table
 from bench import PROGRAM
 from bench.commands.common.options import profile_option, refuse
 from bench.commands.common.prerequisites import fetch_programs
-from bench.report.benchmarks import Series, svg
+from bench.commands.measure.benchmarks import LEADER_FAULTS, MEASUREMENTS, sample_interleaved
+from bench.commands.measure.tables import Series, svg
 from bench.report.console import console
-from bench.runs.benchmarks import LEADER_FAULTS, MEASUREMENTS, sample_interleaved
 from bench.runs.folders import runs_folder
 from bench.runs.manifest import this_machine
 from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec

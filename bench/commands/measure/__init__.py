@@ -1,0 +1,1 @@
+"""The `measure` command, which runs the `benchmarks` and prints their `tables`."""
