@@ -11,10 +11,10 @@ from rich.table import Table
 
 from bench import PROGRAM
 from bench.commands.common.options import refuse
-from bench.report import drawing, page, terminal, writer
+from bench.report import drawing, generated_test, page, terminal, writer
 from bench.report.console import VERDICT_COLOURS, console, print_lines
 from bench.report.export import export
-from bench.runs import generated_test, store
+from bench.runs import store
 from bench.runs.folders import runs_path
 from bench.runs.store import RunState, StoredRun
 from faults.errors import printable

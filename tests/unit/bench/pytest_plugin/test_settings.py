@@ -4,8 +4,8 @@ import pytest
 
 from bench.core.case import Case, NodeSettings, PlannedRound, Rounds, Settings
 from bench.core.violation import FailureSignature, StoredViolation
+from bench.report.generated_test import as_test
 from bench.runs import store
-from bench.runs.generated_test import as_test
 from bench.runs.manifest import Manifest
 from bench.runs.runner import run_case
 from bench.systems.spec import DEFAULT_SYSTEM
