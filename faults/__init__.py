@@ -10,7 +10,8 @@ Modules
 * The state, which the simulator shares: `nodes` and `links` define it, and `active` sums it over overlapping faults.
   `cuts` computes the links of a partition. `keep_on_failure` leaves faults active after an exception.
 * The mechanisms, a package each: `network` (proxies and packet drops), `processes` (signals and wall clocks),
-  `syscalls` (the interceptor) and `disk` (power loss and damage). `bench.backends.live` implements the interfaces with them.
+  `syscalls` (the interceptor) and `disk` (power loss and damage). `bench.backends.live` implements the interfaces with
+  them.
 * `host`: the few things that differ between Linux and other systems, such as macOS.
 * Support: `install`, `arguments`, `errors`, `phrases`, `stalls`, `unpatched`.
 

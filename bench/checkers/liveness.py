@@ -2,8 +2,8 @@
 
 Faults can make any single request fail, so progress is due only from a majority that stays healthy past the deadline
 (see `majorities`). The history shows an outage if clients kept trying, and tried every node of that majority again
-after the deadline. `bench.cluster.recovery.service_probes` sends the requests that the clients leave out. Traces also show an
-outage without clients.
+after the deadline. `bench.cluster.recovery.service_probes` sends the requests that the clients leave out. Traces also
+show an outage without clients.
 
 A small latency lengthens the deadline. A slow follower counts as down, and so does any node whose disk or links hang.
 """

@@ -1,8 +1,8 @@
 """Cases: all the inputs of a run, in one editable JSON file.
 
 A case runs on one cluster. It has a system, settings, a workload and one body: a fault schedule
-(`bench.cluster.nemesis`), rounds (`bench.scenarios.rounds`) or the steps of an interactive run (`bench.scenarios.steps`). A simulated run
-is reproducible to the byte; a live run only as far as the machine allows.
+(`bench.cluster.nemesis`), rounds (`bench.scenarios.rounds`) or the steps of an interactive run
+(`bench.scenarios.steps`). A simulated run is reproducible to the byte; a live run only as far as the machine allows.
 """
 
 from __future__ import annotations

@@ -1,7 +1,8 @@
 """The interfaces between the bench and a system under test.
 
-A `SystemDefinition` has what is known without a cluster. `bench.backends.live` starts and queries nodes only through a `System`.
-Each has two implementations: one for the bundled node, and one for system configs (docs/guides/your-database.md).
+A `SystemDefinition` has what is known without a cluster. `bench.backends.live` starts and queries nodes only through a
+`System`. Each has two implementations: one for the bundled node, and one for system configs
+(docs/guides/your-database.md).
 """
 
 from __future__ import annotations

@@ -6,7 +6,8 @@ ends, and how reports describe it. Its row in the table `KINDS` says where it wo
 * `base`: `Fault`, which states what all faults have in common, and the `Trigger` at which one can begin.
 * `nodes`: faults of processes, disks, clocks and addresses.
 * `links`: faults of the network.
-* `mechanisms`: the interfaces on which a fault acts. `bench.backends.live` and `bench.backends.simulated` implement them.
+* `mechanisms`: the interfaces on which a fault acts. `bench.backends.live` and `bench.backends.simulated` implement
+  them.
 
 Adding a fault
 --------------

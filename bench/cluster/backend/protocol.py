@@ -1,7 +1,7 @@
 """The protocol that the live and the simulated backend implement.
 
-The nemesis, the recovery phase and the user's `bench.cluster.cluster.Cluster` reach time, statuses and clients only through a
-`Backend`, and faults reach only its `processes`, `disks` and `links`.
+The nemesis, the recovery phase and the user's `bench.cluster.cluster.Cluster` reach time, statuses and clients only
+through a `Backend`, and faults reach only its `processes`, `disks` and `links`.
 """
 
 import abc

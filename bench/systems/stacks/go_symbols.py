@@ -1,6 +1,7 @@
 """The tables by which Go's runtime names its own frames, read from a running program of Go 1.18 or newer.
 
-Even a stripped program has them. Their layout is in `runtime/symtab.go`, and is described at https://go.dev/s/go12symtab.
+Even a stripped program has them. Their layout is in `runtime/symtab.go`, and is described at
+https://go.dev/s/go12symtab.
 """
 
 import bisect

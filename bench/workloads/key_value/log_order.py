@@ -4,8 +4,8 @@ The indexes fix the order of all acknowledged or observed writes. The heuristic 
 each read-only call at its earliest legal position. If necessary, it first places a write of unknown outcome (usually a
 deletion). At a dead end it backtracks by up to `MAX_BACKTRACK_WRITES` writes.
 
-Success proves linearizability in a few steps per call. Failure proves nothing, and `bench.checkers.linearizability.order_search`
-must decide.
+Success proves linearizability in a few steps per call. Failure proves nothing, and
+`bench.checkers.linearizability.order_search` must decide.
 """
 
 from __future__ import annotations
