@@ -61,7 +61,7 @@ from faults.phrases import counted
     "--faults",
     default="",
     metavar="NAMES",
-    help="Inject only these faults, as in cut,pause. A minus excludes one: -crash.",
+    help="Inject only these faults, as in cut,pause. A minus excludes one: -kill.",
 )
 @click.option(
     "--rounds",

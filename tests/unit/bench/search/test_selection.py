@@ -163,7 +163,7 @@ def test_rounds_are_chosen_by_name_family_or_pattern(names: str, expected: set[s
 
 @pytest.mark.parametrize(
     ("names", "left_out"),
-    [("cut pause", {*FAULT_NAMES} - {"cut", "pause", *NOT_LIVE}), ("-crash", {"kill", "kill_during_fsync"})],
+    [("cut pause", {*FAULT_NAMES} - {"cut", "pause", *NOT_LIVE}), ("-kill", {"kill", "kill_during_fsync"})],
 )
 def test_a_fault_that_is_left_out_takes_its_rounds_with_it(names: str, left_out: set[str]) -> None:
     space = space_of(faults=names)

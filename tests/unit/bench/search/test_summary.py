@@ -39,8 +39,8 @@ EXECUTED = (
     RoundEnded(5, 2, PlannedRound(ROUND, 1, POINTS[1]), "no majority served", POINTS),
 )
 COVERAGE = Coverage(
-    injected=Counter(crash=3, pause=1),
-    hit=Counter(crash=2),
+    injected=Counter(kill=3, pause=1),
+    hit=Counter(kill=2),
     misses={"pause": "n1 was down"},
     rounds=EXECUTED,
     results=tuple(map(RoundResult, EXECUTED)),
