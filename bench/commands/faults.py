@@ -43,7 +43,14 @@ from faults.kinds.base import ANY
 from faults.links import CLIENT, Link, Mode
 from faults.phrases import counted, listed
 
-HEALABLE = {"cut": Cut, "delay": Delay, "limit": Bandwidth, "drop": PacketLoss, "strand": Strand, "toxic": Toxic}
+HEALABLE = {
+    "cut": Cut,
+    "delay": Delay,
+    "bandwidth": Bandwidth,
+    "packet-loss": PacketLoss,
+    "strand": Strand,
+    "toxic": Toxic,
+}
 """The fault for each value of `heal --only`."""
 ALL = "all"
 """The word for all nodes."""
@@ -127,9 +134,9 @@ def kill_command(nodes: tuple[str, ...], during_fsync: bool, name: str) -> None:
     _inject(name, Kill(_victims(name, nodes), during_fsync))
 
 
-@cluster_command("stop leader", *TRIGGERS)
+@cluster_command("shutdown leader", *TRIGGERS)
 @click.argument("nodes", nargs=-1, required=True)
-def stop_command(nodes: tuple[str, ...], name: str) -> None:
+def shutdown_command(nodes: tuple[str, ...], name: str) -> None:
     """Shut NODES down gracefully, all at the same time.
 
     Each gets SIGTERM or its system config's `stop`, and is killed if it has not exited after 20 s, times
@@ -260,10 +267,10 @@ class _WithNegativeArguments(click.Command):
         return super().parse_args(ctx, ["--help" if word == "-h" else word for word in args])
 
 
-@cluster_command("clock n2 +1h", *TRIGGERS, cls=_WithNegativeArguments)
+@cluster_command("clock-jump n2 +1h", *TRIGGERS, cls=_WithNegativeArguments)
 @click.argument("node")
 @click.argument("offset", type=GoDuration(signed=True))
-def clock_command(node: str, offset: int, name: str) -> None:
+def clock_jump_command(node: str, offset: int, name: str) -> None:
     """Move the wall clock of NODE by OFFSET, such as +1h or -30s.
 
     The offset is from the true time, and lasts across restarts; 0s heals it. The monotonic clock does not change.
@@ -291,15 +298,15 @@ def isolate_command(nodes: tuple[str, ...], clients: bool, mode: str, port: str,
     _inject(name, Cut(**sides, mode=Mode(mode), port=port))
 
 
-@cluster_command("split n1,n2 n3", mode_option, port_option, *TRIGGERS)
+@cluster_command("partition n1,n2 n3", mode_option, port_option, *TRIGGERS)
 @click.argument("groups", nargs=-1, required=True)
-def split_command(groups: tuple[str, ...], mode: str, port: str, name: str) -> None:
+def partition_command(groups: tuple[str, ...], mode: str, port: str, name: str) -> None:
     """Cut GROUPS of nodes (n1,n2 n3) off from one another. A node in no group still reaches all.
 
-    A group may have applications and `client`, as in: split alice,n1 client,n2,n3
+    A group may have applications and `client`, as in: partition alice,n1 client,n2,n3
     """
     if len(groups) < 2:
-        raise click.UsageError("a split has at least two groups, such as: n1,n2 n3")
+        raise click.UsageError("a partition has at least two groups, such as: n1,n2 n3")
     try:
         links = cuts.split(*_with_named_followers(name, groups))
     except ValueError as error:
@@ -360,10 +367,10 @@ def delay_command(sides: tuple[str, ...], latency: int, jitter: int, name: str) 
     _inject(name, Delay(**_sides(name, sides), latency_ms=latency, jitter_ms=jitter))
 
 
-@cluster_command("limit n1 n2 16", *TRIGGERS)
+@cluster_command("bandwidth n1 n2 16", *TRIGGERS)
 @sides_argument
 @click.argument("rate", type=click.IntRange(1, 1_048_576), metavar="KIB_PER_SECOND")
-def limit_command(sides: tuple[str, ...], rate: int, name: str) -> None:
+def bandwidth_command(sides: tuple[str, ...], rate: int, name: str) -> None:
     """Limit the bandwidth between A and B, or between A and all other nodes.
 
     The sides are as for `cut`. This replaces an earlier limit on those links.
@@ -371,10 +378,10 @@ def limit_command(sides: tuple[str, ...], rate: int, name: str) -> None:
     _inject(name, Bandwidth(**_sides(name, sides), rate_kib_s=rate))
 
 
-@cluster_command("drop n1 n2 30", *TRIGGERS)
+@cluster_command("packet-loss n1 n2 30", *TRIGGERS)
 @sides_argument
 @click.argument("percent", type=click.IntRange(1, 100))
-def drop_command(sides: tuple[str, ...], percent: int, name: str) -> None:
+def packet_loss_command(sides: tuple[str, ...], percent: int, name: str) -> None:
     """Drop PERCENT of the datagrams between A and B, or between A and all other nodes.
 
     The system config must mark a port as "peers over udp". This replaces an earlier loss on those links.

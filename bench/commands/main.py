@@ -29,22 +29,22 @@ GROUPS = {
     },
     "Faults": {
         "kill": ("faults", "Kill nodes."),
-        "stop": ("faults", "Shut nodes down gracefully."),
+        "shutdown": ("faults", "Shut nodes down gracefully."),
         "power-loss": ("faults", "Kill nodes and discard their unsynced data."),
         "restart": ("faults", "Start nodes again."),
         "pause": ("faults", "Freeze nodes."),
         "resume": ("faults", "Unfreeze nodes."),
         "disk": ("faults", "Make a node's disk slow, failing or full, or copy it."),
         "damage": ("faults", "Kill a node, and damage one of its files."),
-        "clock": ("faults", "Move a node's wall clock."),
+        "clock-jump": ("faults", "Move a node's wall clock."),
         "isolate": ("faults", "Cut a node off from all others."),
-        "split": ("faults", "Partition the cluster into groups."),
+        "partition": ("faults", "Partition the cluster into groups."),
         "cut": ("faults", "Cut the link between two nodes."),
         "strand": ("faults", "Silence a link's open connections, and let new ones pass."),
         "reset": ("faults", "Reset a link's open connections."),
         "delay": ("faults", "Add latency to links."),
-        "limit": ("faults", "Limit a link's bandwidth."),
-        "drop": ("faults", "Drop a share of a link's datagrams."),
+        "bandwidth": ("faults", "Limit a link's bandwidth."),
+        "packet-loss": ("faults", "Drop a share of a link's datagrams."),
         "toxic": ("faults", "Add any toxic of Toxiproxy to a link."),
         "heal": ("faults", "End faults of nodes and links."),
     },
@@ -94,7 +94,7 @@ class _LazyGroup(click.Group):
     def format_commands(self, ctx: click.Context, formatter: click.HelpFormatter) -> None:
         for title, group in GROUPS.items():
             with formatter.section(title):
-                formatter.write_dl([(f"{name:9}", summary) for name, (_, summary) in group.items()])
+                formatter.write_dl([(f"{name:11}", summary) for name, (_, summary) in group.items()])
 
     def invoke(self, ctx: click.Context) -> Any:
         with reporting_errors():

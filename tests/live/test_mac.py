@@ -154,7 +154,7 @@ def test_a_cluster_by_hand_takes_the_faults_of_links_and_processes_and_refuses_t
         for command in ("up 3 --detach", "put x 1", "isolate leader", "heal", "pause n1"):
             done = bench(python, command)
             assert done.returncode == 0, done.stderr
-        for command in ("power-loss n2", "clock n2 +1h", "spawn app -- true"):
+        for command in ("power-loss n2", "clock-jump n2 +1h", "spawn app -- true"):
             done = bench(python, command)
             assert done.returncode == 2, done.stderr
             assert ADVICE in done.stderr

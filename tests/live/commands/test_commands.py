@@ -34,7 +34,7 @@ def up(shared: Terminal) -> Iterator[Terminal]:
     shared.run("heal").check_returncode()
 
 
-def test_member_and_limit_commands_change_the_cluster(terminal: Terminal) -> None:
+def test_member_and_bandwidth_commands_change_the_cluster(terminal: Terminal) -> None:
     terminal.up("3 --spare 1 --profile low-latency")
     assert terminal.succeed("member", "join", "n4") == "n4 is a voter\n"
 
@@ -49,9 +49,9 @@ def test_member_and_limit_commands_change_the_cluster(terminal: Terminal) -> Non
 
     under_one_leader(terminal.leadership, steps)
     assert terminal.run("member", "snapshot", "n4").stdout == "n4 has taken a snapshot\n"
-    assert terminal.run("limit", "n2", "n3", "16").stdout == "limited to 16 KiB/s: n2->n3, n3->n2\n"
+    assert terminal.run("bandwidth", "n2", "n3", "16").stdout == "limited to 16 KiB/s: n2->n3, n3->n2\n"
     assert terminal.status()["links"] == {"n2->n3": "16 KiB/s", "n3->n2": "16 KiB/s"}
-    assert terminal.run("heal", "--only", "limit").stdout.splitlines()[0] == "healed: n2->n3, n3->n2"
+    assert terminal.run("heal", "--only", "bandwidth").stdout.splitlines()[0] == "healed: n2->n3, n3->n2"
 
 
 def test_node_restarts_on_older_or_partial_data(terminal: Terminal) -> None:
@@ -239,10 +239,10 @@ def test_control_token_is_private_and_required(up: Terminal) -> None:
         (["cut", "n1", "n1"], "there is no link from n1 to itself"),
         (["delay", "n1", "n1", "1ms"], "there is no link from n1 to itself"),
         (["delay", "n1", "n2", "1ms", "--jitter", "2ms"], "more than the latency"),
-        (["split", "n1,,n2", "n3"], "an empty node name"),
+        (["partition", "n1,,n2", "n3"], "an empty node name"),
         (["cut", "n1", "n9"], "there is no node n9"),
-        (["split", "n1,n2", "n2,n3"], "n2 cannot be on two sides"),
-        (["split", "n1"], "at least two groups"),
+        (["partition", "n1,n2", "n2,n3"], "n2 cannot be on two sides"),
+        (["partition", "n1"], "at least two groups"),
         (["kill", "n7"], "there is no node n7"),
         (["heal", "n1", "n2", "n3"], "a link has two sides"),
         (["heal", "n1", "n9"], "there is no node n9"),

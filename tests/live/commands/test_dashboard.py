@@ -89,7 +89,7 @@ def test_dragging_a_node_isolates_and_rejoins_it(page: Page) -> None:
 
 
 def test_split_form_partitions_and_log_filters_by_source(page: Page) -> None:
-    page.find("#split input").send_keys("n1,n2 n3\n")
+    page.find("#partition input").send_keys("n1,n2 n3\n")
     page.until(lambda: status()["groups"] == [["n1", "n2"], ["n3"]], "n3 is alone")
     Select(page.find("#source")).select_by_visible_text("links")
     page.until(lambda: "n1<->n3, n2<->n3 were cut" in page.find("#log").text, "the log shows the cut")

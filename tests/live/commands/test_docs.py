@@ -30,7 +30,7 @@ load.WRITES_PER_S = load.READS_PER_S = 6
 def test_examples_print_what_is_shown(
     page: str, tmp_path: Path, toxiproxy: Path, request: pytest.FixtureRequest
 ) -> None:
-    if any(arguments[0] == "clock" for arguments, _ in commands(page, "live")):
+    if any(arguments[0] == "clock-jump" for arguments, _ in commands(page, "live")):
         request.getfixturevalue("clock_jumps")
 
     def prints(arguments: list[str], shown: list[str]) -> bool:

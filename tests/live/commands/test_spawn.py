@@ -96,12 +96,12 @@ def test_commands_take_an_application_and_become_a_test(terminal: Terminal) -> N
     assert bench(terminal, f"heal {leader}").count("->") == 8
     wait_for_last_line(terminal, "reached")
 
-    bench(terminal, "clock alice +1h")
+    bench(terminal, "clock-jump alice +1h")
     assert bench(terminal, "pause alice") == "alice is paused"
     assert "application alice: paused" in bench(terminal, "status")
     assert len(alice(terminal)["faults"]) == 1
     assert bench(terminal, "resume") == "alice is resumed"
-    bench(terminal, "clock alice 0s")
+    bench(terminal, "clock-jump alice 0s")
     bench(terminal, "kill alice")
     assert alice(terminal)["state"] == "down"
     assert alice(terminal)["exit_code"] == -9
@@ -133,7 +133,7 @@ def test_impossible_commands_are_refused_and_a_killed_bench_leaves_no_applicatio
         "damage alice truncate": "an application has only the faults",
         "kill alice --on-log x": "only nodes have triggers",
         "kill client": "spawn NAME",
-        "clock client 0s": "spawn NAME",
+        "clock-jump client 0s": "spawn NAME",
         "logs client": "spawn NAME",
     }.items():
         (line,) = bench(terminal, command, 2).splitlines()

@@ -275,7 +275,7 @@ function filterLog() {
 
 // Controls
 
-const OTHER_FAULTS = { delay: { fault: "Delay", latency_ms: 200 }, limit: { fault: "Bandwidth", rate_kib_s: 16 } };
+const OTHER_FAULTS = { delay: { fault: "Delay", latency_ms: 200 }, bandwidth: { fault: "Bandwidth", rate_kib_s: 16 } };
 const NODE_FAULTS = { kill: "Kill", pause: "Pause" };
 const inject = (fault) => command("inject", { fault });
 const between = (a, b) => [[a, b], [b, a]];
@@ -359,7 +359,7 @@ $("#log").addEventListener("scroll", onScroll);
 new ResizeObserver(scrollToNewest).observe($("#log"));
 $("#nodes").addEventListener("click", clickProgram);
 $("#applications").addEventListener("click", clickProgram);
-onSubmit("#split", ({ groups }) => partition(groups.trim().split(/\s+/).map((group) => group.split(","))));
+onSubmit("#partition", ({ groups }) => partition(groups.trim().split(/\s+/).map((group) => group.split(","))));
 onSubmit("#request", sendRequest);
 onSubmit("#workload", ({ workload, clients, rate_per_s }) =>
   command("workload", { workload, clients: Number(clients), rate_per_s: Number(rate_per_s) }));

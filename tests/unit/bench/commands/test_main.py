@@ -81,6 +81,6 @@ def test_small_commands_import_nothing_heavy(command: str, heavy: set[str]) -> N
 
 
 def test_a_negative_number_of_hours_is_not_taken_for_the_help_option() -> None:
-    result = CliRunner().invoke(cli, ["clock", "n2", "-1h", "--name", "absent"])
+    result = CliRunner().invoke(cli, ["clock-jump", "n2", "-1h", "--name", "absent"])
     assert result.exit_code == 2
     assert "absent" in result.output

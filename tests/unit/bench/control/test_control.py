@@ -208,7 +208,7 @@ def interactive(monkeypatch: pytest.MonkeyPatch) -> Interactive:
     return lambda line: CliRunner().invoke(cli, line.split(), catch_exceptions=False).output.strip(), cluster
 
 
-@pytest.mark.parametrize("command", ["kill", "stop", "pause", "restart"])
+@pytest.mark.parametrize("command", ["kill", "shutdown", "pause", "restart"])
 def test_a_command_on_all_nodes_is_one_fault(command: str, interactive: Interactive) -> None:
     run, cluster = interactive
     run(f"{command} all")
