@@ -33,7 +33,7 @@ Adding a fault
 If no mechanism has the effect yet, add a field to `faults.nodes.NodeState` or `faults.links.LinkState`, or a method in
 `mechanisms`. Implement that in `bench.backends.live`, `bench.backends.simulated` or both.
 
-Then add an instance to `EXAMPLES` in tests/unit/faults/kinds/test_kinds.py and the kind to docs/reference/glossary.md,
+Then add an instance to `EXAMPLES` in tests/unit/faults/kinds/test_kinds.py and the kind to docs/reference/faults.md,
 and run `python -m tools.references`. Give the fault a control: a bug that it finds, and the corrected twin. See
 tests/unit/bench/backends/simulated/test_controls.py, or tests/live/disks/test_controls.py for real processes.
 """

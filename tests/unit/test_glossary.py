@@ -1,4 +1,4 @@
-"""The glossary has an entry for each term of the output that the code can list."""
+"""The reference explains each verdict, anomaly, outcome and fault kind that the output can name."""
 
 import re
 from collections.abc import Iterable
@@ -12,23 +12,22 @@ from bench.search.selection import FAULT_NAMES
 from faults.links import Mode
 from tests.docs import PAGES
 
-TERMS_BY_SECTION = [
-    ("Verdicts", Verdict),
-    ("Anomalies", Anomaly),
-    ("Requests", Outcome),
-    ("Faults", FAULT_NAMES),
-    ("Faults", Mode),
-    ("Runs", CheckState),
+TERMS_BY_PAGE = [
+    ("results.md", Verdict),
+    ("results.md", Anomaly),
+    ("results.md", CheckState),
+    ("contract.md", Outcome),
+    ("faults.md", FAULT_NAMES),
+    ("faults.md", Mode),
 ]
 
 
-def terms_in(section: str) -> set[str]:
-    """Return the terms in the first column of the section's tables."""
-    text = PAGES["docs/reference/glossary.md"].partition(f"\n## {section}\n")[2].partition("\n## ")[0]
-    cells = re.findall(r"(?m)^\| (.+?) \|", text)
-    return {term.strip("`") for cell in cells for term in cell.split(", ")}
+def terms_in(page: str) -> set[str]:
+    """Return the terms in the first column of the page's tables, without markup and parentheses."""
+    cells = re.findall(r"(?m)^\| ([^|(]+)", PAGES[f"docs/reference/{page}"])
+    return {term.strip("`[] ") for cell in cells for term in cell.split(", ")}
 
 
-@pytest.mark.parametrize(("section", "terms"), TERMS_BY_SECTION)
-def test_each_term_has_an_entry(section: str, terms: Iterable[str]) -> None:
-    assert set(terms) - terms_in(section) == set()
+@pytest.mark.parametrize(("page", "terms"), TERMS_BY_PAGE)
+def test_each_term_has_an_entry(page: str, terms: Iterable[str]) -> None:
+    assert set(terms) - terms_in(page) == set()
