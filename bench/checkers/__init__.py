@@ -1,25 +1,34 @@
 """Checks that turn the evidence of a run into results. They do no I/O, so a stored run can be checked again.
 
-A result says what happened, and no check changes another's verdict. INVALID cites the records that contradict each
-other. VALID covers only what was examined: a check with nothing to examine is SKIPPED, and one whose evidence is
-incomplete is UNKNOWN.
+No check changes another's verdict. INVALID cites the records that contradict each other. VALID covers only what was
+examined: a check with nothing to examine is SKIPPED, and one whose evidence is incomplete is UNKNOWN.
 
+Safety (INVALID):
+
+* `linearizability`: calls have a legal order under a model. `edn` parses and prints values in Jepsen's notation.
 * `traces`: the nodes' own traces show legal Raft transitions, and one leader at a time.
 * `statuses`: the polled node statuses do not contradict each other.
-* `linearizability`: calls have a legal order under a model. Uses `models` and `order_search`.
-* `sets_and_counters`: two of those models, checked without a search.
-* `calls`, `edn`, `jepsen`: a run's operations as such calls; the notation and the events of Jepsen's histories.
-* `liveness`, `majorities`: OUTAGE, if a healthy majority serves nothing, or the cluster does not recover.
-* `views`: OUTAGE, if the nodes of a healthy cluster keep disagreeing on its members or its leader.
-* `operators`: OUTAGE, if a transfer or a change of members keeps failing in an idle, healthy cluster.
-* `followers`: whether a member that refuses a request does so by design.
-* `crashes`, `logs`: CRASH, if a node exits by itself, hangs at a stop, or logs a panic.
-* `symptoms`, `waivers`: what checks report as data, and the one table of the reasons for which that may pass.
-* `certainty`: whether a violation in an unfinished run stands, whatever happens next.
-* `notes`: the other events around a result, for its notes and for the system config's `expected`.
-* `availability`, `fault_coverage`: UNKNOWN, if too few operations succeeded or the faults missed. ERROR, if the
-  bench failed.
-* `unrecorded`: how far the writes of other clients cast doubt on a violation.
+
+Liveness (OUTAGE) and crashes (CRASH):
+
+* `liveness`, `majorities`: a healthy majority serves requests, and the cluster recovers from its faults.
+* `views`: the nodes of a healthy cluster agree on its members and its leader.
+* `operators`: leadership transfers and membership changes succeed in an idle, healthy cluster.
+* `followers`: whether a follower refuses a request by design.
+* `crashes`, `logs`: no node exits by itself, hangs during shutdown, or logs a panic.
+* `symptoms`, `waivers`: crashes and outages as data, and the table of reasons to tolerate them.
+
+Confidence in a verdict:
+
+* `availability`, `fault_coverage`: enough operations succeeded, the faults had an effect, and the bench did not fail.
+* `client_errors`, `unrecorded`: whether a client error or another client's writes may explain a violation.
+* `certainty`: whether a violation in an unfinished run is final.
+
+Diagnosis:
+
+* `notes`: the events around a violation.
+* `suspects`: its likely causes, and its failure signature.
+* `preconditions`: the events that another run needs to reproduce it.
 
 The checks of what clients read and write belong to their workload: see `bench.workloads`.
 `bench.runs.check_table` lists all checks.

@@ -52,7 +52,7 @@ def enough_operations_succeed(evidence: Evidence) -> list[CheckResult]:
 
 
 def skips_of(evidence: Evidence) -> list[WriteGap]:
-    """Return the gaps between acknowledgements, longest first. Their lengths leave out stalls of the bench."""
+    """Return the gaps between acknowledged writes, longest first. Their lengths exclude the bench's stalls."""
     end_s = evidence.end_s
     writes = [
         operation

@@ -1,4 +1,4 @@
-"""The test whether a violation in the evidence of an unfinished run stands, whatever happens next."""
+"""Early verdicts: whether a violation in an unfinished run is final."""
 
 import math
 from dataclasses import replace
@@ -30,7 +30,10 @@ def is_certain(violation: CheckResult, evidence: Evidence) -> bool:
 
 
 def _is_certain_crash(crash: CheckResult, evidence: Evidence) -> bool:
-    """A request under way may remove the node, and a disk's fault explains a panic only once its process has ended."""
+    """Return whether the crash is final.
+
+    A pending request may still remove the node, and a disk fault explains a panic only once the process has exited.
+    """
     node = crash.nodes[0]
     at_s = crash.at_s or 0.0
     if Membership.of(evidence).was_asked_to_leave(node, evidence.end_s):

@@ -1,4 +1,4 @@
-"""The errors of a client file or a system config, as opposed to a node's refusals.
+"""Client errors: failures in a client file or a system config, as opposed to a node's refusals.
 
 A KeyError in `get` may be a bug in that function, or its way of failing on a node's error message. The bench cannot
 tell which, so the run goes on. But an outage or a failed test that such an error may explain is an ERROR.
@@ -29,7 +29,7 @@ def client_errors(evidence: Evidence) -> list[CheckResult]:
 
 
 def unless_client_error(result: CheckResult, evidence: Evidence) -> CheckResult:
-    """Return the result, or an ERROR in place of an OUTAGE or FAILED that an error of the client may explain."""
+    """Return the result, turning an OUTAGE or FAILED into an ERROR if a client error may explain it."""
     if result.verdict not in (Verdict.OUTAGE, Verdict.FAILED) or result.at_s is None:
         return result
     since_s = result.at_s - aftermath_s(evidence) if result.since_s is None else result.since_s

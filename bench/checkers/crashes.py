@@ -1,4 +1,4 @@
-"""CRASH: a node exited by itself, hung at a stop, or logged a panic or a sanitizer's report.
+"""CRASH: a node exited by itself, hung during shutdown, or logged a panic or a sanitizer's report.
 
 Every exit and every such line is in the timeline. Each is a crash unless a waiver covers it.
 """
@@ -28,11 +28,11 @@ from faults.phrases import counted
 
 CHECK = "no_node_crashes"
 MAX_DETAILS_OF_REPEATS = 10
-"""The lines that later crashes of the same kind may add to the first one's result."""
+"""The limit on detail lines that repeats of a crash add to its result."""
 
 
 class _Summary(NamedTuple):
-    """The words for one crash."""
+    """The description of one crash."""
 
     kind: str
     """The result's rule, which is the same whenever the crash repeats."""
@@ -80,7 +80,7 @@ def _waivers(panics: list[Logged], end: Stopped | None, evidence: Evidence) -> d
 
 
 def _incidents(evidence: Evidence) -> list[tuple[list[Logged], Stopped | None]]:
-    """Return each exit or kill with the panics that its process never recovered from, and every other panic alone."""
+    """Group each exit or kill with the panics that led to it. Every other panic is an incident of its own."""
     panics = [logged for logged in evidence.records(Logged) if logged.panic]
     incidents: list[tuple[list[Logged], Stopped | None]] = []
     for end in evidence.records(Stopped):

@@ -1,4 +1,4 @@
-"""Checks that the faults hit. A cut of an idle link proves nothing, and neither does a power loss without files."""
+"""Checks that the faults hit, that is, had an effect. Cutting an idle link, for example, proves nothing."""
 
 import itertools
 import math
@@ -99,7 +99,7 @@ def _first_miss(faults: Sequence[tuple[Fault, Hits | None]], *, allows_chance: b
 
 
 def unreached_rounds(evidence: Evidence) -> list[CheckResult]:
-    """Return a line under "skipped" for each round that was run, but never met its precondition."""
+    """Return a SKIPPED result for each round that ran but never met its precondition."""
     reasons = unmet_preconditions(round_results(evidence))
     return [
         CheckResult(f"the state of {name}", Verdict.SKIPPED, why, rule=PRECONDITION_NOT_MET)
@@ -108,25 +108,25 @@ def unreached_rounds(evidence: Evidence) -> list[CheckResult]:
 
 
 def unfollowed_calls(evidence: Evidence) -> list[CheckResult]:
-    """Return a line under "skipped" for each interface of the kernel whose calls the bench does not follow."""
+    """Return a SKIPPED result for each kernel interface that a node used and the bench does not track."""
     return [
         CheckResult(record.interface, Verdict.SKIPPED, record.effect) for record in evidence.records(UntrackedSyscall)
     ]
 
 
 def without_packet_drops(evidence: Evidence) -> list[CheckResult]:
-    """Return a line under "skipped" if the machine has made the bench fall back to toxics."""
+    """Return a SKIPPED result if the bench could not drop packets on this machine, and fell back to toxics."""
     return [CheckResult(REAL_PARTITIONS, Verdict.SKIPPED, record.effect) for record in evidence.records(NoPacketDrops)]
 
 
 def half_closes(evidence: Evidence) -> list[CheckResult]:
-    """Return a line under "skipped" if a program has half-closed a connection, whose response the proxy loses."""
+    """Return a SKIPPED result if a program half-closed a connection, because the proxy then loses the response."""
     first = next(iter(evidence.records(HalfClosed)), None)
     return [CheckResult("half-close", Verdict.SKIPPED, first.effect)] if first else []
 
 
 def round_results(evidence: Evidence) -> list[RoundResult]:
-    """Return the result of each round. Each kind of fault that it needs and injects must hit once within it."""
+    """Return each round's result. Every required kind of fault that the round injects must hit at least once."""
     rounds = list(evidence.records(RoundEnded))
     if not rounds:
         return []
@@ -215,7 +215,7 @@ def _write_gaps_ms(evidence: Evidence, rounds: Sequence[RoundEnded]) -> Counter[
 
 
 def _outages(evidence: Evidence, rounds: Sequence[RoundEnded]) -> Iterator[tuple[float, str]]:
-    """Yield the length and the round of the longer gaps between writes, as far as a majority was healthy."""
+    """Yield the length and round of the longest write gaps, counting only time with a healthy majority."""
     longest = skips_of(evidence)[: GAPS_PER_ROUND * len(rounds)]
     for gap, majority in itertools.product(longest, majorities(evidence)):
         since_s = max(gap.since_s, majority.since_s)
@@ -299,7 +299,7 @@ def _attempts_by_link(evidence: Evidence) -> dict[Target, list[float]]:
 
 
 def _with_attempts(hits: Hits | None, attempts: int, began: FaultBegan) -> Hits:
-    """Add the history's attempts on client links where the link has not measured them, as when it refuses them."""
+    """Add hits from the history for client links that could not count their own, such as those refusing connections."""
     faulty = describe_links(target for target in began.targets if isinstance(target, Link))
     if hits is None:
         return Hits(0, "message", f"{faulty} never healed, so its traffic was not counted", by_chance=True)

@@ -10,7 +10,7 @@ from bench.core.operations import Access, Operation
 from bench.core.timeline import FaultBegan, RecoveryFinished, Started, Status, Stopped
 
 SIDE_BY_SIDE_S = 0.25
-"""Two nodes that serve one object within this time do so side by side. A failover takes longer."""
+"""Two nodes that serve one object within this time count as serving concurrently. A failover takes longer."""
 STARTUP_CHANGES_PER_NODE = 2
 """A new cluster may change its leader more than once, so it needs this many changes of the serving node per node."""
 
@@ -43,7 +43,7 @@ def followers_serve(refused: Operation, evidence: Evidence, healed_s: float) -> 
 
 
 def _quiet_intervals(evidence: Evidence, healed_s: float) -> Iterator[tuple[float, float]]:
-    """Yield the time before the first fault, each earlier recovery phase that did not stall, and the last recovery phase."""
+    """Yield the fault-free intervals: before the first fault, and the recovery phases except earlier stalled ones."""
     yield 0.0, min(evidence.derive(_first_disturbance_s), healed_s)
     for ended in evidence.records(RecoveryFinished):
         if not ended.stall:

@@ -1,4 +1,4 @@
-"""OUTAGE: a healthy majority served nothing for a deadline, or the cluster did not recover from its faults.
+"""OUTAGE: a healthy majority served nothing within the deadline, or the cluster did not recover from its faults.
 
 Faults can make any single request fail, so progress is due only from a majority that stays healthy past the deadline
 (see `majorities`). The history shows an outage if clients kept trying, and tried every node of that majority again
@@ -58,16 +58,16 @@ NEVER_ENDED = "it had not ended when the run did"
 SETTLING_S = 10.0
 """Twice the time for which a busy machine or a real disk can stall."""
 MIN_SILENCE_S = 4.0
-"""A recovery phase polls statuses between its requests.
+"""The shortest time without requests that counts as idle.
 
-On a busy machine, that can outlast a deadline at a low timeout scale.
+The recovery phase polls statuses between requests. On a busy machine, a poll can outlast a scaled-down deadline.
 """
 IDLE_SHARE = 0.35
 """The share of the deadline without any request after which the cluster counts as idle. Probes come more often."""
 WAIT_SHARE = 0.05
-"""The share of the deadline after which a request that is still waiting shows that its node does not serve."""
+"""The fraction of the deadline after which a pending request counts as unserved."""
 STALL_SHARE = 0.2
-"""The share of the deadline that each stall of the machine adds, for the election that it may cause."""
+"""The fraction by which each machine stall extends the deadline, to allow for an election."""
 MAX_RESPONSES = 4
 """The number of distinct responses that a result lists for each node."""
 DURATION = re.compile(r" after [\d.]+ s")
@@ -137,11 +137,11 @@ def healthy_majority_is_available(evidence: Evidence) -> list[CheckResult]:
 
 
 def _without_probes(evidence: Evidence) -> Evidence:
-    """Leave out the probes that could hide an outage of the test's own requests, such as of those for existing keys.
+    """Drop the probes whose success could hide an outage of the test's own requests, such as those for existing keys.
 
-    A success after the timeout of the clients stays: it shows that they gave up on a system that was serving.
-    The test's requests go too if a correct system may fail them: those to an unhealthy node, and the refusals in a
-    sharded system, where most nodes do not lead the key.
+    A probe that succeeded after the client timeout is kept: it shows that clients gave up on a system that was serving.
+    Test requests that a correct system may fail are dropped too: those to an unhealthy node, and refusals in a sharded
+    system, where most nodes do not lead the key.
     """
     probes = {probed.client for probed in evidence.records(Probed)}
     timeout_s = evidence.settings.client_timeout_s
@@ -161,7 +161,7 @@ def _without_probes(evidence: Evidence) -> Evidence:
 
 
 def _examine(evidence: Evidence, *, is_traced: bool) -> tuple[list[Outage | None], float]:
-    """Return the outages of all healthy majorities, and the seconds in which one could have shown.
+    """Return the outages of all healthy majorities, and the seconds in which an outage was detectable.
 
     None stands for an interval in which requests failed, but clients did not try every healthy node.
     """
@@ -193,7 +193,7 @@ def _awake_s(majority: Majority, evidence: Evidence) -> float:
 
 
 def _grouped(outages: Sequence[Outage], evidence: Evidence) -> Iterable[list[Outage]]:
-    """Group the outages by kind. Those that begin within a deadline, as of writes and of reads, are one event."""
+    """Group the outages by kind. Those that begin within one deadline of each other count as one event."""
     # `service_recovers` reports the outages of a stalled recovery phase, and also says what ended them.
     unreported = [outage for outage in outages if not _is_in_stalled_recovery(outage, evidence)]
     deadline_s = evidence.settings.deadline_s
@@ -217,7 +217,7 @@ def reaches_stalled_recovery(evidence: Evidence, since_s: float, until_s: float)
 
 
 def stalls_of_the_bench(evidence: Evidence) -> list[CheckResult]:
-    """List the time for which the bench stalled as skipped. It could have hidden an outage."""
+    """Report the bench's own stalls as SKIPPED, because they could have hidden an outage."""
     stalls = _stalls(evidence)
     if not stalls:
         return []
@@ -254,7 +254,7 @@ def service_recovers(evidence: Evidence) -> CheckResult:
 
 
 def _what_was_shown(evidence: Evidence) -> str:
-    """Return a phrase with only those things that the recovery phases have compared and requested."""
+    """Return a phrase that lists only what the recovery phases verified."""
     lacks = {need for began in evidence.records(RecoveryBegan) for need in began.lacks}
     if have_ignored_partition(evidence):
         lacks.add("members")
@@ -321,7 +321,7 @@ def _likely_causes(outage: Outage, evidence: Evidence) -> list[RecentFault]:
     since_s, due_s = outage.interval
     small = small_latencies(evidence)
     earliest_s = causes_since_s(outage.result, evidence)
-    # Rounds cut off or kill other nodes to test a victim, so a stalled node's own fault says more, even if over.
+    # Rounds isolate or kill other nodes to test a victim, so prefer the stalled node's own fault, even if it ended.
     own = [
         recent
         for recent in recent_faults(evidence, outage.result.nodes, since_s, due_s)
@@ -500,7 +500,7 @@ def _are_followers(nodes: set[str], since_s: float, until_s: float, evidence: Ev
 
 
 def _unchecked(evidence: Evidence) -> tuple[str, ...]:
-    """Return a line for each slowdown during which no response was due for long enough to hide a whole outage."""
+    """Return a line for each slowdown that suspended the liveness check for long enough to hide an outage."""
     slowdowns = evidence.derive(_slowdowns)
     due = list(service_periods(evidence)) if slowdowns else []
     lines = []

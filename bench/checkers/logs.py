@@ -18,7 +18,7 @@ PROGRAMMING_ERROR = re.compile(
     r"\b(Type|Reference|Attribute|Name|Key|Index|UnboundLocal|ZeroDivision)Error\b"
     r"|IndexOutOfBoundsException|NullPointerException|nil pointer dereference"
 )
-"""No design ends a process with one of these."""
+"""Errors that are never a deliberate way to exit."""
 FAILED_ASSERTION = re.compile(
     r"(?i)assertion (.{0,1000} )?fail|AssertionError|fatal assertion|failed ?\w*assert|assert fail|\] check failed: "
     r"|invariant (fail|violat)"

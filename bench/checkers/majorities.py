@@ -25,7 +25,7 @@ from faults.links import Link
 
 Nodes = frozenset[str]
 DYING_S = 5.0
-"""The time, times the timeout scale, for which a node without signs of life counts as down before it exits."""
+"""How long before its exit an unresponsive node counts as down. Multiplied by the timeout scale."""
 ROUND_TRIPS = 20
 """A generous number of round trips for an election, or for a request and those that are queued before it."""
 HEARTBEAT_TIMEOUT_DIVISOR = 10
@@ -95,7 +95,7 @@ def _all_majorities(evidence: Evidence) -> list[Majority]:
 
 
 def small_latencies(evidence: Evidence) -> dict[Period, float]:
-    """Return the periods in which a link or disk was too little slowed to cause an election or a client's timeout.
+    """Return the periods of link or disk latency that is too small to cause an election or a client timeout.
 
     Each has its latency in seconds, including that of the faults that overlap it on its target.
     """

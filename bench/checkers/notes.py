@@ -1,4 +1,4 @@
-"""The other events around a result. They become its notes, and the entries of `expected` refer to them."""
+"""Notes on the events around a violation, such as recent faults. Entries of `expected` match these events too."""
 
 import math
 import re
@@ -43,7 +43,7 @@ from faults.links import Link, Mode
 from faults.phrases import describe_links, listed
 
 AFTERMATH_S = 5.0
-"""The time, times the timeout scale, for which a fault or a log line counts as recent."""
+"""How long a fault or a log line counts as recent. Multiplied by the timeout scale."""
 HUNG_MARGIN_S = 2.0
 """A client is hung if it waits this much longer than its timeout."""
 MAX_NOTES_OF_A_KIND = 3
@@ -51,7 +51,7 @@ MAX_NOTES_OF_A_KIND = 3
 MAX_FAULT_NOTES = 5
 """The limit for notes on recent faults. A random schedule can have dozens."""
 MAX_CLUES = 2
-"""The limit for notes on other proofs."""
+"""The limit for notes on other INVALID results."""
 TOGETHER_S = 0.2
 """Equal faults that end within this time share a note."""
 HOLD_NOTE = "this arose under a hold, which is a stalled proxy and not a partition: it accepts connections and bytes"
@@ -87,7 +87,7 @@ def recent_faults(
 ) -> list[RecentFault]:
     """Return the faults of these nodes, or of all, that were active in the interval or just before. Latest first.
 
-    By default, a fault of an application or its links does not count, because it is no fault of a node.
+    Faults of applications and their links are excluded by default.
     """
     periods = fault_periods(evidence.timeline) if with_applications else cluster_fault_periods(evidence)
     since_s -= aftermath_s(evidence) + evidence.restart_s
@@ -129,7 +129,7 @@ def with_suggestion(result: CheckResult, evidence: Evidence, *entries: Expected)
 
 
 def with_consequences(results: Sequence[CheckResult], evidence: Evidence) -> list[CheckResult]:
-    """Make an outage of the recovery phase a note on the violation that has led to it. One event gives one result."""
+    """Turn an outage in the recovery phase into a note on the violation that caused it, so it is reported once."""
     recoveries_s = {ended.since_s for ended in evidence.records(RecoveryFinished)}
     outages = (result for result in results if result.verdict is Verdict.OUTAGE)
     stall = next((outage for outage in outages if outage.since_s in recoveries_s), None)
@@ -148,10 +148,9 @@ def with_consequences(results: Sequence[CheckResult], evidence: Evidence) -> lis
 
 
 def _cause_of_stall(stall: CheckResult, results: Sequence[CheckResult], evidence: Evidence) -> CheckResult | None:
-    """Return the violation that explains an outage of the recovery phase.
+    """Return the violation that explains an outage in the recovery phase.
 
-    That is a proof, a crash of a node that still exits during the recovery phase, or another violation of the last
-    round.
+    That is an INVALID result, a crash that recurs during recovery, or another violation in the last round.
     """
     assert stall.since_s is not None
     last_round_s = max((ended.since_s for ended in evidence.records(RoundEnded)), default=0.0)
@@ -168,7 +167,7 @@ def _cause_of_stall(stall: CheckResult, results: Sequence[CheckResult], evidence
 
 
 def with_unread_data(results: Sequence[CheckResult], evidence: Evidence) -> list[CheckResult]:
-    """Add a note to the worst violation if the recovery phase has given up, because a worse one may then have gone unseen."""
+    """Note on the worst violation that the recovery phase gave up, if it did: data loss may have gone undetected."""
     ended = max(evidence.records(RecoveryFinished), key=lambda ended: ended.at_s, default=None)
     worst = first_violation(results)
     if worst is None or ended is None or ended.stall is None or ended.outcome not in EARLY_OUTCOMES:
@@ -183,7 +182,7 @@ def with_unread_data(results: Sequence[CheckResult], evidence: Evidence) -> list
 
 
 def with_clues(results: Sequence[CheckResult]) -> list[CheckResult]:
-    """Add to the first proof, the only one that reports show, a note for each other proof that shows a mechanism."""
+    """Add notes on other anomalies in `MECHANISMS` to the first INVALID result, the only one that reports show."""
     proofs = [result for result in by_precedence(results) if result.verdict is Verdict.INVALID]
     if not proofs:
         return list(results)
@@ -285,7 +284,7 @@ def _targets_in_same_state(period: Period, faults: Sequence[RecentFault], at_s: 
 
 
 def _earlier_fault_notes(result: CheckResult, evidence: Evidence, at_s: float) -> Iterator[str]:
-    """Describe the faults at a proof's earlier request, if that was lost or long before, and losses of synced data."""
+    """Describe the faults at an earlier cited request, if it was lost or is much older, and any loss of synced data."""
     sent_s = last_right_s(result, at_s)
     if result.verdict is Verdict.INVALID and (sent_s < at_s - AFTERMATH_S or result.anomaly in LOSSES):
         still_active = active_faults(evidence, at_s)
@@ -298,7 +297,10 @@ def _earlier_fault_notes(result: CheckResult, evidence: Evidence, at_s: float) -
 
 
 def _disk_notes(result: CheckResult, evidence: Evidence, since_s: float, at_s: float) -> Iterator[str]:
-    """Describe a proof's torn writes, and for a loss the disks' faults before `since_s`. Damage can show much later."""
+    """Describe the torn writes before an INVALID result and, for data loss, the disk faults before `since_s`.
+
+    Disk damage can surface much later.
+    """
     if result.verdict is not Verdict.INVALID:
         return
     losses = [loss for loss in evidence.records(UnsyncedDataLost) if loss.node in result.nodes and loss.at_s <= at_s]

@@ -75,14 +75,14 @@ def _outage(attempts: Sequence[Operation], lasted_s: float) -> Outage:
 
 
 def _has_missed_the_leader(attempts: Sequence[Operation], evidence: Evidence) -> bool:
-    """Return whether all went to followers, which may refuse them."""
+    """Return whether all attempts went to followers, which may refuse them."""
     statuses = (status for status in evidence.records(Status) if status.at_s <= attempts[-1].completed_s)
     leaders = [status.node for status in statuses if status.role == "Leader"]
     return all(op.response.redirect_to or (leaders and op.node != leaders[-1]) for op in attempts)
 
 
 def _has_succeeded(attempts: Sequence[Operation], evidence: Evidence) -> bool:
-    """Return whether one was acknowledged. Many systems accept any transfer, so that needs a second leader instead."""
+    """Return whether an attempt succeeded. Many systems acknowledge any transfer, so the leader must have changed."""
     first = attempts[0]
     if not isinstance(first.request, Transfer):
         return any(op.ok for op in attempts)

@@ -29,7 +29,7 @@ LOADS: dict[str, Requests] = {
     "no leader": "write load",
     "no linearizable reads": "read load",
 }
-"""The requests that show each kind of outage. The recovery phase shows the other kinds."""
+"""The requests that detect each kind of outage. The recovery phase detects the other kinds."""
 READS = (Access.LINEARIZABLE_READ, Access.STALE_READ)
 
 
@@ -93,7 +93,7 @@ def assumed_precondition(case: Case, violation: StoredViolation) -> Precondition
 
 
 def why_missed(precondition: Precondition, evidence: Evidence) -> str:
-    """Return how the run has missed the precondition, or ""."""
+    """Return why the run did not meet the precondition, or ""."""
     hit = faults_that_hit(evidence)
     for kind in precondition.faults:
         if kind not in hit:
@@ -106,7 +106,10 @@ def why_missed(precondition: Precondition, evidence: Evidence) -> str:
 
 
 def _may_hide_outage(precondition: Precondition, evidence: Evidence) -> bool:
-    """Return whether the run may be an outage by the original deadline. `_stalls` misses that of a node or a shard."""
+    """Return whether the original deadline might have made this run an outage.
+
+    `_stalls` does not detect an outage of a single node or shard.
+    """
     if not precondition.requests or any(evidence.records(ShardsFound)):
         return True
     stalls = _stalls(_requests_of_load(precondition, evidence), evidence)
@@ -161,7 +164,7 @@ def _last_risk_s(precondition: Precondition, evidence: Evidence) -> float:
 
 
 def _reads_after(windows: set[_Interval], evidence: Evidence) -> Iterator[tuple[float, Operation]]:
-    """Yield the reads before the recovery phase whose object's last write was acknowledged in a window, each with that time."""
+    """Yield each pre-recovery read whose object's last write was acknowledged in a window, with that write's time."""
     recovery_s = next((began.at_s for began in evidence.records(RecoveryBegan)), math.inf)
     written_s: dict[str, float] = {}
     for op in sorted(evidence.history, key=lambda op: op.invoked_s):

@@ -1,4 +1,4 @@
-"""The suspects for a violation: what its nodes had just done, and the faults that can have touched it.
+"""The likely causes of a violation: its nodes' recent events, and the faults that may have contributed.
 
 The faults make up its `FailureSignature`, which tells apart two bugs with one symptom. Roles appear only in notes,
 because a poll may or may not have seen a change of role in time.
@@ -43,13 +43,13 @@ from faults.phrases import in_term
 
 LOSSES = (Anomaly.LOST_WRITE, Anomaly.LOST_OR_STALE, Anomaly.LOST_MESSAGE)
 OLD_READS = (Anomaly.STALE_READ, Anomaly.NON_MONOTONIC_READ)
-"""The anomalies in which the cluster has the data, so that the cause is on the way of one read."""
+"""The anomalies in which the cluster still has the data, so that the cause is on the read path."""
 DISK_DAMAGE = (DiskLoss, DamagedFile, FailedFsync, FullDisk)
 GRAVER_THAN_A_CUT = (*DISK_DAMAGE, PowerLoss, Stop, Strand, Pause, SlowDisk, ClockJump)
 GRAVEST_FIRST = (*GRAVER_THAN_A_CUT, Cut, Fault)
-"""The classes of faults, in the order in which they are suspected."""
+"""The fault classes, likeliest cause first."""
 JUST_S = 3.0
-"""A node has just done something if that was within this time of an operation."""
+"""A node's event counts as recent within this time of an operation."""
 
 
 class NodeChange(NamedTuple):
@@ -58,7 +58,10 @@ class NodeChange(NamedTuple):
 
 
 def serving_node_notes(result: CheckResult, evidence: Evidence) -> Iterator[str]:
-    """Describe the node that gave a proof's wrong response. For a loss, first describe the one that acknowledged."""
+    """Describe the node that gave the wrong response.
+
+    For a lost write, first describe the node that acknowledged it.
+    """
     cited = cited_operations(result, evidence) if result.verdict is Verdict.INVALID else []
     if len(cited) > 1 and result.anomaly in (*LOSSES, Anomaly.DIVERGED_REPLICAS):
         yield from _notes_on(cited[0], evidence, "the missing write")
@@ -78,7 +81,7 @@ def _is_write(op: Operation) -> bool:
 
 
 def _notes_on(op: Operation, evidence: Evidence, noun: str) -> Iterator[str]:
-    """Yield the changes of the operation's node around that time, and its role unless it has just won that."""
+    """Yield the node's state changes around the operation, and its role unless it was just elected."""
     if _lacked_majority(op.node, op.invoked_s, op.completed_s, evidence):
         yield f"{op.node} was cut off from a majority throughout {noun}"
     changes = _changes_at(op, evidence)
@@ -141,7 +144,7 @@ def _last_status(node: str, evidence: Evidence, at_s: float) -> Status | None:
 
 
 def _last_leader(evidence: Evidence, at_s: float) -> Status | None:
-    """Return the status with the highest term among the nodes that last reported to lead. Shards have no leader."""
+    """Return the highest-term status among the nodes that last reported being leader. Ignores shard leaders."""
     latest = {status.node: status for status in evidence.records(Status) if status.at_s <= at_s and not status.key}
     leaders = (status for status in latest.values() if status.role == "Leader")
     return max(leaders, key=lambda status: (status.term or 0, status.at_s), default=None)
@@ -182,7 +185,7 @@ def signature_of(result: CheckResult, evidence: Evidence, since_s: float, at_s: 
 
 
 def _is_earlier_power_loss_elsewhere(period: Period, write: Operation) -> bool:
-    """Return whether another node had lost power before the write was sent. That has destroyed no copy of it."""
+    """Return whether another node lost power before the write was sent, which cannot have destroyed a copy of it."""
     return isinstance(period.fault, PowerLoss) and period.until_s < write.invoked_s and period.target != write.node
 
 
@@ -193,7 +196,7 @@ def _place_of(missed: Operation, read: Operation, evidence: Evidence) -> str:
 
 
 def _own_faults(outage: CheckResult, evidence: Evidence) -> list[Fault]:
-    """Return the faults that the round of an outage is about. Without rounds, return those of disks and clocks.
+    """Return the main faults of the outage's round. Without rounds, return the disk and clock faults.
 
     The cluster often serves after such a fault, until a cut makes the majority depend on the harmed node.
     """
@@ -207,7 +210,7 @@ def _own_faults(outage: CheckResult, evidence: Evidence) -> list[Fault]:
 
 
 def without_bystanders(result: CheckResult, evidence: Evidence) -> Evidence:
-    """Return the evidence without the faults that cannot have touched the violation."""
+    """Return the evidence without the faults that cannot have contributed to the violation."""
     is_suspect = _suspicion(result, evidence)
     periods = fault_periods(evidence.timeline)
     # One suspect link keeps its whole fault. Otherwise an isolation would read as the cut of that link.
@@ -219,7 +222,7 @@ def without_bystanders(result: CheckResult, evidence: Evidence) -> Evidence:
 
 
 def _suspicion(result: CheckResult, evidence: Evidence) -> Callable[[Period], bool] | None:
-    """Return the test for a fault that can have touched the violation, or None if any fault can have."""
+    """Return a predicate for the faults that may have contributed to the violation, or None if all may have."""
     if result.verdict is Verdict.OUTAGE and result.since_s is not None:
         return _suspicion_of_outage(result, result.since_s, evidence)
     cited = cited_operations(result, evidence) if result.anomaly in OLD_READS else []
@@ -243,7 +246,7 @@ def _suspicion(result: CheckResult, evidence: Evidence) -> Callable[[Period], bo
 
 
 def _suspicion_of_outage(outage: CheckResult, since_s: float, evidence: Evidence) -> Callable[[Period], bool] | None:
-    """Clear the faults after which each of the nodes has served, if there is a later one to suspect."""
+    """Rule out the faults after which every node served, provided that a later fault remains as a cause."""
     served_s = {op.node: op.invoked_s for op in evidence.history if op.ok and op.invoked_s < since_s}
     all_served_s = min((served_s.get(node, 0.0) for node in outage.nodes), default=0.0)
     if not any(period.overlaps(all_served_s, since_s) for period in fault_periods(evidence.timeline)):

@@ -1,4 +1,4 @@
-"""The symptoms that a waiver can cover. A check reports them as it saw them, and `waivers` decides."""
+"""Crashes and outages as data. Checks report them, and `waivers` decides whether they fail the run."""
 
 from typing import Literal, NamedTuple
 
@@ -50,7 +50,7 @@ class Outage(NamedTuple):
     given_up_s: float = 0.0
     """The time at which the recovery phase finished, if the outage outlasted a restart of all nodes."""
     outcome: StallOutcome | None = None
-    """The result of the recovery phase's steps against it."""
+    """The outcome of the recovery phase's attempts to end it."""
 
     @property
     def interval(self) -> tuple[float, float]:

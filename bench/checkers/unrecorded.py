@@ -1,7 +1,7 @@
-"""The result of a violation in a run whose history lacks the requests of other clients.
+"""Verdicts for runs in which other clients sent requests that are not in the history.
 
-The check runs again without the reads that a waiver covers. A write that the bench cannot decode waives nothing. But it
-may have changed anything, so a violation that it could explain is no proof, and becomes an ERROR.
+A failed check runs again without the reads that a waiver covers. An undecodable write is not grounds for a waiver. But
+it may have changed anything, so a violation that it could explain is unproven, and becomes an ERROR.
 """
 
 import math
@@ -62,7 +62,7 @@ def unless_explained(
 
 
 def with_advice_on_requests(result: CheckResult, evidence: Evidence) -> CheckResult:
-    """Add to a crash or an outage how to declare a request, if one that the bench cannot decode came before it."""
+    """Add advice on declaring requests to a crash or an outage that followed an undecodable request."""
     earlier = (request for request in evidence.records(UnrecordedRequest) if request.at_s <= (result.at_s or 0))
     if result.verdict in (Verdict.CRASH, Verdict.OUTAGE) and not all(request.is_understood for request in earlier):
         return replace(result, advice=(DECLARE_REQUEST, *result.advice))
@@ -75,7 +75,7 @@ def _in_doubt(violation: CheckResult, requests: list[UnrecordedRequest], advice:
 
 
 def _summary(requests: list[UnrecordedRequest]) -> str:
-    """Count the requests, and describe the last of those that can reach the furthest."""
+    """Count the requests, and describe the last of those with the widest possible effect."""
     count = counted(len(requests), "unrecorded request")
     if not requests:
         return count
@@ -89,7 +89,7 @@ def _summary(requests: list[UnrecordedRequest]) -> str:
 
 
 def with_note_on_blocks(result: CheckResult, evidence: Evidence) -> CheckResult:
-    """Return the result with a note if it is a proof that rests on blocks of `Cluster.record`."""
+    """Add a note to an INVALID result that depends on `Cluster.record` blocks."""
     clients = {began.client for began in evidence.records(RecordingBegan)}
     if result.verdict is not Verdict.INVALID or not clients:
         return result

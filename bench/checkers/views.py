@@ -1,7 +1,7 @@
 """OUTAGE: the nodes of a healthy cluster kept different views of its members or its leader.
 
-This check covers the time between faults. In the recovery phase, the same comparison is a recovery check, which also
-earns VALID.
+This check covers the time between faults. In the recovery phase, the same comparison is a recovery check, which can
+also report VALID.
 """
 
 import math
@@ -35,7 +35,7 @@ CHECK = "views_converge"
 
 
 def views_converge(evidence: Evidence) -> list[CheckResult]:
-    """Check that the views of a cluster without faults never differ for as long as it may take to recover.
+    """Check that the nodes of a fault-free cluster agree on the members and the leader within the recovery deadline.
 
     Only a live run has this check, because only its nodes are polled all the time.
     """
@@ -51,7 +51,7 @@ def views_converge(evidence: Evidence) -> list[CheckResult]:
 
 
 def _undecided(evidence: Evidence) -> list[CheckResult]:
-    """List as skipped the views that have differed for a while at the end of a healed run without a recovery phase."""
+    """Report as SKIPPED a lasting disagreement at the end of a healed run that had no recovery phase."""
     end_s = evidence.end_s
     if any(evidence.records(RecoveryBegan)) or active_faults(evidence, end_s):
         return []
@@ -78,7 +78,7 @@ def calm_periods(
 
 
 def _outages(evidence: Evidence, ready: Ready, calm_since_s: float, calm_until_s: float) -> Iterator[Outage]:
-    """Yield each disagreement of a calm period that has outlasted the deadline."""
+    """Yield each disagreement in a fault-free period that outlasted the deadline."""
     members = Membership.of(evidence.until(calm_until_s)).with_clients
     polls = [polled for polled in evidence.records(ViewsPolled) if polled.at_s <= calm_until_s]
     for split_s, agreed_s in _splits(polls, members):

@@ -45,7 +45,7 @@ from faults.kinds import ClockDrift, ClockJump, DamagedFile, DiskLoss, FailedFsy
 BUG_STATUSES = ("hang", None, -7, -11, SHELL_OFFSET + 7, SHELL_OFFSET + 11)
 """A hang, an exception in a simulated node, SIGBUS and SIGSEGV."""
 EARLY_EXPIRY_S = 1.0
-"""A node may round the end of a time to live."""
+"""The tolerance for a key that expires early, because a node may round its time to live."""
 
 
 class Waiver(NamedTuple):
@@ -57,7 +57,7 @@ class Waiver(NamedTuple):
 
 
 def waive(symptom: Symptom, evidence: Evidence) -> str:
-    """Return the line for `CheckResult.waived` of the first waiver that covers the symptom, or "" if it stands."""
+    """Return the `CheckResult.waived` line of the first waiver that covers the symptom, or "" if none does."""
     for waiver in WAIVERS:
         if isinstance(symptom, waiver.kind) and (found := waiver.predicate(symptom, evidence)):
             return f"{waiver.name}: {found}"

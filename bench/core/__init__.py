@@ -5,5 +5,7 @@
   design. `encodings` decodes the files in which users write these.
 * The cluster has `capabilities`, reports each node's `status`, and raises `errors`.
 * Outputs: a run leaves `evidence`, which is the `history`, the `timeline` and the nodes' traces. Checkers turn the
-  evidence into a `verdict`, and `coverage` counts what was tested.
+  evidence into a `verdict`, and `coverage` counts what was tested. `violation` identifies a failure across runs.
+* Subpackages: `analysis` derives shared facts from the evidence, `text` formats it for display, and `user_code` runs a
+  user's Python files.
 """

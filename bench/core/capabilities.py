@@ -14,7 +14,7 @@ OPERATOR_ACTIONS = {
     "snapshot": "a node takes a snapshot on request",
     "perform": "a node performs an operator's action that its system config names",
 }
-"""The capabilities that a search counts among its faults, although no `Fault` is behind them."""
+"""Operator actions that a search counts as faults, although they have no `Fault` class."""
 
 CAPABILITIES = {
     **{name: kind.meaning for name, kind in KINDS.items()},
@@ -49,7 +49,7 @@ CAPABILITIES = {
     "snapshot_index": "a node reports its snapshot index",
     "lease": "a leader steps down before another can be elected",
 }
-"""`Cluster.supports` tests for one."""
+"""The capabilities by name. Query one with `Cluster.supports`."""
 
 STOPS = tuple(name for name, kind in KINDS.items() if kind.stops)
 """The capabilities that stop a node."""

@@ -78,9 +78,9 @@ PROFILES = {
 
 
 class NodeSettings(msgspec.Struct, omit_defaults=True, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The tuning of the nodes, for `Settings.node`. Immutable; all arguments are keywords.
+    """Node tuning parameters, for `Settings.node`. Immutable; all arguments are keywords.
 
-    The bundled node follows all fields. Any other system follows those that its system config uses, as in
+    The bundled node honours all fields. Any other system honours those that its system config uses, as in
     ``{settings.snapshot_threshold}``, and its runs store no others. A name that ends in ``_s`` is in seconds.
 
     Raises UserError for a value of the wrong type or range, and for timeouts that rule out a stable leader. They must
@@ -156,8 +156,10 @@ class Settings(msgspec.Struct, omit_defaults=True, frozen=True, kw_only=True, fo
     outage_after_s: PositiveSeconds = OUTAGE_AFTER_S
     """A healthy majority must elect a leader and serve a client within this time, times the `timeout_scale`."""
     timeout_scale: TimeoutScale = 1.0
-    """The factor on every deadline for the cluster: to start, elect a leader, converge and serve again. A factor below
-    1 shortens only the time after which a stall counts as an outage or a loss."""
+    """The multiplier for every cluster deadline: to start, elect a leader, converge and serve again.
+
+    A value below 1 shortens only the time after which a stall counts as an outage or a loss.
+    """
     disk: DiskModel | None = None
     """The model for a power loss of a live node. None means ``"ext4"``."""
     node: NodeSettings = NodeSettings()
@@ -175,7 +177,7 @@ class Settings(msgspec.Struct, omit_defaults=True, frozen=True, kw_only=True, fo
 
     @property
     def wait_factor(self) -> float:
-        """The factor on every wait and time limit: the timeout scale, but at least 1."""
+        """The multiplier for every wait and time limit: the timeout scale, but at least 1."""
         return max(1, self.timeout_scale)
 
     def with_timeout_scale(self, timeout_scale: float | None) -> Settings:
@@ -189,7 +191,8 @@ class Settings(msgspec.Struct, omit_defaults=True, frozen=True, kw_only=True, fo
     def with_profile(self, name: str) -> Settings:
         """Return a copy with the timeouts of a profile: "default", "low-latency", "high-latency" or "tight".
 
-        An `outage_after_s` that has its default becomes the profile's. Raises KeyError for another `name`.
+        The profile also sets `outage_after_s`, unless that differs from its default. Raises KeyError for an unknown
+        `name`.
         """
         profile = PROFILES[name]
         node = msgspec.structs.replace(
@@ -233,12 +236,12 @@ class Plan(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True
 
 
 class PlannedRound(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """A round by its `name`, with the `seed` of its random choices, for a case or the fixture `run_rounds`."""
+    """A round's `name` and the `seed` for its random choices, as listed in a case or passed to `run_rounds`."""
 
     name: str
     seed: int = 0
     point: str = ""
-    """For a round with a crash point, a wildcard for its call. By default the round chooses one."""
+    """A wildcard pattern for the syscall at the round's crash point, if any. By default the round chooses one."""
     modifier: str = ""
     """The name of an event before, during or after the round, such as ``"then_restart"``. The default is none."""
 
@@ -255,14 +258,14 @@ class PlannedRound(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit
 
 
 class LoadSize(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The number of writers during rounds, which is at least one per node, and the size of their larger values."""
+    """The size of the background workload: its writers (at least one per node) and their larger values."""
 
     writers: Annotated[int, msgspec.Meta(ge=1, le=64)] = 6
     value_bytes: Annotated[int, msgspec.Meta(ge=0, le=100_000)] = 600
 
 
 class Rounds(Body, frozen=True, kw_only=True):
-    """A list of rounds, which are run in order under one load."""
+    """A list of rounds that run in order under one background workload."""
 
     nodes: ClusterSize = 3
     load: LoadSize = LoadSize()
@@ -293,7 +296,7 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, tag_field="version", tag=V
     settings: Settings = Settings()
     body: Schedule | Rounds | Steps
     violation: StoredViolation | None = None
-    """What a live case was kept for. It does not change the run."""
+    """The violation that a live case reproduces. It does not affect the run."""
     found: Case | None = None
     """The case from which this one was shrunk. To run it, use `as_found`."""
 
@@ -306,7 +309,7 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, tag_field="version", tag=V
         return found.with_timeout_scale(self.settings.timeout_scale).with_disk(self.settings.disk)
 
     def shrunk_from(self, larger: Case) -> Case:
-        """Return a copy that includes the case as it was first found, unless it runs the same."""
+        """Return a copy that embeds the original, unshrunk case, unless the two run identically."""
         found = larger.found or larger
         is_same = found.body == self.body and found.plan == self.plan
         return msgspec.structs.replace(self, found=None if is_same else found)
@@ -334,7 +337,10 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, tag_field="version", tag=V
 
     @property
     def applications(self) -> tuple[str, ...]:
-        """The applications that its steps start. With any, the case can become a test, but cannot be replayed."""
+        """The applications that the steps start.
+
+        A case with applications can generate a test, but cannot be replayed.
+        """
         return tuple(dict.fromkeys(step.name for step in self.body.entries if isinstance(step, Spawn)))
 
     def on(self, system: str | None) -> Case:
@@ -411,7 +417,7 @@ def _refuse_misplaced_fields(case: dict[str, Any]) -> None:
 
 
 def _explain(error: msgspec.ValidationError) -> str:
-    """Return msgspec's message with the place first, and with the valid values if `VALID_VALUES` has them."""
+    """Return msgspec's message with the location first, and with any valid values from `VALID_VALUES`."""
     problem, _, place = str(error).partition(" - at `$.")
     place = place.rstrip("`")
     if not place:

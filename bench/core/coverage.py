@@ -1,4 +1,4 @@
-"""A count of what one run or many have tested."""
+"""Coverage counters: the faults, rounds and operations that one or more runs exercised."""
 
 from __future__ import annotations
 
@@ -12,16 +12,16 @@ from bench.core.timeline import RoundEnded
 
 @dataclass(frozen=True)
 class RoundResult:
-    """How far one round got."""
+    """A round's result: whether it completed and met its precondition."""
 
     ended: RoundEnded
     has_faults: bool = True
     fault_missed: str = ""
-    """Why one of its own kinds of faults hit nothing."""
+    """Why a fault that the round requires had no effect, or ""."""
 
     @property
     def unmet_precondition(self) -> str:
-        """Empty if the round completed, its own faults hit, and all of its state was observed."""
+        """Why the round missed its precondition. Empty if it completed, its faults hit, and all observations held."""
         if self.ended.missed:
             return self.ended.missed
         if self.fault_missed:
@@ -45,18 +45,17 @@ class Coverage:
     longest_outage: tuple[float, str] = (0.0, "")
     """The longest time in seconds in which a healthy majority acknowledged no write, and the name of its round."""
     milliseconds: Counter[str] = field(default_factory=Counter)
-    """The time for each part of the runs."""
+    """The time spent in each phase of the runs."""
     acknowledged: int = 0
     waived: Counter[str] = field(default_factory=Counter)
     """How often each waiver was applied, by its line in `CheckResult.waived`."""
     results: tuple[RoundResult, ...] = ()
-    """The result of each of the `rounds`."""
     write_gaps_ms: Counter[str] = field(default_factory=Counter)
     """The longest time without an acknowledged write, by the name of the round, whatever its faults."""
     writes: int = 0
     """The acknowledged writes of keys. Other workloads read every write at the end, and count none here."""
     verified_writes: int = 0
-    """The number of `writes` whose loss would have shown."""
+    """The number of `writes` whose loss the checks would have detected."""
 
     @property
     def reached(self) -> list[PlannedRound]:

@@ -1,4 +1,4 @@
-"""The encodings of files that other tools and editors write."""
+"""Decoding of text files whose encoding is unknown."""
 
 import json
 

@@ -18,11 +18,11 @@ class WaitTimeoutError(UserError):
         self.problem = problem
         """The message without the nodes' statuses."""
         self.application: str | None = None
-        """The application whose line or exit did not come, or None if the wait was for the cluster."""
+        """The application whose output or exit was awaited, or None if the wait was for the cluster."""
 
 
 class DidNotStartError(WaitTimeoutError):
-    """A node exited during startup, or its setup has a mistake. After an exit, the message has its last output."""
+    """A node exited during startup, or is misconfigured. After an exit, the message includes its last output."""
 
 
 class NodeCrashedError(UserError):
@@ -56,7 +56,7 @@ class NoSuchNodeError(UserError):
 
 
 class UnknownNodeError(NoSuchNodeError):
-    """The name matches no node and no role, so that no wait can help."""
+    """The name matches no node and no role, so waiting cannot help."""
 
 
 class UnsupportedError(UserError):

@@ -36,7 +36,7 @@ class Evidence:
 
     Example::
 
-        def some_write_succeeds(evidence: Evidence) -> Result:
+        def some_write_succeeds(evidence: Evidence) -> CheckResult:
             writes = [op for op in evidence.history if op.ok and op.request.access is Access.WRITE]
             verdict = Verdict.VALID if writes else Verdict.UNKNOWN
             return CheckResult("some_write_succeeds", verdict, f"{len(writes)} writes were acknowledged")
@@ -63,7 +63,7 @@ class Evidence:
         return iter(self._derived[kind])
 
     def derive(self, function: Callable[[Self], T]) -> T:
-        """Return `function` of this evidence, which is computed only once."""
+        """Return ``function(self)``, cached for this evidence."""
         if function not in self._derived:
             self._derived[function] = function(self)
         return cast(T, self._derived[function])
@@ -97,7 +97,7 @@ class Evidence:
 
     @cached_property
     def restart_s(self) -> float:
-        """The seconds that a restarted node gets before any deadline applies."""
+        """The grace period in seconds for a restarted node, before any deadline applies."""
         return max((ready.restart_s for ready in self.records(Ready)), default=0.0)
 
     @cached_property

@@ -27,8 +27,9 @@ class Expected(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
     fault: str = ""
     """A kind of fault, such as `"shutdown"`, that must be active or have just ended."""
     until: Literal["service", "restart"] = "service"
-    """How long the line of `log` counts: until its node serves again, or until it restarts. Use `"restart"` if a broken
-    node still forwards requests."""
+    """How long a match of `log` applies: until its node serves again, or until it restarts. Use `"restart"` if a broken
+    node still forwards requests.
+    """
 
     def __post_init__(self) -> None:
         if self.exit is not None and self.outage is not None:
@@ -47,7 +48,7 @@ class Expected(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
 
 
 def limits_outages(entries: Iterable[Expected]) -> bool:
-    """Return whether an outage is expected up to some length, so that only its end shows whether it is a result."""
+    """Return whether outages are expected up to a time limit, so that an outage must end before it can be checked."""
     return any(entry.outage not in (None, "any") for entry in entries)
 
 

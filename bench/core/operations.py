@@ -240,7 +240,10 @@ class Response(NamedTuple):
     redirect_to: str = ""
     """The node that the client was redirected to."""
     is_client_error: bool = False
-    """Whether the client file or the system config has failed, as with a KeyError, so that the node may have served."""
+    """Whether the error, such as a KeyError, came from the client file or the system config.
+
+    The node may still have served the request.
+    """
 
 
 NO_RESPONSE = Response(Outcome.UNKNOWN, "no response yet")
@@ -325,7 +328,7 @@ class Operation(msgspec.Struct, frozen=True, gc=False):
 
 
 def removals(history: Iterable[Operation]) -> Iterator[tuple[str, float, float]]:
-    """Yield each node that may have been removed, with the times of that request and of its next certain join."""
+    """Yield each node that may have been removed, with the times of the request and of its next confirmed join."""
     changes = [op for op in history if isinstance(op.request, Join | Leave)]
     for leave in changes:
         if not isinstance(leave.request, Leave) or leave.outcome is Outcome.FAILED:

@@ -1,4 +1,4 @@
-"""The status that a node reports, and what the statuses of all nodes say about the cluster."""
+"""Node statuses, and the cluster's leader, members and convergence derived from them."""
 
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping
@@ -46,7 +46,10 @@ class NodeStatus:
     unknown_leader: str = ""
     """The address or ID that the node reports as its leader, if that belongs to no node. `leader` is then None."""
     advertised_leader: str | None = None
-    """The node to which it directs clients, or else what it has reported. None without the action of that name."""
+    """The node to which this node directs clients, or the raw value if that matches no node.
+
+    None if the system config has no action of this name.
+    """
     replicas: tuple[str, ...] = ()
     """In a sharded system, the nodes that follow `leader` for the requested key, according to this node."""
 

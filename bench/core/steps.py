@@ -1,7 +1,7 @@
-"""The steps of a run that a person made by hand, as data. `bench.scenarios.steps` derives, runs and prints them.
+"""The recorded steps of an interactive run. `bench.scenarios.steps` derives, runs and prints them.
 
-The timeline has each command with the names of its nodes. A case has the commands with waits between them, and calls
-most nodes by their parts, such as ``old_leader``. `AwaitLeader` and `PickFollower` assign those parts.
+The timeline records each command with node names. A case adds waits between the commands, and refers to most nodes by
+an alias (`Part`), such as ``old_leader``. `AwaitLeader` and `PickFollower` bind these aliases.
 """
 
 import re
@@ -18,9 +18,9 @@ from faults.links import Link
 
 PART = "(?:old_|new_)?(?:leader|follower)(?:_[0-9]+)?"
 Part = Annotated[str, msgspec.Meta(pattern=f"^{PART}\\Z")]
-"""The name of a node's part, which is also a variable in a generated test."""
+"""A node's alias, which is also a variable name in a generated test."""
 NODE_FIELD = re.compile(rf"\{{(?P<port>\w+(?:\.host|\.port)?):(?P<node>n\d+|{PART})\}}")
-"""A field for one node's address in the command of a `Spawn`, such as ``{client:n1}`` or ``{client.port:leader}``."""
+"""A placeholder for a node's address in a `Spawn` command, such as ``{client:n1}`` or ``{client.port:leader}``."""
 
 
 class _Step(msgspec.Struct, frozen=True, tag_field="step", tag=True, forbid_unknown_fields=True, omit_defaults=True):
@@ -73,7 +73,7 @@ class Send(_Step, frozen=True):
     request: Invoke
     was_served: bool = False
     seen: str = ""
-    """The outcome in the original run, for readers."""
+    """The outcome in the original run. Informational only."""
     how: Literal["once", "until a leader serves it", "in the background"] = "once"
 
 
@@ -104,7 +104,7 @@ class Spawn(_Step, frozen=True):
     waits: bool = False
     """Whether the next step waits for its exit, as for an operator's command."""
     status: int | None = None
-    """The status with which it then exited, which the test asserts."""
+    """The recorded exit status, which the generated test asserts."""
 
 
 Command = Inject | Heal | Restart | SetVersion | CopyDisk | Send | Administer | StartClients | StopClients | Spawn
@@ -122,20 +122,20 @@ def command_of_signal(node: str, signal: str) -> Inject | Heal:
     return Inject(Shutdown(node))
 
 
-# Waits and parts
+# Waits and aliases
 
 
 class AwaitLeader(_Step, frozen=True):
-    """A wait for a leader, which gets this part."""
+    """A step that waits for a leader and binds an alias to it."""
 
     part: Part
     other_than: Name | None = None
     for_s: Seconds | None = None
-    """If set, `other_than` may remain the leader. It then gets the part after this time."""
+    """If set, `other_than` may remain the leader, and gets the alias after this time."""
 
 
 class PickFollower(_Step, frozen=True):
-    """The choice of any node for this part, except those that already have one."""
+    """A step that binds an alias to any node that has none yet."""
 
     part: Part
     other_than: tuple[Name, ...]
@@ -154,11 +154,11 @@ class AwaitConvergence(_Step, frozen=True):
 
 
 class AwaitDeadline(_Step, frozen=True):
-    """A wait until a stall of a healthy majority would be an outage."""
+    """A step that waits until the outage deadline has passed."""
 
 
 class Wait(_Step, frozen=True):
-    """A plain wait, for a pause in which no state changed."""
+    """A fixed delay, recorded for a pause in which no state changed."""
 
     seconds: Seconds
     shortened_from_s: float | None = None
@@ -170,7 +170,7 @@ Step = Command | AwaitLeader | PickFollower | AwaitStepDown | AwaitCatchUp | Awa
 
 
 class Steps(Body, frozen=True, kw_only=True):
-    """The steps of one run by hand, which begin with a new cluster."""
+    """The steps of one interactive run, starting from a new cluster."""
 
     nodes: ClusterSize = 3
     spare: Annotated[int, msgspec.Meta(ge=0, le=MAX_NODES)] = 0

@@ -52,7 +52,7 @@ class FaultBegan(Record, frozen=True):
 
 
 class FaultArmed(Record, frozen=True):
-    """The start of a fault's wait for its trigger. It ends with a `FaultEnded`, which has a hit if the event came."""
+    """A fault began to wait for its trigger. The matching `FaultEnded` has a hit if the trigger fired."""
 
     number: int
     fault: AnyFault
@@ -77,7 +77,7 @@ class Triggered(NodeRecord, frozen=True):
 
 
 class RoundsPlanned(Record, frozen=True):
-    """The start of a run of rounds, of which at least `count` are due."""
+    """The start of a sequence of at least `count` rounds."""
 
     count: int
 
@@ -90,7 +90,7 @@ class StopCause(StrEnum):
     INVALID = "invalid"
     """The run is already INVALID, so the recovery phase skips its restart of all nodes."""
     IGNORED = "ignored"
-    """The search has ignored the run's violation. A cluster that does not serve then gets no recovery phase."""
+    """The run hit an ignored failure. If the cluster is not serving, the recovery phase is skipped."""
 
 
 class RoundsStopped(Record, frozen=True):
@@ -115,7 +115,7 @@ class RoundEnded(Record, frozen=True):
     points: tuple[str, ...] = ()
     """The crash points that it saw."""
     observations: tuple[tuple[str, bool], ...] = ()
-    """Each part of its state, and whether that was observed."""
+    """Each condition of the round's precondition, and whether it was observed."""
     needs: tuple[str, ...] = ()
     """The capabilities that the round declares. Each kind of fault among them must hit."""
     has_stand_in: bool = False
@@ -176,7 +176,7 @@ class UnsyncedDataLost(NodeRecord, frozen=True):
 
 
 class UntrackedSyscall(NodeRecord, frozen=True):
-    """A node's first use of a system call or a kind of write that the bench refuses, or that escapes some faults."""
+    """A node's first use of a syscall or write method that the bench rejects, or that bypasses some faults."""
 
     interface: str
     effect: str
@@ -246,7 +246,7 @@ class Killed(Stopped, frozen=True):
 
 
 class Signalled(NodeRecord, frozen=True):
-    """A signal that the user has sent to a node, such as "SIGKILL". It counts as a fault that the user has injected."""
+    """A signal that the user sent to a node, such as "SIGKILL". It counts as an injected fault."""
 
     signal: str
 
@@ -266,7 +266,7 @@ class StartSuppressed(NodeRecord, frozen=True):
 
 
 class Exit(Stopped, frozen=True):
-    """The end of a process other than by the bench's kill."""
+    """A process exit that the bench did not cause with a kill."""
 
     exit_code: int | None = None
     """Negative for a signal. None for a simulated node."""
@@ -303,7 +303,7 @@ class Exited(Exit, frozen=True):
 
 
 class ApplicationStarted(NodeRecord, frozen=True):
-    """The start of a program of the user's, whose name is `node`. It is no `Started`, because it is no member."""
+    """The start of the user's application named `node`. `Started` is only for cluster nodes."""
 
     command: str
 
@@ -314,7 +314,7 @@ class ApplicationStopped(NodeRecord, frozen=True):
     exit_code: int
     by_itself: bool
     is_final: bool = False
-    """Whether the bench has killed it because its test or round was over, which is no fault."""
+    """Whether the bench killed it as cleanup after a test or round, rather than as a fault."""
 
     @property
     def phrase(self) -> str:
@@ -332,13 +332,13 @@ class Ready(Record, frozen=True):
     has_workload: bool = True
     """False if the system config has no requests for clients."""
     may_encode_values: bool = False
-    """Whether a client file of the user's may send other bytes than the values in the history."""
+    """Whether the user's client file may encode values, so that the bytes sent differ from the history."""
     is_forming: bool = False
-    """Whether it is ready only for a test that starts the nodes itself. A second record follows once it has formed."""
+    """Whether the test has yet to start the nodes. A second record follows once the cluster has formed."""
 
     @property
     def restart_s(self) -> float:
-        """The seconds that a restarted node gets before any deadline applies. It has more data than at first."""
+        """The grace period in seconds for a restarted node, which has more data to load than at its first start."""
         return 2 * self.startup_s
 
 
@@ -368,7 +368,7 @@ class Status(NodeRecord, frozen=True):
 
 
 class View(msgspec.Struct, frozen=True, array_like=True):
-    """One node's report on the cluster. None stands for a part that it does not report, or that does not count."""
+    """One node's view of the cluster. A field is None if the node does not report it or the checks ignore it."""
 
     node: str
     members: tuple[str, ...] | None
@@ -384,7 +384,10 @@ class ViewsPolled(Record, frozen=True):
     has_leader: bool = False
     """Whether the system reports a leader."""
     advertised: tuple[tuple[str, str], ...] = ()
-    """Each node that directs clients to a leader, with that leader. A node without clients has only this, no view."""
+    """Pairs of a node and the leader to which it directs clients.
+
+    Includes nodes without clients, which have no view.
+    """
 
 
 class LinksUsed(Record, frozen=True):
@@ -395,12 +398,12 @@ class LinksUsed(Record, frozen=True):
 
 
 class Stack(msgspec.Struct, frozen=True, array_like=True):
-    """The place at which `count` threads of a node are."""
+    """A stack trace shared by `count` threads of a node."""
 
     frames: tuple[str, ...]
     """The innermost frames of the program's own code."""
     inside: str
-    """The function of the language's runtime that the first frame has called, such as a lock's, or ""."""
+    """The runtime function that the first frame called, such as a lock acquisition, or ""."""
     count: int
 
 
@@ -408,7 +411,7 @@ class DumpReason(StrEnum):
     """The reason for a dump of a node's stacks."""
 
     HEALTH = auto()
-    """The node serves, so the other dumps are compared with this one."""
+    """A baseline from a healthy node, for comparison with the other dumps."""
     OUTAGE = auto()
     STOP = auto()
     """The node has ignored a graceful stop."""
@@ -426,13 +429,13 @@ class StacksDumped(NodeRecord, frozen=True):
 
 
 class StatusUnreadable(NodeRecord, frozen=True):
-    """The first of a series of status queries that end in an error of the client. An empty `reason` ends the series."""
+    """The first of a series of status queries that failed with a client error. An empty `reason` ends the series."""
 
     reason: str
 
 
 class Evicted(NodeRecord, frozen=True):
-    """A member's removal without a request of the bench, or its return. A leader's status shows either."""
+    """A member's unrequested removal, or its return, as seen in the leader's status."""
 
     is_back: bool = False
 
@@ -485,7 +488,7 @@ class RequestEffect(StrEnum):
     """The effect of another client's request on its keys, or on a node."""
 
     UNKNOWN = auto()
-    """The bench has decoded at most its keys, as with a script."""
+    """The effect is unknown, as for a script. The keys may still be known."""
     SET = auto()
     DELETE = auto()
     SET_OR_DELETE = auto()
@@ -503,36 +506,36 @@ def value_digest(value: bytes) -> int:
 
 
 class UnrecordedRequest(NodeRecord, frozen=True):
-    """The arrival of another client's request, which the history lacks and which is not known to be a mere read."""
+    """The arrival of another client's request that is not in the history and may be a write."""
 
     number: int
     command: str = ""
     """Its name in its protocol, such as INCR, or "" if the bench cannot decode it."""
     keys: tuple[str, ...] = ()
     ranges: tuple[tuple[str, str], ...] = ()
-    """Further keys that it writes, from the first of each pair up to the second. An empty second one means no end."""
+    """The key ranges that it also writes, as (start, end) pairs. An empty end means unbounded."""
     is_understood: bool = False
     """Whether it changes no data but `keys` and `ranges`."""
     is_in_block: bool = False
     """Whether it arrived during a block of `Cluster.record` that does not describe it for the built-in checks."""
     effect: RequestEffect = RequestEffect.UNKNOWN
     digests: tuple[int, ...] = ()
-    """The `value_digest` of each value that it sets, if it has them all. An INCR has none."""
+    """The `value_digest` of each value that it sets. Empty unless all are known, as for INCR."""
     member: str = ""
-    """The node that it removes, or "" if it has only an ID or an address for that."""
+    """The node that it removes, or "" if the request gives only an ID or an address."""
     ttl_s: float = 0.0
-    """The time to live that it sets, or 0 if it has none that the bench knows."""
+    """The time to live that it sets, or 0 if absent or unknown."""
 
 
 class UnrecordedResponse(Record, frozen=True):
-    """The final response to the `UnrecordedRequest` with this number. Without one, that may still take effect."""
+    """The final response to the `UnrecordedRequest` with this number. Until then, the request may still take effect."""
 
     number: int
     is_refusal: bool = False
 
 
 class AddressDiscovered(NodeRecord, frozen=True):
-    """A response to another client that names a port without a relay. That client may write anything there."""
+    """A response gave another client a port without a relay, so the bench may miss that client's writes."""
 
 
 class KeysShared(Record, frozen=True):
@@ -562,11 +565,11 @@ class RecoveryBegan(Record, frozen=True):
     functions: tuple[str, ...] = ()
     """The system's client functions for this kind of workload."""
     is_short: bool = False
-    """Whether the run has already failed, so that this recovery phase only reads the data back, within a shorter deadline."""
+    """Whether the phase only reads the data back, with a shorter deadline, because the run has already failed."""
 
 
 class Probed(NodeRecord, frozen=True):
-    """A `client` that the bench added because the state of a wait had not come, or the test had gone unserved."""
+    """A probe write by `client`, which the bench adds when a wait makes no progress or the test's requests fail."""
 
     client: int
 
@@ -599,7 +602,7 @@ class Stall(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 class StallOutcome(StrEnum):
-    """The result of the recovery phase's steps against a stall."""
+    """The outcome of the recovery phase's attempts to get a stalled cluster serving again."""
 
     SERVED_WITHOUT_DAMAGED_NODES = auto()
     SERVED_AFTER_LONGER_WAIT = auto()
@@ -607,12 +610,12 @@ class StallOutcome(StrEnum):
     GAVE_UP_WITHOUT_RESTART = auto()
     """The system cannot restart its nodes, or the user has not asked for a diagnosis."""
     CUT_SHORT = auto()
-    """The run had already failed, so the recovery phase had a shorter deadline. To miss that is no further outage."""
+    """The run had already failed, so the deadline was shorter. Missing it does not count as another outage."""
     RESTART_DID_NOT_HELP = auto()
     TIME_LIMIT = auto()
     """The run reached its time limit before the recovery phase had tried every step."""
     NO_MAJORITY = auto()
-    """The bench itself has left too many nodes down, so it took no step."""
+    """The bench itself kept too many nodes down, so it attempted no recovery."""
     DATA_IS_LOST = auto()
     """The nodes served, but the final reads waited for a write that was lost."""
 
@@ -630,9 +633,9 @@ class RecoveryFinished(Record, frozen=True):
 
 
 class UserCommand(Record, frozen=True):
-    """A person's command or click that began at `since_s`, with the state of the cluster at that moment.
+    """A user's command or click that began at `since_s`, with the state of the cluster at that moment.
 
-    The last one of a run has no commands. Without a single leader, the state is empty.
+    A run's last such record has no commands. Without a single leader, the state is empty.
     """
 
     since_s: float
@@ -678,7 +681,7 @@ class BenchFailed(Record, frozen=True):
 
 
 class BenchStalled(Record, frozen=True):
-    """The end of a period from `since_s` in which the bench did not run, as after Ctrl-Z. It is no failure."""
+    """The end of a period from `since_s` in which the bench did not run, as after Ctrl-Z. This is not a failure."""
 
     since_s: float
     lasted_s: float
@@ -690,7 +693,7 @@ class BenchStalled(Record, frozen=True):
 
 
 class NoPacketDrops(Record, frozen=True):
-    """The start of a cluster on a machine on which the bench cannot drop packets, and falls back to toxics."""
+    """A notice that the bench cannot drop packets on this machine, and falls back to Toxiproxy's toxics."""
 
     reason: str
 
@@ -715,7 +718,7 @@ class PortTaken(NodeRecord, frozen=True):
 
 
 class Remark(Record, frozen=True):
-    """Text for people. No check reads it."""
+    """A free-text note. No check reads it."""
 
     words: str
 
@@ -735,7 +738,7 @@ class ScenarioEnded(Record, frozen=True):
 
 
 def _concrete(kind: type[Record]) -> Any:
-    """Return the union of the classes from `kind` down that have no subclasses."""
+    """Return the union of the leaf classes of `kind`."""
     subclasses = kind.__subclasses__()
     if not subclasses:
         return kind

@@ -1,4 +1,4 @@
-"""Results and verdicts: the results of checks."""
+"""Check results and their verdicts."""
 
 from __future__ import annotations
 
@@ -25,21 +25,21 @@ class Verdict(StrEnum):
     """
 
     INVALID = "INVALID"
-    """A proof: the history breaks its model, or a digest, term or trace breaks a rule of Raft."""
+    """A proven safety violation: the history contradicts its model, or a digest, term or trace breaks a Raft rule."""
     CRASH = "CRASH"
-    """A node exited by itself, hung at a stop, or logged a panic or a sanitizer's report."""
+    """A node exited by itself, hung during shutdown, or logged a panic or a sanitizer's report."""
     OUTAGE = "OUTAGE"
-    """A healthy majority served nothing for a deadline, or a node did not return to service."""
+    """A healthy majority served nothing within the deadline, or a node did not return to service."""
     FAILED = "FAILED"
     """An assertion or a wait failed in the user's test or round."""
     ERROR = "ERROR"
-    """Something was wrong, and the bench cannot prove whose fault it is. That fails a pytest test."""
+    """Something went wrong, but the bench cannot attribute it to the system under test. A pytest test fails."""
     UNKNOWN = "UNKNOWN"
-    """Too little happened to decide. A pytest test passes with a warning."""
+    """Inconclusive: the run has too little evidence. A pytest test passes with a warning."""
     VALID = "VALID"
     """The check examined the run and found no violation."""
     SKIPPED = "SKIPPED"
-    """Skipped: the cluster lacks a capability, or a check had nothing to examine."""
+    """The cluster lacks a capability, or a check had nothing to examine."""
 
     @property
     def is_violation(self) -> bool:
@@ -79,7 +79,7 @@ class Visibility(StrEnum):
 
 
 class Anomaly(StrEnum):
-    """The wrong behaviour that a proof shows. Several checks can prove the same one."""
+    """The kind of safety violation in an INVALID result. Several checks can detect the same anomaly."""
 
     LOST_WRITE = "lost write"
     STALE_READ = "stale read"
@@ -162,7 +162,7 @@ class CheckResult:
 
     # The subject of the violation. An explanation selects its events by these fields, never by the text above.
     nodes: tuple[str, ...] = field(default=(), compare=False)
-    """The nodes involved, starting with the one that reproduced the violation, or the application that a wait was for."""
+    """The nodes involved, starting with the one that exhibited the violation, or the awaited application."""
     terms: tuple[int, ...] = field(default=(), compare=False)
     indexes: tuple[int, ...] = field(default=(), compare=False)
     """Log indexes."""
@@ -171,11 +171,11 @@ class CheckResult:
     since_s: float | None = field(default=None, compare=False)
     """For an outage, the time from which progress was due."""
     operations: tuple[OperationRef, ...] = field(default=(), compare=False)
-    """The operations that reproduce the violation; the HTML page gives each a lane."""
+    """The operations that demonstrate the violation. The HTML page gives each a lane."""
     cycle: tuple[Edge, ...] = field(default=(), compare=False)
     """The dependencies that contradict each other; the HTML page draws them."""
     signature: FailureSignature | None = field(default=None, compare=False)
-    """The identity by which runs recognise a violation again. The bench sets it."""
+    """The failure signature, which identifies the violation across runs. The bench sets it."""
     precondition: Precondition | None = field(default=None, compare=False)
     """The events that another run needs to reproduce the violation. The bench sets it."""
 
@@ -201,7 +201,7 @@ class CheckResult:
 
 
 def signature(result: CheckResult) -> FailureSignature:
-    """Return the identity of a violation. Without notes, that is its anomaly, or its check and rule."""
+    """Return a violation's failure signature. If none is set, derive it from the anomaly, or the check and rule."""
     check = f"{result.check} ({result.rule})" if result.rule else result.check
     return result.signature or FailureSignature(str(result.anomaly or check))
 
@@ -226,14 +226,15 @@ def by_precedence(results: Iterable[CheckResult]) -> list[CheckResult]:
 
 
 def first_violation(results: Iterable[CheckResult]) -> CheckResult | None:
-    """Return the first result `by_precedence`, or None if it is no violation."""
+    """Return the first result `by_precedence`, or None if it is not a violation."""
     return next((result for result in by_precedence(results) if result.verdict.is_violation), None)
 
 
 def distinct_violations(results: Iterable[CheckResult], ignored: Collection[str] = ()) -> list[CheckResult]:
     """Return the first violation of each failure signature.
 
-    All proofs count as one, because one bug often fails several checks. A proof that is `ignored` hides no other.
+    All INVALID results count as one, because one bug often fails several checks. An `ignored` result does not hide the
+    others.
     """
     first: dict[str, CheckResult] = {}
     has_proof = False
@@ -248,7 +249,10 @@ def distinct_violations(results: Iterable[CheckResult], ignored: Collection[str]
 
 
 def count_waivers(results: Iterable[CheckResult]) -> Counter[str]:
-    """Return how often each waiver was applied. Several checks see the same symptom, so the highest count stands."""
+    """Return how often each waiver was applied.
+
+    Uses the maximum over the checks, because they see the same symptoms.
+    """
     counts = Counter[str]()
     for result in results:
         counts |= Counter(result.waived)

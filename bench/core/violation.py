@@ -1,4 +1,4 @@
-"""The identity of a violation across runs, and the violation for which a case was kept."""
+"""Failure signatures, preconditions, and the violation that a stored case reproduces."""
 
 from typing import Annotated, Literal, NamedTuple
 
@@ -8,13 +8,13 @@ from faults.arguments import convert_fields
 from faults.phrases import listed
 
 DOUBT = 0.05
-"""The accepted chance that a bug is still there although it has not shown."""
+"""The accepted probability that a bug still exists although no attempt reproduced it."""
 MAX_ATTEMPTS = 40
-"""The most attempts that a replay needs. That is enough for a violation that showed in one of ten."""
+"""The limit on a replay's attempts. It is enough for a violation that reproduces in one run of ten."""
 
 ISOLATED = "on an isolated node"
 CONNECTED = "on a connected node"
-"""The two places of a stale read."""
+"""The two values of `FailureSignature.place` for a stale read."""
 
 Requests = Literal["", "write", "isolated write", "read", "isolated read", "write load", "read load"]
 PHRASES: dict[Requests, str] = {
@@ -28,7 +28,7 @@ PHRASES: dict[Requests, str] = {
 
 
 class FailureSignature(NamedTuple):
-    """A violation's symptom and circumstances, without nodes and times. Its text is the name that users see.
+    """A violation's symptom and likely causes, without nodes and times. `str` returns the name that users see.
 
     Two bugs can have one symptom, so "lost write after kill" and "lost write after power_loss" are two findings.
     """
@@ -36,7 +36,7 @@ class FailureSignature(NamedTuple):
     symptom: str
     """The anomaly, the kind of crash, or what an outage lacked, as in "no writes"."""
     place: str = ""
-    """The state of the node that showed it, if that says more than the faults."""
+    """The state of the affected node, if that is more informative than the faults."""
     faults: tuple[str, ...] = ()
     """The kinds of the faults around it, the likeliest cause first."""
 
@@ -47,7 +47,7 @@ class FailureSignature(NamedTuple):
 
 
 class Precondition(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """The events without which a run cannot show a given failure. Immutable; all arguments are keywords.
+    """The events that a run needs to reproduce a given failure. Immutable; all arguments are keywords.
 
     The bench derives it from the failure, and writes it into the case and into the marker of the generated test. A run
     that misses it is inconclusive (docs/guides/fixing.md). Raises UserError for a field of the wrong type.
@@ -56,11 +56,11 @@ class Precondition(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
     faults: tuple[str, ...] = ()
     """The kinds of faults that must take effect, the likeliest cause first."""
     requests: Requests = ""
-    """The requests that must put the system to the test."""
+    """The kind of requests that the run must include."""
     during: tuple[str, ...] = ()
     """The kinds of faults that must be active at the write, or under the load."""
     deadline_s: float = 0.0
-    """For an outage, the deadline in seconds that it has exceeded."""
+    """For an outage, the exceeded deadline in seconds."""
 
     def __post_init__(self) -> None:
         convert_fields(self)
@@ -75,23 +75,23 @@ class Precondition(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
 
 
 class StoredViolation(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """The violation that a live case has shown, and how often it recurred."""
+    """The violation that a live case found, and how often it reproduced."""
 
     verdict: Literal["INVALID", "CRASH", "OUTAGE", "FAILED"]
     signature: FailureSignature
     reason: str = ""
-    """Its headline in one run, for readers."""
+    """The one-line summary from one run. Informational only."""
     precondition: Precondition | None = None
-    """If a file has none, the bench assumes one when it reads the case."""
+    """If the case file has none, the bench infers one when loading it."""
     round: str = ""
-    """The round whose state an attempt must reach, if the case has rounds."""
+    """The round whose precondition an attempt must meet, if the case has rounds."""
     needs_precondition: bool = True
-    """False if the violation also showed when that round had merely completed."""
+    """False if the violation also reproduced when that round completed without meeting its precondition."""
     ignored: tuple[str, ...] = ()
-    """The names that its search had ignored. They are other violations, however similar."""
+    """The failure signatures that the search ignored. They never count as this violation, however similar."""
     reproduced: Annotated[int, msgspec.Meta(ge=0, le=1000)] = 0
     attempts: Annotated[int, msgspec.Meta(ge=0, le=1000)] = 0
-    """The replays of the case with the bug, of which `reproduced` have shown it. The run that has found it is none."""
+    """The number of replays with the bug present, including the `reproduced` ones. The original run does not count."""
 
     def __post_init__(self) -> None:
         if self.reproduced > self.attempts:
@@ -99,7 +99,7 @@ class StoredViolation(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_
 
     @property
     def attempts_needed(self) -> int | None:
-        """The attempts without the violation after which it counts as fixed, or None if it has never recurred.
+        """The number of clean attempts after which the violation counts as fixed, or None if it never reproduced.
 
         The rate is only an estimate. So each miss also lowers the rate that is assumed for the next attempt, by
         Laplace's rule of succession.

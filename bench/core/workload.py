@@ -88,7 +88,7 @@ class Workload:
     needs: tuple[str, ...]
     """The client functions that the requests call."""
     unread: Unread
-    """Returns the reads that some nodes must still serve, given the evidence, those nodes and a time in seconds.
+    """Returns the outstanding final reads, given the evidence, the nodes to read from and a start time in seconds.
 
     The result is empty once the nodes together have returned every acknowledged object since that time. The recovery
     phase sends these reads until there are none, and the table of recovery checks lists any that remain.
@@ -102,11 +102,11 @@ class Workload:
     reads_consume: bool = False
     """Whether a read removes what it returns, as from a queue."""
     write: Callable[[str, str], Request] | None = None
-    """Returns a write, given an unused name and a text. Without it, the load of rounds runs `generator`."""
+    """Returns a write, given an unused name and a text. If None, the background workload of rounds uses `generator`."""
     rewrite: Callable[[str, str | None, Operation | None], Request] | None = None
-    """Returns a write that takes effect only if the name's last write is a certain one.
+    """Returns a conditional write, which takes effect only if the name is unchanged since a given write.
 
-    It is given the name, a text or None for a deletion, and that last write or None for an absent name.
+    The arguments are the name, the new text (None to delete), and that write (None if the name must be absent).
     """
     read: Callable[[str], Request] | None = None
     """Returns a linearizable read, given the name of a `write`. Its result is the text."""
@@ -115,7 +115,7 @@ class Workload:
     despite_other_clients: Callable[[Check, Evidence, WasWritten], CheckResult | None] = lambda *_: None
     """Repeats a check without the reads that other clients' writes can explain, or returns None if it cannot."""
     request_types: tuple[type[Request], ...] = ()
-    """The classes of its requests, which a stored history is read back into. `Invoke` needs no entry."""
+    """The request classes used to parse a stored history. `Invoke` needs no entry."""
 
     def __post_init__(self) -> None:
         convert_fields(self)
@@ -177,7 +177,7 @@ class Rate(NamedTuple):
     rate_per_s: Annotated[float, msgspec.Meta(gt=0)] | None = None
     """Mean requests per second, if responses are fast enough. Overrides `pause_s`."""
     retry_s: float = 0.0
-    """The least pause of a live client after a failure, in seconds. A failure often costs a new connection."""
+    """A live client's minimum pause after a failure, in seconds. A failure often costs a new connection."""
 
     def wait_s(self, latency_s: float, chance: float) -> float:
         """Return the seconds to pause after a response that took `latency_s`. `chance` is uniform in [0, 1)."""

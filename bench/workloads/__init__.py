@@ -1,4 +1,15 @@
-"""The workloads, each in a package of its own. A new one is added to `WORKLOADS`, and nowhere else."""
+"""Workloads: the requests that clients send, and the checks of the responses.
+
+* `key_value`: reads, writes and compare-and-set on a strongly consistent store.
+* `eventual`: reads and writes on an eventually consistent store.
+* `log`: appends to one log.
+* `queue`: enqueues and dequeues.
+* `transactions`: list-append transactions at an isolation level.
+* `custom`: a workload that the user defines in a client file.
+* `jepsen`: import and export of Jepsen's and Porcupine's histories.
+
+To register a built-in workload, add it to `WORKLOADS`.
+"""
 
 import random
 from collections.abc import Callable, Iterable
@@ -22,7 +33,7 @@ WORKLOADS: dict[str, Workload] = {
 }
 """The workloads by name, simplest first."""
 VARIANTS = (EVENTUAL_WITH_DELETES, TWO_STEP_QUEUE)
-"""Each replaces the workload of its name in a system that has its functions."""
+"""Variants that replace the workload of the same name if the system has the client functions that they need."""
 _NEEDS = dict.fromkeys(need for workload in (*WORKLOADS.values(), *VARIANTS) for need in workload.needs)
 FUNCTIONS = tuple(need for need in _NEEDS if need not in CAPABILITIES)
 """The client functions of all workloads. Each is a capability of the same name."""
@@ -67,12 +78,15 @@ def supported_workloads(system: Provider) -> list[Workload]:
 
 
 def default_workload(system: Provider) -> Workload:
-    """Return the first of `supported_workloads`, or else the first of all."""
+    """Return the first of `supported_workloads`, or else the first built-in workload."""
     return next(iter(supported_workloads(system)), KEY_VALUE[0])
 
 
 def find_workload(name: str, system: Provider) -> Workload:
-    """Return a built-in or own workload, within the system's limit on values. Raises UserError for an unknown name."""
+    """Return a built-in or custom workload, limited to the system's value size.
+
+    Raises UserError for an unknown name.
+    """
     known = WORKLOADS | served_workloads(system.why_unsupported)
     if chosen := system.chosen_workload:
         known[chosen.name] = chosen

@@ -1,4 +1,4 @@
-"""A workload of the user's own: a generator, and a model or a check, in the client file (docs/guides/workloads.md)."""
+"""Custom workloads: a generator plus a model or a check, defined in the client file (docs/guides/workloads.md)."""
 
 import random
 import re
@@ -123,7 +123,7 @@ def _as_request(step: object, where: str) -> Request:
 
 def _as_check(function: Callable[..., object]) -> Check:
     def check(evidence: Evidence) -> CheckResult:
-        """The user's function returns a violation as text, or nothing; an assertion may fail instead."""
+        """Run the user's check, which returns a violation as text, returns None, or fails an assertion."""
         if not any(operation.ok for operation in evidence.history):
             return CheckResult(OWN_CHECK, Verdict.UNKNOWN, "no operation succeeded, so nothing was checked")
         try:

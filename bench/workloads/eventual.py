@@ -1,4 +1,4 @@
-"""The workload of an eventually consistent store. Any read may be stale, but the healed replicas must come to agree.
+"""The workload of an eventually consistent store. Any read may be stale, but the healed replicas must converge.
 
 The store may resolve concurrent writes in any way. Successive writes on one node must keep their order. If it
 claims linearizable writes, so must those on different nodes.
@@ -41,7 +41,7 @@ NOT_READ = "because the final reads stalled at another key or node"
 
 
 def _generator(client: int, rng: Random, deletes: float = 0) -> OpGenerator:
-    """Write new keys, which shows losses, and replace some later. Write and read shared keys, for conflicts.
+    """Write new keys, to detect losses, and replace some later. Write and read shared keys, for conflicts.
 
     `deletes` is the share of the replacements that are deletions.
     """
@@ -177,7 +177,7 @@ class _FinalState(NamedTuple):
     quiet_s: float
     """The time of that write or fault."""
     is_overdue: bool
-    """Whether the reads came late enough that the replicas should have agreed."""
+    """Whether the reads came late enough for the replicas to have converged."""
 
 
 def _final_states(evidence: Evidence) -> Iterator[_FinalState]:
@@ -205,7 +205,7 @@ def _last_write_s(history: KeyHistory) -> float:
 
 
 def replicas_agree(evidence: Evidence) -> CheckResult:
-    """Check that all nodes come to return the same value for each key, once writes and faults have ended."""
+    """Check that all nodes eventually return the same value for each key, once writes and faults have ended."""
     check = "replicas_agree"
     states = list(_final_states(evidence))
     nodes = {read.node for state in states for read in state.reads}
@@ -250,7 +250,7 @@ def writes_survive_eventually(evidence: Evidence) -> CheckResult:
 def newer_writes_win(evidence: Evidence) -> CheckResult:
     """Check that no key ends in a state that a later write had replaced.
 
-    Unless the system claims linearizable writes, both writes must have gone to one node while clocks were true.
+    Unless the system claims linearizable writes, both writes must have gone to one node while no clock was skewed.
     """
     check = "newer_writes_win"
     order = _write_order(evidence)
@@ -281,7 +281,10 @@ def newer_writes_win(evidence: Evidence) -> CheckResult:
 
 
 def _despite_other_clients(check: Check, evidence: Evidence, was_written: WasWritten) -> CheckResult:
-    """Leave out the reads of their writes, and the keys that end with one. Even an older write of theirs may win."""
+    """Repeat the check without reads of other clients' writes, and without the keys that end with such a write.
+
+    Even an older write by another client may win.
+    """
     histories = key_histories(evidence)
 
     def is_theirs(op: Operation) -> bool:

@@ -1,7 +1,8 @@
 """The queue workload: clients enqueue and dequeue unique messages, and the recovery phase drains the rest.
 
-If taking and confirming are two steps, clients abandon some messages, and each must come again until it is confirmed.
-A dequeue in one step may have consumed any one message if its outcome is unknown, so clients send few of those.
+If taking and confirming are two steps, clients abandon some messages, and each must be redelivered until it is
+confirmed. A dequeue in one step may have consumed any one message if its outcome is unknown, so clients send few of
+those.
 """
 
 import itertools
@@ -28,9 +29,9 @@ DEQUEUES_PER_ENQUEUE = 0.8
 ABANDONED_SHARE = 0.15
 """The share of takes after which the client disconnects, to test redelivery."""
 WAIT_SHARE = 0.8
-"""The share of the settling time for which the recovery phase waits for a message that an unknown dequeue may have consumed.
+"""The fraction of the settling time to wait for a message that a dequeue of unknown outcome may have consumed.
 
-It is less than one, so that this wait does not become an outage.
+It is less than one, so that the wait does not become an outage.
 """
 ONE_STEP = 'split dequeue into take and confirm, or declare delivery = "at-most-once" if it is atomic'
 MISTIMED = "some came too early or too late for that; raise the client timeout, or extend DEFINITELY_FAILED"
@@ -91,7 +92,7 @@ class _Messages:
         self.unknown: dict[str, list[Operation]] = {"dequeue": [], "take": []}
         """The dequeues and takes of unknown outcome, by function."""
         self.returned: list[Operation] = []
-        """The takes whose message was not confirmed and came again."""
+        """The takes whose message was not confirmed and was redelivered."""
         for op in sorted(history, key=lambda op: op.completed_s):
             self._add(op)
 
@@ -140,7 +141,10 @@ class _Messages:
         return remaining[::-1]
 
     def overdue(self) -> list[Operation]:
-        """Return the lost messages. A delay of redelivery is over once a message that was taken later has returned."""
+        """Return the lost messages.
+
+        A redelivery is overdue once a message that was taken later has been redelivered.
+        """
         due_s = max((op.invoked_s for op in self.returned), default=-math.inf)
         held = {message for message, deliveries in self.deliveries.items() if deliveries[-1].completed_s > due_s}
         lost = [op for op in self.unexplained() if _message(op) not in held]

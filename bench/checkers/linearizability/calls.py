@@ -1,4 +1,4 @@
-"""The operations of a run as calls for the linearizability checker, and as the evidence of a result."""
+"""Conversion of a run's operations to the linearizability checker's calls, and of its verdict to a `CheckResult`."""
 
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace

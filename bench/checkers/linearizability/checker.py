@@ -1,7 +1,7 @@
 """Linearizability: each call appears to take effect at one instant between its invocation and its completion.
 
 `check_linearizable` checks any calls against any model (`bench.checkers.linearizability.models`). It partitions the
-calls by object and first attempts the model's `shortcut`. For the remaining parts it interleaves both searches of
+calls by object and first tries the model's `shortcut`. For the remaining parts it interleaves both searches of
 `bench.checkers.linearizability.order_search`, so that a slow part or a slow search cannot hide a violation. The verdict
 is UNKNOWN if the `Budget` runs out, and ERROR if the history is malformed. `bench.checkers.linearizability.calls`
 applies this to a run.

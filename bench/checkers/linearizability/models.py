@@ -143,7 +143,7 @@ class Model:
     resolve_unknown: Callable[[Sequence[Call]], Sequence[Call]] = lambda calls: calls
     """Resolves unknown outcomes from other calls, such as a read that saw the write."""
     shortcut: Callable[[Any], bool] = lambda _: False
-    """Returns whether it has found a legal order for a `bench.checkers.linearizability.order_search.Part`, which spares the search."""
+    """A fast path that returns True if it finds a legal order for an `ObjectHistory`. The search is then skipped."""
 
     def supports(self, call: Call) -> bool:
         return not self.operations or call.function in self.operations

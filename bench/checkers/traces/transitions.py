@@ -20,7 +20,7 @@ from faults.phrases import counted
 
 CHECK = "traces_follow_raft"
 ROUNDING_S = 1e-6
-"""Tolerance for comparing times: a simulated node can restart with the same timestamp as its crash."""
+"""Tolerance for comparing times: a simulated node can restart with the same timestamp as its stop."""
 MAX_CONTEXT = 6
 """A violation shows up to this many records from the node, and as many from the other nodes."""
 RELATED: Mapping[str, tuple[str, tuple[str, ...]]] = {

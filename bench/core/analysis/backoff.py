@@ -1,4 +1,4 @@
-"""The time after a fault in which a link may still be silent. Deadlines begin when it ends.
+"""TCP backoff: the time after a fault in which a link may still be silent. Deadlines begin when it ends.
 
 TCP doubles its pause after each lost retransmission, up to 120 s (RFC 6298). So a connection that survives a cut can
 stay silent for as long again as the cut lasted: for 11.7 s after a cut of 15 s.
@@ -20,7 +20,7 @@ ABANDON_S = 70.0
 
 
 def backoff_periods(timeline: Sequence[Record]) -> list[Period]:
-    """Return a period from the end of each fault that has dropped packets until its target must work again."""
+    """Return the backoff after each fault that dropped packets, from the heal until its target must work again."""
     is_live = any(select(timeline, Ready))
     if not is_live or any(select(timeline, NoPacketDrops)):
         return []
@@ -35,7 +35,7 @@ def backoff_end_s(timeline: Sequence[Record]) -> float:
 
 
 def _with_dropped_packets(periods: Sequence[Period]) -> Iterator[Period]:
-    """Yield the periods of the faults that drop packets. One that has not ended has no backoff yet."""
+    """Yield the periods of the healed faults that dropped packets."""
     refusals = {(period.target, period.until_s) for period in periods if _is_cut(period, Mode.REFUSE)}
     for period in periods:
         target = period.target

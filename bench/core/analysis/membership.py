@@ -1,7 +1,7 @@
-"""The membership: the nodes that are members, and must therefore return to service. A pure function of the evidence.
+"""Cluster membership, derived from the evidence. Every member must return to service after the faults.
 
-Only a request or an action of the bench takes a node off the membership. Another client's request must be decoded and
-acknowledged. A node that the system has evicted remains a member.
+A node stops being a member only through the bench, or through another client's decoded and acknowledged request. A node
+that the system evicts by itself still counts as a member.
 """
 
 import math
@@ -30,18 +30,18 @@ from bench.core.timeline import (
 from faults.kinds import DiskLoss, MessageFaults
 
 REMOVAL_SHOWS_S = 15.0
-"""The time in which a leader's status shows an acknowledged removal. An election can come in between."""
+"""The time allowed for an acknowledged removal to appear in the leader's status, including an election."""
 OTHER_CLIENT = -1
 
 
 class MemberState(StrEnum):
-    """A node's entry in the membership. Each value completes "n1 is"."""
+    """A node's membership state. Each value completes the sentence "n1 is ..."."""
 
     MEMBER = "a member"
     SPARE = "a spare that has not joined"
     REMOVED = "removed on request"
     DAMAGED = "damaged by the bench"
-    """It may refuse to start or to serve, but what it serves must be right."""
+    """The node may refuse to start or to serve, but must not return wrong data."""
     HELD_BACK = "not started again by the bench"
 
 
@@ -54,7 +54,7 @@ class Membership(dict[str, MemberState]):
         self._requests += _changes_by_other_clients(timeline)
         self._spares = spares
         self.leader = _last_leader(timeline)
-        """The newest status of a leader. Its members settle each request of unknown outcome."""
+        """The latest leader status. Its member list resolves joins and leaves of unknown outcome."""
         self.listed = {*self.leader.voters, *self.leader.learners} if self.leader else set()
         self.damaged = _damaged(timeline)
         last_starts = {record.node: record for record in timeline if isinstance(record, (Started, StartSuppressed))}
@@ -85,7 +85,7 @@ class Membership(dict[str, MemberState]):
         return [node for node, member_state in self.items() if member_state is MemberState.HELD_BACK]
 
     def lacks_majority(self) -> bool:
-        """Return whether the nodes that the bench holds back may leave some role or some shard without a majority."""
+        """Return whether a role or shard may lack a majority because the bench keeps nodes down."""
         if len(self.held_back) > 1 and any(select(self._timeline, ShardsFound)):
             return True  # They may hold the same shard.
         roles = {start.node: start.role for start in select(self._timeline, Started)}
@@ -96,7 +96,7 @@ class Membership(dict[str, MemberState]):
         return any(2 * count >= sizes[role] for role, count in missing.items())
 
     def was_asked_to_leave(self, node: str, at_s: float) -> bool:
-        """Return whether a request may have removed the node by this time, and none had certainly added it again."""
+        """Return whether the node may have been removed by this time, with no confirmed join since."""
         periods = removals(self._requests)
         return any(other == node and since_s <= at_s < until_s for other, since_s, until_s in periods)
 
@@ -167,7 +167,7 @@ def _changes_by_other_clients(timeline: Sequence[Record]) -> Iterator[Operation]
 def _other_removals(timeline: Sequence[Record]) -> Iterator[tuple[str, float, float]]:
     """Yield the node of each acknowledged removal by another client, with the times of the request and its response.
 
-    A request with an ID in place of a name stands for the one node that leaves the leader's members next, or for "".
+    A request that has only an ID is attributed to the next node to leave the leader's member list, or else to "".
     """
     requests = [each for each in select(timeline, UnrecordedRequest) if each.effect is RequestEffect.REMOVE_MEMBER]
     if not requests:
@@ -197,7 +197,7 @@ def _last_leader(timeline: Sequence[Record]) -> Status | None:
 
 
 def _damaged(timeline: Sequence[Record]) -> set[str]:
-    """Return the nodes that have a damaged file, or whose last change of disk left out some of their files."""
+    """Return the nodes that have a damaged file, or that lost only some of their files in their last disk change."""
     lacks_files: dict[str, bool] = {}
     for began in select(timeline, FaultBegan):
         if isinstance(began.fault, DiskLoss):

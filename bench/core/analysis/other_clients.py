@@ -1,4 +1,4 @@
-"""The requests that the history lacks: those of other clients, and calls of functions that no workload knows."""
+"""Unrecorded requests: those of other clients, and calls of functions that no workload declares."""
 
 import bisect
 import fnmatch
@@ -35,7 +35,7 @@ class UnrecordedWrite(NamedTuple):
 
 
 class UnrecordedWrites:
-    """The unrecorded writes of a run. With `knows_all_calls`, they are for a check that reads every `Invoke`."""
+    """The unrecorded writes of a run. Set `knows_all_calls` for a check that interprets every `Invoke` itself."""
 
     def __init__(self, evidence: Evidence, *, knows_all_calls: bool = False) -> None:
         declarations = list(evidence.records(KeysShared))
@@ -153,7 +153,7 @@ def _relayed_writes(evidence: Evidence) -> Iterator[UnrecordedWrite]:
 
 
 def _unknown_calls(evidence: Evidence) -> Iterator[UnrecordedWrite]:
-    """Yield a write of any key for each call of a function that no workload knows, unless a relay has seen it."""
+    """Yield a wildcard write for each call of an undeclared function, unless a relay saw the call."""
     relayed = sorted((each for each in evidence.records(UnrecordedRequest) if each.is_in_block), key=_time_of)
     for op in evidence.history:
         if not isinstance(op.request, Invoke) or op.request.access is not Access.WRITE or op.outcome is Outcome.FAILED:
@@ -170,7 +170,7 @@ def _time_of(request: UnrecordedRequest) -> float:
 
 
 def stop_requests(exited: Exit, evidence: Evidence) -> list[UnrecordedRequest]:
-    """Return the requests to stop that the process got before this exit, and did not refuse."""
+    """Return the shutdown requests that the process received before this exit and did not refuse."""
     starts_s = [start.at_s for start in evidence.records(Started) if start.node == exited.node]
     started_s = max((at_s for at_s in starts_s if at_s <= exited.at_s), default=0.0)
     refused = {response.number for response in evidence.records(UnrecordedResponse) if response.is_refusal}

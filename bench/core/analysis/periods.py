@@ -24,9 +24,9 @@ from faults.links import Link
 from faults.phrases import describe_links, listed
 
 LATE_PROOF_S = 1.0
-"""Statuses are polled, so they can show a violation this long after it."""
+"""The delay with which polled statuses may reveal a violation."""
 EARLY_IN_ROUND = 0.5
-"""A violation within this share of a round may come from the previous round, whose lost writes the first reads show."""
+"""A violation within this first fraction of a round may come from a write that the previous round lost."""
 DECIMALS = 6
 """Times that are equal to this many decimals count as simultaneous, because node clocks have rounding errors."""
 
@@ -82,7 +82,7 @@ def cluster_fault_periods(evidence: Evidence) -> list[Period]:
 
 
 def with_lasting_strands(periods: Sequence[Period]) -> Iterator[Period]:
-    """Yield the periods. That of a permanent strand lasts until its link is reset, because a heal does not end it."""
+    """Yield the periods, extending each permanent strand until its link is reset. A heal does not end it."""
     resets = [period for period in periods if isinstance(period.fault, Reset)]
     for period in periods:
         if isinstance(period.fault, Strand) and period.fault.forever:
@@ -122,7 +122,7 @@ def stall_periods(evidence: Evidence) -> Iterator[Period]:
 
 
 def after_awake(timeline: Iterable[Record], since_s: float, seconds: float) -> float:
-    """Return the end of a deadline of `seconds` that begins at `since_s`, and does not count the bench's stalls."""
+    """Return the time `seconds` after `since_s`, not counting the bench's stalls."""
     due_s = since_s + seconds
     for stall in select(timeline, BenchStalled):
         if since_s < stall.at_s and stall.since_s < due_s:
@@ -174,12 +174,12 @@ def describe_state(targets: Sequence[Target], state: str) -> str:
 
 
 def _shown_s(result: CheckResult) -> float:
-    """Return when the violation first showed, which for an outage is its start. Infinity if it has no time."""
+    """Return when the violation first appeared (for an outage, its start), or infinity if it has no time."""
     return result.since_s or result.at_s or math.inf
 
 
 def reproduces_in_recovery(result: CheckResult, rounds: Sequence[RoundEnded]) -> bool:
-    """Return whether the violation first showed after the last round. Any round, or none, may have caused it."""
+    """Return whether the violation first appeared after the last round. Any round, or none, may have caused it."""
     if not rounds:
         return False
     if result.verdict is Verdict.FAILED:  # Only a round asserts anything.
@@ -188,16 +188,16 @@ def reproduces_in_recovery(result: CheckResult, rounds: Sequence[RoundEnded]) ->
 
 
 def round_of(result: CheckResult, rounds: Iterable[RoundEnded]) -> RoundEnded | None:
-    """Return the round that a report names for a violation, or None if that showed in the recovery phase."""
+    """Return the round to report for a violation, or None if it appeared in the recovery phase."""
     executed = list(rounds)
     return None if reproduces_in_recovery(result, executed) else likely_round(result, executed)
 
 
 def likely_round(result: CheckResult, rounds: Iterable[RoundEnded]) -> RoundEnded | None:
-    """Guess the round that caused a violation. Returns None if the violation showed before the first round.
+    """Guess the round that caused a violation. Returns None if it appeared before the first round.
 
-    This is usually the round in which it showed. But a lost write shows only when it is read, which can be early in
-    the next round, or in the recovery phase. The guess is then the round of the last operation that was still right.
+    This is usually the round in which it appeared. But a lost write is detected only by a read, which may come early in
+    the next round or in the recovery phase. The guess is then the round of the last correct operation.
     """
     shown_s = _shown_s(result)
     is_from_statuses = bool(result.indexes or result.terms) and not result.operations
@@ -219,7 +219,7 @@ def _suspects(begun: Sequence[RoundEnded], shown_s: float) -> Sequence[RoundEnde
     latest = begun[-1]
     duration_s = (latest.at_s - latest.since_s) or 1
     elapsed_share = (shown_s - latest.since_s) / duration_s
-    if elapsed_share > 1:  # The violation showed after the round.
+    if elapsed_share > 1:  # The violation appeared after the round.
         return begun
     if elapsed_share < EARLY_IN_ROUND:
         return begun[-2:]

@@ -1,4 +1,4 @@
-"""The comparison of the nodes' views: the members that each node lists, and the leader that it names."""
+"""Comparison of the nodes' views. A view is the member list and the leader that one node reports."""
 
 from collections import defaultdict
 from collections.abc import Collection, Iterable, Iterator, Sequence
@@ -18,16 +18,15 @@ LONG_PARTITION_S = 2.0
 class Disagreement(NamedTuple):
     sentence: str
     nodes: tuple[str, ...]
-    """The nodes that it concerns."""
 
 
 def disagreements(polled: ViewsPolled, members: Collection[str]) -> list[Disagreement]:
-    """Return how the views of these members differ from those of a whole cluster. Silent members are left out."""
+    """Return how these members' views differ from those of a healthy cluster. Unresponsive members are ignored."""
     return [*of_members(polled, members), *of_leader(polled, members)]
 
 
 def of_members(polled: ViewsPolled, members: Collection[str]) -> Iterator[Disagreement]:
-    """Yield who does not list whom. A node need not list itself, and may list nodes that are no members."""
+    """Yield the omissions in the member lists. A node need not list itself, and may list non-members."""
     by_missing: dict[tuple[str, ...], list[str]] = defaultdict(list)
     for view in polled.views:
         if view.node in members and view.members is not None:
@@ -40,7 +39,7 @@ def of_members(polled: ViewsPolled, members: Collection[str]) -> Iterator[Disagr
 
 
 def of_leader(polled: ViewsPolled, members: Collection[str]) -> Iterator[Disagreement]:
-    """Yield one disagreement unless all name and advertise the same leader, and that leader has responded."""
+    """Yield a disagreement unless all nodes report and advertise the same leader, and that leader responded."""
     if not polled.has_leader:
         return
     by_leader: dict[str, list[str]] = defaultdict(list)
@@ -65,7 +64,7 @@ def of_leader(polled: ViewsPolled, members: Collection[str]) -> Iterator[Disagre
 
 
 def _misdirecting(polled: ViewsPolled, members: Collection[str], leader: str) -> dict[str, str]:
-    """Return the nodes that advertise another leader, each with that one."""
+    """Return the nodes that advertise a different leader, each with the leader that it advertises."""
     non_members = {view.node for view in polled.views}.difference(members)
     return {node: target for node, target in polled.advertised if target != leader and node not in non_members}
 
@@ -81,7 +80,7 @@ def leaders(polled: ViewsPolled, members: Collection[str]) -> set[str]:
 
 
 def have_dropped_a_member(evidence: Evidence) -> bool:
-    """Return whether some node's list has lacked a node that has been a member all the time."""
+    """Return whether a member list ever omitted a node that was a member throughout."""
     removed = {op.request.node for op in evidence.history if isinstance(op.request, Leave)}
     started = {start.node for start in evidence.records(Started) if start.has_clients}
     members = started.difference(removed, evidence.spares)
@@ -89,7 +88,7 @@ def have_dropped_a_member(evidence: Evidence) -> bool:
 
 
 def have_ignored_partition(evidence: Evidence) -> bool:
-    """Return whether no list of members has ever changed despite a long partition. Their agreement shows nothing."""
+    """Return whether the member lists never changed despite a long partition, so their agreement proves nothing."""
     lists = {(view.node, view.members) for view in _distinct_views(evidence) if view.members is not None}
     if not lists or len(lists) > len(dict(lists)):
         return False

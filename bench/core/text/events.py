@@ -1,4 +1,4 @@
-"""The events of a run, as people read them. Pure.
+"""Human-readable events of a run.
 
 The terminal, the simulator's log, explanations, the live feed and the HTML page all show these events. Phrases are for
 display only: code selects events by their kind, nodes, terms and indexes. `event_listing` lists them as lines.
@@ -60,7 +60,7 @@ class Event(NamedTuple):
     entries: Collection[int] = ()
     """The log indexes that it concerns."""
     is_essential: bool = False
-    """Whether an explanation shows it however old it is, and however few rows there are."""
+    """Whether explanations always include the event, regardless of its age and of their row limit."""
 
     def __str__(self) -> str:
         if self.kind in (EventKind.VIOLATION, EventKind.FAILURE):
@@ -393,7 +393,7 @@ def _update_links(
 
 
 def _by_endpoint(links: set[Link], outside: Collection[str]) -> Iterator[tuple[tuple[str, ...], str]]:
-    """Do what `_by_node` does, but name a link of an endpoint from `outside` the cluster as that endpoint's, not a node's."""
+    """Group links like `_by_node`, but attribute a link to its endpoint `outside` the cluster, if it has one."""
     yield from _by_node({link for link in links if set(link).isdisjoint(outside)})
     remaining = {link for link in links if not set(link).isdisjoint(outside)}
     for endpoint in sorted(outside):

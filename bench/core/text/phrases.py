@@ -55,7 +55,7 @@ def short(value: str) -> str:
 
 
 def without_middle(text: str, limit: int) -> str:
-    """Return the text in at most `limit` characters. Most are from its end, where an error usually names its cause."""
+    """Shorten the text to `limit` characters. Keeps mostly the end, where an error usually names its cause."""
     if len(text) <= limit:
         return text
     beginning = f"{text[: limit // 3]} ... "

@@ -1,1 +1,7 @@
-"""The loading, time limits and errors of a user's Python files, such as rounds, clients and models."""
+"""Support for running a user's Python files, such as rounds, clients and models.
+
+* `loading`: executes a file as a module.
+* `asserts`: rewrites its assertions as pytest does.
+* `timeouts`: interrupts code that hangs.
+* `tracebacks`: formats errors without the bench's own frames.
+"""

@@ -77,7 +77,7 @@ class _TimedBlock:
         self.is_late = False
 
     def spent_s(self) -> float:
-        """Return its time so far. Code that holds the GIL for long looks like a stall, so its CPU time counts too."""
+        """Return the elapsed seconds. Holding the GIL for long looks like a stall, so CPU time counts too."""
         busy_s = min(time.process_time() - self._began_cpu_s, time.monotonic() - self._began_s)
         return max(stalls.awake_s() - self._began_awake_s, busy_s)
 

@@ -17,14 +17,14 @@ OWN_PACKAGES = (ROOT / "bench", ROOT / "faults", ROOT / "node")
 BUILT_IN_SCENARIOS = ROOT / "bench" / "scenarios"
 """The tests in this folder count as user code."""
 FINDINGS = ROOT / "findings"
-"""Their scenarios count as user code, although an installation has them among the libraries."""
+"""Scenarios in this folder count as user code, even when installed in site-packages."""
 GLUE_FILES = (contextlib.__file__, "<string>")
 """Frames of context managers and generated dataclass methods."""
 LIBRARIES = {Path(sysconfig.get_path(name)).resolve() for name in ("stdlib", "platstdlib", "purelib", "platlib")}
 
 
 def without_pytest(error: BaseException) -> BaseException:
-    """Return `pytest.fail` and a failed `pytest.raises` as an assertion, and `pytest.skip` as a missing capability."""
+    """Convert `pytest.fail` and a failed `pytest.raises` to an assertion, and `pytest.skip` to a missing capability."""
     pytest = sys.modules.get("pytest")  # It takes long to import, and code that raises these has done so.
     if pytest and isinstance(error, pytest.skip.Exception):
         return UnsupportedError(str(error))
@@ -109,7 +109,10 @@ def user_traceback(error: BaseException) -> str:
 
 
 def drop_own_frames(error: BaseException) -> None:
-    """End the traceback of a timeout or a mistake at the user's last frame. Another error may be a bug of the bench."""
+    """Trim the traceback of a timeout or a usage error to the user's last frame.
+
+    Other errors may be bugs in the bench, and keep all their frames.
+    """
     last_user_entry = None
     entry = error.__traceback__
     while entry is not None:
@@ -121,7 +124,7 @@ def drop_own_frames(error: BaseException) -> None:
 
 
 def _is_library(filename: str) -> bool:
-    """Return whether the file is neither the bench's nor the user's. An installed bench lies among the libraries."""
+    """Return whether the file is neither bench code nor user code. The bench may itself be in site-packages."""
     folders = set(Path(filename).resolve().parents)
     return _is_glue(filename) or (bool(folders & LIBRARIES) and folders.isdisjoint((*OWN_PACKAGES, FINDINGS)))
 

@@ -67,7 +67,7 @@ def _decoded(decoder: msgspec.json.Decoder[Any], line: str, number: int) -> Numb
 
 
 def _as_json(edn: str) -> list[str]:
-    """Return the lines, the usual ones as JSON, which is decoded twenty times as fast. The others become invalid."""
+    """Convert the common form of EDN line to JSON, which decodes twenty times as fast. Other lines become invalid."""
     edn = edn.replace("#jepsen.history.Op", "").replace("\r", "").replace(" nil", " null")
     edn = edn.replace(":value :", "?").replace(":key :", "?")  # Such a keyword must not become a string.
     # A NUL stands for JSON's colon until the keywords are gone. The loops spare the slower patterns most of their work.

@@ -1,11 +1,12 @@
 """The key-value workloads. They differ in their generators, and share their requests, final reads and checks.
 
 * `requests`, `generators`, `client`: what clients send.
-* `durability`: acknowledged writes survive. `anomalies`: the name of a wrong read.
+* `durability`: acknowledged writes survive.
+* `anomalies`: the classification of a wrong read.
 * `sessions`: stale reads return written values and never go back, and batch reads are atomic.
 * `linearizability`: the history is linearizable. Uses `model` and `log_order`.
 * `unrecorded`: what the history proves if other clients have written too.
-* `histories`: the history by key. `history_formats`: the files of Jepsen and Porcupine.
+* `histories`: the history by key.
 """
 
 from collections.abc import Sequence

@@ -1,4 +1,4 @@
-"""The name of a read that a check has proved wrong. The key's other reads distinguish the anomalies.
+"""Classification of a wrong read as a named anomaly, based on the key's other reads.
 
 Most wrong reads return an old value, and the later reads of the key decide the name:
 
@@ -85,7 +85,7 @@ class _WrongRead:
         return None
 
     def as_failed_write(self) -> CheckResult | None:
-        """The value has no source, but a write of it was refused."""
+        """Match a value whose only writes were refused."""
         refused = next((write for write, value in self._history.writes if value == self._read.value), None)
         if refused is None:
             return None
@@ -105,11 +105,11 @@ class _WrongRead:
         return None not in indexes and max(filter(None, indexes), default=0) == write.request.expected_index
 
     def as_corrupt_read(self) -> CheckResult:
-        """No client has tried to write the value."""
+        """Match a value that no client tried to write."""
         return self._result(Anomaly.CORRUPT_READ, ", which no client wrote")
 
     def as_duplicate_write(self, overwrite: Effect) -> CheckResult | None:
-        """The value came back after `overwrite`: at a later index, or for good while its write was still pending."""
+        """Match a value that came back after `overwrite`: at a later index, or for good while its write was pending."""
         source = self._only_source()
         seen = self._first_seen
         if source is None or seen is None:
@@ -127,7 +127,7 @@ class _WrongRead:
         return self._result(Anomaly.DUPLICATE_WRITE, clause, source.write, seen, overwrite.write)
 
     def as_non_monotonic_read(self) -> CheckResult | None:
-        """The key went back to a value that was read before, or to being absent."""
+        """Match a key that reverted to a previously read value, or to being absent."""
         is_older_state = self._first_seen is not None or self._read.value is None
         if not is_older_state or not self._earlier:
             return None
@@ -138,7 +138,7 @@ class _WrongRead:
         return self._result(Anomaly.NON_MONOTONIC_READ, clause, previous.operation)
 
     def as_changed_index(self) -> CheckResult | None:
-        """The value has another index than the one at which its write was acknowledged."""
+        """Match a value whose index differs from the one at which its write was acknowledged."""
         source = self._only_source()
         index = self._op.modify_index
         if source is None or not index or source.log_index in (None, index):
@@ -194,7 +194,7 @@ class _MissedWrite:
         return sorted(node for node, last in self._last.items() if last.value == self._read.value)
 
     def as_lost_write(self, evidence: Evidence) -> CheckResult | None:
-        """The key ends with the old value, and no node has a newer one."""
+        """Match if the key ends with the old value, and no node has a newer one."""
         write = self._missed.write
         op = self._read.operation
         if self._having or self._later[-1].operation.node not in self._lacking:
@@ -215,7 +215,7 @@ class _MissedWrite:
         return violation(self._check, reason, *cited).named(anomaly)
 
     def as_diverged_replicas(self) -> CheckResult | None:
-        """The read's node ends with the old value, while other nodes have a newer one."""
+        """Match if the read's node ends with the old value, while other nodes have a newer one."""
         write = self._missed.write
         op = self._read.operation
         if not self._having or op.node not in self._lacking or self._may_be_late():
@@ -226,7 +226,7 @@ class _MissedWrite:
         return violation(self._check, reason, *cited).named(Anomaly.DIVERGED_REPLICAS)
 
     def as_stale_read(self) -> CheckResult:
-        """No later read shows that the old value stays."""
+        """Report a stale read: no later read shows that the old value persists."""
         write = self._missed.write
         op = self._read.operation
         returned = "no value" if self._read.value is None else "an old value"
@@ -248,7 +248,7 @@ class _MissedWrite:
     def _ends_with_newer_value(self) -> bool:
         """Return whether the recovery phase has read a newer value.
 
-        Its reads of converged nodes are local, and not fresh.
+        Its reads of converged nodes are local, not linearizable.
         """
         last = self._history.reads[-1]
         return last.operation.invoked_s >= self._recovery_s and last.value in self._newer_values
@@ -281,7 +281,7 @@ class _MissedWrite:
 
 
 def _reads_since(since_s: float, history: KeyHistory, wrong: KeyRead) -> list[KeyRead]:
-    """Return the reads invoked from `since_s` on. If the wrong read is fresh, only linearizable reads count."""
+    """Return the reads invoked from `since_s` on. If the wrong read is linearizable, only linearizable reads count."""
     reads = [read for read in history.reads if read.operation.invoked_s >= since_s]
     if wrong.is_fresh:
         return [read for read in reads if read.is_fresh]

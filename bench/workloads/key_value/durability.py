@@ -32,9 +32,10 @@ KEYS_PER_READ = 500
 
 
 def acknowledged_writes_survive(evidence: Evidence) -> CheckResult:
-    """Check that each linearizable read returns the last acknowledged write of its key, or a possibly later one.
+    """Check that each up-to-date read returns the last acknowledged write of its key, or a possibly later one.
 
-    Reports UNKNOWN if a key has no linearizable read after its last acknowledged write.
+    A read is up to date if it is linearizable, or its node has converged. Reports UNKNOWN if a key has no such read
+    after its last acknowledged write.
     """
     written = [history for history in key_histories(evidence).values() if history.acknowledged]
     if not written:
@@ -72,9 +73,9 @@ def _readers(history: KeyHistory, replicas: Replicas) -> set[str]:
 
 
 def count_verified(evidence: Evidence) -> tuple[int, int]:
-    """Return the number of acknowledged writes whose loss would have shown, and the number of all.
+    """Return the number of acknowledged writes whose loss would have been detected, and their total number.
 
-    Such a write met the condition of the next one, or a linearizable read returned it when it was no longer the newest
+    Such a write met the condition of the next one, or an up-to-date read returned it when it was no longer the newest
     write.
     """
     histories = key_histories(evidence).values()
@@ -94,7 +95,7 @@ def count_verified(evidence: Evidence) -> tuple[int, int]:
 
 
 def unread_keys(evidence: Evidence, nodes: Collection[str], since_s: float) -> Sequence[Request]:
-    """Return reads of the keys that may have been written, and that have no linearizable read on these nodes since then.
+    """Return reads of the possibly written keys that still lack an up-to-date read on these nodes.
 
     Nodes that are known to have converged are read in batches, and from their own copies.
     """
@@ -152,7 +153,7 @@ def _recovery_s(evidence: Evidence) -> float:
 
 
 def _healed_by_user_s(evidence: Evidence) -> float:
-    """Return when a person's command first found the cluster converged after all faults had ended, or infinity."""
+    """Return when a user's command first found the cluster converged after all faults had ended, or infinity."""
     ended_s = max((period.until_s for period in fault_periods(evidence.timeline)), default=math.inf)
     later = (command for command in evidence.records(UserCommand) if command.since_s > ended_s)
     return min((command.since_s for command in later if command.has_converged), default=math.inf)

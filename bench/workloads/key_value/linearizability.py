@@ -42,9 +42,9 @@ def linearizable(evidence: Evidence) -> CheckResult:
 
 
 def _with_anomaly(result: CheckResult, evidence: Evidence) -> CheckResult | None:
-    """Return the violation under the name of its anomaly, if it showed at a read whose anomaly has one.
+    """Label the violation with its anomaly, if it was detected at a read that can be classified.
 
-    If it showed at the refusal of a write, a read of that write's value names it.
+    If it was detected at a refused write, classify a read of that write's value instead.
     """
     histories = key_histories(evidence)
     for key in result.objects:

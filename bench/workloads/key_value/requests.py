@@ -17,7 +17,7 @@ MISMATCH = "cas mismatch"
 NO_KEY = "key not found"
 """The reason for refusing the deletion of an absent key."""
 MAX_KEYS_SHOWN = 4
-"""The number of keys that the system config of a batch lists."""
+"""The number of keys listed when a batch is printed."""
 RESERVED_KEYS = (".", "..")
 """Path segments that URL normalization removes."""
 NON_TEXT_CATEGORIES = ("Cc", "Cs", "Zl", "Zp")

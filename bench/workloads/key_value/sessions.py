@@ -142,9 +142,10 @@ def batch_reads_are_atomic(evidence: Evidence) -> CheckResult:
 
 
 def _as_skipped_write(result: CheckResult, read: BoundedRead, key: str, evidence: Evidence) -> CheckResult | None:
-    """Rename a fractured read if its node lacks a write of the key, and has not just read it at another instant.
+    """Reclassify a fractured read if its node skipped a write, rather than reading the keys at different instants.
 
-    The node has then shown a later state before the read began. The replicas differ if another one has that write.
+    The evidence is that the node returned a later state before the read began. If another node has the write, the
+    replicas have diverged.
     """
     op = read.operation
     replicas = evidence.derive(Replicas)

@@ -1,4 +1,4 @@
-"""The part of a key-value history that proves something although other clients have written too.
+"""The part of a key-value history that remains checkable when other clients also write.
 
 A read or a conditional write observes a key. An unrecorded write can explain that observation only if it may have come
 after the key's last acknowledged write. Even then, a log index can show that the value is not a newer one. Without the
@@ -39,7 +39,7 @@ def without_foreign_reads(evidence: Evidence) -> Evidence:
 
 
 def keys_of_other_clients(evidence: Evidence) -> list[CheckResult]:
-    """Return a SKIPPED result that names the keys which the checks have left to other clients, if there are any."""
+    """Return a SKIPPED result for the keys that went unchecked because of other clients' writes, if any."""
     unrecorded = unrecorded_writes(evidence)
     if unrecorded.first_s == math.inf:
         return []
@@ -134,5 +134,5 @@ class _Observations:
 
 
 def _is_conditional(write: WriteRequest) -> bool:
-    """A deletion counts too, because a store may refuse it for an absent key."""
+    """Return whether the write is conditional. A deletion is, because a store may refuse it for an absent key."""
     return isinstance(write, Delete) or any(item.expected_index is not None for item in write.items)

@@ -1,10 +1,10 @@
 """The log workload: clients append unique entries to one log, and follow it from its start.
 
 * `requests`: what clients send.
-* `final_pass`: the reading of the whole log on every node, and the check that it has each acknowledged entry.
+* `final_pass`: a read of the whole log on every node, and the check that it has each acknowledged entry.
 * `positions`: the checks that all responses describe the same log.
 
-No read has to be fresh. A reader that has not reached an entry proves nothing; one that has passed it does.
+Reads may be stale, so an entry counts as missing only once a reader has passed its position.
 """
 
 import itertools
@@ -32,7 +32,7 @@ def _generator(client: int, rng: Random) -> OpGenerator:
 
 
 def _despite_other_clients(check: Check, evidence: Evidence, _: WasWritten) -> CheckResult | None:
-    """Other clients can append any entry, even a copy. That neither removes nor moves one."""
+    """Allow for other clients, which can append any entry, even a duplicate, but cannot remove or move one."""
     result = check(evidence)
     return None if result.rule in ("unsent", "failed", "duplicated") else result
 

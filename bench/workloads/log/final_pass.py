@@ -1,6 +1,6 @@
 """The final pass: append a marker, and read the log on every node from its start until the marker.
 
-A node that returns the marker has caught up, so the loss of an entry shows without a linearizable read or a timeout.
+A node that returns the marker has caught up, so a lost entry is detected without a linearizable read or a timeout.
 """
 
 from collections import defaultdict
@@ -68,7 +68,7 @@ class FinalPass:
         return node in self.caught_up() and self.last_reads[node].ok and not self.last_reads[node].value
 
     def is_finished(self, node: str) -> bool:
-        """Return whether the node has no more to show. An entry without a position may still follow the marker."""
+        """Return whether the node's final pass is complete. An entry without a position may still follow the marker."""
         if node not in self.caught_up():
             return False
         missing = self.missing(node)

@@ -2,7 +2,6 @@
 
 * `workload`: what clients send, and the checks of a run.
 * `checker`, `cycles`: the anomalies of a history at an isolation level.
-* `formats`: Jepsen's histories.
 """
 
 from collections.abc import Iterable, Mapping

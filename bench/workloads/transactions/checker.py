@@ -40,7 +40,7 @@ LEVELS = {
 } | {"strict-serializable": (SERIALIZABLE, "realtime")}
 """Elle's names, each with its base level and the kind of edge that it adds."""
 MAX_ELEMENTS_SHOWN = 6
-"""A longer list is shown by its end, where the appends are."""
+"""A longer list is shortened to its last elements, which are the latest appends."""
 Atom = int | str
 Version = tuple[Atom, ...]
 """The elements of a key's list at some moment."""
@@ -291,7 +291,7 @@ class _Analysis:
         writers = self.writers[key]
         chain = [writers[element] for element in order]
         shown = set(order)
-        # An append that no read shows comes after all those that one does.
+        # An append that was never read comes after all those that were.
         unread = {
             t
             for element, t in writers.items()
@@ -426,7 +426,7 @@ class _Analysis:
                 yield _missed(a, read, b, append.element)
 
     def _version_before(self, append: MicroAppend) -> Version:
-        """Return the version that the append follows. One that no read shows follows the whole order."""
+        """Return the version that the append follows. An append that was never read follows the longest version."""
         order = self.orders[append.key]
         return order[: order.index(append.element)] if append.element in order else order
 

@@ -130,7 +130,7 @@ def _write(name: str, text: str) -> Transact:
 
 
 def _unread(evidence: Evidence, nodes: Collection[str], since_s: float) -> list[FinalRead]:
-    """Return reads of the lists that the nodes have not shown with every committed append.
+    """Return reads of the lists that the nodes have not yet returned with every committed append.
 
     Most levels allow an old snapshot, so one incomplete response proves nothing.
     """
@@ -227,7 +227,7 @@ def committed_appends_survive(evidence: Evidence) -> CheckResult:
 
 
 def _despite_other_clients(check: Check, evidence: Evidence, _: WasWritten) -> CheckResult | None:
-    """Further appends break no cycle, but other clients can also shorten a list, which looks like a missed append."""
+    """Allow for other clients: their appends break no cycle, but shortening a list looks like a missed append."""
     result = check(evidence)
     return result if result.cycle and all(edge.kind != "rw" for edge in result.cycle) else None
 
