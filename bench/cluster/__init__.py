@@ -1,8 +1,9 @@
-"""The cluster as tests see it, on top of a live or simulated `bench.cluster.backend.protocol.Backend`.
-
-`bench.api` exports what users need of this.
+"""The cluster API for tests, on top of a live or simulated backend. `bench.api` exports its public names.
 
 * `cluster`: `Cluster`, which pytest tests, rounds and commands use. `network`, `client`, `process` and
   `restarts` are parts of it.
-* `nemesis`: the runner of a schedule of faults.
+* `nemesis`: runs a fault schedule.
+* `backend`: the interface that both backends implement, and the fault injector.
+* `recovery`: the recovery phase, which heals all faults and reads the data back.
+* `round_engine`: runs rounds under a background workload.
 """

@@ -62,9 +62,9 @@ Nodes = TypeVar("Nodes", str, Sequence[str])
 DEFAULT_TIMEOUT_S = 20.0
 """Many times the election of any shipped system, so that a busy machine fails no test."""
 TRIGGER_WAIT_S = 20.0
-"""How long the end of a block waits for the event of its fault. It is as long as any other wait."""
+"""How long a fault's `with` block waits on exit for the trigger to fire."""
 POLL_S = 0.015
-"""The shortest pause between two polls of `wait`. It is short because rounds aim at the middle of an election."""
+"""The minimum poll interval of `wait`. It is short so that rounds can act in the middle of an election."""
 MAX_POLL_S = 10 * POLL_S
 MAX_REDIRECTS = 5
 """One redirect reaches the leader, and each election adds one. More are a loop."""
@@ -88,19 +88,19 @@ class Cluster:
 
     * A node is a name such as ``"n1"``, or ``"leader"`` or ``"follower"``, resolved at the time of the call. A name
       that matches nothing raises NoSuchNodeError. One name can stand for a list of nodes. Faults also take the name
-      of an application from `spawn`, and faults of links take ``"client"``.
+      of an application from `spawn`, and link faults take ``"client"``.
     * ``["follower", "follower"]`` means two different nodes, and so does ``["n2", "follower"]``.
     * In a sharded system, each key has its own leader. ``"leader"`` is that of the key ``x``, and
       ``wait_for_leader(key=...)`` returns that of another.
     * An argument is converted to its type, such as ``"hold"`` to `Mode.HOLD`, or refused with a UserError.
     * A method that waits raises `WaitTimeoutError` after `timeout_s` seconds, which ``--timeout-scale`` multiplies. The
       default is 20 s or ten election timeouts, whichever is longer, and in a round long enough to prove an outage.
-      No wait counts a stall of the machine.
+      Time during which the host machine stalls does not count.
     * Faults can overlap, and end independently. The end of the test or round heals all that are left.
     * A capability that the cluster lacks raises UnsupportedError, which skips the test.
     * All these errors are subclasses of `UserError`.
 
-    The faults of processes, `kill`, `shutdown`, `power_loss`, `pause`, `resume`, `start` and `restart`, take `Nodes`:
+    The process methods, `kill`, `shutdown`, `power_loss`, `pause`, `resume`, `start` and `restart`, take `Nodes`:
     one node or a list. They act on all of them at one instant, and return the node's name or the list of names. Only
     `start` and `restart` accept a node that is down. The others then raise NoSuchNodeError, and change nothing.
 
@@ -108,7 +108,7 @@ class Cluster:
 
     Attributes:
         nodes: The names of all nodes, members or not.
-        network: The faults of links, such as ``network.isolated(node)``.
+        network: The link faults, such as ``network.isolated(node)``.
         history: Each `Operation` so far. It is recorded before its request is sent.
         plan: The size, settings and seed of this run.
         operations: The names that `Perform` accepts, from the system's config.
@@ -199,7 +199,7 @@ class Cluster:
         return self.wait_until(reported, f"the system config's `leader` returns the replicas of {key} after its leader")
 
     def status(self, node: str, key: str = "") -> NodeStatus | None:
-        """Return the status of `node`, or None if it does not respond. The request bypasses the faults of links.
+        """Return the status of `node`, or None if it does not respond. The request bypasses link faults.
 
         In a sharded system, it has the node's role for `key`.
         """
@@ -212,7 +212,7 @@ class Cluster:
     def leader(self) -> NodeStatus | None:
         """Return the status of the node that claims to lead now, or None, without waiting.
 
-        Of several such nodes, the one with the highest term counts.
+        If several nodes do, return the one with the highest term.
         """
         return self.backend.leader()
 
@@ -225,7 +225,7 @@ class Cluster:
         return status.role if status else None
 
     def leads(self, node: str) -> bool:
-        """Return whether `node` reports the role of the leader. A node that is cut off may still do so."""
+        """Return whether `node` reports itself as the leader. A partitioned node may still do so."""
         return self.role(node) == "Leader"
 
     def caught_up(self, node: str) -> bool:
@@ -251,7 +251,7 @@ class Cluster:
         return self.backend.monitor(speedup)
 
     def annotate(self, words: str) -> None:
-        """Add `words` to the timeline, for the readers of the report."""
+        """Add `words` to the timeline as a note, which appears in the report."""
         self.timeline.record(Remark(self.now_s, words))
 
     # Any fault
@@ -312,11 +312,12 @@ class Cluster:
         after: bool = False,
         needs: Collection[str] = (),
     ) -> AbstractContextManager[None]:
-        """Pass each call by which a node changes its files to `selects`, with the node, until the block ends.
+        """Call ``selects(node, syscall)`` for each syscall that changes a node's files, until the block ends.
 
-        This is for what a `Trigger` cannot express. `selects` runs in another thread, and must be fast. At the first
-        call for which it returns True, the node is held while `action` runs with its name: before the call, or `after`
-        it. `needs` names the faults that `action` may begin, such as ``"power_loss"``, which must be prepared.
+        Use this for conditions that a `Trigger` cannot express. `selects` runs in another thread, and must be fast. The
+        first time it returns True, the node is suspended while ``action(node)`` runs: before the syscall, or `after`
+        it. `needs` names the faults that `action` may inject, such as ``"power_loss"``, so that the bench can prepare
+        them.
         """
 
         def accepts(node: str, event: FileSyscall | str) -> bool:
@@ -354,7 +355,7 @@ class Cluster:
         return self._begin_on(nodes, Pause)
 
     def resume(self, nodes: Nodes) -> Nodes:
-        """Continue those of `nodes` that are paused."""
+        """Resume the paused nodes among `nodes`."""
         names = self._resolve_alive(nodes)
         self.injector.heal(names, lambda fault: isinstance(fault, Pause))
         return _in_form_of(nodes, names)
@@ -362,7 +363,7 @@ class Cluster:
     def start(self, nodes: Nodes, *, wait: bool = True) -> Nodes:
         """Make `nodes` run: start those that are down, resume those that are paused, and repair their disks.
 
-        Faults of their links, their clocks and their disks' speed stay, and so do armed faults. All start before the
+        Link faults, clock faults, slow disks and armed faults remain. All start before the
         wait, because some systems respond only once a majority runs.
 
         With `wait`, wait up to 60 s until they respond, and raise DidNotStartError if one exits. A node that cannot
@@ -457,7 +458,7 @@ class Cluster:
         self.begin(kind(names))
         return _in_form_of(nodes, names)
 
-    # Requests that are repeated until a leader serves them
+    # Requests that are retried until a leader serves them
 
     def put(self, key: str, value: str, among: Sequence[str] | None = None) -> str:
         """Set `key` to `value` on the leader, retry until it acknowledges, and return the leader's name.
@@ -647,8 +648,8 @@ class Cluster:
         `port` names another of the system config's ports, as in ``cluster.client_address("n1", "sentinel")``. A port
         that is not for clients has no client link, so its own address is returned. Raises UserError for an unknown one.
 
-        The keys that your client writes outside `record` are skipped; see `share_keys`. With `recorded`, you vouch
-        that every write is inside `record`, and the bench does not look at the bytes.
+        The checks skip keys that your client writes outside `record`; see `share_keys`. With `recorded`, you guarantee
+        that every write is inside `record`, and the bench does not inspect the traffic.
         """
         routes = self.backend.links.client_routes(self.resolve(node), recorded=recorded)
         routes.setdefault("client", next(iter(routes.values())))
@@ -675,8 +676,8 @@ class Cluster:
         A variable whose value is None is unset.
 
         It can be cut off, delayed, paused, killed, started again and given a wrong clock like a node. It begins with
-        the cuts that `CLIENT` has, so that it cannot reach an unplugged node. It is no member, and the recovery phase
-        kills it. Raises UserError if the name is in use, or the program does not exist.
+        the cuts that `CLIENT` has, so that it cannot reach an unplugged node. It is not a member, and the recovery
+        phase kills it. Raises UserError if the name is in use, or the program does not exist.
         """
         self.backend.require("applications")
         check_name(name, self.backend)
@@ -711,8 +712,9 @@ class Cluster:
         ``operation.fail("why")`` records that it had no effect, and an exception leaves its outcome unknown. `access`
         states whether the operation writes or reads. Each thread counts as one client.
 
-        For the built-in checks, a write counts as unrecorded if no workload has its function, or if its bytes show more
-        than the block says, such as a "put" with a time to live. Raises UserError for an argument of the wrong type.
+        For the built-in checks, a write counts as unrecorded if no workload has its function, or if its traffic does
+        more than the block declares, such as a "put" with a time to live. Raises UserError for an argument of the wrong
+        type.
         """
         thread = threading.get_ident()
         if thread not in self._client_by_thread:
@@ -726,7 +728,7 @@ class Cluster:
 
             cluster.share_keys("visits", "session:*")
 
-        These keys are skipped, for the whole run. A ``*`` matches any text. The call is needed only where the bench
+        The checks skip these keys for the whole run. A ``*`` matches any text. The call is needed only where the bench
         cannot decode the requests, as under TLS. Without arguments, it declares that they write none of the keys.
         """
         self.timeline.record(KeysShared(self.now_s, keys))
@@ -754,8 +756,8 @@ class Cluster:
     def wait(self, seconds: float, until: Callable[[], T | None] | None = None) -> T | None:
         """Let the cluster run for `seconds`, or `until` a condition is truthy, and return its value or None.
 
-        Nothing fails if the condition never holds, and ``--timeout-scale`` does not apply. For a state that must come,
-        use `wait_until`. The last poll is at the deadline, so a time that is not positive polls once.
+        Nothing fails if the condition never holds, and ``--timeout-scale`` does not apply. If the condition is
+        required, use `wait_until`. The last poll is at the deadline, so a zero or negative duration polls once.
         """
         self.injector.keep_on_failure.run_deferred()
         backend = self.backend
@@ -892,7 +894,7 @@ class Cluster:
         self.wait_until(holds, f"{node} is {verb} by {listed(observers or ['another member'])}", timeout_s)
 
     def _late_probes(self, timeout_s: float | None) -> Probes:
-        """Return the probes for a wait of a test. They begin late, because the test does not expect them."""
+        """Return the probe writes for a test's wait. They start late, because the test does not expect them."""
         probes = Probes(self.backend, default_workload(self.backend) if self.supports("single_writes") else None)
         timeout_s = self.default_timeout_s if timeout_s is None else timeout_s
         probes.postpone(timeout_s * self.plan.settings.wait_factor / 2)
@@ -992,7 +994,7 @@ def _ends_at_start(fault: Fault) -> bool:
 
 
 def _refuse_schedule(fault: AnyFault) -> None:
-    """Raise UserError for times that only a schedule would follow. A change of address retries for `for_s`."""
+    """Raise UserError if the fault has `at_s` or `for_s`. An address change may use `for_s` as its retry period."""
     if fault.at_s or (fault.for_s and not isinstance(fault, Move | JoinAtWrongAddress)):
         advice = "leave them out, and end the fault yourself"
         raise UserError(f"invalid {type(fault).__name__}: at_s and for_s apply only in a schedule; {advice}")

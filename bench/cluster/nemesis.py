@@ -27,7 +27,7 @@ from faults.phrases import describe_target
 PAUSE_S = 0.25
 """Default pause between a response and the next request: about ten operations a second from three clients."""
 STATUS_POLL_S = 0.1
-"""Shorter than an election, so that the checks of statuses see nearly every leader."""
+"""Shorter than an election, so that the status checks see nearly every leader."""
 
 
 class Nemesis:
@@ -126,7 +126,7 @@ class Nemesis:
             self._cluster.injector.heal(targets, lambda active: isinstance(active, DamagedFile))
 
     def _halt_simultaneous_crashes(self, action: AnyAction) -> None:
-        """At the first of several crashes at one time, freeze all their nodes."""
+        """Before the first of several simultaneous kills, freeze all their nodes."""
         crashes = [other for other in self._case.schedule.faults if isinstance(other, Kill) and not other.during_fsync]
         by_name = [other for other in crashes if ROLES.keys().isdisjoint(other.named())]
         together = [other for other in by_name if other.at_s == action.at_s and not other.on]
@@ -136,7 +136,7 @@ class Nemesis:
     def _resolve(self, name: str, among: Sequence[str] = ()) -> str:
         """Resolve a role to a node. Picks a random node, by default among all, if there is no leader.
 
-        Of several leaders, it takes that of the key that was written last.
+        In a sharded system, "leader" is the leader of the most recently written key.
         """
         if name not in ROLES:
             return name

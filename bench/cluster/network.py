@@ -1,4 +1,4 @@
-"""The link faults of a cluster, as readable calls."""
+"""`Network`: shortcuts for injecting link faults."""
 
 from collections.abc import Collection, Mapping
 from contextlib import AbstractContextManager
@@ -14,7 +14,7 @@ from faults.links import CLIENT, Address, Link, LinkProxy, LinkState, Mode
 
 @converts_method_arguments
 class Network:
-    """The faults of links, which a test reaches as ``cluster.network``.
+    """The link faults of a cluster, available as ``cluster.network``.
 
     Each method is short for `Cluster.inject` or `Cluster.begin` with a link fault.
 

@@ -30,7 +30,7 @@ class Waits(Protocol):
 
 @converts_method_arguments
 class Process(str):
-    """An application from `Cluster.spawn`, or a node from `Cluster.process`. It is also its own name.
+    """An application from `Cluster.spawn`, or a node from `Cluster.process`. As a string, it is its name.
 
         alice = cluster.spawn("alice", ["node", "worker.js", "{client:n1}"])
         alice.wait_for_line("got the lock")
@@ -43,7 +43,7 @@ class Process(str):
     _backend: Backend
     _waits: Waits
     _unread: int
-    """The number of the line after the one that `wait_for_line` has returned last."""
+    """The index of the line at which the next `wait_for_line` starts."""
 
     def __new__(cls, name: str, backend: Backend, waits: Waits) -> Self:
         application = super().__new__(cls, name)
@@ -122,7 +122,7 @@ class Process(str):
 
 
 def last_words(lines: Sequence[str]) -> str:
-    """Describe the output of a program that has exited: first the line that best explains that, then its last lines."""
+    """Describe the output of a program that has exited: the likely error message, then the last lines."""
     if not lines:
         return "it printed nothing"
     last = "\n  ".join(lines[-LINES_SHOWN:])

@@ -1,4 +1,4 @@
-"""The wait for nodes that were started again."""
+"""Waiting for restarted nodes to respond."""
 
 from collections.abc import Sequence
 from functools import partial
@@ -16,7 +16,7 @@ MINORITY_UP_S = 10.0
 
 
 def await_restarted(backend: Backend, nodes: Sequence[str]) -> None:
-    """Wait until those of the nodes respond that no fault keeps down. Raises WaitTimeoutError and DidNotStartError.
+    """Wait until the nodes respond, except those a fault keeps down. Raises WaitTimeoutError and DidNotStartError.
 
     A node that has a damaged file or cannot reach a majority may stay silent, which the timeline then records.
     Raises UserError if nodes have to be added again, and no majority remains to add them.

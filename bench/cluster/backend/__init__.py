@@ -1,8 +1,9 @@
-"""The interface behind which a cluster runs, live or simulated.
+"""The interface of the live and simulated backends, and the code that they share.
 
 * `protocol`: `Backend`, which has the nodes, links, clients and clock of one cluster.
 * `state`: the plan, capabilities, evidence and lifecycle that a backend shares with its parts.
-* `injector`: the start and end of every fault on a backend, and their records.
-* `shards`: one key of each shard.
-* `fail_fast`: the checks during a run, which announce a violation once it is certain, or stop the run at it.
+* `injector`: begins, ends and records every fault.
+* `shards`: finds one key per shard.
+* `view_log`: records the members and the leader that each node reports.
+* `fail_fast`: checks a run in progress, and can stop it at the first violation.
 """

@@ -1,4 +1,4 @@
-"""The checks of a run that is still running. They announce a violation once it is certain, and can stop the run at it.
+"""Checks on a run in progress. They report a violation once it is certain, and can stop the run early.
 
 The run's verdict never comes from here, but from its stored evidence.
 """
@@ -18,31 +18,31 @@ from faults.unpatched import time
 POLL_S = 1.0
 """The interval at which a live run calls `look_if_due` in the background."""
 CPU_SHARE = 0.05
-"""The share of a core for looks, unless that would make the pause between two of them longer than `LONG_PAUSE_S`."""
+"""The fraction of a core spent on checks, unless that would leave more than `LONG_PAUSE_S` between two of them."""
 LONG_PAUSE_S = 2.0
 MAX_CPU_SHARE = 0.15
 CALM_BEFORE_HEAL_S = 0.2
-"""The time since the last change of a fault after which a look may delay a heal. An earlier one could spoil a race."""
+"""How long the faults must be unchanged before a check may delay a heal. An earlier delay could hide a race."""
 
 
 @dataclass(frozen=True)
 class FailFastPolicy:
-    """A run's checks, and its reactions to their violations."""
+    """The checks to run, and how to react to their violations."""
 
     find: Callable[[Evidence, float], list[CheckResult]] = lambda *_: []
     """Returns the violations, the worst first. It may assume that there was none before the given time."""
     is_wanted: Callable[[Sequence[CheckResult]], bool] = lambda _: False
     """Returns whether the run stops at these certain violations."""
     announce: Callable[[Evidence, CheckResult], None] = lambda *_: None
-    """Gets each certain violation once, in any thread, unless the run stops at it."""
+    """Called once per certain violation, from any thread, unless that violation stops the run."""
     decides: Callable[[CheckResult], bool] = lambda _: True
     """Returns whether a certain violation makes the rest of the run unnecessary, apart from its final reads."""
     keeps_faults: bool = False
-    """Whether to look before each heal, and to take every violation as certain, because the user wants to see it."""
+    """Whether to check before each heal and treat every violation as certain, so that the user can inspect it."""
 
 
 class FailFastMonitor:
-    """The violations of one run so far. Until `watch` is called, it finds none."""
+    """A monitor that checks a run while it executes. It is inactive until `watch` is called."""
 
     def __init__(self, timeline: Timeline, evidence: Callable[[], Evidence]) -> None:
         self._timeline = timeline
@@ -55,9 +55,9 @@ class FailFastMonitor:
         self._announced: list[CheckResult] = []
         self._wanted: CheckResult | None = None
         self.open_round: Callable[[], RoundEnded] | None = None
-        """Returns the record with which the present round would end now. A violation's name depends on its round."""
+        """Returns a provisional end record for the current round, on which a failure signature depends."""
         self.violations: list[CheckResult] = []
-        """The violations at the last look, the worst first."""
+        """The violations found by the last check, the worst first."""
         self.certain: list[CheckResult] = []
         """The violations that no later event can refute."""
 
@@ -65,18 +65,18 @@ class FailFastMonitor:
         self._policy = policy
 
     def stop(self) -> None:
-        """Wait for a look that is under way, and find nothing from now on."""
+        """Wait for a check in progress, and disable further checks."""
         with self._lock:
             self._policy = FailFastPolicy()
             self._wanted = None
 
     @property
     def has_failed(self) -> bool:
-        """Whether the last look has found a violation that decides the run."""
+        """Whether the last check found a violation that decides the verdict."""
         return any(map(self._policy.decides, self.certain))
 
     def raise_if_wanted(self) -> None:
-        """In the test's thread, raise FailFastError once if a look has found a violation that stops the run."""
+        """In the test's thread, raise FailFastError once if a check has found a violation that stops the run."""
         wanted = self._wanted
         if wanted and threading.get_ident() == self._test_thread:
             self.stop()
@@ -115,7 +115,7 @@ class FailFastMonitor:
             self._clean_until_s = since_s
         self.violations = [result for result in found if not result.is_secondary] or found[:1]
         self.certain = [result for result in self.violations if policy.keeps_faults or is_certain(result, evidence)]
-        # On busy cores a look mostly waits for its turn, which costs nothing. In the simulator it takes no time.
+        # Count CPU time, because on a busy machine a check mostly waits for a core. It takes no simulated time.
         spent_s = min(time.thread_time() - cpu_s, self._timeline.clock() - since_s)
         self._due_s = since_s + min(spent_s / CPU_SHARE, max(LONG_PAUSE_S, spent_s / MAX_CPU_SHARE))
         if was_clean and found and not self.certain:  # Most new violations are certain a moment later.
@@ -134,7 +134,7 @@ class FailFastMonitor:
 
 def _repeats(result: CheckResult, earlier: CheckResult) -> bool:
     """Return whether a violation adds nothing to one that was announced."""
-    # Later reads may rename a proof, and the violations after it are likely to be its consequences.
+    # Later reads may reclassify an INVALID result, and the violations after it are probably its consequences.
     if earlier.verdict is Verdict.INVALID or str(result.signature) == str(earlier.signature):
         return True
     # An outage of reads is renamed once the writes have missed their deadline too.

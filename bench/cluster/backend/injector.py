@@ -41,12 +41,12 @@ from faults.links import CLIENT, Link
 from faults.phrases import counted, listed
 
 MAX_CALLS_SHOWN = 12
-"""The kinds of file syscalls that the message of a missed trigger lists. More would not fit a line."""
+"""The maximum number of file syscall patterns in the message of a missed trigger. More would not fit a line."""
 
 F = TypeVar("F", bound=Fault)
 Resolve = Callable[[str], str]
 OnError = Callable[[BaseException], bool]
-"""Returns whether the faults stay active, although this exception ends their blocks."""
+"""Returns whether to leave faults active when this exception exits a `with` block."""
 
 
 @dataclass(eq=False)
@@ -59,7 +59,7 @@ class Injection:
     """The nodes or links on which it has not ended yet."""
     handle: Handle
     by_command: bool = False
-    """Whether no ``with`` block ends it."""
+    """Whether the fault lasts until `heal`, instead of until the end of a ``with`` block."""
 
 
 class Injector:
@@ -87,9 +87,9 @@ class Injector:
         return name if is_outside else self._backend.resolve(name)
 
     def name_followers(self, names: Collection[str], key: str = "") -> tuple[str, ...]:
-        """Return the names with each "follower" as a node that no other name means. Raises NoSuchNodeError.
+        """Replace each "follower" with a node that is not otherwise named. Raises NoSuchNodeError.
 
-        A "follower" that cannot coincide with another name stays a role.
+        A single "follower" stays unresolved if it cannot collide with another name.
         """
         wanted = list(names).count("follower")
         named = set(names).intersection(self._backend.nodes)
@@ -170,7 +170,7 @@ class Injector:
                     self._backend.wait_until(partial(_has_hit, injection), f"{fault.phrase} {fault.on}", wait_s)
 
     def begin(self, fault: AnyFault, *, must_hit: bool = True) -> tuple[Target, ...]:
-        """Inject a fault until `heal`, and return its targets. There it replaces earlier such faults of its class.
+        """Inject a fault until `heal`, and return its targets. On them, it replaces an earlier `begin` of its class.
 
         Without `must_hit`, the fault counts no hits, so that it cannot miss.
         """
@@ -184,7 +184,7 @@ class Injector:
         return injection.targets
 
     def adopt(self, fault: Kill | Shutdown | Pause, since_s: float) -> None:
-        """Keep a fault that the user has begun without the bench active until `heal`."""
+        """Track a fault that the user injected outside the bench, so that `heal` ends it."""
         number = next(self._numbers)
         nodes = tuple(fault.named())
         faults = self._backend.processes.faults
@@ -197,7 +197,7 @@ class Injector:
         """End the selected faults on these nodes and links, even those of open ``with`` blocks."""
         self.keep_on_failure.run_deferred()
         self._validate(targets)
-        # Stopped nodes start last, so that they meet none of the other faults.
+        # Restart stopped nodes last, after all other faults have ended.
         for injection in sorted(self._injections, key=lambda injection: isinstance(injection.fault, Stop)):
             if selects(injection.fault):
                 self._end(injection, targets)
@@ -381,7 +381,7 @@ class Injector:
                 raise ValueError(f"there is no link {link}; a link leads from one of {endpoints} to another")
 
     def _check_endpoints(self, fault: Fault, targets: Collection[Target]) -> None:
-        """Raise UserError if a fault of nodes names an endpoint that cannot have it."""
+        """Raise UserError if a node fault targets an endpoint that does not support it."""
         for target in targets:
             if target == CLIENT:
                 problem = "it has links, but no process of its own; start the program with cluster.spawn"

@@ -32,7 +32,7 @@ from faults.links import CLIENT
 T = TypeVar("T")
 
 RETRY_RATE = Rate(0.2)
-"""The pace at which `requesting` repeats a request that has not succeeded."""
+"""The rate at which `requesting` retries a request."""
 
 
 @runtime_checkable
@@ -97,7 +97,7 @@ class Monitor(Protocol):
 
 @dataclass(frozen=True, eq=False)
 class Watch:
-    """A wait for an event of the kind of `trigger`. `accepts` must be fast, and `fire` gets the event's node."""
+    """A callback for an event of the kind of `trigger`. `accepts` must be fast; `fire` gets the event's node."""
 
     trigger: Trigger
     accepts: Callable[[str, FileSyscall | str], bool]
@@ -124,7 +124,7 @@ def new_history_and_timeline(recorder: Recorder | None, clock: Callable[[], floa
 
 
 class DeadlineClock:
-    """The clock of all deadlines. `read` returns a backend's `now_s`, and the seconds of stalls to subtract from it."""
+    """The clock for deadlines. `read` returns a backend's `now_s`, and the total seconds of machine stalls."""
 
     def __init__(self, read: Callable[[], tuple[float, float]]) -> None:
         self._read = read
@@ -143,21 +143,21 @@ class DeadlineClock:
 
 
 class Stacks:
-    """The dumps of the nodes' stacks. Simulated nodes have none."""
+    """Stack dumps of the nodes. Simulated nodes have none."""
 
     def dump(self, dump_reason: DumpReason, nodes: Sequence[str] = ()) -> list[StacksDumped]:
-        """Record the stacks of those of `nodes` (default: all) that run. A run has only one dump for HEALTH."""
+        """Dump the stacks of the running nodes among `nodes` (default: all). HEALTH is dumped once per run."""
         return []
 
 
 class DeferredStart:
-    """A first start that is left to the test, in place of `Backend.start_all`."""
+    """A bootstrap in which the test starts the nodes, instead of `Backend.start_all`."""
 
     def __init__(self, backend: "Backend") -> None:
         self._backend = backend
 
     def begin(self) -> None:
-        """Prepare an open cluster for that test."""
+        """Prepare an open cluster for the test to start its nodes."""
         self._backend.state.is_forming = True
 
     def finish(self) -> None:
@@ -191,15 +191,15 @@ class Backend(abc.ABC):
     """The role of each node, if nodes differ."""
     max_value_bytes: int | None = None
     forgets_after_s: float | None = None
-    """The time after which a node has given up a silent peer, if the system config states it."""
+    """The time after which a node drops an unresponsive peer, if the system config states it."""
     kept_entries = 0
-    """The log entries that a node keeps behind its snapshot, if the system config states them."""
+    """The number of log entries that a node retains before its snapshot, if the system config states it."""
     diagnoses = False
     """Whether a recovery phase that stalls waits longer and restarts all nodes, to find out what ends the outage."""
     stacks = Stacks()
 
     def __init__(self, state: ClusterState, mechanisms: Mechanisms, clock: DeadlineClock | None = None) -> None:
-        """Combine finished parts. Only a backend whose machine can stall needs a `clock`."""
+        """Assemble the backend from its parts. `clock` is needed only if the machine can stall."""
         self.state = state
         self.plan = state.plan
         self.nodes = state.plan.nodes
@@ -253,7 +253,7 @@ class Backend(abc.ABC):
         return self.timeline.clock()
 
     def deadline_s(self, timeout_s: float) -> float:
-        """Return the `awake_s` at the end of a wait that begins now, or once nodes and links had time to return."""
+        """Return the deadline in `awake_s` for a wait that starts now, or once nodes and links should be back up."""
         return self.clock.awake_s + timeout_s
 
     @abc.abstractmethod
@@ -266,7 +266,7 @@ class Backend(abc.ABC):
 
     @abc.abstractmethod
     def repeating(self, interval_s: float, action: Callable[[], None]) -> AbstractContextManager[None]:
-        """Call `action` in the background at this interval, until the block ends. An error of it is raised by then."""
+        """Call `action` periodically in the background. Its exceptions are re-raised by the end of the block."""
 
     # Starting and stopping
 
@@ -325,7 +325,7 @@ class Backend(abc.ABC):
         return leader_among(self.statuses(key).values())
 
     def poll_views(self) -> ViewsPolled:
-        """Return the present views, and record them if they have changed."""
+        """Return the members and the leader that each node reports, and record them if they have changed."""
         since_s = self.now_s
         return self.views.note(self.statuses().values(), since_s)
 
@@ -360,7 +360,7 @@ class Backend(abc.ABC):
 
     @abc.abstractmethod
     def poll_statuses(self, *, at_once: bool = False) -> None:
-        """Record the nodes' statuses and digests. Without `at_once`, a backend that does so by itself does nothing."""
+        """Record the nodes' statuses and digests. A backend that polls in the background acts only with `at_once`."""
 
     # Clients
 

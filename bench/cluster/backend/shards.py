@@ -1,4 +1,4 @@
-"""The shards of a system. A system config reports only the leader of a key, so the bench finds them by sampling."""
+"""Shard discovery. A system config reports only the leader of a given key, so the bench samples keys."""
 
 import contextlib
 from collections.abc import Iterable
@@ -10,7 +10,7 @@ from bench.core.timeline import Record, ShardsFound, select
 from bench.core.workload import Workload
 
 SAMPLE = tuple(f"probe-{number}" for number in range(64))
-"""Enough keys that each of nine equal shards has one, except once in two hundred."""
+"""Enough keys to cover nine equal shards with a probability of 99.5%."""
 
 
 def find_shards(backend: Backend) -> None:

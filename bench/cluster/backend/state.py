@@ -18,12 +18,12 @@ class Lifecycle(Enum):
 
     NEW = auto()
     STARTING = auto()
-    """It is open, and its nodes have not yet been ready for faults."""
+    """Open, but not yet ready for faults."""
     READY = auto()
     STOPPED = auto()
-    """It was ready, and is closing or closed."""
+    """Closing or closed, after it was ready."""
     ABORTED = auto()
-    """It was never ready, and is closing or closed."""
+    """Closing or closed, without ever having been ready."""
 
     @property
     def has_been_ready(self) -> bool:

@@ -1,4 +1,4 @@
-"""The nodes' views as evidence. `bench.core.analysis.views` compares them."""
+"""The log of views: the members and the leader that each node reports. `bench.core.analysis.views` compares them."""
 
 import threading
 from collections.abc import Iterable

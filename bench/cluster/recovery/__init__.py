@@ -1,11 +1,11 @@
-"""The recovery phase of every run, which heals all faults and makes each member show that it serves the right data.
+"""The recovery phase, which ends every run: heal all faults, and verify that each member serves the right data.
 
-* `phase`: its steps. On request, it also finds out what ends a stall.
-* `checklist`: the table of what each member must show, and the check of that table.
-* `attempt`: the requests for the open rows of that table.
-* `convergence`: the wait until all members have caught up and agree.
-* `probes`: the writes that a wait sends meanwhile, and the nodes that may get them.
-* `service_probes`: the requests by which the bench measures an outage before the recovery phase.
+* `phase`: the steps of the phase, and the optional diagnosis of a stalled cluster.
+* `checklist`: the table of recovery checks, and the verdict on it.
+* `attempt`: sends the requests for the checks that have not passed yet.
+* `convergence`: waits until all members have caught up and agree.
+* `probes`: writes that make an idle cluster progress during a wait.
+* `service_probes`: requests that measure an outage before the recovery phase.
 
 docs/reference/results.md describes the recovery phase for users.
 """

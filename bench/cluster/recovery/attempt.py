@@ -35,7 +35,7 @@ from faults.nodes import NodeState
 from faults.phrases import listed
 
 POLL_S = 0.05
-"""The pause between two rounds of status requests. Shorter ones would take CPU from the recovering nodes."""
+"""The status poll interval. A shorter one would take CPU from the recovering nodes."""
 REJOIN_INTERVAL_S = 1.0
 """Interval between requests to correct a member's address."""
 MAX_READERS = 8
@@ -77,9 +77,9 @@ class RecoveryAttempt:
         self._timeout_s += agreement_s(backend.evidence(), began)
         self._deadline_s = backend.deadline_s(self._timeout_s)
         self._progress: set[object] = set()
-        """The reads that were served, and the rows that were met. Each new one extends the deadline."""
+        """The reads served and the checks passed so far. Each new one extends the deadline."""
         self._have_served_all: set[str] = set()
-        """Nodes whose further reads are no progress. Each probe adds a read, so a flapping node would never stall."""
+        """Nodes whose reads no longer count as progress. Otherwise a flapping node would never time out."""
         self._readers: dict[str, int] = defaultdict(lambda: next(backend.client_numbers))
         """The client that follows a log or queue on each node. A subscription may deliver only at its second poll."""
         self._started: set[str] = set()
@@ -88,13 +88,13 @@ class RecoveryAttempt:
         self._rotation = itertools.count()
         self._convergence = Convergence(backend, self._new_probes())
         self._idle_probes = self._new_probes()
-        """The probes for rows that have no requests of their own. They are due once nothing has progressed."""
+        """Probes for checks that send no requests of their own. They are sent only while there is no progress."""
 
     def _new_probes(self) -> Probes:
         return Probes(self._backend, None if "workload" in self._began.lacks else self._workload)
 
     def run(self) -> float:
-        """Work off the open rows, and return the time at which there were none. Raises StallError."""
+        """Send requests until no check is open, and return that time. Raises StallError."""
         backend = self._backend
         has_checked_state = False
         earlier_progress = 0
@@ -124,7 +124,7 @@ class RecoveryAttempt:
             self._work_off(rows, table)
 
     def read_what_is_served(self) -> None:
-        """Send every node its open reads, and accept that some or all of them fail."""
+        """Send each node its remaining final reads, and tolerate failures."""
         has_converged(self._backend)
         table = self._table()
         if self._workload.reads_consume and self._began.precedes_restart:
@@ -135,7 +135,7 @@ class RecoveryAttempt:
         return RecoveryChecklist(self._backend.evidence(), self._began, self._workload)
 
     def _work_off(self, rows: Sequence[ChecklistRow], table: RecoveryChecklist) -> None:
-        """Take one step. A write comes first, because its place in a log or a queue shows where the reads end."""
+        """Send the next requests. Writes go first: their position in a log or queue marks where the reads end."""
         writers = [
             row.subject for row in rows if row.check is RecoveryCheck.WRITE and row.subject in (CLUSTER, *table.servers)
         ]
@@ -161,7 +161,7 @@ class RecoveryAttempt:
             self._probe_while_open(rows)
 
     def _probe_while_open(self, rows: Sequence[ChecklistRow]) -> None:
-        """Write until one of the rows changes, such as that of an evicted member. These writes are no progress."""
+        """Write until a row changes, as when an evicted member rejoins. The writes do not extend the deadline."""
         backend = self._backend
         probes = self._idle_probes
         while set(rows) <= set(self._table().service_rows):
@@ -190,7 +190,7 @@ class RecoveryAttempt:
         return self._stall(summarize(rows), nodes)
 
     def _stall_of_views(self) -> StallError | None:
-        """Return the stall that says how the views differ, unless they agree."""
+        """Return a StallError that describes how the views differ, or None if they agree."""
         backend = self._backend
         found = differing_views(backend)
         if not found:
@@ -200,7 +200,7 @@ class RecoveryAttempt:
         return StallError(Stall(backend.now_s, views.summary(found), nodes, details, is_about_views=True))
 
     def _stall(self, reason: str, nodes: Sequence[str] = ()) -> StallError:
-        """Return a stall with the current statuses. Those of `nodes` come first, because a terminal shows few."""
+        """Return a StallError with the current statuses. `nodes` come first, because the output may be truncated."""
         self._backend.poll_statuses(at_once=True)
         statuses = self._backend.statuses().items()
         telling = {node: status for node, status in statuses if status is None or status.role != UNKNOWN_ROLE}
@@ -233,7 +233,7 @@ class RecoveryAttempt:
         backend.poll_statuses(at_once=True)
 
     def _postpone_probes(self) -> None:
-        """Let the members converge by themselves at first. A traced node must do so, so it gets only late probes."""
+        """Delay the probes, so that members can converge unaided. Traced nodes must, so their delay is longer."""
         backend = self._backend
         if backend.supports("traces"):
             last_deadline_s = self._deadline_s - backend.plan.settings.deadline_s
@@ -306,7 +306,7 @@ class RecoveryAttempt:
         return self._run([until_done(request, lambda: False) for request in requests], nodes) > 0
 
     def _write_on_bare_majority(self, followers: Sequence[str], table: RecoveryChecklist) -> None:
-        """Pause all voters but the leader and as few of these followers as a majority takes, and write."""
+        """Write with only a bare majority running: the leader and, preferably, these followers. Pause the rest."""
         backend = self._backend
         leader = table.membership.leader
         assert leader is not None
@@ -338,7 +338,7 @@ class RecoveryAttempt:
     def _consume(self, subjects: Sequence[str], table: RecoveryChecklist) -> None:
         """Read on one node at a time, and give each member a new write to return.
 
-        A read without a response may have consumed anything, and so excuses a loss. A node that serves goes first.
+        A read without a response may have consumed anything, which would mask a loss. So prefer nodes that are serving.
         """
         if CLUSTER not in subjects or not self._serving:  # Another consumer may hold messages.
             self._backend.disconnect_clients()
@@ -357,7 +357,7 @@ class RecoveryAttempt:
         while reads := self._table().unread(node):
             self._read({node: reads})
             if node not in self._serving or self._backend.clock.awake_s >= self._deadline_s:
-                # Another node takes that write, so that it does not count as lost. That is no progress.
+                # Consume the write on another node, so that it does not count as lost. This is not progress.
                 if others := self._serving - {node}:
                     self._read({min(others): reads})
                 self._progress = progress
@@ -392,7 +392,7 @@ class RecoveryAttempt:
             self._run([read_until_refused(node) for node in nodes], nodes)
 
     def _follow(self, node: str, request: Request | None, next_read: NextRead) -> None:
-        """Read on until the node has no more, refuses, or has only repeated itself for a whole timeout."""
+        """Keep reading until the node has no more data, refuses, or returns nothing new for a whole timeout."""
         backend = self._backend
         until_s = backend.clock.awake_s + self._timeout_s
         while request is not None and backend.clock.awake_s < until_s:

@@ -1,9 +1,9 @@
-"""The table of recovery checks: what a run must show to earn VALID. A pure function of the evidence.
+"""The table of recovery checks that a run must pass to be VALID. A pure function of the evidence.
 
-Since the last fault, each member of the membership must be running, take part in a new write, and serve every
+Since the last fault, each member must be running, take part in a new write, and serve every
 acknowledged object. All members must list each other, and name one leader. After rounds, all of that follows a restart
 of all nodes. Every client function must have succeeded once, and every round of the case must have been run. The
-recovery phase works off the open rows, and `recovery_checks_pass` checks them afterwards.
+recovery phase sends requests until no row is open, and `recovery_checks_pass` checks them afterwards.
 """
 
 import bisect
@@ -35,11 +35,11 @@ from faults.phrases import counted, listed
 CHECK = "recovery_checks_pass"
 CLUSTER = "the cluster"
 RESTART_OF_ALL = ("kill", "restart", "full_restart")
-"""The capabilities without which the bench never kills and restarts all nodes by itself."""
+"""The capabilities required to kill and restart the whole cluster."""
 OWN_ERRORS_OF_A_BROKEN_FUNCTION = 3
-"""Errors that no other function gets, on nodes that were in service. One or two may be chance."""
+"""A function is broken after this many errors unique to it, on nodes in service. One or two may be chance."""
 FAILURES_OF_A_BROKEN_FUNCTION = 20
-"""A state machine often has a reason to refuse, as in a race of compare-and-sets."""
+"""A higher threshold for other failures, which are often legitimate, as when compare-and-sets race."""
 AGREEMENT_S = 3.0
 """Several periods of a typical failure detector. A low timeout scale does not shorten it, or it could hide a flap."""
 NEARBY_S = 1.0
@@ -62,7 +62,7 @@ class CheckState(StrEnum):
     REFUSED = "refused"
     INCONCLUSIVE = "inconclusive"
     SKIPPED = "skipped"
-    """This system or this kind of run cannot show it."""
+    """The check does not apply to this system or this kind of run."""
 
 
 class ChecklistRow(NamedTuple):
@@ -91,7 +91,7 @@ REPORT_IT = "the recovery phase should have done that, so please report this bug
 
 
 class RecoveryChecklist:
-    """The recovery checks that `began`, as of the end of the evidence."""
+    """The checks of the recovery phase `began`, evaluated on the evidence so far."""
 
     def __init__(self, evidence: Evidence, began: RecoveryBegan, workload: Workload) -> None:
         self._evidence = evidence
@@ -131,7 +131,7 @@ class RecoveryChecklist:
 
     @cached_property
     def service_rows(self) -> list[ChecklistRow]:
-        """The rows that requests and waits can work off."""
+        """The rows that further requests or waiting can satisfy."""
         members = self.membership.members
         return [
             *(ChecklistRow(node, RecoveryCheck.RUNNING, *self._running(node)) for node in members),
@@ -158,7 +158,7 @@ class RecoveryChecklist:
         return self._unread[nodes]
 
     def unread_by_cluster(self) -> Sequence[Request]:
-        """Return the reads that no node has served yet. One must be fresh, which a read of a replica is not."""
+        """Return the reads that no node has served yet. At least one of the final reads must be linearizable."""
         unread = self.unread(*self.servers)
         has_fresh = any(op.ok and op.request.access is Access.LINEARIZABLE_READ for op in self._reads)
         if unread or has_fresh or self._workload.read is None:
@@ -171,7 +171,7 @@ class RecoveryChecklist:
         own = [op for op in self._writes if op.node == node]
         return not own or (not any(op.ok for op in own) and self._must_serve(own[-1]))
 
-    # The rows of the cluster
+    # Cluster checks
 
     def _cluster_write(self) -> Result:
         if why := self._why_no_write():
@@ -198,7 +198,7 @@ class RecoveryChecklist:
         return CheckState.MET, "some node served each read"
 
     def _views(self, part: str, compare: Callable[[ViewsPolled, Sequence[str]], Iterable[Disagreement]]) -> Result:
-        """Return whether the members' views have agreed for long enough. `part` is a capability, and their field."""
+        """Check that the members' views have agreed for long enough on `part`: "leader" or "members"."""
         evidence = self._evidence
         if part in self._began.lacks:
             return CheckState.SKIPPED, f"the system config has no `{part}`"
@@ -241,7 +241,7 @@ class RecoveryChecklist:
             return f"the workload {self._workload.name} has no final reads"
         return ""
 
-    # The rows of a member
+    # Member checks
 
     def _running(self, node: str) -> Result:
         leader = self.membership.leader
@@ -387,11 +387,11 @@ def _unserved(unread: Sequence[Request], sent: Sequence[Operation]) -> Result:
     return CheckState.REFUSED, f"did not serve {reads} ({last.reason or 'its responses stayed incomplete'})"
 
 
-# The rows of the whole run
+# Checks on the whole run
 
 
 def _function_rows(evidence: Evidence, membership: Membership) -> Iterator[ChecklistRow]:
-    """Yield a row for each client function that was called. One that is broken would switch its checks off."""
+    """Yield a row per client function called. A broken function would silently disable the checks that use it."""
     calls: dict[str, list[Operation]] = defaultdict(list)
     for op in evidence.history:
         if op.request.access is not Access.ADMIN:
@@ -445,7 +445,7 @@ def _is_broken(failures: Sequence[Operation], evidence: Evidence) -> bool:
 
 
 def _cause_of_early_end(evidence: Evidence) -> str:
-    """Return the failure that has decided the run, so that the bench has skipped the rest on purpose, or ""."""
+    """Return the failure that made the bench skip the rest of the run, or ""."""
     for stopped in evidence.records(timeline.RoundsStopped):
         if stopped.cause is timeline.StopCause.ERROR:
             return "the error of a round"
@@ -473,7 +473,7 @@ def _round_rows(evidence: Evidence) -> Iterator[ChecklistRow]:
             yield ChecklistRow(CLUSTER, RecoveryCheck.ROUNDS, CheckState.MET, counted(executed, "round"))
 
 
-# The check
+# The verdict
 
 
 def finished_recovery(evidence: Evidence) -> tuple[RecoveryBegan, RecoveryFinished] | None:
@@ -502,7 +502,7 @@ def _sent_for_rows(began: RecoveryBegan, evidence: Evidence) -> Iterator[Operati
 
 
 def _users_workload(began: RecoveryBegan, evidence: Evidence) -> Workload:
-    """Return a stand-in for the user's workload, which is code.
+    """Return a stand-in for a user-defined workload, whose code is not part of the evidence.
 
     Its final reads are those that the recovery phase has sent.
     """
@@ -512,10 +512,10 @@ def _users_workload(began: RecoveryBegan, evidence: Evidence) -> Workload:
 
 
 def recovery_checks_pass(evidence: Evidence) -> list[CheckResult]:
-    """Check that every member has shown all that it must since the last fault.
+    """Check that every member has passed its recovery checks since the last fault.
 
-    A row that was tried and refused is an OUTAGE, and one that was inconclusive is an ERROR. Each row that the run
-    cannot show is listed as skipped. A run without a recovery phase has no table, and its outcome is not VALID.
+    A refused check is an OUTAGE, and an inconclusive one is an ERROR. Checks that do not apply are listed as skipped. A
+    run without a recovery phase has no results here, and is never VALID.
     """
     rows = recovery_checks(evidence)
     if not rows:
@@ -564,7 +564,7 @@ def _shows_service(row: ChecklistRow) -> bool:
 
 
 def summarize(rows: Sequence[ChecklistRow]) -> str:
-    """Return the first row as a sentence, whose subject includes those of the rows that say the same."""
+    """Return the first row as a sentence that names the subjects of all rows with the same detail."""
     subjects = dict.fromkeys(row.subject for row in rows if row.detail == rows[0].detail)
     return f"{CLUSTER if CLUSTER in subjects else listed(list(subjects))} {rows[0].detail}"
 

@@ -1,4 +1,4 @@
-"""The conditions that all members have caught up with the leader, and that their views agree."""
+"""Convergence conditions: all members have caught up with the leader, and their views agree."""
 
 from collections.abc import Mapping
 from typing import NamedTuple
@@ -59,8 +59,9 @@ class _Goal(NamedTuple):
 class Convergence:
     """The condition `has_converged` for a wait, which sends `probes` to the leader and to the nodes that lag.
 
-    Some clusters are never level, because each entry carries the commit index of the one before. So it also suffices
-    that every member has applied the log that the leader had after a probe. That is no proof for later reads.
+    In some systems followers always lag, because only the next entry propagates a commit. So it also suffices that
+    every member has applied the log that the leader had after a probe. This weaker condition is not recorded for
+    checking later reads.
     """
 
     def __init__(self, backend: Backend, probes: Probes) -> None:

@@ -35,7 +35,7 @@ from bench.workloads import default_workload
 from faults.kinds import DamagedFile, Kill
 
 LONGER = 3
-"""The second wait, as a multiple of the first. It tells a slow recovery from one that never comes."""
+"""The second wait, as a multiple of the first. It distinguishes a slow recovery from a permanent outage."""
 WRITE_RATE = Rate(0.05)
 """A refused write is repeated soon, so that the history shows when the service returned."""
 
@@ -44,9 +44,9 @@ class RecoveryMode(Enum):
     """The reaction of a recovery phase to a cluster that stalls."""
 
     FULL = auto()
-    """It waits longer and then restarts all nodes, to find out what ends the outage."""
+    """Wait longer and then restart all nodes, to find out what ends the outage."""
     QUICK = auto()
-    """It gives up, unless the system config may expect this outage."""
+    """Give up, unless the system config may expect this outage."""
 
 
 class RecoveryPhase:
@@ -119,7 +119,7 @@ class RecoveryPhase:
             injector.heal(nodes, lambda _: True)
 
     def _work_off(self, factor: int = 1) -> Stall | None:
-        """Work off the recovery checks, and return the stall if the cluster makes no progress for `factor` deadlines."""
+        """Run the recovery checks, and return the stall if the cluster makes no progress for `factor` deadlines."""
         backend = self._backend
         delays_s = sum(began.fault.delay_s for began in select(backend.timeline, FaultBegan))
         # Without reads of single keys, data counts as lost only once it has been missing for a while.
@@ -136,10 +136,7 @@ class RecoveryPhase:
         return None
 
     def _attempt(self, factor: int = 1) -> Stall | None:
-        """Work off the recovery checks.
-
-        After a stall, read: each further step can erase the evidence of a wrong value.
-        """
+        """Run the recovery checks. After a stall, read at once: later steps could erase evidence of a wrong value."""
         stall = self._work_off(factor)
         if stall:
             self._last_attempt.read_what_is_served()
@@ -176,7 +173,7 @@ class RecoveryPhase:
         return self._diagnose() if backend.diagnoses or may_be_expected else StallOutcome.GAVE_UP_WITHOUT_RESTART
 
     def _has_lost_data(self) -> bool:
-        """Return whether the final reads wait for data that is lost. Those of single keys accept any value."""
+        """Return whether the final reads are waiting for lost data. Single-key reads accept any value, so never do."""
         checks = () if self._workload.read else self._workload.final_checks
         return any(check(self._backend.evidence()).verdict is Verdict.INVALID for check in checks)
 

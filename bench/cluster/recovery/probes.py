@@ -1,6 +1,6 @@
-"""The writes that a wait sends while its state does not come.
+"""Probe writes, which a wait sends while its condition does not hold.
 
-The contract promises no progress to an idle cluster. A Raft leader that appends no entry after its election commits
+An idle cluster is not required to make progress. A Raft leader that appends no entry after its election commits
 those of earlier terms only with the next write. Other systems elect a leader, or update a follower, only on demand.
 """
 
@@ -18,11 +18,11 @@ from bench.core.timeline import Probed, Status, select
 from bench.core.workload import OpGenerator, Rate, Workload
 
 PROBES_PER_DEADLINE = 5
-"""The probes within the deadline of an outage. Most states come before the first one, so most waits write nothing."""
+"""The number of probes per liveness deadline. Most waits end before the first one, and so write nothing."""
 MIN_INTERVAL_S = 0.5
 """At a low timeout scale, more probes would slow down the nodes that start, and leave many keys to read."""
 MAX_REQUESTS = 20
-"""The limit for one probe of a user's workload, whose generator may yield other requests before a write."""
+"""The request limit per probe. A user-defined workload may yield other requests before a write."""
 POLL_S = 0.01
 
 
@@ -80,10 +80,10 @@ class Probes:
 
 
 def probe_targets(backend: Backend, nodes: Iterable[str], key: str = "") -> list[str]:
-    """Return those of the nodes to which the bench may send a request of its own, for this key if there are shards.
+    """Return the nodes among `nodes` that are safe to probe. In a sharded system, `key` selects the shard.
 
-    With asynchronous replicas, a primary that is cut off or replaced acknowledges a write and then loses it. A test
-    that sends it none must not fail.
+    With asynchronous replication, a partitioned or deposed primary acknowledges a write and then loses it. A probe sent
+    there would fail a test that avoids such writes.
     """
     running = [node for node in backend.nodes if backend.processes.is_running(node)]
     targets = [node for node in backend.with_clients(nodes) if node in running and not _is_cut_off(backend, node)]
@@ -101,7 +101,7 @@ def probe_targets(backend: Backend, nodes: Iterable[str], key: str = "") -> list
 
 
 def _most_followed(statuses: Collection[NodeStatus]) -> str | None:
-    """Return the leader, unless only the order of the nodes prefers it to another one."""
+    """Return the leader, or None if several nodes tie."""
     leader = leader_among(statuses)
     return leader.name if leader and leader is leader_among(reversed(list(statuses))) else None
 

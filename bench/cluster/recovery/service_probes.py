@@ -1,4 +1,4 @@
-"""The requests by which the bench measures an outage while a test runs.
+"""Probe requests that measure an outage while a test runs.
 
 A test's clients may be few, slow, or stuck in a long timeout, so their history alone does not show whether a healthy
 majority would have served. Once they have gone unserved for a while, the bench tries each node and each shard itself.
@@ -22,20 +22,20 @@ POLLS_PER_DEADLINE = 20
 POLLS_PER_PROBE = 2
 MIN_POLL_S = 0.1
 PROOF_DEADLINES = 1.5
-"""The deadlines after which the probes have proven an outage, even if they began late."""
+"""How long the probes need to prove an outage even if they start late, in liveness deadlines."""
 ANY_KEY = ""
 """Stands for the only shard of a system without shards."""
 
 
 def healthy_for_s(backend: Backend) -> float:
-    """Return the seconds for which the present healthy majority has had to serve, or 0 if there is none."""
+    """Return for how many seconds the current healthy majority has been required to serve, or 0 if there is none."""
     now_s = backend.now_s
     periods = service_periods(backend.evidence().until(now_s))
     return max((period.lasted_s for period in periods if period.until_s >= now_s), default=0.0)
 
 
 class ServiceProbes:
-    """The probes of one cluster, on which the test starts the background `clients`. Call `poll` every `poll_s`."""
+    """The service probes of one cluster. `clients` are the test's background clients. Call `poll` every `poll_s`."""
 
     def __init__(self, backend: Backend, workload: Workload, clients: Sequence[ClientGroup]) -> None:
         self._backend = backend
@@ -100,7 +100,7 @@ class ServiceProbes:
             backend.pass_time(backend.now_s + self.poll_s)
 
     def _waiting_since_s(self, access: Access, key: str) -> float:
-        """Return the time since which the test has gone without this service, or infinity if it does not want it."""
+        """Return since when the test's requests of this kind have gone unserved, or infinity if there are none."""
         since_s = min(self._wanted_s[access, key].values(), default=math.inf)
         if not any(group.keeps_sending(access) for group in self._clients):
             return since_s

@@ -2,7 +2,7 @@
 
 * `fault_round`: the decorator that declares a round.
 * `runner`: the loop that runs one round after the other, and heals the cluster in between.
-* `modifiers`: further events before, during or after any round.
+* `modifiers`: extra faults or load before, during or after any round.
 * `cluster` and `context`: the `Cluster` and the `RoundContext` that a round gets.
-* `load`: the clients that run through all rounds. `keys` chooses what they write.
+* `load`: the background workload. `keys` selects the keys that it writes.
 """

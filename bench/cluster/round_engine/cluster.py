@@ -20,9 +20,9 @@ from faults.links import peer_links
 T = TypeVar("T")
 
 ANNOUNCED_OUTAGE_S = 4.0
-"""The rest of a wait once a node has logged an expected outage. The state may still come with the next election."""
+"""How long to keep waiting after a node logs an expected outage. The next election may still end it."""
 LONG_WAIT_S = 3.0
-"""Most waits are shorter, and a check during those could spoil a race."""
+"""How long a wait lasts before checks run during it. Checks during shorter waits could hide a race."""
 
 
 class _Absence(NamedTuple):
@@ -33,9 +33,9 @@ class _Absence(NamedTuple):
 
 @converts_method_arguments
 class RoundCluster(Cluster):
-    """The nodes and faults of a started cluster, under the load of `clients`.
+    """A `Cluster` for rounds, with `clients` as its background workload.
 
-    A wait lasts long enough to prove an outage, unless a node announces one that is by design.
+    Its waits last long enough to prove an outage, unless a node logs an expected one.
     """
 
     def __init__(self, cluster: Cluster, clients: BackgroundClients) -> None:
@@ -90,14 +90,14 @@ class RoundCluster(Cluster):
         majorities = itertools.combinations(healthy, len(self.nodes) // 2 + 1)
         return any(faulty.isdisjoint(peer_links(nodes)) for nodes in majorities)
 
-    # A node that is away for as long as the round does not need it
+    # Keeping a node unavailable until the round needs it
 
     @contextmanager
     def absence(self, node: str, fault: AnyFault, longest_wait_s: float) -> Iterator[None]:
-        """Keep a node away with `fault` during the block, but only until the round needs that node.
+        """Keep a node unavailable with `fault` until the block ends or the round needs the node.
 
-        It does when the others have no majority, when it sends the node a request or gives it a fault, and when one of
-        its waits takes longer than `longest_wait_s`.
+        The round needs it when the other nodes lack a majority, when a request or a fault targets the node, or when a
+        wait takes longer than `longest_wait_s`.
         """
         with ExitStack() as injected:
             injected.enter_context(self.inject(fault))

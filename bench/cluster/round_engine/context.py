@@ -1,4 +1,4 @@
-"""`RoundContext`: what a round has beside the `Cluster`."""
+"""`RoundContext`: the helpers and per-round state that a round gets in addition to the `Cluster`."""
 
 import random
 import statistics
@@ -62,16 +62,16 @@ class CrashPoints:
     """The kinds of file syscalls, such as ``rename snap/*.tmp snap/*.snap``, at which a round can begin its fault."""
 
     chosen: str
-    """The point of this round, as a wildcard. The case stores it, and a replay begins with it set."""
+    """The syscall pattern chosen for this round. The case stores it, so that a replay uses the same one."""
     tried: Counter[str]
     """How often this search has begun the round's fault at each point."""
     seen: set[str] = field(default_factory=set)
-    """The points that this round has met."""
+    """The crash points observed during this round."""
 
 
 @dataclass
 class RoundStats:
-    """What earlier rounds have shown."""
+    """Measurements from earlier rounds."""
 
     failovers_s: list[float] = field(default_factory=list)
     crash_points: defaultdict[str, Counter[str]] = field(default_factory=lambda: defaultdict(Counter))
@@ -129,12 +129,12 @@ class RoundContext:
         return usual_election_s(self._cluster, self._stats.failovers_s)
 
     def observe(self, what: str, seen: bool = True) -> None:
-        """Record whether a part of the round's state was `seen` in a status, a file syscall or a response.
+        """Record whether `what`, one part of the round's precondition, was `seen`.
 
             context.observe("the old leader still claims to lead", cluster.leads(old))
 
-        The round continues either way. It meets its precondition only if it observes something, and everything was
-        seen. Omit `seen` after a wait that has shown the state.
+        The round continues either way. It meets its precondition only if it makes at least one observation, and all are
+        true. Omit `seen` after a wait that has established the fact.
         """
         self.observations[what] = seen and self.observations.get(what, True)
 
@@ -195,7 +195,7 @@ class RoundContext:
         at_once = ({other.fault for other in hit if other.since_s <= period.since_s < other.until_s} for period in hit)
         return max(map(len, at_once), default=0)
 
-    # The division of the nodes
+    # Leaders and majorities
 
     def choose_leader(self, among: Sequence[str] = ()) -> str:
         """Wait until one of these nodes (default: any) claims to lead, and return it.
@@ -264,8 +264,8 @@ class RoundContext:
     def wait_until_given_up(self, away: Collection[str], longer_s: float = 0) -> None:
         """Wait until `away` and the other nodes have dropped each other from their lists, and `longer_s` more.
 
-        If the system config has `forgets_after`, wait that long instead. This observes the state. It waits at most 75 s
-        for the lists, because some systems never drop a peer.
+        If the system config has `forgets_after`, wait that long instead. The result is recorded with `observe`. It
+        waits at most 75 s for the lists, because some systems never drop a peer.
         """
         cluster = self._cluster
         if forgets_after_s := cluster.backend.forgets_after_s:
@@ -312,8 +312,8 @@ class RoundContext:
     def let_lead(self, node: str) -> None:
         """Give the node the longest log of a majority, so that only it can win the election, and read.
 
-        This shows whatever the node has lost. If the statuses then name another leader, the round has not met its
-        precondition.
+        The reads expose any write that the node has lost. If the statuses then name another leader, the round has not
+        met its precondition.
         """
         cluster = self._cluster
         node = cluster.resolve(node)

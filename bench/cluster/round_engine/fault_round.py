@@ -23,7 +23,7 @@ T = TypeVar("T")
 Body = TypeVar("Body", bound=Callable[..., None])
 
 ROUNDS_ATTRIBUTE = "rounds"
-"""The attribute of a decorated function that has its variants."""
+"""The attribute in which a decorated function stores its variants."""
 LAZY_KINDS = (inspect.iscoroutinefunction, inspect.isgeneratorfunction, inspect.isasyncgenfunction)
 
 
@@ -83,13 +83,13 @@ def fault_round(
                 cluster.put("price", "12", among=cluster.others(old))
 
     Such a round meets its precondition if it completes and each kind of fault that it injects has hit. A function with
-    a parameter `context` also gets a `RoundContext`, and states with `observe` how its state shows. A wait that times
+    a parameter `context` also gets a `RoundContext`, and reports its precondition with `observe`. A wait that times
     out only ends the round, whereas a failed assertion makes the run FAILED.
 
     Args:
         needs: Its kinds of faults, which must hit, and other capabilities. Without them a search leaves it out.
         sources: The public bugs that it is modelled on, for the summary.
-        weight: Its share of a search. At 0 it runs only on request.
+        weight: Its relative frequency in a search. At 0 it runs only on request.
         nodes: The smallest cluster on which it makes sense.
         place: "first" if it needs nodes that have never restarted, "last" if it may harm the cluster for good.
             With "start", no node has run yet, and the round calls `Cluster.start`.
@@ -199,7 +199,7 @@ def _call(body: Callable[..., None], cluster: Cluster, context: RoundContext) ->
     if "context" in inspect.signature(body).parameters:
         body(cluster, context=context)
         return
-    # The body of a test cannot say what it is about. So all its faults must hit, and its waits are its observation.
+    # A plain test declares no precondition, so require that it completes and that all its faults hit.
     first_record = len(cluster.timeline)
     body(cluster)
     faults = [record.fault for record in cluster.timeline[first_record:] if isinstance(record, FaultBegan | FaultArmed)]

@@ -1,7 +1,7 @@
-"""The keys that the load of rounds writes, chosen so that the loss of almost any write shows.
+"""Key selection for the background workload, designed to expose almost any lost write.
 
-A blind overwrite would hide the loss of the write before it, and a new key for each write would make the final reads
-too many. So the writers share a small pool of keys, take the one that has waited longest, and verify its last write as
+A blind overwrite would hide the loss of the write before it, and a new key for each write would need too many final
+reads. So the writers share a small pool of keys, take the least recently written one, and verify its last write as
 they replace it: by a condition if the system has compare-and-set, and otherwise by a read.
 
 A key is *retired*, and left to the final reads, wherever a write is most at risk: at its first failure, and if it was a
@@ -21,9 +21,9 @@ from bench.core.timeline import FaultBegan, FaultEnded, Record
 from bench.core.workload import OpGenerator, Workload
 
 POOL_SIZE = 24
-"""The keys that wait for their next write. More would make each wait longer, and add to the final reads."""
+"""The number of keys in rotation. A larger pool would verify each write later, and need more final reads."""
 CONDITIONAL_SHARE = 0.75
-"""The share of the keys whose writes have a condition. The others keep the system's plain write in use."""
+"""The fraction of keys written with compare-and-set. The rest exercise plain writes."""
 DELETE_SHARE = 0.02
 """The share of deletions. Each retires its key, and so adds a final read."""
 LARGE_SHARE = 0.1
@@ -39,7 +39,7 @@ class _Key:
 
 
 class Keys:
-    """The keys of one case's load, and the generators that write them. A large value has `large_bytes`."""
+    """The key pool of the background workload, and its write generators. A large value has `large_bytes` bytes."""
 
     def __init__(self, backend: Backend, workload: Workload, rng: random.Random, large_bytes: int) -> None:
         self._backend = backend
@@ -79,7 +79,7 @@ class Keys:
 
     @contextlib.contextmanager
     def at_rest(self, since_s: float) -> Iterator[list[str]]:
-        """Yield the pool's keys and those retired since then, the newest first. No writer takes one meanwhile."""
+        """Withhold the pooled keys from writers, and yield them and those retired since `since_s`, newest first."""
         held = []
         for pool in list(self._pools.values()):
             with contextlib.suppress(IndexError):

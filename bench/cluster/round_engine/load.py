@@ -1,4 +1,4 @@
-"""The clients that run through all rounds of a case.
+"""The background workload, which runs through all rounds of a case.
 
 Each node has a fast writer and fast readers. Their timeout follows the latency, so that they notice a change at once.
 A slow writer, reader and client of the workload have the full timeout, so that their requests outlast a short fault.
@@ -21,9 +21,9 @@ from bench.core.workload import FULL_SPEED, ClientGenerator, OpGenerator, Rate, 
 from faults.arguments import converts_method_arguments
 
 WRITES_PER_S = 40
-"""About the rate of all fast writers together. Every write lengthens the checks, and the nodes share a few cores."""
+"""The approximate total rate of the fast writers. Every write slows the checks, and the nodes share a few cores."""
 READS_PER_S = 160
-"""The most for all fast readers together. A stale read is possible only briefly, so they outnumber the writers."""
+"""The maximum total rate of the fast readers. It is high because the window for a stale read is short."""
 READERS = 2
 """The fast readers of each node. Their reads overlap when it is slow, and many systems merge overlapping reads."""
 SLOW_RATE = Rate(0.6, retry_s=2.5)
@@ -40,16 +40,16 @@ LATENCY_SAMPLE = 100
 """The number of recent writes that give the median latency: those of the last few seconds."""
 COMPARED_IN_BATCH = 40
 COMPARED_ONE_BY_ONE = 8
-"""The keys by which replicas are compared after a round, with and without a read of several keys."""
+"""The number of keys compared between replicas after a round, with and without multi-key reads."""
 RECENT_READS = 16
 OLDER_READS = 4
-"""The keys of this round, and of earlier ones, that `review` samples. The recovery phase reads all."""
+"""The number of keys that `review` samples from this round and from earlier ones. The recovery phase reads all."""
 GUESSED_INTERVAL = 200
-"""The writes between two compactions, if the system config does not state them. Too few make a round miss."""
+"""The assumed number of writes per compaction, if the system config states none. Too low a guess triggers none."""
 LONG_INTERVAL = 1000
 """Beyond this many writes, a compaction takes too long unless the system can batch those of many clients."""
 MAX_COMPACTION_S = 30.0
-"""The round then goes on, and records how many writes were missing."""
+"""The time limit of `Load.compact`. The round then continues, and records how many writes were missing."""
 
 
 @converts_method_arguments
@@ -97,7 +97,7 @@ class Load:
     def read_on(self, nodes: Collection[str]) -> None:
         """Read the newest write on each of the nodes that is running, and wait for the responses.
 
-        Some of the writes that this round has put at risk follow in the background.
+        The background readers also read a sample of the writes that this round has put at risk.
         """
         self._clients.review(self._since_s)
         self._clients.read_newest(map(self._cluster.resolve, nodes))
@@ -142,7 +142,7 @@ class Load:
 
     @contextlib.contextmanager
     def flooded(self, writers: int, value_bytes: int = 0, on: Collection[str] = ()) -> Iterator[None]:
-        """Run more writers at full speed during the block, `on` these nodes or else on that of the last write."""
+        """Add full-speed writers during the block, `on` these nodes (default: the one that served the last write)."""
         nodes = list(map(self._cluster.resolve, on)) or [self._cluster.history.writes[-1].node]
         group = self._clients.start([self._clients.writer(value_bytes) for _ in range(writers)], nodes, FLOOD_RATE)
         try:
@@ -334,10 +334,11 @@ class BackgroundClients:
                 self._backend.call(self._reader, node, self._workload.read(self._keys.newest))
 
     def compare_replicas(self, since_s: float, requests: int = 1) -> None:
-        """Record each node's digest, and read keys that were written since then from its own copy.
+        """Record each node's digest, and read keys written since `since_s` from its local replica.
 
-        The newest key comes first. A node that has it and lacks an older write has skipped that, and is not just late.
-        `requests` limits the reads of several keys on each node. Without such reads, each stands for a few single ones.
+        The newest key comes first: a node that has it but lacks an older write has lost that write, and is not just
+        lagging. `requests` limits the multi-key reads per node. Without multi-key reads, each is replaced by a few
+        single-key reads.
         """
         backend = self._backend
         backend.poll_statuses(at_once=True)
@@ -377,10 +378,10 @@ class BackgroundClients:
         return self._keys.writer(value_bytes) if self._workload.write else self.workload_client()
 
     def _reader_on(self, node: str) -> ClientGenerator:
-        """Yield reads of the newest write, and after each that succeeds one of the keys to review."""
+        """Yield reads of the newest write. After each success, also read one of the keys chosen by `review`."""
         read = self._workload.read
         while read:
-            # A key chosen before the reader's pause would be old enough for a node that lags only a little.
+            # Choose the key at send time. One chosen before the pause would be too old to expose a slight lag.
             newest = yield lambda: read(self._keys.newest)
             if not newest.ok:
                 continue

@@ -1,7 +1,7 @@
-"""Modifiers: further events before, during or after a round.
+"""Modifiers: extra faults or load before, during or after a round.
 
 Many bugs need an ordinary round and one more thing, such as a restart before a snapshot has repaired the node. A search
-draws the modifier independently of the round, so each function here multiplies all rounds, also your own.
+draws the modifier independently of the round, so each function here combines with every round, including your own.
 
 Each function yields once, and the round runs there. None takes away a majority that the round counts on.
 """
@@ -18,7 +18,7 @@ from faults.kinds import Delay, Strand
 from faults.links import Link
 
 ELECTIONS_UNTIL_NEEDED = 3
-"""A round that has waited this long needs the node that is away, whatever the faults suggest."""
+"""After a wait of this many elections, assume that the round needs the unavailable node."""
 SPARES_A_NODE = ("identical_nodes", "one_leader")
 """With roles or shards, a majority of all nodes does not show that the others can serve."""
 
@@ -32,7 +32,7 @@ class Modifier(NamedTuple):
     needs: tuple[str, ...]
     weight: int
     places: tuple[Place, ...]
-    """The places of the rounds that it fits."""
+    """The values of a round's `place` with which this modifier can be combined."""
 
     @property
     def description(self) -> str:

@@ -43,14 +43,14 @@ from faults.kinds import Kill
 from faults.phrases import listed
 
 LAST_COMPARISON = 12
-"""The size of the comparison of replicas after the last round, as a multiple of that after any other."""
+"""How many times more keys are compared between replicas after the last round than after the others."""
 WARM_UP_WRITES = 3
 """The writes per node before the first round. They give the latency, and show whether followers serve."""
 VIEWS_MARGIN_S = 1.0
-"""A wait rounds the time that nodes and links need to return, which the check does not."""
+"""A margin, because a wait rounds the recovery time of nodes and links, and the checker does not."""
 STOPPED_AT_VIOLATION = "the run stopped at its violation"
 SHORT_SETTLING_ELECTIONS = 3
-"""The time that a healed cluster gets to serve, if a longer wait would prove nothing new."""
+"""How many elections a healed cluster gets to resume service, if a longer wait would prove nothing new."""
 
 
 class RoundFunction(NamedTuple):
@@ -61,11 +61,11 @@ class RoundFunction(NamedTuple):
 
 
 class NeverServedError(UserError):
-    """A new cluster that acknowledged no write, so that no round can begin and nothing needs a recovery phase."""
+    """A new cluster acknowledged no write, so neither the rounds nor the recovery phase can run."""
 
 
 class RoundRunner:
-    """The runner of rounds on a started cluster. Raises UserError if that acknowledges no write."""
+    """The runner of rounds on a started cluster. Raises UserError if the cluster acknowledges no write."""
 
     def __init__(self, cluster: Cluster, workload: Workload, size: LoadSize) -> None:
         self._backend = cluster.backend
@@ -168,7 +168,7 @@ class RoundRunner:
         return bool(missed) and self._fail_fast.has_failed and self._verdict is not Verdict.CRASH
 
     def _end_case(self, why_skipped: str) -> None:
-        """Run the whole recovery phase, or only its reads after a proof."""
+        """Run the whole recovery phase, or only its reads if the run is already INVALID."""
         timeline = self._backend.timeline
         if self._verdict is Verdict.INVALID:
             timeline.record(
@@ -182,7 +182,7 @@ class RoundRunner:
         self.end()
 
     def end(self) -> None:
-        """Run the recovery phase. Repeat it after a restart of all nodes, because damage on a disk shows only then."""
+        """Run the recovery phase, restart all nodes, and run it again to expose damage on disk."""
         recovery = RecoveryPhase(self._backend, self._cluster.injector, self._workload)
         is_allowed = set(RESTART_OF_ALL).isdisjoint(self._backend.left_out)
         can_restart = is_allowed and all(map(self._backend.supports, RESTART_OF_ALL))
@@ -198,7 +198,7 @@ class RoundRunner:
     def run(self, planned: PlannedRound, function: RoundFunction) -> str:
         """Run one round and heal its faults. Return why it did not complete, or "".
 
-        Any error of the round ends the case, unless it only shows that the cluster was not in the round's state.
+        Any error of the round ends the case, unless it only means that the round's precondition was not met.
         """
         cluster = self._cluster
         context = RoundContext(cluster, Load(cluster, self._clients), planned, function.needs, self._stats)
@@ -244,7 +244,7 @@ class RoundRunner:
         return ""
 
     def _why_missed(self, error: Exception) -> str:
-        """Return why the round has missed its state, or "" if the error is a failure or a mistake in the round."""
+        """Return why the precondition was not met, or "" if the error is a test failure or a bug in the round."""
         if isinstance(error, WaitTimeoutError):
             return error.problem
         if isinstance(error, UnsupportedError):

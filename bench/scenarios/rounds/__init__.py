@@ -1,9 +1,9 @@
-"""The built-in rounds: short functions that bring a running cluster into a state in which published bugs have shown.
+"""The built-in rounds: short functions that drive a running cluster into states that have triggered published bugs.
 
-A round injects faults and waits for states, and the checks of every run decide (docs/guides/rounds.md). The rounds use
-only `bench.api`, so any of them can be copied into a file of your own.
+A round injects faults and waits for states, and the usual checks give the verdict (docs/guides/rounds.md). The rounds
+use only `bench.api`, so any of them can be copied into a file of your own.
 
-Each module has the rounds of one topic. `observations` has the signs that a round has met its precondition.
+Each module has the rounds of one topic. `observations` has helpers that check a round's precondition.
 """
 
 from bench.cluster.round_engine.fault_round import Round, gather
