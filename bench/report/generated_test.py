@@ -28,10 +28,6 @@ from faults.phrases import counted
 
 CHECKED = "When the test ends, the cluster is healed and its whole history is checked."
 INCOMPLETE = "Another client, such as curl, also sent requests. Those that the bench did not record are missing here."
-NO_VIOLATION = (
-    "No check found a violation in that run, so this test cannot notice what you saw, unless its recovery phase does. "
-    "Add an assertion for what you expected."
-)
 MAY_FAIL = (
     "The test allows that, because a correct system may refuse a request. If one must succeed, assert its `ok`, "
     "or wait for it with `cluster.put(key, value, among=nodes)`."
@@ -164,7 +160,7 @@ def _statements(body: Steps, manifest: Manifest) -> list[str]:
 
 def _why_it_may_pass(steps: Sequence[Step], results: Sequence[CheckResult]) -> list[str]:
     """Return what the test of a run without a violation cannot notice."""
-    warnings = [NO_VIOLATION]
+    warnings = []
     if doubt := next((result for result in results if result.verdict is Verdict.ERROR), None):
         warnings.append(f"The test may not repeat this, because its cause is unknown: {doubt.reason}.")
     unserved = [step for step in steps if isinstance(step, Send | Administer) and not step.was_served]

@@ -230,5 +230,5 @@ def test_signals_from_outside_are_kept_and_a_test_that_cannot_fail_says_so(termi
     assert f"note: {old} got SIGKILL from outside the bench" in down
     assert "cluster.kill(old_leader)" in shown.stdout
     assert "cluster.shutdown(follower)" in shown.stdout
-    assert "so this test cannot notice what you saw" in shown.stdout
+    assert "Add an assertion" not in shown.stdout + shown.stderr
     assert "warning: 1 request failed by hand" in shown.stderr
