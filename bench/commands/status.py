@@ -46,6 +46,12 @@ def status_command(view: str | None, list_all: bool, name: str) -> None:
 
 
 def _list_clusters() -> None:
-    lines = [f"{name}  {entry.pid}  {entry.folder}" for name, entry in registry.running().items()]
-    lines += [f"{name}  is starting" for name in registry.starting()]
-    click.echo("\n".join(lines) or f"no cluster is running; start one with: {PROGRAM} up 3")
+    rows = [(name, str(entry.pid), str(entry.folder)) for name, entry in registry.running().items()]
+    rows += [(name, "-", "(the cluster is starting)") for name in registry.starting()]
+    if not rows:
+        click.echo(f"no cluster is running; start one with: {PROGRAM} up 3")
+        return
+    rows.insert(0, ("cluster", "pid", "folder"))
+    width = max(len(name) for name, _, _ in rows)
+    for name, pid, folder in rows:
+        click.echo(f"{name:{width}}  {pid:7}  {folder}")

@@ -184,7 +184,8 @@ def test_clusters_with_different_names_run_together(terminal: Terminal) -> None:
     again = terminal.run("up", "1")
     assert again.returncode == 2
     assert "is running" in again.stderr
-    assert [line.split()[0] for line in terminal.run("status", "--all").stdout.splitlines()] == ["default", "other"]
+    _header, *rows = terminal.run("status", "--all").stdout.splitlines()
+    assert [row.split()[0] for row in rows] == ["default", "other"]
     down = terminal.run("down", "--all")
     assert down.returncode == 0, down.stderr
     assert [line for line in down.stdout.splitlines() if "is down" in line] == [

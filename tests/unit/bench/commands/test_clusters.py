@@ -154,5 +154,6 @@ def test_damaged_state_file_is_ignored_and_replaceable(
 
 
 def test_each_cluster_is_listed_with_its_folder(clusters: dict[str, Recording]) -> None:
-    rows = map(str.split, bench("status", "--all").output.splitlines())
+    header, *rows = map(str.split, bench("status", "--all").output.splitlines())
+    assert header == ["cluster", "pid", "folder"]
     assert {name: folder for name, _, folder in rows} == {name: str(run.folder) for name, run in clusters.items()}
