@@ -7,13 +7,14 @@ To add a command:
 
 1. Write the function `NAME_command` in the module of related commands, or in a new one. Declare it with
    `options.cluster_command` if it acts on a running cluster, or else with `click.command` and an example as its
-   epilog. Its docstring is its `--help`. Raise UserError for a mistake of the user's.
+   epilog. Its docstring is its `--help`. Raise UserError for a user's mistake.
 2. Add its row to `GROUPS`.
 3. Run `python -m tools.references`, which adds it to docs/reference/commands.md. A test checks that, and that the
    help explains each option.
 
-A command on a running cluster runs in another process than the cluster. It calls `bench.control.client.send_command`,
+A command on a running cluster runs in a separate process. It calls `bench.control.client.send_command`,
 which a method of `bench.control.commands.Commands` serves; list a new method in `NAMES` there.
 
 Commands hold no policy, and do not import each other. They share `common`, and print with `bench.report.console`.
+The larger commands are subpackages: `doctor`, `explore` and `measure`.
 """

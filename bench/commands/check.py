@@ -56,7 +56,7 @@ def _default_run(name: str) -> str:
 @click.argument("run", metavar="[RUN|FILE]", required=False)
 @system_option
 @click.option("--model", help=f"The model for a FILE: {MODEL_NAMES} or FILE.py::NAME. The default is kv.")
-@click.option("--initial", metavar="VALUE", help="The first value of each register, in EDN. The default is nil.")
+@click.option("--initial", metavar="VALUE", help="The initial value of each register, in EDN. The default is nil.")
 @click.option("--isolation", metavar="LEVEL", help=f"The level for {LIST_APPEND}: {', '.join(transactions.LEVELS)}.")
 @click.option("--for", "limit_ms", type=GoDuration(), default="1m", show_default=True, help="Time limit for a FILE.")
 @click.option("--to", type=click.Choice(list(history_formats.WRITERS)), help="Only print the history in this format.")
@@ -133,7 +133,7 @@ def _check_run(run: StoredRun, system: SystemSpec | None) -> Verdict:
     print_lines(out, "\n".join(f"  {line}" for line in lines))
     if run.manifest.machine.code != code_digest():
         print_lines(out, "the run was recorded by another version of the bench")
-    comparison = ", same as the stored findings" if result.agrees else f", originally: {terminal.outcome(run)}"
+    comparison = ", same as the stored results" if result.agrees else f", originally: {terminal.outcome(run)}"
     if state is RunState.RUNNING:
         print_lines(out, _leaders_note(run))
         comparison = " so far; the cluster is still running"

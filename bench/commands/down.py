@@ -21,8 +21,8 @@ from faults.errors import UserError
 def down_command(stop_all: bool, name: str) -> None:
     """Stop the cluster, and print the result of its checks.
 
-    Returns when all of its processes have exited. Exit status: 0 if it stopped, whatever the result, which `check`
-    has as its status; 2 if it did not stop, or does not exist.
+    Returns when all of its processes have exited. The exit status is 0 if the cluster stopped, and 2 if it did not
+    stop or does not exist. To get the verdict as an exit status, use `check`.
     """
     if not stop_all:
         _stop(name, name_suffix(name))

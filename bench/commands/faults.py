@@ -1,4 +1,4 @@
-"""Commands that inject and heal faults of processes, links and disks."""
+"""Commands that inject and heal process, link and disk faults."""
 
 import re
 from collections.abc import Mapping, Sequence
@@ -53,7 +53,7 @@ HEALABLE = {
 }
 """The fault for each value of `heal --only`."""
 ALL = "all"
-"""The word for all nodes."""
+"""The argument that selects all nodes."""
 
 
 def _one_port(context: click.Context, option: click.Parameter, names: tuple[str, ...]) -> str:
@@ -94,7 +94,7 @@ TRIGGERS = [
         ("--on-log", "TEXT", "Begin when the node logs this text. With any of these options, a node can be `any`."),
     )
 ]
-"""The options by which `_inject` begins its fault at an event."""
+"""The options that delay a fault until an event. `_inject` reads them."""
 
 
 def _inject(cluster: str, fault: AnyFault) -> dict[str, Any]:
@@ -130,7 +130,7 @@ def _heal_node(cluster: str, node: str, kind: type[Fault]) -> str:
 @click.argument("nodes", nargs=-1, required=True)
 @click.option("--during-fsync", is_flag=True, help="Kill the node during its next fsync.")
 def kill_command(nodes: tuple[str, ...], during_fsync: bool, name: str) -> None:
-    """Kill NODES (names, leader, follower, all, or applications) with SIGKILL, at one instant."""
+    """Kill NODES (names, leader, follower, all, or applications) with SIGKILL, simultaneously."""
     _inject(name, Kill(_victims(name, nodes), during_fsync))
 
 
@@ -139,8 +139,8 @@ def kill_command(nodes: tuple[str, ...], during_fsync: bool, name: str) -> None:
 def shutdown_command(nodes: tuple[str, ...], name: str) -> None:
     """Shut NODES down gracefully, all at the same time.
 
-    Each gets SIGTERM or its system config's `stop`, and is killed if it has not exited after 20 s, times
-    --timeout-scale.
+    Each node gets the system config's `stop` action, or SIGTERM. It is killed if it has not exited after 20 s,
+    multiplied by --timeout-scale.
     """
     _inject(name, Shutdown(_victims(name, nodes)))
 
@@ -161,7 +161,7 @@ def power_loss_command(nodes: tuple[str, ...], name: str) -> None:
 @cluster_command("pause leader", *TRIGGERS)
 @click.argument("nodes", nargs=-1, required=True)
 def pause_command(nodes: tuple[str, ...], name: str) -> None:
-    """Freeze NODES with SIGSTOP, at one instant."""
+    """Freeze NODES with SIGSTOP, simultaneously."""
     _inject(name, Pause(_victims(name, nodes)))
 
 
@@ -185,7 +185,7 @@ def restart_command(
 ) -> None:
     """Start NODES again with their existing data.
 
-    Those that are running are killed first, at one instant.
+    Running nodes are killed first, simultaneously.
 
     A voter that loses data loses its vote and the entries it acknowledged. It may then help to elect a second leader in
     its term, or a leader that lacks an acknowledged write. After a disk loss, the safe procedure is to remove the node
@@ -332,11 +332,11 @@ def cut_command(sides: tuple[str, ...], one_way: bool, mode: str, port: str, nam
 
 @cluster_command("strand leader n2 --forever", *TRIGGERS)
 @sides_argument
-@click.option("--forever", is_flag=True, help="Keep them silent even after `heal`; the nodes must give them up.")
+@click.option("--forever", is_flag=True, help="Keep them silent even after `heal`; the nodes must reconnect.")
 def strand_command(sides: tuple[str, ...], forever: bool, name: str) -> None:
     """Silence the open connections between A and B, or between A and all other nodes.
 
-    New connections pass, as when a firewall has forgotten the old ones. These deliver again after `heal`.
+    New connections pass, as when a firewall has lost its connection table. The old connections resume after `heal`.
     """
     _inject(name, Strand(**_sides(name, sides), forever=forever))
 
@@ -346,7 +346,7 @@ def strand_command(sides: tuple[str, ...], forever: bool, name: str) -> None:
 def reset_command(sides: tuple[str, ...], name: str) -> None:
     """Reset the open connections between A and B, or between A and all other nodes.
 
-    The bytes on their way are lost. During a cut, the nodes see the reset only when it heals.
+    Data in flight is lost. During a cut, the nodes see the reset only when it heals.
     """
     response = _inject(name, Reset(**_sides(name, sides)))
     _print_hits(response["affected"])
@@ -393,9 +393,9 @@ def packet_loss_command(sides: tuple[str, ...], percent: int, name: str) -> None
 @sides_argument
 @click.argument("kind", metavar="TYPE")
 @click.option("-a", "--attribute", "settings", metavar="NAME=NUMBER", multiple=True, help="An attribute of the toxic.")
-@click.option("--toxicity", type=click.FloatRange(0, 1), default=1.0, help="The share of the connections to affect.")
+@click.option("--toxicity", type=click.FloatRange(0, 1), default=1.0, help="The fraction of connections to affect.")
 def toxic_command(sides: tuple[str, ...], kind: str, settings: tuple[str, ...], toxicity: float, name: str) -> None:
-    """Add a toxic of Toxiproxy between A and B, or between A and all other nodes.
+    """Add a Toxiproxy toxic between A and B, or between A and all other nodes.
 
     The sides are as for `cut`. This replaces an earlier toxic of that TYPE on those links.
     """
@@ -436,7 +436,7 @@ def heal_command(sides: tuple[str, ...], only: str | None, name: str) -> None:
         click.echo(f"still on {link}: {state}")
 
 
-# From the words of a command to nodes and links
+# Resolving arguments to nodes and links
 
 
 def _names(group: str) -> list[str]:
@@ -447,14 +447,14 @@ def _names(group: str) -> list[str]:
 
 
 def _with_named_followers(cluster: str, groups: Sequence[str]) -> list[list[str]]:
-    """Return the names in each group. No "follower" means the same node as another name in any of them."""
+    """Return the names in each group. Each "follower" becomes a node that is not named elsewhere."""
     words = [name for group in groups for name in _names(group)]
     names = iter(send_command(cluster, "name-followers", names=words)["names"] if "follower" in words else words)
     return [[next(names) for _ in _names(group)] for group in groups]
 
 
 def _resolved(cluster: str, groups: Sequence[str]) -> list[str]:
-    """Return the nodes that the words mean now, before a fault changes the leader. Raises UserError."""
+    """Resolve roles and groups to node names now, before a fault changes the leader. Raises UserError."""
     nodes: list[str] = []
     for name in chain(*_with_named_followers(cluster, groups)):
         if name == ALL:
@@ -467,7 +467,7 @@ def _resolved(cluster: str, groups: Sequence[str]) -> list[str]:
 
 
 def _victims(cluster: str, groups: Sequence[str]) -> tuple[str, ...]:
-    """Return the names for a fault of processes. `ALL` means the nodes that are up, and the bench resolves roles."""
+    """Return the names for a process fault. `ALL` means the nodes that are up, and the bench resolves roles."""
     names = [name for group in groups for name in _names(group)]
     if ALL not in names:
         return tuple(names)

@@ -25,7 +25,7 @@ NAME = re.compile(r"[A-Za-z][A-Za-z0-9_-]*")
 @click.option("--client", "has_client", is_flag=True, help="Talk to the system through Python functions, not HTTP.")
 @click.option("--no-data", is_flag=True, help="The cluster stores nothing, and only reports its members or its leader.")
 def init_command(name: str, has_client: bool, no_data: bool) -> None:
-    """Write a commented config of your system, and a first test.
+    """Write a commented system config and a first test.
 
     NAME is the name of the system, and may begin with a folder. It is mydb by default. No file is overwritten.
     """

@@ -56,7 +56,7 @@ from faults.phrases import counted
 )
 @click.option("--attempts", type=click.IntRange(1), help="Live only: run it N times and count failures.")
 @click.option("--keep", is_flag=True, help="Stop at the failure, and leave the cluster running with its faults.")
-@click.option("--diagnose", is_flag=True, help="Run on after a failure, and see if waiting or a restart ends it.")
+@click.option("--diagnose", is_flag=True, help="Continue after a failure, and see if waiting or a restart ends it.")
 @click.option("--keep-all", is_flag=True, help="Also keep the attempts that pass, for comparison.")
 @click.option("--repeat", type=click.IntRange(1, 100), help="Run the rounds or the schedule up to N times in a run.")
 @ignore_option
@@ -68,15 +68,15 @@ def replay_command(options: CaseOptions, source: str, wants_json: bool, **choice
     CASE is a file; RUN is an ID from `runs`, a run's folder, or `last`. A simulated run is deterministic. A live run
     skips and lists the faults that it does not support. A case of your own system needs --system.
 
-    A case from a search stores its violation. The answer is "reproduced", with the violation's exit status, "fixed",
+    A case from a search stores its violation. The result is "reproduced", with the violation's exit status, "fixed",
     with 0, or "inconclusive", with 125. Only attempts that meet the violation's precondition count towards a fix, and
     the case as it was found must pass too. Another violation changes 0 into 125.
 
     BUG is a name from `list --bugs`. A seeded bug runs on the bundled node, unless it needs the fuzzer's invariants.
     A third-party bug runs live on the affected version, and then on the fixed one, if any.
 
-    With --keep, the case runs on real processes until its violation shows, up to 10 times or --attempts. The cluster
-    then stays up with its faults, like one from `up`.
+    With --keep, the case runs on real processes until its violation reproduces, up to 10 times or --attempts. The
+    cluster then stays up with its faults, like one from `up`.
     """
     replay = _Replay(console(stderr=wants_json), source, **choices)
     if replay.keep:
@@ -124,7 +124,7 @@ class _Replay:
     reproduction: Reproduction | None = None
     """The attempts of a live case that stores its violation."""
     is_known_to_fail: bool = False
-    """Whether the source has failed on real processes. Only a `reproduction` can then show a fix."""
+    """Whether the source has failed on real processes. Only a `reproduction` can then confirm a fix."""
 
     def run(self, options: CaseOptions) -> Iterator[Run]:
         source = self.source
@@ -150,13 +150,13 @@ class _Replay:
             runner = replace(runner, explain=partial(print_lines, self.out))
         if case.violation and not (bug or self.keep):
             if str(case.violation.signature) in self.ignored:
-                advice = "the case was kept for it; name only others"
+                advice = "it is the violation that this case reproduces; name only others"
                 raise UserError(f"cannot ignore {case.violation.signature}: {advice}")
             self.reproduction = Reproduction(case, self.ignored)
             return decide(self.out, runner, case, self.reproduction, self.attempts)
         click.get_current_context().with_resource(stack_hooks(self.out, case, earlier))
         if self.keep:
-            print_lines(self.out, "replaying until the violation shows")
+            print_lines(self.out, "replaying until the violation reproduces")
             show = partial(print_case_result, console(stderr=True))
             return replay_until_kept(partial(runner.record, case), attempts, lambda run: show(CaseResult.of(case, run)))
         refuse("is for a live case that stores its violation; leave it out", "--ignore")
@@ -184,7 +184,7 @@ class _Replay:
         yield run
 
     def print_result(self, runs: list[Run], *, is_brief: bool) -> None:
-        """Print the answer for the case's violation, if it has one. Unless `is_brief`, explain the worst run."""
+        """Print whether the case's stored violation reproduced. Unless `is_brief`, explain the worst run."""
         if self.reproduction:
             print_lines(self.out, "\n".join(self.reproduction.lines()))
         elif self.is_known_to_fail and not worst_run(runs).verdict.is_violation:

@@ -60,9 +60,9 @@ def runs_command(keep: int | None) -> None:
     type=click.Path(path_type=Path, file_okay=False),
     help="Write a bug report for a maintainer into this folder.",
 )
-@click.option("--as-test", is_flag=True, help="Print a failure of a search or `doctor`, or a run of `up`, as a test.")
+@click.option("--as-test", is_flag=True, help="Print a run of `up`, `explore` or `doctor` as a pytest test.")
 def show_command(name: str, in_browser: bool, svg: Path | None, folder: Path | None, as_test: bool) -> None:
-    """Show a run's findings, the log lines that explain them, and its timeline.
+    """Show a run's check results, the log lines that explain them, and its timeline.
 
     RUN is an ID from `runs`, a run's folder, or `last`. --as-test also takes a case in a run's folder.
     """
@@ -94,7 +94,7 @@ def show_command(name: str, in_browser: bool, svg: Path | None, folder: Path | N
 def _print_test(name: str) -> None:
     file = Path(name) if Path(name).is_file() else None
     run = store.find(runs_path(), str(file.absolute().parent) if file else name)
-    if name == "last":  # An attempt of shrinking, or the test of an earlier attempt, may have left a newer run.
+    if name == "last":  # A shrinking attempt, or the test of an earlier attempt, may have left a newer run.
         run = generated_test.last_kept(store.runs_in(runs_path()).runs) or run
     file = file or generated_test.best_file(run)
     with console(stderr=True).status("reading"):

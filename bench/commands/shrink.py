@@ -22,7 +22,7 @@ from faults.errors import UserError
 @click.argument("source", metavar="CASE|RUN")
 @case_options
 @round_file_option
-@click.option("--for", "limit_ms", type=GoDuration(), help="Time limit, with the replays; by default 1m to 4m.")
+@click.option("--for", "limit_ms", type=GoDuration(), help="Time limit, including replays; by default 1m to 4m.")
 def shrink_command(options: CaseOptions, source: str, round_file: str | None, limit_ms: int | None) -> None:
     """Reduce a failing case to the faults that cause the failure, on real processes.
 

@@ -23,14 +23,14 @@ POLL_S = 0.1
 @click.argument("application", metavar="NAME")
 @click.argument("command", nargs=-1, required=True, metavar="-- COMMAND...")
 def spawn_command(waits: bool, application: str, command: tuple[str, ...], name: str) -> None:
-    """Start a program of yours as the application NAME, with links of its own.
+    """Start your program as the application NAME, with its own links.
 
     It runs in this folder with this environment, until `down`. In COMMAND and in variables, {client:n1} stands for the
     address of that port of that node, {client.port:n1} for its number, and {client:all} for all nodes' addresses.
 
-    Use --wait for an operator's command, such as a planned failover. It then is a step of the generated test.
+    Use --wait for an operator's command, such as a planned failover. It becomes a step of the generated test.
 
-    Faults of links take NAME like a node. So do kill, stop, restart, pause, resume, clock and logs.
+    Link faults accept NAME like a node. So do kill, shutdown, restart, pause, resume, clock-jump and logs.
     """
     folder = str(Path.cwd())
     for word in (*command, folder):

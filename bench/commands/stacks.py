@@ -11,7 +11,10 @@ from bench.control.client import send_command
 @cluster_command("stacks leader")
 @click.argument("node", required=False)
 def stacks_command(node: str | None, name: str) -> None:
-    """Show the threads of all nodes, or of NODE, that a healthy node does not have. The nodes keep running."""
+    """Show the thread stacks of all nodes, or of NODE.
+
+    Threads that a healthy node also has are left out. The nodes keep running.
+    """
     result = send_command(name, "stacks", node=node)
     click.echo("threads that a healthy node does not have:")
     for line in result["lines"]:

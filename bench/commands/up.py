@@ -62,7 +62,7 @@ ALL_INTERFACES = "0.0.0.0"
 REFRESH_S = 0.3
 """The pause between two updates of the table."""
 MAX_AUTO_CHECK_BYTES = 16 * 1024 * 1024
-"""The most evidence that is checked on exit; checking it takes a few seconds."""
+"""The maximum size of the evidence that is checked on exit; checking it takes a few seconds."""
 MAX_AUTO_REPORT_BYTES = 64 * 1024 * 1024
 """The largest run whose report is written on exit; writing it takes up to two seconds."""
 
@@ -196,7 +196,7 @@ def _prepare(system: SystemSpec) -> float:
 
 
 def _listen(address: Address) -> socket.socket:
-    """Open the live page's socket, before a cluster is started in vain. Raises UserError."""
+    """Open the live page's socket early, so that a busy port fails before the cluster starts. Raises UserError."""
     try:
         listener = socket.create_server(address)
     except OSError as error:
@@ -239,7 +239,7 @@ def _run(spec: RunSpec, runs: Path, options: UpOptions, fetch_s: float) -> None:
 
 
 def _print_result(run: store.StoredRun) -> None:
-    """Store the run's case and its report, as far as that is quick, and print its result."""
+    """Store the run's case and its report, unless the run is too large, and print its result."""
     if run.manifest.verdict:
         interactive.store_case(run)
     print_last("\n".join(map(printable, interactive_result(run))))
@@ -292,7 +292,7 @@ def _print_instructions(cluster: LiveCluster, name: str, leader: str, seconds: f
     for example in cluster.backend.system.examples(plan):
         out.print(f"  {example}", soft_wrap=True)
     target = "leader" if cluster.supports("leader") else leader
-    print_lines(out, "from another terminal (also: split, cut, delay, heal, spawn, member, status --open, check, down)")
+    print_lines(out, "from another terminal (also: partition, delay, heal, spawn, member, status --open, check, down)")
     print_lines(out, f"  {PROGRAM} kill {target}{name_suffix(name)}")
     _print_configuration(cluster.backend.recording.folder, str(plan.external), out)
     out.print(f"logs and data: {cluster.backend.recording.folder}", soft_wrap=True)

@@ -15,7 +15,7 @@ from faults.links import Address
 from faults.network.http_client import HttpClient, HttpResponse
 
 TIMEOUT_S = 30
-"""The wait for a sign of life. A command may take longer, and the bench enforces its deadline."""
+"""The timeout of the liveness probe. A command may take longer, and the bench enforces its deadline."""
 
 
 def find(cluster: str) -> RegistryEntry:

@@ -1,4 +1,4 @@
-"""The record of the commands that a person gives, from which `bench.scenarios.steps` derives a test."""
+"""The record of the user's interactive commands, from which `bench.scenarios.steps` derives a test."""
 
 import contextlib
 import itertools
@@ -18,11 +18,11 @@ from bench.systems.protocol import NodePlan
 
 ADDRESS_OR_PORT = re.compile(r"(?<![\w.])(?:\d+\.\d+\.\d+\.\d+:)?\d+(?![\w.])")
 MAX_EXTERNAL_COMMANDS = 200
-"""More requests than this come from a load generator. Each one that is recorded costs a status of every node."""
+"""More requests than this come from a load generator. Each one that is recorded queries every node's status."""
 
 
 class ExternalCommands:
-    """The recorder of the requests that a person sends with another client, such as `curl`."""
+    """The recorder of the requests that the user sends with another client, such as `curl`."""
 
     def __init__(self, cluster: LiveCluster) -> None:
         self._cluster = cluster
@@ -65,7 +65,7 @@ def recording_commands(cluster: Cluster) -> Iterator[list[Command]]:
 
 
 def record_last_state(cluster: Cluster) -> None:
-    """Record the state that has come about since the last command."""
+    """Record the cluster's state after the last command."""
     cluster.timeline.record(_state(cluster))
 
 

@@ -183,7 +183,7 @@ class Commands:
         }
 
     def stacks(self, node: str | None = None) -> dict[str, Any]:
-        """Dump the stacks of one node or of all. Return the unusual ones as lines, and the files that have all."""
+        """Dump the stacks of one node or of all. Return the unusual ones as lines, and the files with the full dumps."""
         backend = self._backend
         nodes = [self._cluster.resolve(node)] if node else []
         dumps = backend.stacks.dump(DumpReason.COMMAND, nodes)
@@ -205,7 +205,7 @@ class Commands:
         if earlier := processes.applications.get(name):
             earlier.reap()
             earlier.accept_exit()  # Only a test fails because of it.
-        env = dict.fromkeys(os.environ) | launch["env"]  # The caller's replaces that of `up`.
+        env = dict.fromkeys(os.environ) | launch["env"]  # The caller's environment replaces that of `up`.
         with recording_commands(self._cluster) as commands:
             self._cluster.spawn(name, launch["command"], env=env, folder=launch["folder"])
             command = with_fields(launch["command"], processes.plans)
@@ -213,11 +213,11 @@ class Commands:
         return self._application_row(name)
 
     def output(self, name: str, first_line: Annotated[int, msgspec.Meta(ge=0)] = 0) -> dict[str, Any]:
-        """Return an application's lines from this one on, and its exit status if these are its last."""
+        """Return an application's output from `first_line` on, and its exit status if it has exited."""
         applications = self._backend.processes.applications
         application = applications[require_known("application", name, applications)]
         exit_code = application.exit_code  # First, so that no line can follow.
-        if exit_code is not None:  # The caller exits with that status, so it is no failure of the run.
+        if exit_code is not None:  # The caller exits with that status, so the run does not fail.
             application.accept_exit()
         return {"exit_code": exit_code, "lines": list(application.lines()[first_line:])}
 

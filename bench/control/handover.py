@@ -21,12 +21,12 @@ OTHERS_MODE = 0o077
 
 @contextlib.contextmanager
 def offered(pid: int, key: str, content: object) -> Iterator[None]:
-    """Keep JSON ready for the bench with this process ID until the block ends. Raises UserError for an invalid key."""
+    """Store `content` as JSON for the bench process `pid` until the block ends. Raises UserError for an invalid key."""
     file = _file(pid, key)
     file.unlink(missing_ok=True)  # A command that was killed may have left it.
     try:
         with os.fdopen(os.open(file, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600), "w") as stream:
-            json.dump(content, stream)  # Unlike msgspec, this keeps the bytes of a variable that are no UTF-8.
+            json.dump(content, stream)  # Unlike msgspec, this keeps the bytes of a variable that are not UTF-8.
         yield
     finally:
         file.unlink(missing_ok=True)

@@ -85,7 +85,7 @@ def kept(cluster: Cluster, failure: CheckResult, stop_requests: "StopRequests") 
     backend = cluster.backend
     cluster.injector.keep_on_failure.keep_faults()
     if failure.verdict is Verdict.OUTAGE and not stuck_nodes([failure], backend.evidence()):
-        backend.stacks.dump(DumpReason.OUTAGE)  # The test has stopped before the bench's own watch saw the outage.
+        backend.stacks.dump(DumpReason.OUTAGE)  # The test has stopped before the bench detected the outage.
     for group in backend.client_groups:
         group.stop()
     backend.stop_recording()

@@ -22,9 +22,9 @@ if TYPE_CHECKING:
 
 FIRST_WRITE_KEY = "bench-first"
 REPLICATION_DEADLINE_S = 5.0
-"""The wait for the first write to reach another node, after which `up` warns and continues."""
+"""The time limit for the first write to reach another node, after which `up` warns and continues."""
 DETACH_DEADLINE_S = 600
-"""The wait for the background process to register its cluster, after which it is terminated."""
+"""The time limit for the background process to register its cluster, after which it is terminated."""
 DETACH_POLL_S = 0.02
 DOWN_DEADLINE_S = 30
 

@@ -2,6 +2,7 @@
 
 * `plugin`: the fixtures and hooks. `options`: their configuration.
 * `runs`: starts and checks the clusters of a test. `reporting`: shows the results.
+* `cases`: runs case files and search rounds as tests.
 * `time_limits`: ends a test that hangs.
 """
 

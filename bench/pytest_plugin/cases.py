@@ -81,10 +81,11 @@ class RoundsFixture:
         file: str | None = None,
         **options: Any,
     ) -> None:
-        """Run the rounds on new clusters, until the `decisive` one, or the last, has met its precondition on `attempts`.
+        """Run the rounds on new clusters until the decisive round has met its precondition `attempts` times.
 
-        Without `needs_precondition`, it need only complete. Otherwise the test is skipped. `file` has your own rounds,
-        and the `options` are those of `_body`.
+        The decisive round is `decisive`, or else the last. With `needs_precondition=False`, it only has to complete.
+        If too few attempts qualify, the test is skipped as inconclusive. `file` defines your own rounds, and
+        `options` are passed to `_body`.
         """
         item = self._item
         with runs.as_test_outcome():
@@ -143,7 +144,7 @@ def _body(
 
 
 def _keeps(config: pytest.Config, backend: str) -> bool:
-    """Return whether a cluster stays up at its failure. That includes --pdb: a case has no code for a prompt."""
+    """Return whether a cluster stays up at its failure. That includes --pdb: a case has no test code to debug."""
     return backend == "live" and (config.stash[OPTIONS].keep or config.getoption("usepdb"))
 
 

@@ -52,7 +52,7 @@ CASE_KEYS = (
     (b'"rounds"', b'"name"'),
     (b'"steps"', b'"step"', b'"version"'),
 )
-"""A case of the bench has one of these sets of keys. A damaged file that has one fails as a test."""
+"""The key sets that identify a case file. A damaged file with such keys is collected, and fails."""
 
 
 def pytest_addoption(parser: pytest.Parser) -> None:
@@ -123,7 +123,7 @@ def cluster_system(_raft_bench: Options) -> str | Path:
 
 @pytest.fixture(scope="module")
 def cluster_seed(request: pytest.FixtureRequest, _raft_bench: Options) -> int:
-    """The current one of --cluster-seeds."""
+    """The test's seed, from --cluster-seeds."""
     first = next(iter(_raft_bench.seeds), 0)
     return getattr(request, "param", first)
 
@@ -158,7 +158,7 @@ def shared_cluster(request: pytest.FixtureRequest, cluster_system: str | Path, c
 
 @pytest.fixture
 def run_rounds(request: pytest.FixtureRequest, cluster_system: str | Path, cluster_seed: int) -> Callable[..., None]:
-    """A function that runs rounds of a search under their load, on new clusters, and fails at a violation."""
+    """A function that runs search rounds under load on new clusters, and fails the test on a violation."""
     from bench.pytest_plugin.cases import RoundsFixture
 
     return RoundsFixture(request.node, _marked(request, cluster_system, cluster_seed))
@@ -319,7 +319,7 @@ def pytest_collect_file(file_path: Path, parent: pytest.Collector) -> CaseFile |
     if not file_path.name.endswith(".case.json"):
         return None
     is_stored_by_a_search = file_path.with_name("search.json").exists()
-    if is_stored_by_a_search and not parent.session.isinitpath(file_path):  # Nobody has chosen it as a test.
+    if is_stored_by_a_search and not parent.session.isinitpath(file_path):  # Collect it only if named.
         return None
     content = file_path.read_bytes()
     is_case = any(all(key in content for key in keys) for keys in CASE_KEYS)

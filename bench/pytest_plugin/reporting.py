@@ -19,7 +19,7 @@ from bench.runs import store
 from bench.systems.stacks import hook_files
 
 MAX_ROWS = 200
-"""The most tests in the table, because GitHub limits the size of a step summary."""
+"""The maximum number of tests in the table, because GitHub limits the size of a step summary."""
 
 
 def replay_command(owner: pytest.Item | pytest.Module, seed: int) -> str:

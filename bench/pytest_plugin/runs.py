@@ -1,4 +1,4 @@
-"""The run around a pytest test, and its result as the test's own."""
+"""The cluster run of a pytest test, and the conversion of its verdict into the test's outcome."""
 
 import contextlib
 import os
@@ -180,7 +180,7 @@ class ClusterRun:
                 _fail_or_warn(by_precedence(self._unreported(run))[0], run.folder, has_report=False)
 
     def before_test(self, item: pytest.Item) -> None:
-        """Skip a test that needs what the cluster lacks. Fail one whose marker asks for another cluster."""
+        """Skip the test if the cluster lacks a capability it needs. Fail it if its marker asks for another cluster."""
         if not self.has_ended:
             self._stage = "in test"
         with as_test_outcome():
@@ -294,7 +294,7 @@ class ClusterRun:
 
 @contextlib.contextmanager
 def announcing(owner: pytest.Item | pytest.Module, backend: str) -> Iterator[Announce | None]:
-    """Yield a function that explains a violation on stderr, past pytest's capture. Xdist's workers share that stream.
+    """Yield a function that explains a violation on stderr, bypassing pytest's capture, also under xdist.
 
     A simulated test ends soon enough without it, and a test that is expected to fail needs no explanation.
     """
@@ -347,7 +347,7 @@ def chosen_seeded_bug(config: pytest.Config, seeded_bug: str | None) -> str | No
 
 
 def require_chosen_system(config: pytest.Config, system: SystemSpec) -> None:
-    """Raise UnsupportedError if --cluster-system names another system, for which a pass would be mistaken."""
+    """Raise UnsupportedError if --cluster-system names another system, because a pass would then mislead."""
     chosen = config.getoption("cluster_system")
     if chosen and system.source != config.stash[OPTIONS].system.source:
         raise UnsupportedError(

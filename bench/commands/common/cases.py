@@ -27,7 +27,7 @@ from faults.disk.data_loss import DiskModel
 from faults.errors import UserError
 
 RESULT_FIELDS = ("check", "verdict", "reason", "details", "notes", "waived", "detected_by")
-"""The fields of a finding that the JSON output has."""
+"""The `CheckResult` fields in the JSON output."""
 
 round_file_option = click.option(
     "--rounds", "round_file", metavar="FILE.py", help="Your own rounds, if the case has any."
@@ -37,7 +37,7 @@ ignore_option = click.option(
     "ignored",
     multiple=True,
     metavar="FINDING",
-    help="Only count this known finding. A search prints its name.",
+    help="Count this known failure, but do not fail on it. A search prints its signature.",
 )
 
 json_option = click.option("--json", "wants_json", is_flag=True, help="Print the result as JSON.")
@@ -63,7 +63,7 @@ def case_options(function: Callable[..., None]) -> Callable[..., None]:
 
     command: Callable[..., None] = call
     black_box = "Check only what clients and status requests can see, as for a third-party system."
-    jobs = "The number of cases at a time. By default, as many as keep the cores busy."
+    jobs = "The number of cases to run in parallel. By default, as many as keep the cores busy."
     for option in (
         disk_option,
         timeout_scale_option,
@@ -103,7 +103,7 @@ def prepare_runner(options: CaseOptions, name: str, round_file: str | None = Non
 
 
 def print_run(out: Console, run: Run, replay: str = "", only: CheckResult | None = None) -> None:
-    """Print the findings of a run, or `only` one, on one screen, with the command `replay` if there is one."""
+    """Print a run's check results, or `only` one, on one screen, with the command `replay` if there is one."""
     if not run.stored.report.exists():
         write_report(run.folder)
     view = view_of(run.stored)

@@ -75,8 +75,8 @@ def system_option(command: F) -> F:
         context.meta[str(option.name)] = value
 
     part_of_name = functools.partial(click.option, is_eager=True, expose_value=False, callback=keep)
-    line = "A further line for the configuration file of each node, such as 'maxmemory 64mb'. May be repeated."
-    arguments = "Further arguments for the command of each node, such as '--maxmemory 64mb'."
+    line = "An extra line for the configuration file of each node, such as 'maxmemory 64mb'. May be repeated."
+    arguments = "Extra arguments for the command of each node, such as '--maxmemory 64mb'."
     workload = "One of the system's workloads, such as log, queue or transactions."
     command = part_of_name("--node-config", metavar="LINE", multiple=True, help=line)(command)
     command = part_of_name("--node-arguments", metavar="TEXT", multiple=True, help=arguments)(command)
@@ -92,7 +92,7 @@ def system_option(command: F) -> F:
 seeded_bug_option = click.option(
     "--seeded-bug",
     callback=lambda _context, _option, name: None if name is None else require_known("seeded bug", name, BUGS),
-    help="Switch on this known bug in the bundled node; `list --bugs` lists the names.",
+    help="Enable this seeded bug in the bundled node; `list --bugs` lists the names.",
 )
 disk_option = click.option(
     "--disk",

@@ -44,7 +44,7 @@ class Prerequisite(NamedTuple):
 def doctor_command(system: SystemSpec | None, no_start: bool, timeout_scale: float | None) -> None:
     """Check the prerequisites and show how to get missing ones.
 
-    With --system, also try its system config on a cluster, step by step, and name the addition that would test most.
+    With --system, also test the system config on a cluster, step by step, and suggest the most useful addition.
     Only missing prerequisites are then listed.
     The exit status is 2 if a prerequisite is missing, and 1 if a step fails.
     """

@@ -1,1 +1,6 @@
-"""The `explore` command, and its result as text, HTML, JSON and JUnit XML."""
+"""The `explore` command.
+
+* `command`: the options and the progress output.
+* `summary`: the result as text, HTML and JSON.
+* `junit`: the result as JUnit XML.
+"""

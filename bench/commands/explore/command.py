@@ -101,7 +101,7 @@ def explore_command(
 
     Each seed gives one case: many rounds on one cluster of real processes under load. The search records each kind of
     CRASH and OUTAGE, and goes on. At its end it shrinks one case of each kind of violation, and gives the next commands
-    for it. The result fits on one screen, and names the changes that would test most. An HTML page has everything.
+    for it. The result fits on one screen, and suggests how to increase coverage. An HTML page has the details.
 
     A search stores its result as it goes. After an interruption or --for, the same command with --resume continues it.
     """
@@ -125,7 +125,7 @@ def explore_command(
     except UserError as error:
         if not search.result.kinds:
             raise
-        print_error(str(error))  # The status stays that of the violation, because a CI may retry after an error.
+        print_error(str(error))  # Keep the violation's exit status, because CI may retry after an error.
     sys.exit(search.result.verdict.exit_status)
 
 
@@ -219,7 +219,7 @@ def _explore(out: Console, search: Search, dask: str | None, limit_s: float, *, 
                 print_lines(out, search.explanations.pop(0))
             for kind in sorted(set(search.result.kinds) - reported):
                 reported.add(kind)
-                if not search.has_stopped:  # The search may go on for long.
+                if not search.has_stopped:  # The search may continue for a long time.
                     print_lines(out, _where_to_look(search, kind))
             progress.done = _describe_progress(search)
             running = ", ".join(search.activities.describe())

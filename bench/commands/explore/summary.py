@@ -1,6 +1,6 @@
 """The result of a search as text for one screen, and its whole summary as an HTML page and as JSON.
 
-Its verdict, violations, and untested faults and rounds are those of the whole search. The rest counts only the cases of
+Its verdict, violations, and skipped faults and rounds are those of the whole search. The rest counts only the cases of
 this command.
 """
 
@@ -51,7 +51,7 @@ INDENT = " " * 8
 
 
 def result_text(search: Search, seconds: float, page: Path, *, verbose: bool = False) -> str:
-    """Return each kind of violation, and then the summary. The worst violation gets the rows that the rest leaves."""
+    """Return each kind of violation, and then the summary. The worst violation gets the remaining screen rows."""
     summary = summary_text(search, seconds, verbose=verbose)
     summary += f"\nsummary: {terminal.relative_path(page)}"
     if not search.result.kinds:
@@ -65,7 +65,7 @@ def result_text(search: Search, seconds: float, page: Path, *, verbose: bool = F
 
 
 def summary_text(search: Search, seconds: float, *, verbose: bool = False) -> str:
-    """Return the totals of a search and the best changes. With `verbose`, add every round and every gap."""
+    """Return the totals of a search and its suggestions. With `verbose`, list every round and all that was skipped."""
     headline, *totals = _totals(search, seconds, is_whole=verbose)
     lines = [f"{search.result.verdict:8}{headline}"]
     lines += [INDENT + line for line in totals]
@@ -74,7 +74,7 @@ def summary_text(search: Search, seconds: float, *, verbose: bool = False) -> st
         lines += _table_of_rounds(search)
         lines += _footer(total_coverage(search))
         lines.append("skipped")
-        lines += [f"  {gap}: {reason}" for gap, reason in skip_reasons(search).items()]
+        lines += [f"  {skipped}: {reason}" for skipped, reason in skip_reasons(search).items()]
         heading = "to test more"
     else:
         changes = changes[:MAX_CHANGES_SHOWN]
@@ -189,13 +189,13 @@ def _describe_violation(search: Search, kind: str, rows: float) -> list[str]:
 
 
 def _with_occurrences(search: Search, kind: str, *, names_round: bool = True) -> CheckResult:
-    """Return the finding with a note on how often and where it showed. The waivers are left to the totals."""
+    """Return the check result with a note on how often and where it occurred. The totals list the waivers."""
     failure = search.result.failures[kind]
     cases = count(search.result.failing_seeds[kind])
     where = where_it_reproduced(failure) if names_round else ""
     notes = list(failure.result.notes)
     if cases > 1:
-        notes.append(f"{cases} cases showed it, this one in {where}" if where else f"{cases} cases showed it")
+        notes.append(f"{cases} cases reproduced it, this one in {where}" if where else f"{cases} cases reproduced it")
     elif where:
         notes.append(f"it reproduced in {where}")
     return replace(failure.result, notes=tuple(notes), waived=())
@@ -205,7 +205,7 @@ def _replay_command(search: Search, kind: str) -> str:
     if kind in search.replay_commands:
         return search.replay_commands[kind]
     failure = search.result.failures[kind]
-    if failure.run and failure.result == failure.run.decisive:  # A run's own case answers only for that finding.
+    if failure.run and failure.result == failure.run.decisive:  # A run's own case replays only that violation.
         return terminal.repeat_command(failure.run.stored)
     return replay_command(search.result, kind, search.runner.round_file)
 

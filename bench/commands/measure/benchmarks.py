@@ -30,11 +30,11 @@ DEADLINE_S = 60.0
 PROBES = 8
 """The number of clients that measure an outage."""
 PROBE_RATE = Rate(0.02)
-"""The pause between the writes of such a client."""
+"""The pause between the writes of each probe client."""
 TIMEOUT_LATENCIES = 4
-"""Their timeout, in median latencies. It is short because a node may hold a write for seconds, and serve the next."""
+"""The probe timeout, in median latencies. It is short because a node may block one write and still serve the next."""
 MIN_TIMEOUT_S = 0.05
-"""The lower bound of that timeout."""
+"""The lower bound of the probe timeout."""
 KEY_COUNT = 1000
 VALUE = "x" * 100
 

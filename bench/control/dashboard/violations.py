@@ -1,6 +1,6 @@
-"""The checks of a running cluster for its page.
+"""The dashboard's checks of a running cluster.
 
-They read the whole run, and Python keeps much of the memory that this takes. So a process of its own checks all but
+They read the whole run, and Python keeps much of the memory that this takes. So a subprocess checks all but
 a small run: ``python -m bench.control.dashboard.violations FOLDER SYSTEM``.
 """
 
@@ -19,9 +19,9 @@ from bench.workloads import default_workload
 from faults.processes.managed import run_program
 
 MAX_IN_PROCESS_BYTES = 1 << 20
-"""The most evidence that the bench's own process checks. That is quicker than the start of another process."""
+"""Evidence up to this size is checked in-process, which is quicker than starting a subprocess."""
 MAX_BYTES = 64 << 20
-"""The most evidence that is checked for the page. The checks take several times as much memory."""
+"""The maximum size of the evidence that the dashboard checks. The checks take several times as much memory."""
 
 
 class RunningChecks:
@@ -64,7 +64,7 @@ class RunningChecks:
 def _first_failure(folder: Path, system: str) -> CheckResult | None:
     workload = default_workload(SystemSpec.parse(system).definition)
     result = recheck(store.read(folder), workload.all_checks)
-    # The outcome of a generated test is an ERROR only because its run has not ended yet.
+    # With --keep, the test's outcome is an ERROR only because its run has not ended yet.
     errors = (check_result for check_result in result.results.offline if check_result.verdict is Verdict.ERROR)
     return first_violation(result.results.all) or next(errors, None)
 

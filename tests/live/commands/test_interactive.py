@@ -48,7 +48,7 @@ def test_a_stale_read_is_checked_stored_exported_replayed_and_kept(terminal: Ter
     assert ": stale read: " in down
     shown = PAGES["docs/tutorials/interactive.md"].partition("$ python -m bench down\n")[2].partition("```")[0]
     assert outline(down.splitlines())[1:] == outline(shown.splitlines())[1:]
-    assert bench(terminal, "check last", 1).endswith("INVALID, same as the stored findings")
+    assert bench(terminal, "check last", 1).endswith("INVALID, same as the stored results")
 
     bench(terminal, f"show last --export {terminal.folder}/bug")
     assert "cluster.network.isolate(old_leader)" in (terminal.folder / "bug/ISSUE.md").read_text()

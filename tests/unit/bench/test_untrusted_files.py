@@ -165,7 +165,7 @@ def test_a_run_is_shown_and_checked_from_its_folder_alone(system: str, invalid_r
     run = forge(invalid_run, {"system": system, "seeded_bug": "a_later_seeded_bug"}, file="notes.py", backend="live")
     for arguments in (["runs"], ["show", run], ["show", run, "--svg", "run.svg"], ["check", run, "--to", "jepsen"]):
         assert bench(*arguments).exit_code == 0, arguments
-    assert "same as the stored findings" in bench("check", run).output
+    assert "same as the stored results" in bench("check", run).output
     assert f"--system {system}" in bench("show", run).output
     assert re.search(f"replay .* --system {system}", (run / store.REPORT).read_text())
 

@@ -1,9 +1,9 @@
 """The checkup of a system config, for `doctor --system`: one cluster, on which each part is tried in turn.
 
-A mistake in a system config would otherwise show much later, as an outage or as lost data. A failed step gives advice
+A mistake in a system config would otherwise appear much later, as an outage or as lost data. A failed step gives advice
 only if its evidence points to a cause.
 
 * `steps`: the steps, and the run around them.
-* `keys`: the requests by which they try a key-value store.
+* `keys`: the requests that test a key-value store.
 * `results`: the result of a step.
 """

@@ -1,4 +1,4 @@
-"""The requests by which a checkup tries the reads and writes of a key-value store.
+"""The requests that test the reads and writes of a key-value store.
 
 They bypass the history, so that the checkup may roll the store back without misleading any check.
 """
@@ -30,7 +30,7 @@ SMALL_VALUE = "hello"
 LARGE_VALUE_BYTES = 10_000
 """The size of the largest values that a search writes."""
 SERVING_TIMEOUT_S = 5.0
-"""The wait for a request to a cluster that has just served another one. It covers an election."""
+"""The request timeout once the cluster has served a request. It allows for one election."""
 LOOK_AGAIN_S = 2.0
 LATE_VALUE = (
     "the system config addresses the right key, and the read was stale. If the store promises linearizable reads, "
@@ -91,7 +91,7 @@ class KeyProbe:
         self._values: list[str] = []
         self._nodes = cluster.backend.with_clients(cluster.nodes)
         self.key = f"doctor-{secrets.token_hex(2)}"
-        """It is new even in a store whose data outlives its cluster."""
+        """Random, so that it is unused even in a store whose data outlives its cluster."""
 
     @property
     def value(self) -> str:
@@ -256,7 +256,7 @@ class KeyProbe:
         timeout_s: float | None = None,
         nodes: Sequence[str] = (),
     ) -> list[Exchange]:
-        """Return the responses of the first attempt in which a node accepts the request or refuses it for good."""
+        """Return the responses of the first attempt in which a node accepts the request or refuses it permanently."""
 
         def is_served(exchanges: Sequence[Exchange]) -> bool:
             return any(_is_final(request, exchange) for exchange in exchanges)
@@ -340,7 +340,9 @@ class KeyProbe:
         if again.response.result == self.value:
             problem = f"a stale read after a kill: {problem}, but a write of another key brought it back"
             advice = NOT_APPLIED
-            if not self._cluster.supports("strong_consistency"):  # The checks allow this read, so no case shows it.
+            if not self._cluster.supports(
+                "strong_consistency"
+            ):  # The checks allow this read, so no case reproduces it.
                 return StepError(problem, advice, [*wrong.lines, *write.lines, *again.lines], wrong.node)
         elif again.ok and again.response.result is None:
             problem = f"every acknowledged write of the key was lost in a kill: {problem}, {NOT_RESTORED}"

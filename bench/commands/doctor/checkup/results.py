@@ -17,7 +17,7 @@ class StepResult(NamedTuple):
     advice: str = ""
     """The change that the evidence of a failed step points to, if any."""
     violation: CheckResult | None = None
-    """The violation that the step has shown. A case of its writes and restarts should repeat it."""
+    """The violation that the step found. A case with the same writes and restarts should reproduce it."""
 
 
 class StepError(UserError):

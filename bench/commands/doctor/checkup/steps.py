@@ -49,7 +49,7 @@ class Replay(NamedTuple):
     """The last attempt, which stores the case."""
     reproduced: CheckResult | None
     others: list[tuple[CheckResult, Run]]
-    """Each different violation, with an attempt that has shown it instead."""
+    """Each different violation, with an attempt that found it instead."""
 
 
 class Checkup(NamedTuple):
@@ -59,7 +59,7 @@ class Checkup(NamedTuple):
     notes: list[str]
     """Each system call or kind of write that the nodes used and that escapes some faults, with the consequence."""
     other: CheckResult | None
-    """A violation that the run's checks have found, if the failed step has shown none. `replay` is then about it."""
+    """A violation that the run's checks have found, if the failed step found none. `replay` then refers to it."""
     replay: Replay | None
 
 
@@ -210,7 +210,7 @@ class _Steps:
         return [f"last lines of {node}'s log:", *(f"  {without_middle(line, MAX_LOG_CHARS)}" for line in lines)]
 
     def _await_stage(self, stage: Stage) -> None:
-        """Wait for a part of the cluster's first start, but only as long as for any other state."""
+        """Wait for a stage of the cluster's first start, with the ordinary wait timeout."""
         reasons = self._system.form_cluster([stage])
         reason = ""
 
@@ -386,7 +386,7 @@ class _Steps:
         return [self._backend.disks.state(node) for node in self._cluster.nodes]
 
     def _locate_data(self) -> str:
-        """Show that the data is where faults of disks act. Otherwise a power loss would never lose anything."""
+        """Verify that disk faults affect the data. Otherwise a power loss would never lose anything."""
         self._backend.require("restart")
         if self._copied_value is not None:
             return self._roll_back(self._copied_value)

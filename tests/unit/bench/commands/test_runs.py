@@ -183,7 +183,7 @@ def test_missing_run_is_a_one_line_error(command: str, name: str, runs: Path) ->
 def test_check_agrees_with_stored_verdict(changes: dict[str, Any], verdict: Verdict, runs: Path) -> None:
     result = bench("check", stored_run(runs, **changes).name)
     assert result.exit_code == verdict.exit_status
-    assert result.output.splitlines()[-1] == f"{verdict}, same as the stored findings"
+    assert result.output.splitlines()[-1] == f"{verdict}, same as the stored results"
 
 
 def test_check_shows_original_finding_when_it_differs(runs: Path, monkeypatch: pytest.MonkeyPatch) -> None:
