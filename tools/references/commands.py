@@ -2,6 +2,7 @@
 
 import copy
 import inspect
+from collections import Counter
 from collections.abc import Iterator
 
 import click
@@ -10,6 +11,7 @@ from bench.commands.main import GROUPS, cli
 from tools.references import markdown
 
 PROGRAM = "python -m bench"
+COMMON_OPTION_MIN_COMMANDS = 4
 INTRODUCTION = f"""# Commands
 
 ```sh
@@ -24,6 +26,9 @@ A command that takes a node accepts a name such as `n1`, or `leader` or `followe
 
 def page() -> str:
     context = _context(cli, PROGRAM)
+    commands = {name: _subcommand(context, name) for group in GROUPS.values() for name in group}
+    uses = Counter(text for command in commands.values() for text in _options(command).values())
+    common = [text for text, count in uses.items() if count >= COMMON_OPTION_MIN_COMMANDS]
     exit_statuses = str(cli.epilog).partition("\n\n")[0]
     blocks = [INTRODUCTION, markdown.wrap(exit_statuses)]
     for title, group in GROUPS.items():
@@ -31,10 +36,16 @@ def page() -> str:
         blocks.append(f"## Commands: {title.lower()}")
         blocks.append(markdown.table(("command", "purpose"), rows))
         for name in group:
-            command = cli.get_command(context, name)
-            assert command is not None
-            blocks.extend(_describe(_context(command, name, context)))
+            blocks.extend(_describe(commands[name], common))
+    blocks.append("## Common options")
+    blocks.append(markdown.bullets(common))
     return markdown.join(blocks)
+
+
+def _subcommand(parent: click.Context, name: str) -> click.Context:
+    command = cli.get_command(parent, name)
+    assert command is not None
+    return _context(command, name, parent)
 
 
 def _context(command: click.Command, name: str, parent: click.Context | None = None) -> click.Context:
@@ -42,8 +53,8 @@ def _context(command: click.Command, name: str, parent: click.Context | None = N
     return click.Context(copy.copy(command), parent, name)
 
 
-def _describe(context: click.Context) -> Iterator[str]:
-    """Yield the section of the context's command."""
+def _describe(context: click.Context, common: list[str]) -> Iterator[str]:
+    """Yield the section of the context's command. Options whose text is in `common` are only named."""
     command = context.command
     name = str(context.info_name)
     summary, *details = inspect.cleandoc(command.help or "").split("\n\n")
@@ -52,7 +63,10 @@ def _describe(context: click.Context) -> Iterator[str]:
     yield from _examples(command.epilog or "")
     yield f"Usage: `{' '.join([name, *command.collect_usage_pieces(context)])}`"
     yield from map(_paragraph, details)
-    yield markdown.bullets(_options(context))
+    options = _options(context)
+    yield markdown.bullets(text for text in options.values() if text not in common)
+    if flags := [f"`{flag}`" for flag, text in options.items() if text in common]:
+        yield markdown.wrap(f"[Common options](#common-options): {', '.join(flags)}.")
 
 
 def _paragraph(text: str) -> str:
@@ -69,10 +83,13 @@ def _examples(epilog: str) -> Iterator[str]:
             yield _paragraph(paragraph)
 
 
-def _options(context: click.Context) -> Iterator[str]:
-    for option in context.command.params:
-        if isinstance(option, click.Option) and not option.hidden:
-            yield _option(option, context)
+def _options(context: click.Context) -> dict[str, str]:
+    """Return the text of each visible option, by its flag."""
+    return {
+        option.opts[0]: _option(option, context)
+        for option in context.command.params
+        if isinstance(option, click.Option) and not option.hidden
+    }
 
 
 def _option(option: click.Option, context: click.Context) -> str:
