@@ -26,7 +26,7 @@ one direction only.
 * *Refuse* (proxy disabled) closes connections and refuses new ones.
 * *Hold* (a `latency` of a year) delivers bytes after healing, unless the program has abandoned the connection by
   then, as etcd does after five seconds.
-* *Delay* adds latency without reordering. *Limit* caps the bandwidth.
+* *Delay* adds latency without reordering. *Bandwidth* caps the throughput.
 * A TCP proxy cannot lose, duplicate or reorder single messages. `toxicity` looks like loss, but is drawn once per
   connection.
 

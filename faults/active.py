@@ -38,7 +38,7 @@ class ActiveFaults(Generic[T, S]):
         self._enforce = enforce
 
     def extend(self, targets: Iterable[T]) -> None:
-        """Accept effects on more targets. Those that it has already stay as they are."""
+        """Add targets. Existing targets keep their effects."""
         with self.lock:
             new = [target for target in targets if target not in self.states]
             self._effects |= {target: [] for target in new}

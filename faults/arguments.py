@@ -4,7 +4,7 @@ Users' tests are rarely type-checked, and an argument of almost the right type f
 not `Mode.HOLD`, and the name ``"n1"`` is a collection of two letters. So each argument is converted or refused:
 
     annotation                       also accepts
-    an enum                          its word
+    an enum                          its string value
     a tuple or another collection    any iterable, or one item by itself
     a named tuple, such as `Link`    a plain tuple or a list
     int                              a whole float
@@ -183,7 +183,7 @@ def _require_instance(kind: type, value: T) -> T:
 
 
 def _to_string(value: object) -> str:
-    """Return a plain string, also for a subclass such as an application, which no record could store."""
+    """Return a plain `str`, because records cannot serialize a subclass such as `Process`."""
     if type(value) is str:
         return value
     return str.__str__(_require_instance(str, value))

@@ -93,7 +93,7 @@ class LinkProxy(NamedTuple):
 
 
 class Mode(StrEnum):
-    """The effect of a `Cut` on the traffic of its links. A word such as ``"hold"`` can stand for a member.
+    """The effect of a `Cut` on the traffic of its links. A string such as ``"hold"`` can stand for a member.
 
     If cuts overlap on a link, the strictest mode applies: REFUSE, then BLACKHOLE, then HOLD. On a machine without the
     capability ``packet_drops``, BLACKHOLE acts as HOLD.
@@ -235,13 +235,13 @@ def client_links(nodes: Iterable[str]) -> tuple[Link, ...]:
 
 
 class Activity(NamedTuple):
-    """The use of a link between two readings of its counters."""
+    """The traffic on a link between two readings of its counters."""
 
     link: Link
     sent_bytes: int
     """The bytes from the link's source to its target, whichever of them has opened the connection."""
     opened: int
-    """The connections of the link's source that the second reading is the first to see."""
+    """The number of new connections from the link's source since the first reading."""
     closed: int
     unseen: int
-    """Its other attempts to connect. They failed, or their connections closed too soon for a count of their bytes."""
+    """The number of other connection attempts, which failed or closed too soon for their bytes to be counted."""

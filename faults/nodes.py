@@ -1,7 +1,7 @@
 """The state of a node under its active faults.
 
-Faults outlive incarnations: a node that restarts with a slow disk still has a slow disk, and a node that is both
-crashed and paused starts only when both faults end.
+Faults outlast restarts: a node that restarts with a slow disk still has a slow disk, and a node that is both
+killed and paused starts only when both faults end.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from enum import StrEnum
 
 
 class Damage(StrEnum):
-    """The change that `DamagedFile` makes to a file. A word such as ``"zero"`` can stand for a member.
+    """The change that `DamagedFile` makes to a file. A string such as ``"zero"`` can stand for a member.
 
     Each kind hits a byte that is not zero, because most of a preallocated log is never read.
     """
@@ -22,7 +22,7 @@ class Damage(StrEnum):
     ZERO = "zero"
     """One aligned block of 4 KiB is overwritten with zeros."""
     TRUNCATE = "truncate"
-    """The file loses its end."""
+    """The file is truncated."""
 
 
 @dataclass(frozen=True)

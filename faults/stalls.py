@@ -1,4 +1,4 @@
-"""The stalls of this process, and a clock for deadlines that stands still during them.
+"""Detection of stalls of this process, and a deadline clock that excludes them.
 
 A stall is a period in which no thread of the process runs: after Ctrl-Z, in a paused virtual machine, or without CPU
 time. The monotonic clock runs on, so every deadline on it would pass, although nothing was tried meanwhile.
@@ -45,7 +45,7 @@ class Clock:
         self._lock = threading.RLock()  # A signal handler may read the clock.
 
     def read(self) -> tuple[float, float]:
-        """Return the monotonic time, and the part of it that was stalls."""
+        """Return the monotonic time, and the total seconds of stalls."""
         with self._lock:
             last_s, last_boot_s = self._last_s
             now_s = time.monotonic()
@@ -60,7 +60,7 @@ class Clock:
 
     @contextlib.contextmanager
     def ticking(self) -> Iterator[None]:
-        """Take each gap for a stall, until the block ends. The block must `read` at every tick."""
+        """Treat long gaps between readings as stalls until the block ends. The block must `read` at every tick."""
         with self._lock:
             self.read()
             self._watchers += 1
@@ -105,7 +105,7 @@ def wait(event: threading.Event, timeout_s: float) -> bool:
 
 @contextlib.contextmanager
 def watched() -> Iterator[None]:
-    """Notice stalls until the block ends."""
+    """Detect stalls until the block ends."""
     ended = threading.Event()
     thread = threading.Thread(target=wait, args=(ended, math.inf), name="stalls", daemon=True)
     with CLOCK.ticking():

@@ -1,4 +1,4 @@
-"""The clock, HTTP client and working folder as the bench needs them, whatever a test in the same process has changed.
+"""A clock, an HTTP client and a working folder that work even if a test in this process has patched them.
 
 Freezegun, responses and `monkeypatch` replace attributes of modules and classes for the whole process. A deadline
 would then never come, and a healthy node would never respond.

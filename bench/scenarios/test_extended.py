@@ -1,4 +1,4 @@
-"""Further scenarios for any system: 27 kinds of partition, and two faults of a disk that no round has."""
+"""More scenarios for any system: 27 kinds of partition, and two disk faults that no round covers."""
 
 from contextlib import suppress
 

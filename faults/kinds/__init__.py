@@ -90,22 +90,22 @@ FAULT_CLASSES: dict[str, type[Fault]] = {kind.__name__: kind for kind in get_arg
 
 
 class Kind(NamedTuple):
-    """The facts about a kind of fault. One class can have several kinds, as `DiskLoss` does."""
+    """The properties of a fault kind. One class can have several kinds, as `DiskLoss` does."""
 
     meaning: str
     why_not_live: str = ""
-    """Why real processes never have it, or "" if they do."""
+    """Why the live backend does not support it, or "" if it does."""
     why_not_simulated: str = ""
     needs_interceptor: bool = False
     """Whether a real node needs the syscall interceptor (`faults.syscalls.interceptor`) for it."""
     stops: bool = False
     """Whether it stops a node, which must then be able to start again."""
     slows: bool = False
-    """Whether a correct leader may stay in office under it, and yet respond after its clients have given up."""
+    """Whether a correct leader may keep its leadership under it, yet respond only after clients time out."""
     on_applications: bool = False
-    """Whether the process of an application can have it. The bench does not know an application's files."""
+    """Whether it can target an application's process. Disk faults cannot: the bench tracks only the nodes' files."""
     is_basic: bool = False
-    """Whether a search is VALID only after it has hit, provided that the chosen rounds have it."""
+    """Whether it must hit at least once for a search to be VALID, if the chosen rounds inject it."""
 
 
 NO_FILES = "a simulated disk has no files"

@@ -38,7 +38,7 @@ NODE = "node"
 
 
 def combined_hits(each: Iterable[Hits | None]) -> Hits | None:
-    """Return the sum of one fault's hits on several targets, with the worst miss among them."""
+    """Return the sum of one fault's hits on several targets, with the most serious reason for a miss."""
     counted = [hits for hits in each if hits is not None]
     if not counted:
         return None
@@ -58,8 +58,8 @@ class Trigger(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defa
     """An event at which a fault begins: a file syscall in a node's data folder, or a line in its log.
 
     Pass it to any fault as `on`. The fault begins once, at the first matching event, and may name the node of that
-    event as ``"any"``. At a call, the process is stopped until the fault has begun. A line takes up to 50 ms to reach
-    the bench, and the node runs on meanwhile. If the event never comes, the fault has missed.
+    event as ``"any"``. At a syscall, the process is suspended until the fault has begun. A line takes up to 50 ms to
+    reach the bench, and the node keeps running meanwhile. If the event never comes, the fault has missed.
 
     Needs ``file_syscalls``, with `after` also ``after_file_syscalls``, or ``log_lines``; the simulator has none of
     them. Raises UserError unless exactly one of `call` and `log` is set, and for an unknown call or an absolute path.
@@ -70,11 +70,11 @@ class Trigger(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defa
     call: str = ""
     """One of create, sync, rename, link, remove, truncate, allocate and mkdir, or ``*`` for any."""
     path: str = "*"
-    """A wildcard for the name of one of the call's files, or for its path within the data folder."""
+    """A glob pattern for a file of the syscall: its name, or its path within the data folder."""
     after: bool = False
-    """Whether the call runs first. The process never sees its result."""
+    """Whether the syscall executes before the fault begins. The process never sees its result."""
     log: str = ""
-    """A part of the line, which may have wildcards."""
+    """A substring of the log line, which may contain glob wildcards."""
     node: Name | None = None
     """The node to watch. By default these are the nodes that the fault names, or else all."""
 
@@ -172,7 +172,7 @@ class Action(
 
 
 class Fault(Action, frozen=True, kw_only=True):
-    """A disturbance of nodes or links. Creating one does nothing; pass it to a cluster.
+    """A fault on nodes or links. Creating one does nothing; pass it to a cluster.
 
     With `Cluster.inject` it lasts until the block ends, with `Cluster.begin` until it is healed, and in a schedule from
     `at_s` to `at_s + for_s`. Faults can overlap, and each ends independently of the others.

@@ -1,4 +1,4 @@
-"""Faults of the network."""
+"""Network faults."""
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
@@ -39,7 +39,7 @@ class LinkFault(Fault, frozen=True):
 
     @property
     def effect(self) -> LinkState:
-        """The fault's share in the state of each link. The effects of overlapping faults add up."""
+        """The fault's contribution to the state of each link. The effects of overlapping faults add up."""
         raise NotImplementedError
 
     def begin(self, cluster: Mechanisms, targets: Sequence[Link]) -> Handle:
@@ -160,7 +160,7 @@ class Strand(OnLinks, frozen=True, kw_only=True):
     """
 
     forever: bool = False
-    """Whether they stay silent afterwards, so that the nodes must give them up and connect again."""
+    """Whether the connections stay silent after the fault ends, so that the nodes must reconnect."""
 
     BEGAN: ClassVar[str] = "had silent connections"
 
@@ -269,7 +269,7 @@ class Toxic(OnLinks, frozen=True, kw_only=True):
     type: str
     attributes: Mapping[str, int | float] = {}
     toxicity: Probability = 1.0
-    """The share of the connections that it affects."""
+    """The fraction of connections that it affects, from 0 to 1."""
     stream: Literal["", "upstream", "downstream"] = ""
     """If set, it acts only on this stream of the connections that each link's source opens."""
     proxy: str = ""

@@ -26,13 +26,13 @@ class Hits(NamedTuple):
 
 
 class Launch(NamedTuple):
-    """The start of an application: its command, further environment variables, and working folder."""
+    """How to start an application: its command, extra environment variables, and working folder."""
 
     command: tuple[str, ...]
     env: Mapping[str, str]
     folder: str
     unset: Collection[str] = ()
-    """The variables of the bench's own environment that it does not get."""
+    """The environment variables that it does not inherit from the bench."""
 
 
 class RunningProgram(Protocol):
@@ -126,7 +126,7 @@ class Processes(abc.ABC):
         """Record the exits so far, and return the nodes that are down and will not be restarted automatically."""
 
     def settle(self, nodes: Iterable[str]) -> None:  # noqa: B027
-        """Wait for those of the nodes that are just exiting, and adopt the faults that the user has signalled."""
+        """Wait for any of the nodes that are exiting, and record signals sent by the user as faults."""
 
     def supervised(self) -> AbstractContextManager[None]:
         """Restart live nodes that crash during the block. Outside it, a crash ends a wait with NodeCrashedError."""
@@ -223,14 +223,14 @@ class Links(abc.ABC):
 
     @abc.abstractmethod
     def count_hits(self, links: Sequence[Link], effect: LinkState) -> Callable[[Sequence[Link]], Hits]:
-        """Begin to measure the traffic that this effect meets. Return the function that reads it for some links."""
+        """Start counting the traffic that `effect` affects. Return a function that reads the count for given links."""
 
     @abc.abstractmethod
     def reset(self, links: Collection[Link]) -> int:
-        """Reset the links' open connections, lose the bytes on their way, and return the number of connections."""
+        """Reset the links' open connections, discard the bytes in flight, and return the number of connections."""
 
     def strand(self, links: Collection[Link]) -> Callable[[Collection[Link]], None]:
-        """Silence the links' open connections, and return the function that lets those of some links deliver again."""
+        """Silence the links' open connections, and return a function that releases them on given links."""
         raise NotImplementedError
 
     def powered_off(self, node: str) -> AbstractContextManager[None]:
@@ -238,7 +238,7 @@ class Links(abc.ABC):
         return nullcontext()
 
     def startup_hint(self) -> str:
-        """Return a limit of the links that may be why a new cluster does not serve, or ""."""
+        """Return a limitation of the links that may explain why a new cluster does not serve, or ""."""
         return ""
 
     def ports(self, node: str) -> list[str]:

@@ -29,7 +29,7 @@ class NodeFault(Fault, frozen=True):
 
     @property
     def effect(self) -> NodeState:
-        """The fault's share in the node's state. The effects of overlapping faults add up."""
+        """The fault's contribution to the node's state. The effects of overlapping faults add up."""
         raise NotImplementedError
 
     @contextmanager
@@ -77,7 +77,7 @@ class Stop(NodeFault, frozen=True):
 class Kill(Stop, frozen=True):
     """A kill of all the node's processes with SIGKILL. The node starts again on its data when the fault ends.
 
-    The kernel keeps the node's unsynced writes; `PowerLoss` discards them. In a schedule, a crash at time 0 delays the
+    The kernel keeps the node's unsynced writes; `PowerLoss` discards them. In a schedule, a kill at time 0 delays the
     node's first start. Needs ``kill``, or with `during_fsync` ``kill_during_fsync``.
 
     Example: ``with cluster.inject(Kill("leader")):``
@@ -288,7 +288,7 @@ class DamagedFile(Stop, frozen=True):
 class Pause(NodeFault, frozen=True):
     """A freeze of all the node's processes with SIGSTOP. They continue when the fault ends.
 
-    The node's connections stay open, and its clocks run on, as in a long garbage collection. Needs ``pause``.
+    The node's connections stay open, and its clocks keep running, as in a long garbage collection. Needs ``pause``.
 
     Example: ``with cluster.inject(Pause("leader")):``
     """
@@ -306,7 +306,7 @@ class Pause(NodeFault, frozen=True):
 
 
 class DiskFault(NodeFault, frozen=True):
-    """A fault of the calls that a running node makes to its disk. Its hits are the affected calls."""
+    """A fault on the disk syscalls of a running node. Its hits are the affected syscalls."""
 
     node: Name
 
@@ -427,7 +427,7 @@ class ClockJump(NodeFault, frozen=True):
 
     A negative offset moves the clock into the past. The fault outlasts a restart, and overlapping offsets add up. The
     monotonic clock and the kernel's timers do not jump, which can stall a correct node
-    meanwhile. Needs ``clock_jump``, which takes real processes on Linux.
+    meanwhile. Needs ``clock_jump``, which requires real processes on Linux.
 
     Example: ``with cluster.inject(ClockJump("leader", offset_s=-3600)):``
     """

@@ -281,7 +281,7 @@ class RecoveryChecklist:
         return CheckState.SKIPPED, "no write was made to depend on it, and it reports no applied index"
 
     def _needs_bare_majority(self, node: str) -> bool:
-        """Return whether only a write that needs the node shows that it replicates: it may refuse or forward reads."""
+        """Return whether only a bare majority can prove that the node replicates. It may refuse or forward reads."""
         leader = self.membership.leader
         if {"leader", "one_leader", "identical_nodes"}.intersection(self._began.lacks) or leader is None:
             return False
@@ -522,7 +522,7 @@ def recovery_checks_pass(evidence: Evidence) -> list[CheckResult]:
         return []
     *_, ended = evidence.records(RecoveryFinished)
     refused = [row for row in rows if row.state is CheckState.REFUSED]
-    untried = [row for row in rows if row.state is CheckState.INCONCLUSIVE]
+    inconclusive = [row for row in rows if row.state is CheckState.INCONCLUSIVE]
     skipped = [row for row in rows if row.state is CheckState.SKIPPED]
     if ended.stall and ended.outcome is timeline.StallOutcome.NO_MAJORITY:
         result = CheckResult(CHECK, Verdict.UNKNOWN, f"{ended.stall.reason}; stop fewer nodes")
@@ -530,16 +530,16 @@ def recovery_checks_pass(evidence: Evidence) -> list[CheckResult]:
         result = CheckResult(
             CHECK, Verdict.UNKNOWN, f"the recovery phase was cut short after a failure: {ended.stall.reason}"
         )
-    elif ended.stall and (refused or untried):
+    elif ended.stall and (refused or inconclusive):
         if service_recovers(evidence).verdict is Verdict.OUTAGE:  # That result has the row, and the outage's length.
             return list(_skipped(skipped))
-        reason = f"{summarize(refused or untried)}; even if that is by design, it has left members unchecked"
+        reason = f"{summarize(refused or inconclusive)}; even if that is by design, it has left members unchecked"
         result = CheckResult(CHECK, Verdict.ERROR, reason)
     elif refused:
         result = CheckResult(CHECK, Verdict.OUTAGE, summarize(refused), ended.at_s, since_s=ended.since_s)
-    elif untried:
-        reason = f"{summarize(untried)}; {ADVICE.get(untried[0].check, REPORT_IT)}"
-        lacks_only_rounds = all(row.check is RecoveryCheck.ROUNDS for row in untried)
+    elif inconclusive:
+        reason = f"{summarize(inconclusive)}; {ADVICE.get(inconclusive[0].check, REPORT_IT)}"
+        lacks_only_rounds = all(row.check is RecoveryCheck.ROUNDS for row in inconclusive)
         result = CheckResult(CHECK, Verdict.UNKNOWN if lacks_only_rounds else Verdict.ERROR, reason)
     elif views.have_ignored_partition(evidence) and not any(_shows_service(row) for row in rows):
         unchanged = [row for row in rows if row.check is RecoveryCheck.MEMBERS]

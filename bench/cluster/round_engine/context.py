@@ -334,7 +334,7 @@ def _has_hit(period: Period) -> bool:
 
 
 def usual_election_s(cluster: Cluster, failovers_s: Sequence[float]) -> float:
-    """Return the median of the failovers and of a guess: a follower's timeout is random, up to twice the setting."""
+    """Return the median failover time. As an initial estimate, twice the heartbeat timeout counts as one sample."""
     settings = cluster.plan.settings
     return statistics.median_low([2 * settings.node.heartbeat_timeout_s * settings.wait_factor, *failovers_s])
 

@@ -171,6 +171,6 @@ def empty_voter(cluster: Cluster, context: RoundContext) -> None:
     cluster.begin(DiskLoss(tuple(sides.shared)))
     context.partition(sides.near)
     cluster.start(sides.shared, wait=False)
-    # A correct node does not vote, so these writes need not come.
+    # A correct node refuses to vote, so these writes may never succeed.
     cluster.wait(4 * context.election_s, until=cluster.writes_condition(3, on=sides.shared + sides.far))
     context.observe("the wiped node responds again", all(map(cluster.status, sides.shared)))

@@ -3,7 +3,7 @@
 from bench.api import Cluster, Cut, Mode, PowerLoss, Reset, RoundContext, Strand, cuts, fault_round
 
 LONG_CUT_S = 6.0
-"""Longer than the 5 s after which many nodes give up a connection, and dial again."""
+"""Longer than the 5 s after which many systems abandon a connection and reconnect."""
 ACKNOWLEDGED_S = 0.3
 """The time for the last requests to complete, and for TCP's delayed acknowledgements, which take up to 0.2 s."""
 
@@ -33,7 +33,7 @@ def power_cycle(cluster: Cluster, context: RoundContext) -> None:
     """
     sides = context.divide()
     node = context.rng.choice((sides.leader, *sides.followers))
-    # A peer with unacknowledged bytes would repeat them, and get a reset after the restart.
+    # A peer with unacknowledged bytes would retransmit them, and get a reset after the restart.
     with context.load.paused():
         cluster.wait(ACKNOWLEDGED_S)
         cluster.begin(PowerLoss((node,)))
@@ -100,7 +100,7 @@ def one_port_dies(cluster: Cluster, context: RoundContext) -> None:
 
 
 def wait_until_it_takes_part(cluster: Cluster, context: RoundContext, node: str) -> None:
-    """Wait until the node shows progress from now on, by every sign that the system has, and observe that."""
+    """Wait until the node makes progress by every measure that the system reports, and record the observation."""
     all_serve = context.load.all_serve
     has_written = cluster.writes_condition(1, on=node)
     statuses = [status for status in cluster.statuses().values() if status]

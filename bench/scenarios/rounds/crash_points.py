@@ -1,11 +1,11 @@
 """Rounds that stop a node between two steps of a change to its files.
 
-A kill at a random time almost never falls between two steps of a compaction. So these rounds watch a node's calls to
-the file system. Each kind of call, such as ``rename snap/*.tmp snap/*.snap``, is a *crash point*. A round tries one
-point, if possible a new one. Its variant decides whether the node is killed after the call, loses power before it, or
-gets a full disk.
+A kill at a random time almost never falls between two steps of a compaction. So these rounds watch a node's file
+syscalls. Each kind of call, such as ``rename snap/*.tmp snap/*.snap``, is a *crash point*. A round tries one point, if
+possible a new one. Its variant decides whether the node is killed after the call, loses power before it, or gets a full
+disk.
 
-The node is the only one of the next majority that has the newest writes, so one crash can show a loss. The point counts
+Within the next majority, only this node has the newest writes, so a single kill can expose data loss. The point counts
 as tried once that majority has served reads.
 """
 
@@ -32,14 +32,14 @@ FAULTS_AT_POINTS: dict[str, Callable[[str], Kill | PowerLoss | FullDisk]] = {
     "full_disk": FullDisk,
 }
 DESTRUCTIVE = ("rename", "remove", "truncate")
-"""These calls come first, because they give up the old state."""
+"""Syscalls that destroy the old state, and are therefore tried first."""
 RISKY_CHANCE = 0.6
-"""The chance of a call that gives up the old state, or begins to replace it. Below 1, later ones get tried too."""
+"""The probability of choosing a syscall that destroys or replaces old state. Below 1, so later ones are tried too."""
 CHANCE_PER_TRIED_POINT = 0.04
 MAX_OTHER_CHANCE = 0.2
-"""The other calls are many and come earlier, so their chance grows only as the risky ones have been tried."""
+"""Other syscalls are frequent and come earlier, so their probability starts at 0 and grows with each point tried."""
 IDLE_S = 0.4
-"""A node that has changed no name for this long has finished its installation."""
+"""A snapshot counts as installed once the node has made no file syscall other than syncs for this long."""
 TWO_COMPACTIONS = 2.2
 """Enough writes for two compactions, wherever the last one was. The second removes the files of the first."""
 
@@ -48,7 +48,7 @@ Provoke = Callable[[Callable[[], bool]], None]
 
 
 class CrashPointTrigger:
-    """A fault that waits for one crash point of a node: the case's, or else one that it draws as the calls come."""
+    """A fault that begins at a crash point: the one stored in the case, or one drawn as the syscalls occur."""
 
     def __init__(self, cluster: Cluster, context: RoundContext, node: str, fault: str) -> None:
         self._cluster = cluster
@@ -62,9 +62,10 @@ class CrashPointTrigger:
         self._has_fired = False
 
     def spring(self, provoke: Provoke, prepare: Callable[[], object] | None = None) -> None:
-        """Begin the fault at one of the node's calls: by chance at a new one, or in a second attempt at the least tried.
+        """Inject the fault at a random new crash point or, on the second attempt, at the least tried one.
 
-        `prepare` runs before each attempt, while no call is watched. Raises WaitTimeoutError if the call does not come.
+        `prepare` runs before each attempt, while syscalls are not watched. Raises WaitTimeoutError if the node never
+        makes the syscall.
         """
         cluster = self._cluster
         after = self._fault != "power_loss" and cluster.supports("after_file_syscalls")
@@ -142,8 +143,8 @@ def kill_while_serving(cluster: Cluster, context: RoundContext, fault: str) -> N
     cluster.wait_for_writes(10)
     if context.chance(0.3):
         sides = sides.sharing_leader()
-    trap = CrashPointTrigger(cluster, context, sides.shared[0], fault)
-    trap.spring(lambda has_fired: context.load.compact(TWO_COMPACTIONS, until=has_fired))
+    trigger = CrashPointTrigger(cluster, context, sides.shared[0], fault)
+    trigger.spring(lambda has_fired: context.load.compact(TWO_COMPACTIONS, until=has_fired))
     context.continue_without(sides.near)
 
 
@@ -155,8 +156,8 @@ def kill_while_starting(cluster: Cluster, context: RoundContext, fault: str) -> 
     cluster.wait_for_writes(10)
     context.load.compact(context.rng.choice((0, 0, 1.3, 5)))
     node = sides.shared[0]
-    trap = CrashPointTrigger(cluster, context, node, fault)
-    trap.spring(lambda has_fired: rejoin(cluster, node, has_fired), prepare=lambda: cluster.begin(Kill(node)))
+    trigger = CrashPointTrigger(cluster, context, node, fault)
+    trigger.spring(lambda has_fired: rejoin(cluster, node, has_fired), prepare=lambda: cluster.begin(Kill(node)))
     context.continue_without(sides.near)
 
 
@@ -166,7 +167,7 @@ def kill_while_starting(cluster: Cluster, context: RoundContext, fault: str) -> 
 def kill_while_catching_up(cluster: Cluster, context: RoundContext, fault: str) -> None:
     """Keep a node away until it needs a snapshot, and stop it at a file syscall while it installs that snapshot.
 
-    Sometimes the leader crashes too. The node then restarts, and leads.
+    Sometimes the leader is killed too. The node then restarts, and leads.
     """
     sides = context.divide()
     node = sides.shared[0]
@@ -175,11 +176,11 @@ def kill_while_catching_up(cluster: Cluster, context: RoundContext, fault: str) 
         context.partition(context.divide(node).far)
         rejoin(cluster, node, has_fired)
 
-    trap = CrashPointTrigger(cluster, context, node, fault)
+    trigger = CrashPointTrigger(cluster, context, node, fault)
     lags: list[Lag] = []
-    trap.spring(catch_up, prepare=lambda: lags.append(fall_behind(cluster, context, node)))
+    trigger.spring(catch_up, prepare=lambda: lags.append(fall_behind(cluster, context, node)))
     if fault == "power_loss" and context.chance(0.75, "reset"):
-        # Otherwise the leader may wait out a long timeout of the transfer before the node's files are put to the test.
+        # Otherwise the leader may wait for the snapshot transfer to time out, which delays the test.
         cluster.begin(Reset(sources=(node,)))
     if context.chance(0.25):
         context.kill(sides.leader, restart=True)
@@ -224,8 +225,8 @@ def kill_all_while_compacting(cluster: Cluster, context: RoundContext) -> None:
     sides = context.divide()
     context.partition(sides.far)
     cluster.wait_for_writes()
-    trap = CrashPointTrigger(cluster, context, sides.leader, "kill")
-    trap.spring(lambda has_fired: context.load.compact(TWO_COMPACTIONS, until=has_fired))
+    trigger = CrashPointTrigger(cluster, context, sides.leader, "kill")
+    trigger.spring(lambda has_fired: context.load.compact(TWO_COMPACTIONS, until=has_fired))
     cluster.begin(Kill(cluster.nodes))
     up_to_date = [*sides.shared, *sides.near[1:]]  # They could hide what the leader has lost.
     context.partition(up_to_date[: len(sides.far)])
@@ -253,7 +254,7 @@ def fall_behind(cluster: Cluster, context: RoundContext, node: str, restart_chan
 
 
 def rejoin(cluster: Cluster, node: str, has_fired: Callable[[], bool]) -> None:
-    """Start a node that the majority needs, and wait until that serves or the trap has sprung."""
+    """Start a node that the majority needs, and wait until the majority serves or the trigger fires."""
     cluster.start(node, wait=False)
     has_written = cluster.writes_condition(10)
     cluster.wait_until(lambda: has_fired() or has_written(), "a bare majority serves")

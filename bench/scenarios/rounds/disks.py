@@ -18,7 +18,7 @@ VICTIMS = {"victim": ["leader", "follower"]}
 MAX_LATENCY_MS = 600_000
 """The most that `SlowDisk` accepts."""
 SEVERAL_PAGES = 9000
-"""The bytes of a value that spans at least three pages, of which a power loss may keep some."""
+"""A value size that spans at least three pages, so that a power loss can tear the write."""
 
 
 def choose_victim(context: RoundContext, victim: str) -> str:

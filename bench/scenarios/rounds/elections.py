@@ -38,7 +38,7 @@ def depose(cluster: Cluster, context: RoundContext, leader: str) -> None:
 
 
 def cut_at_vote(cluster: Cluster, candidates: list[str], voters: list[str]) -> None:
-    """Arm a cut that stops the candidates before their first append. A voter's fsync is the sign of its vote."""
+    """Arm a cut that blocks the candidates' first append. It fires when a voter fsyncs its vote."""
     if cluster.supports("file_syscalls"):
         vote = Trigger("sync", node=voters[0])
         cluster.begin(Cut(sources=tuple(candidates), targets=tuple(voters), both_ways=False, on=vote))
@@ -82,7 +82,7 @@ def two_votes(cluster: Cluster, context: RoundContext, *, loses_power: bool = Fa
     second = context.wait_for_failover(near)
     cluster.wait_for_writes()  # Many more would compact the log, and a snapshot would repair the first winner.
     if not is_next_term and not loses_power:
-        # Some systems report the term of their last applied entry. The first winner's lies below its successor's.
+        # Some systems report the term of the last applied entry, so bound the first winner's term by its successor's.
         is_next_term = old_term < highest_term(cluster, voters + far) <= old_term + 2
     context.observe("the first candidate stands in the next term", is_next_term)
     # The next leader compares its log with the first winner's only at that log's end.
@@ -134,7 +134,7 @@ def late_vote(cluster: Cluster, context: RoundContext) -> None:
 def late_append(cluster: Cluster, context: RoundContext) -> None:
     """Hold back appends or their responses, and deliver them after the leader has lost and regained its role.
 
-    This finds a node that takes a message of an earlier term for a current one.
+    This finds a node that mistakes a message of an earlier term for a current one.
     """
     load = context.load
     leader, near, _, far = context.divide()

@@ -6,7 +6,7 @@ from bench.scenarios.rounds.elections import cut_at_vote, wait_for_victory
 from bench.scenarios.rounds.observations import COMPACTION_DELAY_S, has_tail
 
 LARGE_VALUE = 9000
-"""The bytes of a value of which a few make a limited link take noticeable time."""
+"""A value size in bytes. A few such values take noticeable time on a bandwidth-limited link."""
 
 
 def leave_tail(cluster: Cluster, context: RoundContext) -> Sides:
@@ -136,8 +136,8 @@ def overtaking_snapshots(cluster: Cluster, context: RoundContext) -> None:
 def broken_snapshot(cluster: Cluster, context: RoundContext) -> None:
     """Send a snapshot over a slow link, and interrupt it twice.
 
-    The connections are reset, and often the sender crashes too. This finds a follower that uses a partial snapshot, or
-    never gets a complete one.
+    The connections are reset, and often the sender is killed too. This finds a follower that uses a partial snapshot,
+    or never gets a complete one.
     """
     sides = context.divide()
     node = sides.shared[0]

@@ -20,11 +20,11 @@ from bench.scenarios.rounds.connections import wait_until_it_takes_part
 from bench.scenarios.rounds.observations import COMPACTION_DELAY_S, unrefused_requests
 
 IDLE_WAITS = 1.75
-"""The usual wait proves an outage of writes with a margin, and an operator's request has twice that deadline."""
+"""The wait for an admin request, in default timeouts. Admin requests have twice the liveness deadline of writes."""
 
 
 def insist(cluster: Cluster, context: RoundContext, succeeds: Callable[[], bool], what: str) -> None:
-    """Repeat an operator's request under load, and then in an idle cluster for long enough to prove an outage."""
+    """Retry an admin request under load, and then in an idle cluster for long enough to prove an outage."""
 
     def try_once() -> bool:
         if succeeds():
@@ -50,7 +50,7 @@ def request_until_done(cluster: Cluster, context: RoundContext, request: Join | 
 def uncommitted_change(cluster: Cluster, context: RoundContext) -> None:
     """Make a leader that is cut off remove the other side, and make its successor remove that leader.
 
-    This finds a node that acts on a change of members that no majority has accepted.
+    This finds a node that acts on a membership change that no majority has accepted.
     """
     old, near, _, _ = context.divide()
     context.partition(near)
@@ -182,7 +182,7 @@ def rolling_upgrade(cluster: Cluster, context: RoundContext) -> None:
 
 @fault_round(needs=["perform", "cut"], weight=3)
 def interrupted_operation(cluster: Cluster, context: RoundContext) -> None:
-    """Begin one of the system config's `operations` on a node, often crash the node meanwhile, and let it lead.
+    """Begin one of the system config's `operations` on a node, often kill the node meanwhile, and let it lead.
 
     This finds an operator's action, such as a compaction, that damages the data if it is interrupted.
     """

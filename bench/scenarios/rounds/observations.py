@@ -1,6 +1,6 @@
-"""The signs of a round's state in statuses, file syscalls and responses, for `RoundContext.observe`.
+"""Helpers that check a round's precondition in statuses, file syscalls and responses, for `RoundContext.observe`.
 
-A sign that the system cannot give, such as a term that its status lacks, counts as not seen.
+A fact that the system does not report, such as the term, counts as not observed.
 """
 
 import re
@@ -30,35 +30,35 @@ def highest_term(cluster: Cluster, nodes: Collection[str]) -> int:
 
 
 def requests_to(cluster: Cluster, nodes: Collection[str], since_s: float) -> list[Operation]:
-    """Return the operations that clients and operators have sent to these nodes since then."""
+    """Return the client and admin operations sent to these nodes since `since_s`."""
     return [op for op in cluster.history if op.invoked_s >= since_s and op.node in nodes]
 
 
 def reads_on(cluster: Cluster, nodes: Collection[str], since_s: float) -> list[Operation]:
-    """Return the reads that clients have sent to these nodes since then. A correct node may have refused them."""
+    """Return the reads sent to these nodes since `since_s`. A correct node may have refused them."""
     return [op for op in requests_to(cluster, nodes, since_s) if op.request.access not in (Access.WRITE, Access.ADMIN)]
 
 
 def open_writes(cluster: Cluster, context: RoundContext, node: str, since_s: float) -> list[Operation]:
-    """Return the writes since then that the node has neither acknowledged nor refused in the usual time."""
+    """Return the writes since `since_s` that the node has neither acknowledged nor refused in the usual time."""
     overdue_s = cluster.now_s - context.load.timeout_s
     writes = [op for op in requests_to(cluster, [node], since_s) if op.request.access is Access.WRITE]
     return [op for op in writes if op.outcome is Outcome.UNKNOWN and op.invoked_s < overdue_s]
 
 
 def unrefused_requests(cluster: Cluster, node: str, since_s: float) -> list[Operation]:
-    """Return the operators' requests since then that the node has accepted, or not yet refused."""
+    """Return the admin requests since `since_s` that the node has accepted, or not yet refused."""
     requests = [op for op in requests_to(cluster, [node], since_s) if op.request.access is Access.ADMIN]
     return [op for op in requests if op.outcome is not Outcome.FAILED]
 
 
 def file_syscalls(context: RoundContext, nodes: Collection[str], since_s: float) -> list[FileSyscall]:
-    """Return the calls by which these nodes have changed their files since then."""
+    """Return the file syscalls of these nodes since `since_s`."""
     return [call for at_s, node, call in context.file_syscalls if at_s >= since_s and node in nodes]
 
 
 def has_tail(cluster: Cluster, context: RoundContext, node: str, since_s: float) -> bool:
-    """Return whether a node that has lacked a majority since then has uncommitted entries.
+    """Return whether a node that has lacked a majority since `since_s` has uncommitted entries.
 
     Either its status says so, or it has synced a file and left writes open, and acknowledged none.
     """

@@ -17,7 +17,7 @@ DURATIONS = (0.2, 0.4, 0.8, 1.5, 2.5, 4.0)
 """The durations of a fault, in failovers."""
 FAULT_COUNTS = (8, 14, 24)
 SHARE_OF_KINDS = 0.3
-"""A burst omits most kinds, because some hide the effect of others: a crash clears a stuck connection."""
+"""A burst omits most kinds, because some hide the effect of others: a kill clears a stuck connection."""
 
 
 @fault_round(weight=25, nodes=2, needs_writes=False)

@@ -19,7 +19,7 @@ from bench.api import (
 from bench.scenarios.rounds.observations import reads_on, status_of
 
 DAY_S = 86_400
-"""A jump of a clock that outlasts most leases, sessions and expiry times."""
+"""A clock jump that exceeds most leases, sessions and expiry times."""
 
 
 @fault_round(
@@ -36,7 +36,7 @@ def old_leader_reads(cluster: Cluster, context: RoundContext, fault: str) -> Non
     """
     old = context.choose_leader()
     others = cluster.others(old)
-    is_quiet = context.chance(0.7)  # A leader must confirm its office again, even at the same commit index.
+    is_quiet = context.chance(0.7)  # A leader must confirm its leadership again, even at the same commit index.
     with context.load.only_reading(old) if is_quiet else contextlib.nullcontext():
         context.mode = Mode.BLACKHOLE  # A refused connection would warn the leader.
         with context.load.only_reading() if is_quiet else contextlib.nullcontext():

@@ -1,4 +1,4 @@
-"""Rounds whose faults last until the nodes have given each other up. Afterwards, their views must converge again."""
+"""Rounds whose faults last until the nodes drop each other as members. Their views must then converge again."""
 
 from bench.api import Cluster, Kill, Pause, RoundContext, fault_round
 

@@ -1,4 +1,4 @@
-"""The meaning of each step, as a call of the public API. `runner` makes these calls, and `as_test` prints them."""
+"""Translation of steps into public API calls. `runner` makes these calls, and `codegen` prints them."""
 
 from collections.abc import Mapping
 from dataclasses import dataclass, replace
@@ -15,7 +15,7 @@ from faults.kinds import FAULT_CLASSES, AnyFault, Cut, Kill, Pause, PowerLoss, S
 from faults.links import Mode
 
 RETRIED = {"join": "add_member", "leave": "remove_member", "transfer": "transfer_leadership"}
-"""The methods that repeat an operator's request until it has taken effect."""
+"""The `Cluster` methods that retry an admin request until it takes effect."""
 
 
 @dataclass(frozen=True)
@@ -41,7 +41,7 @@ def _call(method: str, /, *arguments: object, **keywords: object) -> MethodCall:
 
 
 def call_of(step: Step, resolve: Resolve) -> MethodCall:
-    """Return the call that performs a step. `resolve` gives the argument for a node's part or name."""
+    """Return the call that performs a step. `resolve` gives the argument for a node's alias or name."""
     match step:
         case steps.Inject(fault):
             return _injection(fault, resolve)

@@ -1,6 +1,6 @@
-"""Steps as the source of a pytest file. No I/O.
+"""Generation of a pytest file from steps. No I/O.
 
-A run may come from somebody else, so every text of it reaches the source as a literal or as a printable comment.
+A stored run is untrusted input, so its strings appear in the source only as literals or sanitized comments.
 """
 
 import ast
@@ -116,7 +116,7 @@ class _Writer:
         self._statements: list[_Statement] = []
         self._parts: set[str] = set()
         self._outside = {CLIENT}
-        """The endpoints that are no nodes."""
+        """The endpoints that are not nodes."""
         self._writes: dict[str, list[_Write]] = defaultdict(list)
         self._named_writes = 0
 
@@ -161,11 +161,11 @@ class _Writer:
         return self._statements[-1]
 
     def _endpoint(self, name: str) -> str:
-        """Return the variable for a part, or else the name."""
+        """Return the variable for an alias, or else the name."""
         return _Code(name) if name in self._parts else name
 
     def _word(self, word: str) -> str:
-        """Return a word of a command. If it has the address of a part, it becomes an f-string."""
+        """Return a word of a command, as an f-string if it contains the address of an aliased node."""
         template = ""
         position = 0
         for field in NODE_FIELD.finditer(word):
@@ -182,7 +182,7 @@ class _Writer:
         return _call(f"{owner}.{call.method}", *map(self._argument, call.arguments), **keywords)
 
     def _argument(self, value: object) -> object:
-        """Return the code for an argument that is no plain literal. Faults and links get variables for their parts."""
+        """Return the code for a non-literal argument. Aliases in faults and links become variables."""
         match value:
             case MethodCall():
                 return _Code(f"lambda: {self._code_of(value)}")

@@ -1,4 +1,4 @@
-"""The steps of a run, from the commands in its timeline. No I/O."""
+"""Derivation of steps from the commands in a run's timeline. No I/O."""
 
 import itertools
 import math
@@ -40,7 +40,7 @@ shortened. A pause during a fault keeps its length, because many bugs are behind
 LINGERING_S = 5.0
 """A fault that lasts this much longer than the election that it has caused gets a wait of its own."""
 MIN_ELECTION_S = 5.0
-"""The least wait for an election that need not come. The next one may be slower than the one that was seen."""
+"""The minimum wait for an optional election. On replay, it may be slower than the recorded one."""
 HANDOVER_S = 5.0
 """A leader that gets SIGTERM may transfer its leadership this long before it exits."""
 
@@ -87,7 +87,7 @@ def _with_responses(evidence: Evidence) -> Iterator[UserCommand]:
 
 
 def _as_command(signalled: Signalled, evidence: Evidence) -> UserCommand:
-    """Return a signal from outside as the command with the same effect, and with the last leader before it."""
+    """Convert an external signal into the equivalent command, annotated with the leader at that time."""
     command = steps.command_of_signal(signalled.node, signalled.signal)
     commanded = list(evidence.records(UserCommand))
     sent_s = signalled.at_s
@@ -100,7 +100,7 @@ def _as_command(signalled: Signalled, evidence: Evidence) -> UserCommand:
 
 
 def with_state(record: UserCommand, evidence: Evidence, known_s: float) -> UserCommand:
-    """Add the leader to a command that nobody has typed, from the statuses until `known_s`."""
+    """Annotate a synthesized command with the leader, according to the statuses up to `known_s`."""
     membership = Membership.of(evidence.until(known_s))
     faults = _Faults(disturbances(evidence), record.since_s, membership.members)
     leader = membership.leader.node if membership.leader and faults.may_lead(membership.leader.node) else None
@@ -170,15 +170,15 @@ class _Derivation:
         self._parts = NodeAliases(plan.nodes, _fixed_nodes(evidence, plan), self._steps.append)
         self._previous = UserCommand(since_s, since_s)
         self._leader: str | None = None
-        """The last node that got a leader's part."""
+        """The last node that got a leader alias."""
         self._is_vacant = False
         """Whether that node has stopped or stepped down since."""
         self._singled_out: set[str] = set()
         """The nodes that differ from the others, because they have led or have had a fault of their own."""
         self._rivals: set[str] = set()
-        """The singled-out nodes that could have won the last election. Next time, their parts may name the leader."""
+        """The singled-out nodes that could have won the last election. On replay, one of them may be the leader."""
         self._parts_at_faults: list[dict[str, str]] = []
-        """For each fault since the cluster last had none, the parts that its nodes had then."""
+        """The aliases of each fault's nodes when it began, for all faults since the cluster was last healthy."""
         self._load: steps.StartClients | None = None
         self._writes = [op for op in evidence.history if op.ok and op.request.access is Access.WRITE]
         self._has_application = False
@@ -279,7 +279,7 @@ class _Derivation:
             self._steps.append(steps.Wait(round(pause_s, 1), writes=self._writes_due(record, faults, pause_s)))
 
     def _writes_due(self, record: UserCommand, faults: _Faults, pause_s: float) -> int:
-        """Return the writes of the pause before a command that any correct system acknowledges, sooner or later."""
+        """Return how many of the writes during the pause any correct system must eventually acknowledge."""
         if self._load is None or not any(map(faults.is_unaffected, self._plan.members)):
             return 0
         made = sum(self._previous.at_s <= op.invoked_s and op.completed_s <= record.since_s for op in self._writes)
@@ -310,7 +310,7 @@ class _Derivation:
             self._is_recovering = True
 
     def _with_parts(self, command: Command) -> Step:
-        """Replace the nodes with their parts. A heal gets those of its fault, which an election may have changed."""
+        """Replace node names with aliases. A heal reuses its fault's aliases, even after an election."""
         if isinstance(command, steps.Heal):
             node = command.node and self._naming_at_fault(command.node)(command.node)
             links = tuple(link.renamed(self._naming_at_fault(*link)) for link in command.links)
@@ -321,7 +321,7 @@ class _Derivation:
         return step
 
     def _naming_at_fault(self, *nodes: str) -> Callable[[str], str]:
-        """Return the function that names these nodes as their last common fault did, or else by their present parts."""
+        """Return the mapping to aliases as of these nodes' last common fault, or else the current mapping."""
         for parts in reversed(self._parts_at_faults):
             if parts.keys() >= set(nodes):
                 return parts.__getitem__

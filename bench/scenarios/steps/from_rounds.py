@@ -1,7 +1,7 @@
-"""Plain steps that may repeat a violation of rounds. They come from the timeline and the history. No I/O.
+"""Candidate steps that reproduce a violation found by rounds, derived from the timeline and the history. No I/O.
 
-The faults, the operators' requests and the requests that prove the violation count as a person's commands, so
-`derivation` finds the waits and the parts between them. Whether the steps do repeat the violation, only a run shows.
+The faults, the admin requests and the requests that prove the violation are treated as interactive commands, so
+`derivation` adds the waits and node aliases. A candidate must be run to confirm that it reproduces the violation.
 """
 
 import itertools
@@ -34,19 +34,19 @@ WARM_UP_S = 1.0
 """The time for which the clients run before the first fault."""
 CLIENTS = 6
 MIN_RATE_PER_S = 10
-"""The least rate of each client. That of a round which has flooded the cluster is higher."""
+"""The minimum request rate per client. It is raised if the round wrote faster."""
 RACE_RATE_PER_S = 100
 RACE_S = 3.0
-"""The rate of each client, and their time before the first fault, for a proof that needs requests close together."""
+"""The per-client rate and the warm-up time for violations that need closely spaced requests."""
 SHOWN_BY_TWO_REQUESTS = (*LOSSES, *OLD_READS, Anomaly.DIVERGED_REPLICAS)
 TRIGGER_S = 1.0
 """The time that a write gets to fire a trigger."""
 
 
 def candidate_steps(result: CheckResult, evidence: Evidence, case: Case) -> Iterator[tuple[Step, ...]]:
-    """Yield the faults before a violation with the requests that prove it, then under load, and under more load.
+    """Yield candidates: the faults with the requests that prove the violation, then with light and heavy load.
 
-    If a trigger has begun a fault, the first steps end with that trigger and the write that has fired it.
+    If a trigger fired, the first candidate ends with that trigger and the write that fired it.
     """
     rounds = list(evidence.records(RoundEnded))
     if not rounds or result.at_s is None:
@@ -84,7 +84,7 @@ def candidate_steps(result: CheckResult, evidence: Evidence, case: Case) -> Iter
 
 
 def _faults(evidence: Evidence) -> Iterator[UserCommand]:
-    """Yield the start and the end of each fault. One that a trigger has begun now begins at that time."""
+    """Yield the start and the end of each fault. A triggered fault starts at the time that its trigger fired."""
     began: dict[int, AnyFault] = {}
     periods = fault_periods(evidence.timeline)
     for record in evidence.timeline:
@@ -157,7 +157,7 @@ def _ends(fault: AnyFault, targets: Sequence[str | Link]) -> tuple[Command, ...]
 
 
 def _operators(evidence: Evidence) -> Iterator[UserCommand]:
-    """Yield the operators' requests. One that has failed may have done harm too, but its retries are left out."""
+    """Yield the admin requests. A failed one is kept, because it may have had an effect, but its retries are not."""
     requests = (op for op in evidence.history if isinstance(op.request, AdminRequest))
     for _, same in itertools.groupby(requests, key=lambda op: (op.request, op.ok)):
         first, *retries = same

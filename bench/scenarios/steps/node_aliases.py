@@ -1,4 +1,4 @@
-"""The parts of nodes, such as "the old leader", which replace their names because a replay may elect another node."""
+"""Node aliases such as ``old_leader``. They replace node names, because a replay may elect another leader."""
 
 import re
 from collections.abc import Callable, Collection
@@ -11,10 +11,11 @@ from bench.core.steps import NODE_FIELD, AwaitLeader, PickFollower, Step
 
 
 class NodeAliases:
-    """The part of each node at one point of a run. The `fixed` nodes are not interchangeable, and keep their names.
+    """The alias (`part`) of each node at one point of a run.
 
-    A follower gets its part when a step first mentions it. `add_step` receives the steps that assign parts. Each part
-    has a number, which `with_plain_parts` removes if it is not needed. Applications get no parts.
+    A follower gets its alias when a step first mentions it. `add_step` receives the steps that assign aliases. Each
+    alias has a number, which `with_plain_parts` removes if it is not needed. Applications and the `fixed` nodes are not
+    interchangeable, and keep their names.
     """
 
     def __init__(self, nodes: Collection[str], fixed: Collection[str], add_step: Callable[[Step], None]) -> None:
@@ -26,7 +27,7 @@ class NodeAliases:
         self._followers = 0
 
     def of(self, node: str) -> str:
-        """Return the node's part, after assigning one if necessary."""
+        """Return the node's alias, after assigning one if necessary."""
         if node in self._nodes and node not in self._parts and node not in self._fixed:
             self._followers += 1
             part = f"follower_{self._followers}"
@@ -35,7 +36,7 @@ class NodeAliases:
         return self._parts.get(node, node)
 
     def elect(self, leader: str, other_than: str | None, for_s: float | None, rivals: Collection[str]) -> None:
-        """Give a new leader its part. Its `rivals` lose theirs, because one of them may win in its place."""
+        """Give a new leader an alias. Its `rivals` lose theirs, because one of them may win on replay."""
         self._leaders += 1
         part = f"leader_{self._leaders}"
         self._add_step(AwaitLeader(part, other_than and self.of(other_than), for_s))
@@ -43,12 +44,12 @@ class NodeAliases:
         self._parts[leader] = part
 
     def release(self, nodes: Collection[str]) -> None:
-        """Take the parts of these nodes away. Each gets a follower's when a step mentions it again."""
+        """Remove the aliases of these nodes. Each gets a follower alias when a step next mentions it."""
         for node in nodes:
             self._parts.pop(node, None)
 
     def with_plain_parts(self, step: Step) -> Step:
-        """Return the step with simpler parts, such as ``leader`` for ``leader_1`` if the run had only one leader."""
+        """Return the step with simpler aliases, such as ``leader`` for ``leader_1`` if the run had only one leader."""
         plain = {}
         if self._leaders == 1:
             plain["leader_1"] = "leader"

@@ -12,11 +12,11 @@ from faults.errors import UserError
 
 
 def run_steps(cluster: Cluster, all_steps: Iterable[Step]) -> None:
-    """Run the steps on a running cluster. Raises WaitTimeoutError if a state of the original run does not come."""
+    """Run the steps on a running cluster. Raises WaitTimeoutError if it never reaches a recorded state."""
     objects: dict[str, object] = {"cluster": cluster}
     nodes: dict[str, str] = {}
     for step in all_steps:
-        if isinstance(step, Spawn):  # The steps may be somebody else's.
+        if isinstance(step, Spawn):  # Stored steps are untrusted input.
             advice = "steps run no command; use `show --as-test`"
             raise UserError(f"refusing to start the application {step.name}: {advice}")
         call = call_of(step, lambda part: nodes.get(part, part))
