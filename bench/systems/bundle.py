@@ -1,4 +1,4 @@
-"""A system's config by content, so that it means the same on every machine."""
+"""A system config packed with its files, for use on another machine."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ def contents_of(first: Path) -> Contents:
 
 @dataclass(frozen=True)
 class Bundle:
-    """A system and, for a user's system config, its file and the files in its folder that it mentions."""
+    """A system spec. For a user's system config, it includes the file and the local files that it refers to."""
 
     system: SystemSpec
     files: Contents
@@ -33,7 +33,7 @@ class Bundle:
         return cls(system, contents_of(file) if file and system.is_path else {})
 
     def unpack(self, folder: Path) -> SystemSpec:
-        """Return the system as this machine has it. Write the files to `folder`, unless they are in place."""
+        """Write the files to `folder` unless they are already in place, and return the system with local paths."""
         if not self.files or (Path(self.system.source).exists() and Bundle.of(self.system) == self):
             return self.system
         for name, (content, is_executable) in self.files.items():

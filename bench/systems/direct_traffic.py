@@ -1,11 +1,11 @@
-"""Detection of clients that connect to a node's own ports, past its client link. Libraries that discover nodes do that.
+"""Detection of clients that bypass a node's client link, as libraries with node discovery do.
 
-The kernel lists the connections of all processes. Those of the programs that the bench has launched are no clients.
-The bench's own actions bypass the link too, from the process of the test. So a connection of that process counts only
-if it was not opened during an action on that node, and has carried more between such actions than during them.
+This module samples the kernel's connection table, and ignores the programs that the bench has launched. The bench's own
+actions also bypass the link, from the test's process. A connection of that process therefore counts only if it was
+opened outside an action on that node, and has carried more bytes between actions than during them.
 
-A connection that opens and closes between two samples, which are 50 ms apart, goes unseen, unless the test's own thread
-has opened it. Python reports those to an audit hook.
+Samples are 50 ms apart. A shorter connection can be missed, unless the test's own thread opened it: Python reports
+those to an audit hook.
 """
 
 import contextlib
@@ -36,7 +36,7 @@ MAX_COMMAND_CHARS = 60
 
 class TcpConnection(NamedTuple):
     address: Address
-    """The port of a node to which it leads."""
+    """The node address that it connects to."""
     inode: int
 
 
@@ -60,14 +60,14 @@ class DirectTraffic:
         self._excess = Counter[TcpConnection]()
         """The bytes that each connection has carried between actions; in this process, minus those during actions."""
         self._clients: dict[TcpConnection, str] = {}
-        """The process of each connection that has carried between actions, or "" if that is no client."""
+        """The process behind each connection that had traffic between actions, or "" if it is not a client."""
         self._dialled: set[Address] = set()
         """The watched addresses to which the test's own thread has connected."""
 
     def watch(self, nodes: Mapping[Address, str], is_relay: Callable[[int], bool]) -> dict[Address, str]:
-        """Watch these addresses of nodes from now on. Return those of the previous call that a process has used.
+        """Watch these addresses of nodes from now on. Return the previously watched ones that a process has used.
 
-        `is_relay` takes a socket's inode, and returns whether that socket is a part of a link, and thus no client.
+        `is_relay` takes a socket's inode, and returns whether that socket is part of a link rather than a client.
         """
         with self._lock:
             self._sample()
@@ -89,7 +89,7 @@ class DirectTraffic:
             self._dialled.add(address)
 
     def sample(self) -> None:
-        """Look at the connections, which may close before the next `watch`. Call this periodically."""
+        """Sample the connections, which may close before the next `watch`. Call this periodically."""
         with self._lock:
             self._sample()
 
@@ -145,7 +145,7 @@ class DirectTraffic:
 
 @cache
 def _watchers() -> WeakSet[DirectTraffic]:
-    """Return the set whose members hear of each `connect`. The first call installs the hook."""
+    """Return the watchers to notify of each `connect`. The first call installs the audit hook."""
     watchers = WeakSet[DirectTraffic]()
 
     def audit(event: str, arguments: tuple[Any, ...]) -> None:
@@ -160,7 +160,7 @@ def _watchers() -> WeakSet[DirectTraffic]:
 
 
 def _is_in_test_code() -> bool:
-    """Return whether the innermost caller that is no library, and not this module, is the user's code."""
+    """Return whether the innermost caller outside libraries and this module is the user's code."""
     for frame, _ in traceback.walk_stack(None):
         module = frame.f_globals.get("__name__", "")
         if module != __name__ and module.startswith(("bench.", "faults.")):

@@ -9,7 +9,7 @@ from pathlib import Path
 
 CHUNK_BYTES = 1 << 20
 COMPARED_BYTES = 256
-"""How many of the last bytes read must still be in a file. Its size alone hides a truncation once it has regrown."""
+"""The length of the tail that is compared to detect truncation. The size alone misses it if the file has regrown."""
 
 
 class LogFiles:

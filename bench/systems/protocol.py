@@ -1,7 +1,7 @@
 """The interfaces between the bench and a system under test.
 
-A `SystemDefinition` has what is known without a cluster. `bench.backends.live` starts and queries nodes only through a
-`System`. Each has two implementations: one for the bundled node, and one for system configs
+A `SystemDefinition` holds the static facts about a system. `bench.backends.live` starts and queries nodes only through
+a `System`. Each has two implementations: one for the bundled node, and one for system configs
 (docs/guides/your-database.md).
 """
 
@@ -54,12 +54,12 @@ class NodePlan:
     zero_s: float
     """The run's time origin on the monotonic clock."""
     dial: Mapping[Address, Address]
-    """For each address that leads to a peer, even through another link, the listener of this node's link to it."""
+    """A map from each address of a peer, including other links' proxies, to this node's own proxy for that peer."""
     ports: Mapping[str, Address] = field(default_factory=dict)
     """The address of each port that the system names."""
     proxies: Mapping[str, Address] = field(default_factory=dict)
     externals: Mapping[str, Address] = field(default_factory=dict)
-    """`proxy` and `external` for each port for clients, by its name."""
+    """`proxy` and `external` for each client port, by port name."""
     helper_ports: Mapping[str, Address] = field(default_factory=dict)
     """The ports of the cluster's helper programs, which no link leads to."""
     role: str = ""
@@ -155,13 +155,13 @@ class SystemDefinition(abc.ABC):
     """The exits, log lines and outages that are by design."""
     max_value_bytes: int | None = None
     forgets_after_s: float | None = None
-    """The time after which a node has given up a silent peer, if the system config states it."""
+    """The time after which a node drops an unreachable peer, if the system config states it."""
     http_scheme = ""
     """The scheme of the URL that is shown for a node, or "" unless clients use HTTP."""
     http_api = HttpApi()
     """The HTTP requests of other clients that the bench can decode."""
     may_encode_values = False
-    """Whether a client file of the user's may send other bytes than the values in the history."""
+    """Whether the user's client file may encode values, so that the bytes sent differ from the history."""
     both_ways = True
     """Whether a node may also send on connections that its peer opened."""
     joins_before_start = False
@@ -172,7 +172,7 @@ class SystemDefinition(abc.ABC):
         """The text of its `SystemSpec`."""
 
     def has_changed(self) -> bool:
-        """Return whether a file from which this was loaded now has another content."""
+        """Return whether any source file has changed since it was loaded."""
         return False
 
     def files(self) -> Iterable[Path]:
@@ -301,7 +301,7 @@ class System(abc.ABC):
         return ""
 
     def why_status_unreadable(self, node: str) -> str:
-        """Return the error of the client with which the node's last status query ended, or ""."""
+        """Return the client-side error of the node's last status query, or ""."""
         return ""
 
     def why_exited_early(self, node: NodePlan) -> str:

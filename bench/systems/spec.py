@@ -33,9 +33,9 @@ NAMES = (BUNDLED, *SHIPPED)
 PICKS_WORKLOAD = "workload="
 NODE_ARGUMENTS = "node-arguments="
 NODE_CONFIG = "node-config="
-"""The variants with further arguments, and with a further line of configuration. Neither is a `PLAIN_OPTION`."""
+"""The variants that add node arguments or a config line. Neither is a `PLAIN_OPTION`."""
 ESCAPES = {ord(character): f"%{ord(character):02X}" for character in "%@,\n"}
-"""The characters of these two that would split the name, as in a URL."""
+"""URL-style escapes for the characters that would otherwise split the name."""
 RELEASE = r"[0-9]+(\.[0-9]+){1,3}(-?(alpha|beta|rc|RC)\.?[0-9]+)?"
 """A published version. It excludes Go's pseudo-versions, which can name a commit of anybody's fork."""
 PLAIN_OPTION = "[a-z_]+=[a-z0-9]+(-[a-z0-9]+)*"
@@ -55,7 +55,7 @@ class SystemSpec:
 
     @classmethod
     def parse(cls, text: str) -> SystemSpec:
-        """Split any text into its parts. Only `definition` shows whether there is such a system."""
+        """Parse a system's name. The system need not exist; `definition` checks that."""
         source = _source_of(text)
         if source == COMMAND:
             return cls(source, ((text.partition("@")[2],),))
@@ -89,7 +89,7 @@ class SystemSpec:
         return self.source in NAMES and all(re.fullmatch(plain, str(version)) for version in self.versions)
 
     def is_trusted(self, chosen: SystemSpec | None) -> bool:
-        """Return whether this version is shipped, or one of those of the system that the user has `chosen`."""
+        """Return whether this version is shipped, or belongs to the system that the user has `chosen`."""
         return self.is_shipped or (chosen is not None and self in chosen.versions)
 
     @property

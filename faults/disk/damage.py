@@ -63,7 +63,7 @@ def _matching_files(folder: Path, pattern: str) -> list[Path]:
 
 
 def _used_blocks(path: Path) -> dict[int, int]:
-    """Return the number of bytes that are not zero, by the offset of each block that has any."""
+    """Return the number of non-zero bytes in each block that has any, by offset."""
     used = {}
     offset = 0
     with path.open("rb") as file:

@@ -1,4 +1,4 @@
-"""The calls by which a program changes or syncs its files, apart from writes.
+"""The syscalls that change or sync a program's files, apart from writes.
 
 A kill at a random time rarely falls between two such calls, so a fault can wait for one (`faults.kinds.Trigger`).
 """

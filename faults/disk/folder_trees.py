@@ -1,4 +1,4 @@
-"""Trees of file names: reads the present one, computes the synced one, and restores that."""
+"""Directory trees: reads the current tree, computes the synced one, and restores it."""
 
 import contextlib
 import os
@@ -22,7 +22,7 @@ def inode_of(info: os.stat_result) -> Inode:
 
 
 def list_folder(folder: Path) -> dict[str, os.stat_result]:
-    """Return the status of the folder's regular files and subfolders. Others may change the folder meanwhile."""
+    """Return the stat results of the folder's regular files and subfolders. Tolerates concurrent changes."""
     found = {}
     with contextlib.suppress(FileNotFoundError, NotADirectoryError, PermissionError):
         for path in sorted(folder.iterdir()):
@@ -32,7 +32,7 @@ def list_folder(folder: Path) -> dict[str, os.stat_result]:
 
 
 def walk(root: Path) -> dict[Path, os.stat_result]:
-    """Return the status of `root` and of the files and folders below it, each folder before its content."""
+    """Return the stat results of `root` and of the files and folders below it, each folder before its content."""
     try:
         found = {root: root.stat()}
     except FileNotFoundError:

@@ -8,12 +8,12 @@ Read from the top. `backend` connects the parts, and none imports it.
 
 * `layout`, `ports`, `files`: the addresses and folders of a cluster. `capabilities`: the faults that it supports.
 * `state`: the evidence and the clock, with the stalls of the machine.
-* `node`, `application`: one node, and one program of the user's. Both are a `program`, a process with its faults.
+* `node`, `application`: one node, and one user program. Both are a `program`, a process with its faults.
   `versions`: upgrades and downgrades. `node_output`: a node's lines for a test.
 * `links`: Toxiproxy and datagrams, with `bypasses`. `disks`: the data folders.
 * `toxiproxy_api`: the user's own changes to Toxiproxy.
 * `application_factory`: a new application and its links.
-* `joins`: joins. `triggers`: faults at a file syscall or a log line.
+* `joins`: adding members. `triggers`: faults at a file syscall or a log line.
 * `processes`: the starts, stops and exits of all nodes.
 * `connections`, `clients`: the bench's clients. `external_clients`: all others. `waiting`, `startup`: waits.
 * `statuses`, `log`, `stacks`, `watchdog`: the observers of statuses, output, threads and the bench itself.

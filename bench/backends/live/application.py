@@ -1,7 +1,7 @@
-"""A program of the user's that runs beside the nodes.
+"""A user's application that runs beside the nodes.
 
-As for a node, the syscall interceptor redirects its connections to links of its own, whichever of a node's addresses it
-dials. It is no member: it has records of its own in the timeline, so the membership and the checks never see it.
+The syscall interceptor redirects its connections to its own links, whichever node address it dials. It is not a cluster
+member: it has separate timeline records, which the membership and the checks ignore.
 """
 
 import logging
@@ -60,7 +60,7 @@ class LiveApplication(LiveProgram):
         self._lines: list[str] = []
         self._exit_code: int | None = None
         self._failure = ""
-        """The system config of an exit by itself with an error, until the test has seen it."""
+        """The message for an unrequested exit with an error, until the test has seen it."""
         self.is_finished = False
         """Whether it must not start again, because its test is over."""
         self._has_stopped_at_exec = False
@@ -91,7 +91,7 @@ class LiveApplication(LiveProgram):
         return f"{state}; last output: {lines[-1] if lines else 'nothing'}"
 
     def watch(self) -> None:
-        """Move the clocks of new processes, let those that wait for that continue, and notice an exit."""
+        """Shift the clocks of new processes, resume those stopped at exec, and detect an exit."""
         stopped = [pid for pid in self.pids() if proc.state(pid) == proc.STOPPED] if self._has_stopped_at_exec else []
         super().watch()
         if stopped:

@@ -82,11 +82,14 @@ T = TypeVar("T")
 MAX_OPEN_FILES = 1 << 16
 """High because each client has a connection to each node."""
 MAX_LOAD_PER_CORE = 4.0
-"""A higher load average is recorded, so that the result for an outage can name it as a possible cause."""
+"""A higher load average is recorded, so that an outage report can name it as a possible cause."""
 SATURATED_SHARE = 0.95
-"""Cores that are less busy starve no node. The load average lags by a minute, and bursts of short threads raise it."""
+"""The CPU utilisation below which no node is starved.
+
+The load average alone lags by a minute, and bursts of short threads raise it.
+"""
 LOAD_INTERVAL_S = 5.0
-"""The least time between two such records. Linux updates the load average every 5 s."""
+"""The minimum interval between load records. Linux updates the load average every 5 s."""
 SETUP_POLL_S = 0.1
 PROMETHEUS_BASE = 9090
 """The first port to try, which is Prometheus's default."""
@@ -131,9 +134,9 @@ class LiveBackend(Backend):
         self._setup = contextlib.ExitStack()
         """Ends the thread of a `DeferredStart`. The nodes stop first, which ends an action that blocks."""
         self._restart_s = 0.0
-        """The time that a restarted node gets before any deadline applies."""
+        """The grace period of a restarted node, before any deadline applies."""
         self._starting_until_s = 0.0
-        """The `awake_s` at which that time ends for the node that has started last."""
+        """The `awake_s` at which the latest grace period ends."""
         self._backoff_until_s = 0.0
         """The time until which TCP may stay silent after the last heal."""
         self._load_noted_s = -LOAD_INTERVAL_S  # The meter's first reading only begins its measurement.
@@ -448,7 +451,7 @@ class LiveBackend(Backend):
         self._setup.enter_context(self.repeating(SETUP_POLL_S, self.deferred_start.advance))
 
     def _on_ready(self) -> None:
-        """Protect the files of the first start, which many systems never sync: the kernel would long have done so."""
+        """Treat the files of the first start as synced. Many systems leave them to the kernel's writeback."""
         if self.lifecycle.has_been_ready and not self.is_forming:
             return
         self.state.is_forming = False

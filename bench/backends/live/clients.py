@@ -16,13 +16,13 @@ SendRequest = Callable[[int, str, Request], Operation]
 SHUTDOWN_S = 5.0
 """The longest wait for all clients when the cluster stops. Their threads are daemons, so a stuck one blocks nothing."""
 BACKOFF_SHARE = 0.05
-"""The least pause during an outage, as a share of its length so far. Fast retries starve nodes that restart."""
+"""The minimum backoff, as a fraction of the outage so far. Fast retries starve restarting nodes."""
 MAX_BACKOFF_S = 0.5
-"""The limit of that pause, and of the one after a refusal."""
+"""The maximum backoff, during an outage or after a refusal."""
 MAX_REFUSAL_S = 0.2
 """A quicker failure is a refusal and not a timeout, so its duration is mostly CPU time."""
 REFUSAL_FACTOR = 10
-"""The least pause after a refusal, as a multiple of its duration."""
+"""The minimum backoff after a refusal, as a multiple of its latency."""
 
 
 class LiveClientGroup:
@@ -127,7 +127,7 @@ class LiveClientGroup:
 
 
 def _backoff_s(outage_s: float, latency_s: float) -> float:
-    """Return the least pause after a failure that took `latency_s`, in an outage that has lasted `outage_s`."""
+    """Return the minimum backoff after a failure that took `latency_s`, in an outage that has lasted `outage_s`."""
     refusal_s = latency_s if latency_s <= MAX_REFUSAL_S else 0.0
     return min(max(BACKOFF_SHARE * outage_s, REFUSAL_FACTOR * refusal_s), MAX_BACKOFF_S)
 

@@ -20,7 +20,7 @@ from faults.processes import managed
 COPY = "data-copy"
 """The name of the copy of a data folder, which is kept beside it."""
 MAX_KEPT_BYTES = 16 << 20
-"""The most data of a file that is kept as a power loss has left it. A longer copy would delay the node's start."""
+"""The size limit for the copy of a file after a power loss. Copying more would delay the node's start."""
 
 
 def power_loss_hits(node: str, loss: DataLoss, *, is_unused: bool) -> Hits:
@@ -66,7 +66,7 @@ class LiveDisks(Disks):
         return self._system.definition.compacts_after(self._plan)
 
     def state(self, node: str) -> dict[object, tuple[int, int]]:
-        """Return the size and the time of the last write of each file. A copy keeps both."""
+        """Return the size and mtime of each file. A copy preserves both."""
         files = walk(self._nodes[node].plan.data).items()
         return {path: (file.st_size, file.st_mtime_ns) for path, file in files if stat.S_ISREG(file.st_mode)}
 

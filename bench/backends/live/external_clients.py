@@ -33,7 +33,10 @@ class ExternalClients:
         self.messages = Counter[Link]()
         """The chunks that have passed each link. Unlike the kernel's counters, they outlast a close."""
         self.record_command: Callable[[str, Request, int], bool] | None = None
-        """Takes the node, the request and its number if it is decoded in full, and returns whether it keeps them."""
+        """A callback for fully decoded requests.
+
+        It takes the node, the request and its number, and returns whether it stores them.
+        """
         self._history = history
         self._timeline = timeline
         self._numbers = itertools.count()
@@ -43,7 +46,7 @@ class ExternalClients:
 
     @contextlib.contextmanager
     def relayed(self, plans: Mapping[str, NodePlan]) -> Iterator[list[Route]]:
-        """Run a relay for each port for clients until the block ends, and yield the routes that lead through them."""
+        """Run a relay for each client port until the block ends, and yield the routes that lead through them."""
         ports = []
         for plan in plans.values():
             for name, proxy in plan.proxies.items():

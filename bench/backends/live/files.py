@@ -1,4 +1,4 @@
-"""The files of a live run, as the cluster needs them. `bench.runs.store` decides where they are."""
+"""The interface to a live run's files. `bench.runs.store` decides where they are."""
 
 from pathlib import Path
 from typing import Protocol

@@ -81,7 +81,7 @@ def lay_out(
 
 
 def _client_addresses(nodes: Sequence[str], system: SystemDefinition, ports: Ports, base: int) -> dict[str, NamedPorts]:
-    """Reserve an address for each port for clients. The nodes' main ones come first, so that they are consecutive."""
+    """Reserve an address for each client port. The nodes' main ones come first, so that they are consecutive."""
     addresses = {node: {system.ports_of(node)[0]: ports.first_free(base)} for node in nodes}
     for node in nodes:
         for name in system.client_ports(node):

@@ -44,10 +44,10 @@ UNSEEN_REFUSALS = "only Linux counts refused connections; cut while a connection
 ACTIVITY_INTERVAL_S = 0.25
 """The time between two records of the links' activity."""
 CALM_ACTIVITY_INTERVAL_S = 1.0
-"""The same once no fault has changed for `CALM_AFTER_S`. A cluster of `up` may run all day."""
+"""The interval once no fault has changed for `CALM_AFTER_S`. A cluster started by `up` may run all day."""
 CALM_AFTER_S = 60.0
 SUSPENSION_POLL_S = stalls.MIN_STALL_S / 4
-"""The time between two checks for a suspended Toxiproxy, while none is."""
+"""The interval between checks for a suspended Toxiproxy, while all servers are running."""
 
 
 class LiveLinks(Links):
@@ -300,7 +300,7 @@ class LiveLinks(Links):
 
     @property
     def scans_rarely(self) -> bool:
-        """Whether faults must not wait for a scan. That is so in rounds, whose faults aim at short moments."""
+        """Whether faults skip the wait for a bypass scan. True in rounds, whose faults target short time windows."""
         return any(select(self._timeline, RoundsPlanned))
 
     def scan_in_background(self) -> None:
@@ -333,7 +333,7 @@ class LiveLinks(Links):
 
 
 def _units_of(effect: LinkState) -> list[str]:
-    """Return the counters that show whether an effect has met traffic. The first that has grown is reported."""
+    """Return the counters that show whether a fault affected traffic. The first that has grown is reported."""
     if effect.loss:
         return ["datagram"]
     if effect.stranded:

@@ -29,7 +29,7 @@ RECEIVED_SNAPSHOT = re.compile(
 NOT_RECEIVED = re.compile(
     r"\b(no|not|cannot|unable|fail|error|ignor|reject|wait|request|response|reply|status|ack)(ed|ing)?\b"
 )
-"""Words of a failed transfer, of its sender, or of an operator's request for a snapshot."""
+"""Words that mark a failed snapshot transfer, the sending side, or an operator's snapshot request."""
 
 
 class ErrorScanner:

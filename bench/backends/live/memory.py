@@ -12,7 +12,7 @@ DISCARD_INTERVAL_S = 5.0
 
 
 class MemoryLimit:
-    """The parts of a cluster that grow with time. They are complete until `apply`. `folder` is that of the run."""
+    """The cluster's growing data, which is kept in full until `apply`. `folder` is the run's folder."""
 
     def __init__(self, history: History, timeline: Timeline, nodes: Mapping[str, LiveNode], folder: Path) -> None:
         self._history = history

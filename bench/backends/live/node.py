@@ -62,7 +62,7 @@ class LiveNode(LiveProgram):
         """The footprint of the previous version, until the node is ready with the present one."""
         self._exited_s: float | None = None
         self._ending_signal: signal.Signals | None = None
-        """The signal from outside that has ended the process, once `_exited_s` is set."""
+        """The external signal that ended the process, once `_exited_s` is set."""
         self._pausing_signal: signal.Signals | None = None
         """The last result of `ManagedProcess.pausing_signal`."""
 
@@ -90,9 +90,9 @@ class LiveNode(LiveProgram):
             self._faults.lock.release()
 
     def signal_from_outside(self) -> Signalled | None:
-        """Return a signal of the user's that has changed the node's state. Needs the lock of `faults`.
+        """Return an external signal that has changed the node's state. Needs the lock of `faults`.
 
-        A pause or its end counts at the second call in a row that sees it, because a signal takes time to arrive.
+        A pause or resume counts only once two consecutive calls see it, because signal delivery takes time.
         """
         incarnation = self.incarnation
         if incarnation is None:
@@ -222,7 +222,7 @@ class LiveNode(LiveProgram):
         return exited
 
     def _record_signal(self, number: signal.Signals, exited_s: float, code: int | None, printed: str) -> None:
-        """Record a stop by a signal from outside like one by the bench."""
+        """Record a stop caused by an external signal as if the bench had injected it."""
         self._timeline.record(Signalled(exited_s, self.name, number.name))
         if number is signal.SIGKILL:
             self._timeline.record(Killed(exited_s, self.name))

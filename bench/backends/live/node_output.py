@@ -10,7 +10,7 @@ from bench.core.timeline import Exit, Stopped, Timeline, select
 
 
 class NodeOutput:
-    """A `RunningProgram` that reads the node's lines from the merged `log`, so only a test that asks keeps them."""
+    """A `RunningProgram` that reads the node's lines from the merged `log` on demand."""
 
     def __init__(self, node: LiveNode, log: Path, timeline: Timeline) -> None:
         self._node = node
@@ -48,7 +48,7 @@ class NodeOutput:
         return f"{self._node.state}; last output: {lines[-1] if lines else 'nothing'}"
 
     def accept_exit(self) -> None:
-        """Do nothing: only the system config's `expected` makes a node's exit no crash."""
+        """Do nothing: a node's exit is a crash unless the system config lists it in `expected`."""
 
     def check(self) -> None:
         """Do nothing: the checks report a node's exit."""

@@ -51,7 +51,7 @@ class LiveProcesses(Processes):
     """
 
     injector: Injector
-    """The cluster's, which gets the faults that the user begins with signals."""
+    """The cluster's fault injector, which records the user's signals as faults."""
 
     def __init__(
         self,
@@ -279,7 +279,7 @@ class LiveProcesses(Processes):
         self[node].plan = replace(self[node].plan, version=version)
         self._timeline.record(VersionSet(self._state.now_s, node, version.name))
 
-    # Signals from outside
+    # External signals
 
     def adopt_signals(self) -> None:
         """Turn the user's signals into faults, unless a fault is just changing. Call this periodically."""
@@ -300,7 +300,7 @@ class LiveProcesses(Processes):
                 self._adopt_signal(node)
 
     def _adopt_signal(self, node: str) -> None:
-        """Begin or end the fault that a signal of the user's stands for. While `supervised`, none lasts."""
+        """Begin or end the fault that corresponds to an external signal. While `supervised`, it is undone."""
         lifecycle = self._state.lifecycle
         signalled = self[node].signal_from_outside() if lifecycle.is_open and lifecycle.has_been_ready else None
         if signalled is None:
@@ -330,7 +330,7 @@ class LiveProcesses(Processes):
         return self._reacting("restart")
 
     def unsupervised(self) -> contextlib.AbstractContextManager[None]:
-        """Let no crash end a wait during the block. In an interactive run, the user decides what follows."""
+        """Keep crashes from interrupting waits during the block. In an interactive run, the user handles them."""
         return self._reacting("ignore")
 
     @contextlib.contextmanager

@@ -1,4 +1,4 @@
-"""What nodes and applications have in common: a process that can be paused, and given a wrong clock."""
+"""The base class of nodes and applications: a process that supports pauses and clock jumps."""
 
 import psutil
 

@@ -1,4 +1,4 @@
-"""The dumps of the nodes' stacks: of a healthy cluster, during an outage, at a stop that hangs, and on request."""
+"""Stack dumps of the nodes: while healthy, during an outage, when a shutdown hangs, and on request."""
 
 import contextlib
 import threading
@@ -22,9 +22,9 @@ from faults.kinds.mechanisms import Processes
 
 POLL_S = 0.25
 CHECK_SHARE = 0.1
-"""The share of the time for checks while requests fail. They fail for long if a majority is down."""
+"""The fraction of time spent on outage checks while requests fail, which can last long without a majority."""
 MAX_OUTAGES = 5
-"""The most outages of a run that get stacks."""
+"""The maximum number of outages per run that get a stack dump."""
 
 
 class LiveStacks(Stacks):
@@ -39,7 +39,7 @@ class LiveStacks(Stacks):
         self._system = system
         self._folder = folder
         self._outages_s: set[float | None] = set()
-        """The starts of the outages that have their stacks."""
+        """The start times of the outages that already have a dump."""
 
     def dump(self, dump_reason: DumpReason, nodes: Sequence[str] = ()) -> list[StacksDumped]:
         is_known = any(dumped.dump_reason is dump_reason for dumped in select(self._state.timeline, StacksDumped))

@@ -16,9 +16,12 @@ from bench.systems.protocol import System
 from faults.nodes import HEALTHY
 
 REMARK_EVERY_S = 5.0
-"""The interval between remarks on a slow start, which a search shows in its progress line."""
+"""The interval between progress messages during a slow start. A search shows them in its progress line."""
 QUIET_S = 2.5
-"""A pause between those remarks. A node whose requests reset its election timer elects a leader only without them."""
+"""A pause in polling between progress messages.
+
+In some systems, requests reset the election timer and prevent an election.
+"""
 
 
 def form_cluster(
@@ -76,7 +79,7 @@ class LiveDeferredStart(DeferredStart):
         self._on_formed = on_formed
         self._why_not_set_up = "a node does not respond, or an action has not returned"
         self._has_responded = False
-        """Whether some node has responded, so that the system config can start one."""
+        """Whether any node has responded, which proves that the system config can start one."""
 
     def begin(self) -> None:
         super().begin()

@@ -1,4 +1,4 @@
-"""The nodes' statuses and state digests as evidence: those that any part of the bench sees, and regular polls."""
+"""Recording of the nodes' statuses and state digests, from periodic polls and from all other queries."""
 
 import contextlib
 import threading
@@ -60,7 +60,7 @@ class StatusLog:
                     self.note_change()
 
     def note_client_error(self, node: str, error: str) -> None:
-        """Record the start or the end of a series of errors of the client. `error` is "" for a query without one."""
+        """Record the start or end of a series of client errors. `error` is "" if the query had none."""
         with self._lock:
             if self._unreadable.get(node, False) != bool(error):
                 self._unreadable[node] = bool(error)

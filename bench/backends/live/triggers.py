@@ -14,7 +14,7 @@ from faults.nodes import NodeState
 from faults.syscalls.breakpoints import Breakpoint
 
 MAX_EVENT_LENGTH = 300
-"""The characters of an event that the timeline keeps. A log line can have any length."""
+"""The maximum number of characters of an event that the timeline keeps."""
 
 
 class Triggers:

@@ -47,7 +47,7 @@ def fetch_version(system: SystemSpec, name: str | None) -> SystemDefinition:
 
 
 class Footprint:
-    """The texts and files with which one node has run one version. Files in its own `folder` do not count."""
+    """The launch settings and files with which a node ran one version. Files in its own `folder` do not count."""
 
     def __init__(self, launch: NodeLaunch, folder: Path) -> None:
         self.version = launch.version

@@ -12,9 +12,8 @@ T = TypeVar("T")
 FIRST_PAUSE_S = 0.001
 """The first pause between polls. It doubles after each, so that short waits end promptly and long ones cost little."""
 MAX_PAUSE_S = 0.02
-"""The limit of that doubling."""
 SLOW_POLL_FACTOR = 4
-"""The least pause as a multiple of the poll's duration, so that slow polls do not starve the nodes of CPU."""
+"""The minimum pause as a multiple of the poll's duration, so that slow polls do not starve the nodes of CPU."""
 MAX_SLOW_PAUSE_S = 0.1
 """The limit of the pause after a slow poll."""
 

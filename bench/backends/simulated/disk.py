@@ -14,11 +14,11 @@ from node.raft import Entry, HardState, Snapshot
 MIN_LATENCY_S = 0.0003
 """The duration of an SSD's fastest fsync."""
 USUAL_SPREAD_S = 0.002
-"""The most that an ordinary fsync takes longer."""
+"""The maximum extra latency of an ordinary fsync."""
 USUAL_SHARE = 0.98
 """The share of ordinary fsyncs. The other one in fifty has a latency spike."""
 MAX_SPIKE_S = 0.02
-"""The most that a spike adds."""
+"""The maximum extra latency of a spike."""
 
 NO_SPACE = "no space left on device"
 IO_ERROR = "input/output error"

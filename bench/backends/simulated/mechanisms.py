@@ -77,7 +77,7 @@ class SimulatedProcesses(Processes):
     """The nodes of a `simulator`."""
 
     backend: Backend
-    """The finished backend, which queries the nodes, sends their joins, and lets time pass while one stops."""
+    """The backend, which queries the nodes, sends their joins, and advances time during a shutdown."""
 
     def __init__(self, simulator: Simulator, state: ClusterState) -> None:
         super().__init__(state.plan.nodes, state.plan.members)

@@ -26,9 +26,9 @@ from node.raft.messages import AnyMessage
 from node.rounds import ConnectionChanged, PeerUnreachable
 
 MIN_LATENCY_S = 0.0002
-"""The least latency through a proxy on one machine."""
+"""The minimum latency through a proxy on one machine."""
 USUAL_SPREAD_S = 0.0012
-"""The most that a message on a healthy link takes longer. Most take much less."""
+"""The maximum extra latency on a healthy link. Most messages get much less."""
 MAX_REORDER_S = 0.3
 """Maximum extra delay of a reordered or duplicated message."""
 KIB = 1024

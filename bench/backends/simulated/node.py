@@ -71,7 +71,6 @@ class SimulatedNode:
         self.at_next_fsync: Callable[[], None] | None = None
         """A callback to run during the next fsync, unless cleared first."""
         self.records: list[TraceRecord] = []
-        """The node's trace."""
         self._http_random = simulator.engine.random(f"http/{name}").random
         self._http: SimulatedHttpServer | None = None
         self._incarnations = 0

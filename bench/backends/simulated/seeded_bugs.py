@@ -1,4 +1,4 @@
-"""System configs of the seeded bugs that seed bugs in the bundled node."""
+"""Descriptions of the bundled node's seeded bugs."""
 
 from node.seeded_bugs import about
 

@@ -59,7 +59,7 @@ READ_QUERIES = {
 
 
 def why_no_function(need: str) -> str | None:
-    """Return a reason if `need` belongs to another kind of system than a key-value store over TCP."""
+    """Return why the bundled node lacks `need`, if that does not apply to a key-value store over TCP."""
     if need == "eventual_consistency":
         return "the bundled node is linearizable"
     if need == "packet_loss":
@@ -222,7 +222,7 @@ def redirect_target(location: str, nodes_by_address: Mapping[str, str]) -> str:
     return nodes_by_address.get(address, address)
 
 
-# The requests of other clients
+# Requests from external clients
 
 
 def parse_request(method: str, target: str, body: bytes) -> Request | None:

@@ -8,5 +8,6 @@ docs/guides/your-database.md is the manual, and `bench/systems/shipped` has exam
 * `system`: the adapter. `node`: one running node. `status`: its queries. `releases`: a version's programs.
 * `http`, `functions`: the two kinds of client. `queries`: requests to a node that may hang.
   `threads`: the threads in which both wait.
-* `helpers`: the programs that run once per cluster.
+* `helpers`: the programs that run once per cluster. `extending`: inheritance from a shipped system config.
+* `diagnosis`: setup mistakes that keep a cluster from starting. `tls`: HTTPS to the nodes.
 """

@@ -1,4 +1,4 @@
-"""The table from what a system config has to what that enables. docs/reference/system-config.md has a generated copy."""
+"""The keys and functions that each capability requires. docs/reference/system-config.md has a generated copy."""
 
 import itertools
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
@@ -77,13 +77,13 @@ def _request(name: str) -> Requirement:
 
 
 def _has_only_commands(definition: CapabilitySource) -> bool:
-    """Return whether the system config has nothing for which the bench must wait when it starts a cluster."""
+    """Return whether the cluster starts without a setup step that the bench must wait for."""
     config = definition.config
     return not (config.client or config.put or config.actions or config.ready)
 
 
 def _may_drop_peers(definition: CapabilitySource) -> bool:
-    """Return whether it is worth a wait. The members of a store with a leader are usually a fixed configuration."""
+    """Return whether nodes may evict unreachable peers. Leader-based stores usually have a fixed membership."""
     if definition.config.forgets_after:
         return bool(definition.covered & {"members", "leader"})
     has_workload = bool(definition.covered.intersection((*FUNCTIONS, "generator")))

@@ -1,7 +1,7 @@
-"""The mistakes in a setup that keep a new cluster from starting: wrong addresses and failed TLS handshakes.
+"""Detection of setup mistakes that keep a new cluster from starting: wrong addresses and failed TLS handshakes.
 
-More time cures none of them, so the start ends early. A healthy start can show the same symptoms for a moment, so each
-must last for a while.
+Waiting fixes none of them, so the start fails early. A healthy cluster can have the same symptoms briefly, so each must
+persist before it is reported.
 """
 
 import contextlib
@@ -23,11 +23,11 @@ from faults.links import LOCALHOST, Address
 from faults.network.http_client import HttpClient
 
 INTERVAL_S = 2.0
-"""The time before the first examination, and between two. Most clusters start without any."""
+"""The interval between checks. Most clusters start before the first one."""
 PROOF_S = 1.0
-"""The time for which a symptom must last if it proves the mistake."""
+"""How long a conclusive symptom must persist."""
 SUSPICION_S = 10.0
-"""The time, times the timeout scale, for which any other symptom must last."""
+"""How long any other symptom must persist, before the timeout scale is applied."""
 PROBE_TIMEOUT_S = 0.5
 BUSY_SHARE = 0.2
 """A cluster that uses this share of a core is still starting, and may yet open its ports."""
@@ -44,7 +44,7 @@ class Symptom(NamedTuple):
 
 
 class Diagnosis:
-    """The examiner of a cluster during its first start. `nodes` has the latest incarnations."""
+    """The setup checks during a cluster's first start. `nodes` has the latest incarnations."""
 
     def __init__(self, definition: Definition, nodes: Mapping[str, ConfiguredNode], wait_factor: float) -> None:
         self._definition = definition
@@ -53,14 +53,14 @@ class Diagnosis:
         self._examined_s = stalls.awake_s()
         self._cpu_s = 0.0
         self._since_s: dict[tuple[str, str], float] = {}
-        """The time since which each symptom has shown."""
+        """The time at which each symptom appeared."""
         self._working: set[tuple[Address, Tls | None]] = set()
         """The HTTP endpoints that have responded, and get no further probe."""
         self.last_reason = ""
         """The last failure of the bench's own requests."""
 
     def find_mistake(self) -> str:
-        """Return a mistake that has shown for long enough, or "". Call this often; it examines only when due."""
+        """Return a mistake whose symptom has persisted long enough, or "". Rate-limited, so it is cheap to poll."""
         elapsed_s = stalls.awake_s() - self._examined_s
         if elapsed_s < INTERVAL_S:
             return ""
@@ -74,7 +74,7 @@ class Diagnosis:
         return next((symptom.message for symptom in lasting), "")
 
     def likely_mistake(self) -> str:
-        """Return the first symptom however short it was, or "". This is for a start that has timed out."""
+        """Return the first symptom, however brief, or "". Call this after the start has timed out."""
         messages = [symptom.message for symptom in self._symptoms(is_busy=False)]
         messages += filter(None, map(self._unexpected_tls, self._running()))
         messages += [_failed_handshakes(node) for node in self._running() if node.handshake_errors.last_line]
@@ -115,7 +115,7 @@ class Diagnosis:
                 yield Symptom((node.name, f"{name} elsewhere"), message, self._suspicion_s)
 
     def _missing_ports(self, node: ConfiguredNode, silent: Mapping[str, Address]) -> Iterator[str]:
-        """Yield the `silent` ports without which the node is of no use. Some systems open others only on a leader."""
+        """Yield the `silent` ports that the node needs. Some systems open their other ports only on the leader."""
         config = node.config
         client_port = config.first_port_for("clients")
         has_clients = node.name not in config.without_clients
@@ -171,7 +171,7 @@ def _get(address: Address, tls: Tls | None) -> int:
 
 
 def _is_alert(error: OSError) -> bool:
-    """Return whether the other side has refused the handshake in TLS's own protocol."""
+    """Return whether the peer rejected the handshake with a TLS alert."""
     return isinstance(error, ssl.SSLError) and "ALERT" in str(error)
 
 

@@ -1,4 +1,4 @@
-"""A system config that extends a shipped one, as keys that are not checked yet."""
+"""The `extends` key: merges a system config with a shipped one, before validation."""
 
 import re
 import shlex
@@ -11,7 +11,7 @@ from bench.systems.spec import SHIPPED
 from faults.errors import UserError
 
 SOURCES = {"path", "command", "client"}
-"""The keys of which an action has only one."""
+"""The mutually exclusive keys of an action."""
 MAPPINGS = ("ports", "fixed_ports", "options", "env", "files", "data_files", "roles", "operations")
 """The tables whose keys are the user's own names."""
 

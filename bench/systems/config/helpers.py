@@ -1,4 +1,4 @@
-"""The helper programs of a configured system: they run once per cluster, and no fault hits them."""
+"""The helper programs of a system config. They run once per cluster, and faults do not affect them."""
 
 import contextlib
 import os

@@ -19,7 +19,7 @@ from bench.systems.config.schema import GUARANTEES, SystemConfig
 DIALECT = "http://json-schema.org/draft-07/schema#"
 """The newest dialect that all common TOML editors support. It is a name, which they do not fetch."""
 WITH_FIELD = {"type": "string", "pattern": r"\{\w+\}"}
-"""A string that an option completes, such as "{level}"."""
+"""A string with an option's template field, such as "{level}"."""
 
 Schema = dict[str, Any]
 

@@ -161,15 +161,15 @@ class ConfiguredNode(ProgramProcess):
         self.started_sign = fill(_started_sign(config), fields)
         self._has_started = False
         self.is_forming = True
-        """Whether the cluster's first start is still under way. Afterwards, the log is not searched for its causes."""
+        """Whether the cluster's first start is in progress. Only then is the log searched for setup mistakes."""
         self.why_unfinished = ""
-        """Why the action after the start has not succeeded yet, or ""."""
+        """Why the `started` action has not succeeded yet, or ""."""
         self.last_query = ""
         """The result or error of the last status query, for error messages."""
         self.last_members = ""
-        """The same for the members."""
+        """The result or error of the last membership query."""
         self.status_error = ""
-        """The error of the last status query, if it is one of the client."""
+        """The client-side error of the last status query, if any."""
         env = {name: fill(value, fields) for name, value in config.env.items()}
         self._env = {**os.environ, "PATH": search_path(fields), **env}
         commands = [self._argv(command, fields) for command in config.commands]

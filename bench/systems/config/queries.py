@@ -24,7 +24,7 @@ class Queries:
         self._background: dict[Hashable, Future[Any]] = {}
 
     def run(self, key: Hashable, query: Callable[[], Any]) -> Any:
-        """Return the query's result. Raises CallError, without the wait if the last one with this key timed out."""
+        """Return the query's result, or raise CallError. Fails fast if the last query with this key timed out."""
         error = self._overdue.get(key)
         if error is None:
             return self._timed(key, query)

@@ -23,7 +23,7 @@ GO_TOOLCHAINS = {"go build": None, f"go build with {go_build.GO_TOOLCHAIN}": go_
 VERSION_TIMEOUT_S = 10
 """The time limit of the command that prints the version. A run can do without the version."""
 TIME_OF_DAY = re.compile(r"\d\d:\d\d:\d\d\.\d+")
-"""Its seconds look like a version. On arm64, etcd logs a warning before it prints its version."""
+"""A timestamp, whose seconds look like a version. On arm64, etcd logs a warning before it prints its version."""
 
 
 class Release:

@@ -36,7 +36,7 @@ D = TypeVar("D", bound="SystemConfig")
 T = TypeVar("T", bound="SystemConfig | Role")
 
 MAX_FILE_BYTES = 1024 * 1024
-"""Far more than any system config has. A larger file was named by mistake, and is not read to its end."""
+"""The size limit of a system config. A larger file was probably passed by mistake."""
 MIN_VALUE_BYTES = 32
 """The smallest limit on values. It leaves room for the numbers that make each value unique."""
 FIELDS = ("node", "n", "ordinal", "role", "size", "data", "folder", "shared", "release", "python", "bootstrap")
@@ -44,7 +44,7 @@ FIELDS = ("node", "n", "ordinal", "role", "size", "data", "folder", "shared", "r
 LISTS = ("nodes", "peers", "members", "peers...", "members...")
 """The template fields that list several nodes."""
 ARGUMENTS = "{arguments...}"
-"""The place of a user's further arguments in a command, if that is not its end."""
+"""The placeholder for extra arguments in a command. By default they are appended."""
 SHELL_SCRIPT = re.compile(r"\s*\S*sh +-\w*c ")
 GUARANTEES = {
     "isolation": RUN_LEVELS,
@@ -94,7 +94,7 @@ class RequestSpec(_Table, frozen=True, kw_only=True):
     body: str | dict[str, Any] | None = None
     """The request's body. A string is sent as it is, and a table as JSON, as in `{ value = "{value}" }`."""
     headers: dict[str, str] = {}
-    """Further HTTP headers."""
+    """Additional HTTP headers."""
     ok_statuses: Statuses = ()
     """The HTTP statuses that mean success. Without this key, they are 200 to 299. If the system reports errors only
     in the body, write a function in the client file instead of this table."""
@@ -137,13 +137,13 @@ class GetRequest(RequestSpec, frozen=True, kw_only=True):
 
 
 class NodeAction(_Table, frozen=True, kw_only=True):
-    """Something that the bench does to one node: an HTTP request, a command, or a function of the client file.
+    """An action on one node: an HTTP request, a command, or a function of the client file.
 
     Set one of `path`, `command` and `client`. An empty table calls the function that has the table's name.
     """
 
     path: str = ""
-    """The path of an HTTP request to the node's port for clients, or a whole URL."""
+    """The path of an HTTP request to the node's client port, or a full URL."""
     method: str = "GET"
     """The HTTP method."""
     body: dict[str, Any] | None = None
@@ -196,7 +196,7 @@ class TlsTable(_Table, frozen=True, kw_only=True):
     """The PEM files for HTTPS to a node. Relative paths begin at the system config's folder."""
 
     ca: str = ""
-    """The authority that signed the node's certificate. Without this key, the bench accepts any certificate."""
+    """The CA that signed the node's certificate. Without this key, the bench accepts any certificate."""
     cert: str = ""
     """The client certificate, if the node requires one."""
     key: str = ""
@@ -221,11 +221,11 @@ class Role(_Table, frozen=True, kw_only=True):
     prepare: CommandLine = ""
     """Replaces the top-level `prepare` for these nodes."""
     ports: PortUses = {}
-    """Further ports of these nodes. They count as coming before the top-level ones."""
+    """Additional ports of these nodes. They come before the top-level ones."""
     env: dict[str, str] = {}
-    """Further environment variables of these nodes."""
+    """Additional environment variables of these nodes."""
     files: dict[str, str] = {}
-    """Further files of these nodes."""
+    """Additional files of these nodes."""
     each: str = ""
     """Replaces the top-level `each` for these nodes."""
     ready: str = ""
@@ -242,7 +242,7 @@ class SystemConfig(_Table, frozen=True, kw_only=True):
     # Starting a node
 
     extends: str = ""
-    """A shipped system config, as in `"redis"`, whose keys this one takes over. Tables are merged key by key, and any
+    """A shipped system config, as in `"redis"`, whose keys this one inherits. Tables are merged key by key, and any
     other value here replaces the shipped one."""
     command: CommandLine = ""
     """The command that runs one node in the foreground. It is split into arguments as a shell would, but no shell runs
@@ -251,15 +251,15 @@ class SystemConfig(_Table, frozen=True, kw_only=True):
     """The folder in which `command` runs. Without this key, it is the system config's folder. A program such as `./mydb`
     is always found from the system config's folder."""
     arguments: str = ""
-    """Further arguments for the first `command` of each node that has clients. They go to its end, or replace the field
+    """Extra arguments for the first `command` of each node that has clients. They go to its end, or replace the field
     `{arguments...}`. `--node-arguments` adds more."""
     config: str = ""
-    """Further lines for the first of the `files` of each node that has clients. `--node-config` adds more."""
+    """Extra lines for the first of the `files` of each node that has clients. `--node-config` adds more."""
     prepare: CommandLine = ""
-    """A command that runs to its end before a node's first start, and again after its data was wiped. A list runs
+    """A command that runs to completion before a node's first start, and again after its data was wiped. A list runs
     several in order."""
     env: dict[str, str] = {}
-    """Further environment variables of a node, as in `{ MYDB_DATA = "{data}" }`."""
+    """Additional environment variables of a node, as in `{ MYDB_DATA = "{data}" }`."""
     ports: PortUses = msgspec.field(default_factory=lambda: {"client": "clients", "peer": "peers"})
     """The name of each port of a node, and its use. The bench chooses the numbers, and each name becomes a field."""
     files: dict[str, str] = {}
@@ -271,7 +271,7 @@ class SystemConfig(_Table, frozen=True, kw_only=True):
     separator: str = ","
     """The text between two nodes in `{peers}` and `{members}`."""
     timeout_scale: TimeoutScale | None = None
-    """The factor on all deadlines and waits, for a slow system. It does not extend the timeout of a request.
+    """The multiplier for all deadlines and waits, for a slow system. It does not extend the timeout of a request.
     `--timeout-scale` overrides it."""
 
     # The shape of the cluster
@@ -287,7 +287,7 @@ class SystemConfig(_Table, frozen=True, kw_only=True):
     """The ports that must have the same number on every node, as in `{ peer = 7946 }`. Each node then gets its own
     loopback address."""
     forgets_after: PositiveSeconds | None = None
-    """The seconds after which a node has given up a silent peer for good. Some rounds keep a partition for this long.
+    """The seconds after which a node permanently drops an unreachable peer. Some rounds keep a partition for this long.
     Without this key, they keep it until the nodes have dropped each other from their lists."""
     join_arguments: str | None = None
     """Set this if a node cannot run before it is a member. A node that joins then gets these arguments after its
@@ -307,7 +307,7 @@ class SystemConfig(_Table, frozen=True, kw_only=True):
     """The size of the largest value that the system accepts. The bench shortens its own values to that. Without this
     key, they have up to 10 KB."""
     tls: TlsTable | None = None
-    """Set this if the port for clients speaks HTTPS. An empty table is enough for a self-signed certificate."""
+    """Set this if the client port speaks HTTPS. An empty table is enough for a self-signed certificate."""
 
     # Actions
 
@@ -345,13 +345,13 @@ class SystemConfig(_Table, frozen=True, kw_only=True):
     """Returns the stacks of a node as text, with a paragraph for each thread. The node must keep running. Go, the JVM,
     Python and Node.js do not need it, and neither do native programs where gdb is installed."""
     operations: dict[Word, NodeAction] = {}
-    """Further actions of an operator, such as a compaction, by name. They must not change what clients can read."""
+    """Additional admin operations, such as a compaction, by name. They must not change what clients can read."""
 
     # Claims
 
     consistency: str = ""
     """Set this to `"linearizable-writes"` if writes are linearizable but reads may be stale, or to `"eventual"` if the
-    replicas promise only to agree in the end. Without this key, reads and writes of keys must be linearizable."""
+    replicas only converge eventually. Without this key, reads and writes of keys must be linearizable."""
     deletes: str = ""
     """Set this to `"strict"` if the system refuses to delete a missing key. Without this key, it may also acknowledge
     such a request."""
@@ -381,7 +381,7 @@ class SystemConfig(_Table, frozen=True, kw_only=True):
     """Set this to `"keep-running"` if a removed node runs on, and can restart and join again with its data. Without
     this key, it may exit."""
     expected: tuple[Expected, ...] = ()
-    """The exits, log lines and outages that are by design, and so are no results."""
+    """The exits, log lines and outages that are by design, and so do not fail a run."""
     by_design: str = ""
     """Set this to `"nothing-else"` if `expected` is complete. Without this key, a CRASH or an OUTAGE suggests the entry
     that would declare it expected."""
@@ -404,9 +404,9 @@ class SystemConfig(_Table, frozen=True, kw_only=True):
     """A wildcard for the files in which the system claims to notice damage, as in `"*.wal"`. A search then damages
     these files. Without this key, it damages files only on request."""
     log: LogPatterns = LogPatterns()
-    """Further log files of a node, and further lines that count as a panic."""
+    """Additional log files of a node, and additional log lines that count as a panic."""
     konsul_metrics: bool = False
-    """Whether `/metrics` at the port for clients has the bundled node's metrics, which the bench's alerts need."""
+    """Whether `/metrics` at the client port has the bundled node's metrics, which the bench's alerts need."""
 
     # Installation and versions
 

@@ -47,7 +47,7 @@ class StatusReader:
         self._claimants: set[ConfiguredNode] = set()
         """The nodes that have reported themselves leader at their last query."""
         self._leader_since_s: dict[str, float] = {}
-        """When each node began to report that. A restart or a pause must not make an old primary the newest leader."""
+        """When each node first reported itself leader. A restart or pause must not make an old primary the newest."""
         self.wrong_paths: dict[str, tuple[str, str]] = {}
         """The action and the problem, for each node whose last response lacked the key of a plain JSON path."""
 

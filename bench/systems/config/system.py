@@ -57,7 +57,7 @@ PROBE_TIMEOUT_S = 5.0
 POLL_S = 0.02
 
 Stage = Literal["actions", "service", "leader", "members"]
-"""A part of a cluster's first start: its actions succeed; a node serves; one leads; the nodes list each other."""
+"""A stage of the first start: setup actions succeed, a node serves, a leader exists, or member lists agree."""
 
 
 class ConfiguredSystem(System):

@@ -1,4 +1,4 @@
-"""The bench's side of HTTPS to a configured node, and the signs of failed handshakes in a log."""
+"""The HTTPS client for configured nodes, and detection of failed handshakes in their logs."""
 
 import contextlib
 import re
@@ -28,7 +28,7 @@ HANDSHAKE_ERROR = re.compile(
     r"|HTTP response to HTTPS|HTTP request to an HTTPS|SSLHandshakeException|NotSslRecord|SSL certificate problem"
     r"|invalid peer certificate|self.signed.certificate.in|not match any of DNSNames|alert.handshake.failure"
 )
-"""The words of Go, OpenSSL, Java, Erlang and rustls. A bare EOF is none: the bench's test of a port causes that."""
+"""The error messages of Go, OpenSSL, Java, Erlang and rustls. A bare EOF is excluded, because port probes cause it."""
 
 
 class HandshakeErrors:
@@ -100,7 +100,7 @@ class Tls(NamedTuple):
 
     def curl_options(self, node: Address, host: str) -> list[str]:
         """Return the options with which curl reaches, by way of `host`, the node that listens at `node`."""
-        # curl cannot check the authority without the name.
+        # curl cannot verify the CA without also verifying the host name.
         options = ["--cacert", self.ca] if ("IP Address", host) in self._names_of(node) else ["--insecure"]
         if self.cert:
             options += ["--cert", self.cert]

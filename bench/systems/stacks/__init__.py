@@ -1,4 +1,4 @@
-"""The stacks of a node's processes, taken from outside while they keep running.
+"""Stack dumps of a node's processes, taken from outside while they keep running.
 
 * `runtimes`: the table of runtimes, with the way to dump and to debug each.
 * `go`, with `go_symbols`: reads the goroutines from the process's memory.

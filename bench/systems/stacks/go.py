@@ -96,7 +96,7 @@ class _Unwinder:
         self._frame_bytes = cache(program.frame_bytes)
 
     def frames(self, goroutine: _Goroutine, registers: Registers) -> list[Frame]:
-        """Return the frames as far as they make sense. A goroutine that has woken up meanwhile may have few."""
+        """Return the frames up to the first invalid one. A goroutine that has resumed meanwhile may have few."""
         sp, pc = registers
         frames: list[Frame] = []
         with contextlib.suppress(OSError, IndexError, struct.error):

@@ -1,4 +1,4 @@
-"""The tables by which Go's runtime names its own frames, read from a running program of Go 1.18 or newer.
+"""The Go runtime's symbol tables, read from a running program built with Go 1.18 or newer.
 
 Even a stripped program has them. Their layout is in `runtime/symtab.go`, and is described at
 https://go.dev/s/go12symtab.
@@ -81,7 +81,7 @@ class GoProgram:
         self._layout, address = self._find_module(pid)
         self._module = self.words(address, MODULE_WORDS)
         self.bss = range(self._module[BSS], self._module[BSS + 1])
-        """The addresses of the global variables that begin as zero and have pointers."""
+        """The address range of the BSS segment: zero-initialised globals that contain pointers."""
         self._names = self._slice(FUNCTION_NAMES)
         self._units = self._slice(UNITS, UINT32.size)
         self._files = self._slice(FILES)
@@ -177,7 +177,7 @@ class GoProgram:
         raise NoStacksError(UNKNOWN_VERSION)
 
     def _value_at(self, function: _Function, table: int, pc: int) -> int:
-        """Return a table's value at an instruction, or -1. A table has pairs of changes of the value and the pc."""
+        """Return a pc-value table's value at an instruction, or -1. The table holds (value delta, pc delta) pairs."""
         if not table:
             return -1
         numbers = _varints(self._pc_values, table)

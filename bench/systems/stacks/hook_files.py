@@ -1,4 +1,4 @@
-"""The requests to the code in `hooks/`. It responds with a file of JSON in the folder that `VARIABLE` names."""
+"""Requests to the hooks in `hooks/`, which respond with a JSON file in the folder that `VARIABLE` names."""
 
 import os
 from collections.abc import Callable, Mapping

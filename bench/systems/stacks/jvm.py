@@ -57,7 +57,7 @@ def _request_socket(pid: int, address: Path) -> None:
 
 
 def _frame(line: str) -> Frame:
-    """Return a line of a thread. One that is no frame, such as "- locked <0x...>", is kept for the whole dump."""
+    """Parse one line of a stack. Other lines than frames, such as "- locked <0x...>", are kept for the full dump."""
     found = FRAME.match(line)
     if found is None:
         return Frame(line.strip(), is_own=False)

@@ -1,4 +1,4 @@
-"""The threads of a Python program from py-spy, and its tasks of asyncio from `hooks/sitecustomize.py`."""
+"""Python stack dumps: threads from py-spy, and asyncio tasks from `hooks/sitecustomize.py`."""
 
 import contextlib
 import json
@@ -16,7 +16,7 @@ SIGNAL_OFFSET = 9
 """The hook handles this real-time signal."""
 STANDARD = re.compile(r"<frozen |.*/lib/python3[\d.]*t?/(?!.*-packages/)")
 READ_ATTEMPTS = 3
-"""Py-spy does not stop the process, so a thread can end under its eyes."""
+"""Py-spy does not stop the process, so a read can fail when a thread exits."""
 
 
 def py_spy() -> str:

@@ -1,4 +1,4 @@
-"""The runtimes of programs: how the bench recognises each, takes its stacks, and attaches a debugger to it."""
+"""Language runtimes: how to detect each, dump its stacks, and attach a debugger."""
 
 import contextlib
 import mmap
@@ -16,7 +16,7 @@ from faults.host import host
 from faults.processes import launcher, proc, tracing
 
 WRAPPERS = re.compile(r"(ba|da|z)?sh|busybox|cat|env|sleep|tail|tee|timeout")
-"""The programs that only start a node's own, or wait beside it."""
+"""Wrapper programs, which only launch the node's program or wait beside it."""
 MAX_PROCESSES = 4
 """The most processes of one node that are dumped. A server may have one for each connection."""
 

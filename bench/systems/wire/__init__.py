@@ -5,5 +5,5 @@
 * `decoder`: what all decoders share.
 * `resp`, `http`, `grpc`, `zookeeper`: one protocol each. `etcd` has the requests that two of them carry.
 
-A request that no decoder knows may write anything, so a gap in these tables never causes a false proof.
+An unrecognised request is assumed to write anything, so an incomplete decoder never causes a false violation.
 """

@@ -12,17 +12,17 @@ Parser = Generator[None, None, T]
 
 
 class Write(NamedTuple):
-    """A request that is more than a read, or that has a `request`. ``Write()`` may write anything."""
+    """A request that may change data, or a fully decoded one (see `request`). ``Write()`` may write anything."""
 
     command: str = ""
     """Its name in the protocol, such as INCR."""
     keys: tuple[str, ...] = ()
     ranges: tuple[tuple[str, str], ...] = ()
-    """Further keys, from the first of each pair up to the second. An empty second one means no end."""
+    """Half-open key ranges, as (start, end). An empty end means unbounded."""
     is_understood: bool = False
     """Whether it changes no data but `keys` and `ranges`."""
     plain_as: Literal["put", "delete", ""] = ""
-    """The function that it is the same as, if it has no condition and no time to live."""
+    """The equivalent client function, if the write has no condition and no TTL."""
     is_conditional: bool = False
     """Whether its response can say that it has changed nothing."""
     effect: RequestEffect = RequestEffect.UNKNOWN
@@ -31,19 +31,19 @@ class Write(NamedTuple):
     member: str = ""
     """The node that it removes, if it has that node's name."""
     ttl_s: float = 0.0
-    """The time to live that it sets, or 0 if it has none that the bench knows."""
+    """The TTL that it sets, or 0 if there is none or it is unknown."""
     request: Request | None = None
-    """The same request for a client of the bench, if it is decoded in full."""
+    """The equivalent request of the bench's own clients, if it is fully decoded."""
 
 
 Complete = Callable[[Outcome], None]
-"""Takes the outcome of a write, OK or FAILED. Until then, the write may still take effect."""
+"""A callback for a write's outcome, OK or FAILED. Until it is called, the write may still take effect."""
 Report = Callable[[Write], Complete]
-"""Takes a write before the node receives its last byte."""
+"""A callback for each write, called before the node receives its last byte."""
 
 
 def ignore(outcome: Outcome) -> None:
-    """Complete a read."""
+    """Discard the outcome of a read."""
 
 
 class Incoming:
@@ -72,7 +72,7 @@ class Incoming:
         return (yield from self.take(len(self._buffer)))
 
     def take_line(self) -> Parser[bytes]:
-        """Take a line, and return it without its end."""
+        """Consume a line, and return it without the line ending."""
         while (end := self._buffer.find(b"\n")) < 0:
             yield
         line = yield from self.take(end + 1)

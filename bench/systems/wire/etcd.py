@@ -28,7 +28,7 @@ FIELDS = {
 }
 """The fields of each message that decide what it writes, by their numbers."""
 SUCCEEDED = 2
-"""The number of this field of a transaction's response."""
+"""The protobuf field number of `TxnResponse.succeeded`."""
 VARINT, LENGTH_DELIMITED = 0, 2
 """The only wire types in these messages."""
 
@@ -49,7 +49,7 @@ def has_failed_in_json(response: bytes) -> bool:
 
 
 def has_failed_in_protobuf(response: bytes) -> bool:
-    """Return the same for a whole message of gRPC."""
+    """Return whether a complete gRPC response says that a transaction's condition did not hold."""
     return (SUCCEEDED, 1) not in _protobuf_fields(response)
 
 

@@ -31,12 +31,12 @@ class Http2Frame(NamedTuple):
     type: int
     flags: int
     call: int
-    """The number of its stream, which carries one call."""
+    """The stream ID. Each stream carries one call."""
     payload: bytes
 
 
 class GrpcDecoder:
-    """Knows the methods of etcd. A call is complete once the server sends a message, which it does not for an error."""
+    """A decoder for etcd's methods. A call completes when the server sends a message; errors have none."""
 
     def __init__(self, report: Report) -> None:
         self._report = report

@@ -19,7 +19,7 @@ class HttpTemplate(NamedTuple):
     body: str | dict[str, Any] | None = None
 
     def match(self, method: str, target: str, body: bytes) -> FieldValues | None:
-        """Return the values of the fields, or None unless the template can give this request."""
+        """Return the field values, or None if the request does not match the template."""
         in_path = _match(self.path, target, field="[^/?&]+")
         if method != self.method or in_path is None:
             return None
@@ -27,7 +27,7 @@ class HttpTemplate(NamedTuple):
         return None if in_body is None else in_path | in_body
 
     def match_body(self, body: bytes) -> FieldValues | None:
-        """Return the same for the body alone."""
+        """Return the field values in the body, or None if it does not match the template."""
         template = self.body
         if not template:
             return {} if body in (b"", b"{}") else None

@@ -11,7 +11,7 @@ from bench.core.timeline import RequestEffect, value_digest
 from bench.systems.wire.decoder import Complete, Incoming, Parser, Report, Write, as_key, combined_effect
 
 BEGINNING = re.compile(rb"\0\0\0[\x2c\x2d]\0\0\0\0")
-"""The length of a request for a session, and the protocol's version."""
+"""The start of a connect request: its length and the protocol version."""
 FOUR_LETTER_READ = re.compile(rb"(conf|cons|envi|isro|mntr|ruok|srvr|stat)\s*$")
 """A command that is the only request of its connection."""
 READS = frozenset((-11, 3, 4, 6, 8, 9, 11, 12, 13, 17, 18, 22, *range(100, 108)))
@@ -23,14 +23,14 @@ REFUSALS = frozenset((-101, -102, -103, -108, -110, -111))
 ANY_VERSION = -1
 PERSISTENT = 0
 SEQUENTIAL = (2, 3)
-"""Modes of a creation. A sequential one adds a number to the name."""
+"""Create modes. A sequential mode appends a number to the name."""
 INT = struct.Struct("!i")
 REQUEST_HEADER = struct.Struct("!ii")
-"""The number of the request, and its operation."""
+"""The request's xid and opcode."""
 STEP_HEADER = struct.Struct("!i?i")
-"""The operation of a step of a transaction, whether the steps have ended, and an error."""
+"""The header of each operation in a multi request: opcode, done flag and error code."""
 REPLY_HEADER = struct.Struct("!iqi")
-"""The number of the request, the last transaction, and the error."""
+"""The reply's xid, zxid and error code."""
 
 
 class ZooKeeperDecoder:
@@ -120,7 +120,7 @@ def _read_bytes(source: io.BytesIO) -> bytes:
 
 
 def _complete_refusal(complete: Complete, outcome: Outcome) -> None:
-    """Leave the creation of an ephemeral znode open if it has succeeded, because its deletion follows at some time."""
+    """Complete an ephemeral create only if it was refused. Otherwise its znode can still vanish at any time."""
     if outcome is Outcome.FAILED:
         complete(outcome)
 

@@ -1,6 +1,6 @@
-"""The hook by which the bench gets the tasks of asyncio. A node's Python loads it at its start, whatever its version.
+"""A hook that dumps asyncio tasks. A node's interpreter loads it at startup, so it must work on any Python version.
 
-It only installs the handler of a signal, and then loads the `sitecustomize` that it hides.
+It only installs a signal handler, and then loads the `sitecustomize` that it shadows.
 """
 
 import contextlib
