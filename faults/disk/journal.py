@@ -1,4 +1,4 @@
-"""ext4's journal: changes of names and sizes survive a power loss in order, up to the last commit.
+"""A model of ext4's journal: metadata changes survive a power loss in order, up to the last commit.
 
 One commit covers the whole file system. With default mount options, these cause one (tools/ext4 tests a real kernel):
 
@@ -28,9 +28,9 @@ COMMIT_NS = 5 * 10**9
 MAX_CHANGES = 256
 """Older changes count as committed, because each may hold a removed file open."""
 LATE_COMMIT_CHANCE = 0.25
-"""The share of power losses before which the timer, or another program, has committed some more changes."""
+"""The probability that the timer or another program commits more changes just before a power loss."""
 CLOCK_REALTIME_COARSE = 5
-"""Linux's number for the clock of file timestamps."""
+"""The Linux clock ID of file timestamps."""
 
 
 def file_clock_ns() -> int:
@@ -54,7 +54,7 @@ class PendingChange:
     removed: dict[Path, TrackedFile] = field(default_factory=dict)
     at_ns: int = field(default_factory=file_clock_ns)
     before: os.stat_result | None = None
-    """The status of the file before a truncation."""
+    """The file's stat result before a truncation."""
 
     def is_truncation_that_never_ran(self) -> bool:
         return self.resized is not None and self.before is not None and self.resized.is_unchanged_since(self.before)
@@ -205,7 +205,7 @@ class Journal:
                 del self._rewritten[file]
 
     def _removal(self, path: Path) -> PendingChange:
-        """Return the change by which the path loses its present file, if it has one."""
+        """Return the change that unlinks the file at this path, if there is one."""
         link = path.readlink() if path.is_symlink() else None
         file = self._track(path) if not link and (path.is_file() or path.is_dir()) else None
 

@@ -34,13 +34,13 @@ MAX_BYTES = 512 << 20
 MAX_FILES = 8192
 """The limit on one node's tracked files, because each takes a descriptor."""
 COPY_SHARE = 0.01
-"""The share of a core that the copies of one node's larger files may take, after a burst of `COPY_BURST_S`."""
+"""The fraction of a core available for copying one node's larger files, after a burst of `COPY_BURST_S`."""
 COPY_BURST_S = 0.2
 CATCH_UP_S = 1.0
-"""The longest time by which a power loss waits for the next sync of a file that is behind."""
+"""The maximum time that a power loss waits for the next sync of a file whose copy is outdated."""
 CATCH_UP_POLL_S = 0.005
 PRUNE_S = 1.0
-"""The shortest pause between two searches for removed files, unless the number of files has doubled."""
+"""The minimum interval between scans for removed files, unless the number of files has doubled."""
 FILE_CLOCK_LAG_S = 0.01
 """File timestamps advance in the kernel's ticks of up to 10 ms."""
 TEAR_CHANCE = 2 / 3
@@ -68,7 +68,7 @@ class SyncTracker:
         self._sizes: dict[TrackedFile, int] = {}
         """The sizes before the first change that awaits a commit."""
         self.not_followed: dict[str, str] = {}
-        """The interfaces that the node has used and that escape some faults, each with what that means."""
+        """The I/O interfaces that the node has used and that escape some faults, each with the consequence."""
         self._why_blind = ""
         """The error that made the tracker miss a sync. While it is set, the synced content of all files is unknown."""
         self._stamps: dict[Path, tuple[int, int, int]] = {}
@@ -91,10 +91,10 @@ class SyncTracker:
             self._budget_s = COPY_BURST_S
             self._journal = Journal(self._track, self._write_back)
 
-    # What the node does. These methods raise OSError.
+    # The node's file operations. These methods raise OSError.
 
     def record_start(self) -> None:
-        """Count as synced what has changed while the node was down: the syncs of other programs are invisible."""
+        """Treat changes made while the node was down as synced, because other programs' syncs are invisible."""
         with self._lock:
             previous = self._stamps
             self._stamps = self._read_stamps()
@@ -222,7 +222,7 @@ class SyncTracker:
             self._chunk_file = ChunkFile(folder)
 
     def catch_up(self) -> bool:
-        """Copy the idle files that are behind, as the budget allows. Return whether none is left behind."""
+        """Refresh the outdated copies of idle files, within the budget. Return whether all copies are current."""
         with self._lock:
             self._journal.run_timer()
             for file in list(self._behind):
@@ -231,7 +231,7 @@ class SyncTracker:
             return not self._behind
 
     def expect_power_loss(self) -> None:
-        """Copy at every sync from now on, and wait until the running node has no file that is behind."""
+        """Copy at every sync from now on, and wait until the running node has no outdated copy."""
         with self._lock:
             self._budget_s = math.inf
         deadline_s = stalls.awake_s() + CATCH_UP_S

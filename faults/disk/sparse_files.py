@@ -1,4 +1,4 @@
-"""Saves the space of files that are preallocated with zeros. etcd preallocates 2 x 64 MB per member."""
+"""Hole punching for files that are preallocated with zeros. etcd preallocates 2 x 64 MB per member."""
 
 import contextlib
 import ctypes

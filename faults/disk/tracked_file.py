@@ -1,4 +1,4 @@
-"""A file with a copy of its content at its last sync, and the means to return to that content."""
+"""A file that can be reverted to its content at its last sync."""
 
 from __future__ import annotations
 
@@ -57,7 +57,7 @@ class TrackedFile:
         self.allocated_bytes = 0
         """The space that the file is known to have on the disk."""
         self.torn: TornWrite | None = None
-        """The write that the last `revert` has left in part, if any."""
+        """The torn write that the last `revert` left, if any."""
         self._zeros_from: int | None = None
         self._modified_ns = 0
         """The modification time at the last sync."""
@@ -117,7 +117,7 @@ class TrackedFile:
         self.is_too_large = other.is_too_large
 
     def resize_copy(self, size: int) -> None:
-        """Cut the synced content, or extend it with zeros."""
+        """Truncate the synced content, or extend it with zeros."""
         self.size = size
         self._chunks = {base: chunk for base, chunk in self._chunks.items() if base < size}
         last = size - size % CHUNK_BYTES

@@ -1,9 +1,10 @@
 """The services of the operating system that differ between Linux and other systems.
 
-`linux` and `portable` have the same names, and this is the only place that chooses between them. `portable` runs the
+`linux` and `portable` export the same names, and this is the only place that chooses between them. `portable` runs the
 bundled node on any POSIX system, such as macOS. ``BENCH_HOST=portable`` selects it on Linux too.
 
-`host.LACKS` has the reason for each mechanism that is missing. The capabilities of a cluster follow from it.
+`host.LACKS` has the reason for each mechanism that is missing. The capabilities of a cluster follow from it. `cgroups`
+reads CPU quotas on Linux.
 """
 
 import os
@@ -20,5 +21,5 @@ __all__ = ["blames_host", "host"]
 
 
 def blames_host(reasons: Collection[str]) -> bool:
-    """Return whether one of these reasons for a skip names a mechanism that the host lacks."""
+    """Return whether any of these skip reasons names a mechanism that the host lacks."""
     return any(lack in reason for lack in host.LACKS.values() for reason in reasons)

@@ -1,4 +1,4 @@
-"""The CPU quotas of Linux's control groups, by which containers and systemd limit this process."""
+"""The cgroup CPU quotas by which containers and systemd limit this process."""
 
 import contextlib
 from pathlib import Path
@@ -14,7 +14,7 @@ class Quota(NamedTuple):
     cores: float
     used_s: float
     throttled_s: float
-    """The time for which the limit has held back threads, summed over the machine's cores."""
+    """The time for which threads were throttled, summed over the machine's cores."""
 
 
 def quotas() -> dict[Path, Quota]:

@@ -1,4 +1,4 @@
-"""The host on Linux."""
+"""The Linux implementation of `faults.host`."""
 
 import contextlib
 import ctypes
@@ -25,7 +25,7 @@ BOOT_CLOCK = time.CLOCK_BOOTTIME
 PR_SET_PDEATHSIG = 1
 PR_SET_CHILD_SUBREAPER = 36
 LISTS_CHILDREN = Path("/proc/thread-self/children").exists()
-"""Whether the kernel has CONFIG_PROC_CHILDREN. Without it, result children reads every process of the machine."""
+"""Whether the kernel has CONFIG_PROC_CHILDREN. Without it, listing children scans every process."""
 
 state = proc.state
 threads = proc.threads

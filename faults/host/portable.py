@@ -1,4 +1,4 @@
-"""The host on any POSIX system, through psutil. `faults.host.linux` documents the names."""
+"""The POSIX implementation of `faults.host`, based on psutil. `faults.host.linux` documents the interface."""
 
 import contextlib
 import errno
@@ -158,7 +158,7 @@ def claimed_name(port: int) -> Iterator[None]:
 
 
 def is_listening(address: Address) -> bool:
-    """Connect. A probe that binds would make a server fail if that binds at the same moment."""
+    """Probe by connecting. Binding instead could make a server's simultaneous bind fail."""
     with socket.socket() as probe:
         probe.settimeout(CONNECT_TIMEOUT_S)
         return probe.connect_ex(address) == 0

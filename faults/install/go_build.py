@@ -44,7 +44,7 @@ ReportProgress = Callable[[str], None]
 
 
 class UnavailableError(Exception):
-    """One method of result or installing a program failed."""
+    """One method of locating or installing a program failed."""
 
 
 def default_cache() -> Path:

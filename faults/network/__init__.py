@@ -1,11 +1,11 @@
 """Link faults on Toxiproxy, and the observation of sockets.
 
-* `proxies` keeps the links in the state of their faults, by two mechanisms. `firewall` drops packets, on sockets that
-  it has `child_sockets` from Toxiproxy. `toxics` delays, limits, holds and refuses with Toxiproxy's own features.
-  `backlogs` decides when it is safe to change them.
-* `datagrams` carries the UDP of connected sockets, which Toxiproxy cannot.
-* `toxiproxy` runs the servers, and `batched_http` sends them several calls at once.
-* `sockets` and `traffic` show which ports are open, and what has been sent. `relay` shows the bytes.
+* `proxies` applies the active faults to the links, through `firewall` and `toxics`.
+* `firewall` drops packets on Toxiproxy's sockets, which `child_sockets` duplicates into this process.
+* `toxics` delays, throttles, holds and refuses traffic. `backlogs` decides when it is safe to change a toxic.
+* `datagrams` relays connected UDP sockets, because Toxiproxy carries only TCP.
+* `toxiproxy` runs the servers, and `batched_http` pipelines requests to them.
+* `sockets` lists open ports, `traffic` counts bytes, and `relay` passes them to an observer.
 * `listening` has the server that stands in for a dead node.
 * `http_client` sends the frequent requests to nodes.
 """

@@ -1,4 +1,4 @@
-"""Changes of delays and limits on streams that have a backlog.
+"""Safe changes to the latency and bandwidth toxics of streams that have a backlog.
 
 Toxiproxy interrupts a stream to change its toxics. That blocks while the receiver does not read, and after five seconds
 it loses bytes. So a stream with a backlog changes in steps that flush little, and only while its receivers read.
@@ -17,12 +17,12 @@ from faults.network.toxiproxy import ToxiproxyServer
 from faults.unpatched import time
 
 BACKLOG_BYTES = 1 << 16
-"""Fewer bytes always fit into the buffer of a socket."""
+"""The smallest backlog. Fewer bytes always fit into a socket buffer."""
 PROGRESS_BYTES = 1 << 19
 PROGRESS_S = 1.0
 """A receiver that reads less in this time counts as stuck. A full socket must send a megabyte to wake Toxiproxy."""
 OVERDUE_S = 5
-"""The seconds in which a receiver may get bytes under a state that should have changed, before that is a failure."""
+"""How long a receiver may keep getting bytes under outdated toxics before that is reported as a failure."""
 SHORTEST_DELAY_MS = 1
 
 Stream = tuple[Route, int]

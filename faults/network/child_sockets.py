@@ -21,7 +21,7 @@ from faults.processes.managed import launch
 from faults.syscalls.pidfd import PIDFD_GETFD, pidfd_open
 from faults.unpatched import time
 
-# Linux's numbers of socket options, which Python does not name
+# Linux socket options that Python does not define
 IP_MINTTL = 21
 SO_PEERNAME = 28
 SO_MEMINFO = 55
@@ -108,7 +108,7 @@ class TcpSocket(socket.socket):
         self.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, idle_s is not None)
 
     def keep_dialling(self) -> None:
-        """Let an attempt to connect go on for hours, instead of two minutes."""
+        """Raise the connect timeout from two minutes to hours."""
         self.setsockopt(socket.IPPROTO_TCP, socket.TCP_SYNCNT, MAX_SYN_RETRIES)
 
     def reset_on_close(self) -> None:
@@ -195,7 +195,7 @@ def reset_on_exit(pids: Iterable[int]) -> None:
 
 @functools.cache
 def why_no_packet_drops() -> str | None:
-    """Return why sockets of other processes cannot be made deaf here, or None. Probes once, with a real process."""
+    """Return why packets cannot be dropped on another process's sockets, or None. Probes once, with a real process."""
     if reason := host.LACKS.get("packet_drops"):
         return reason
     child = launch(signal.pause, (), name="probe")

@@ -17,7 +17,7 @@ from faults.links import Address, Link, Route
 
 MAX_DATAGRAM_BYTES = 1 << 16
 MAX_SENDERS = 256
-"""Each sender needs a socket for its responses, and UDP does not show when it has closed. The longest idle one goes."""
+"""The limit on per-sender sockets. UDP does not signal a close, so the least recently used one is evicted."""
 
 
 class DatagramRelay:

@@ -35,7 +35,7 @@ STALL_S = 0.2
 SETTLE_S = 0.5
 """The longest wait for Toxiproxy to finish opening connections. It takes a millisecond, unless the target is stuck."""
 BUSY_SETTLE_S = 3.0
-"""The same while Toxiproxy runs or waits for a core."""
+"""The longest wait while Toxiproxy is running or runnable."""
 SETTLE_POLL_S = 0.0005
 QUIET_SCANS = 2
 """Toxiproxy can accept a connection after a scan has listed its sockets, so one quiet scan proves nothing."""
@@ -228,7 +228,7 @@ class Firewall:
             self._changed_s[source] = time.monotonic()
             self._next_scan_s[source] = time.monotonic() + TICK_S
 
-    # Result sockets
+    # Socket discovery
 
     def _hold_connections(self, routes: Collection[Route]) -> list[_End]:
         """Hold the sockets of all connections on these routes, including those that Toxiproxy is just opening."""

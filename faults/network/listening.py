@@ -1,4 +1,4 @@
-"""The end of a listener, and a discard server."""
+"""Listener shutdown, and a discard server."""
 
 import contextlib
 import socket

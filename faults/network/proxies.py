@@ -44,7 +44,7 @@ from faults.unpatched import time
 T = TypeVar("T")
 BLACKHOLED = LinkState(cut=Mode.BLACKHOLE)
 AMPLE_ROOM = 32
-"""An accept queue with more room takes the connections that are still in its proxy."""
+"""The free space above which an accept queue can take all connections that are still in its proxy."""
 HANDOVER_S = 0.05
 """The longest wait for a proxy to pass its new connections on to a target whose accept queue is nearly full."""
 
@@ -158,7 +158,7 @@ class ToxiproxyNetwork:
         alone = dict.fromkeys(self.faults.states, UP) | {link: effect}
         return not change.removed.isdisjoint(settings(self._streams(change.route, alone)))
 
-    # Faults beside the states of links
+    # Faults that are not link states
 
     @contextlib.contextmanager
     def powered_off(self, node: str, pids: Iterable[int]) -> Iterator[None]:
@@ -281,7 +281,7 @@ class ToxiproxyNetwork:
         ports = host.connected_ports([server.pid for server in self._servers.values() if server.pid])
         return Counter(by_port[port] for port in ports if port in by_port)
 
-    # Following the nodes
+    # Node tracking
 
     def maintain(self) -> None:
         """Follow the nodes, advance one-way cuts, and count traffic. Call this every 50 ms."""

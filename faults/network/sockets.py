@@ -303,7 +303,7 @@ class ConnectionEnd(NamedTuple):
         return int(unread)
 
     def bytes_queued(self) -> int:
-        """Return the bytes that its program has written, and that the other end has not acknowledged yet."""
+        """Return the number of bytes written but not yet acknowledged."""
         _, queued = QUEUES.unpack_from(self.message)
         return int(queued)
 

@@ -24,7 +24,7 @@ EASED_KIB_S = 1000
 STREAMS = ("upstream", "downstream")
 """Toxiproxy's names for the fields of `Streams`."""
 OWN_NAMES = {f"{name}_{stream}" for name in (*HOLD_MS, "delay", "limit") for stream in STREAMS}
-"""The names of the toxics of holds, delays and limits. Any other toxic with such a name gets a new one."""
+"""The toxic names reserved for holds, delays and bandwidth limits. Any other toxic with such a name is renamed."""
 DISABLED = ""
 """The `settings` of a disabled proxy include this name, which no toxic can have."""
 END_WITH_CONNECTIONS = ("packet_loss", "reset_peer")
@@ -125,7 +125,7 @@ class Toxics:
         """Routes that hold traffic while their target does not listen, and therefore point to the discard server."""
 
     def add_server(self, server: ToxiproxyServer) -> None:
-        """Follow a server that has just started, and that `servers` has too."""
+        """Start tracking a newly started server, which must already be in `servers`."""
         self.applied = {**self.applied, **dict.fromkeys(server.routes, CLEAR)}
 
     def may_buffer(self, route: Route) -> bool:

@@ -1,9 +1,11 @@
-"""The processes of nodes: start, stop, pause, kill, and their wall clocks.
+"""Node processes: start, shutdown, pause, kill and clock jumps.
 
-`managed` is the interface. A `supervisor` holds all processes of one node and removes their `shared_memory`, and
-`lifeline` ends it with the bench. `launcher` runs several programs as one node. `signals` handles those sent to the
-bench, and `signal_monitor` recognizes those that a user sends to a node.
-`private_multiprocessing` has the forkserver that starts them.
-`tracing` lets a debugger attach, and `registers` shows where a stopped process is.
-`syscall_probe` tests whether a process's system calls can be intercepted here.
+* `managed`: the interface. `launcher`: runs several programs as one node.
+* `supervisor`: owns all processes of one node, and removes their `shared_memory`.
+* `lifeline`: makes a child die with the bench.
+* `signals`: handles signals to the bench. `signal_monitor`: detects signals that a user sends to a node.
+* `private_multiprocessing`: the forkserver. `private_api`: guards for other projects' private APIs.
+* `wall_clock`: clock jumps.
+* `proc`: cheap reads of /proc. `registers`: the registers of a stopped process. `tracing`: lets a debugger attach.
+* `syscall_probe`: tests whether this machine supports the syscall interceptor.
 """

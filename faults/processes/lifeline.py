@@ -1,4 +1,4 @@
-"""The end of a child when its parent dies, even by kill -9."""
+"""Termination of a child when its parent dies, even by kill -9."""
 
 import os
 import signal

@@ -127,7 +127,7 @@ def launch_program(
 def run_program(
     argv: Sequence[str], *, env: Mapping[str, str], folder: Path, timeout_s: float
 ) -> subprocess.CompletedProcess[bytes]:
-    """Run a program to its end, capture its output, and leave none of its processes. Raises TimeoutError."""
+    """Run a program to completion, capture its output, and kill leftover processes. Raises TimeoutError."""
     with tempfile.NamedTemporaryFile() as output, tempfile.NamedTemporaryFile() as errors:
         arguments = (list(argv), dict(env), folder, Path(output.name), Path(errors.name))
         process = launch(_execute, arguments, name=argv[0])
@@ -209,7 +209,7 @@ class ManagedProcess:
 
     @property
     def is_exiting(self) -> bool:
-        """Whether the program has begun to exit, or this process has sent it a signal to that end."""
+        """Whether the program has begun to exit, or this process has sent it a terminating signal."""
         return host.is_exiting(self.pid) or self._senders.sent_from_here(self._supervisor.pid) is not None
 
     def wait_while_exiting(self) -> None:
@@ -236,7 +236,7 @@ class ManagedProcess:
             self._senders.disregard(sent)
 
     def ending_signal(self, output: str) -> signal.Signals | None:
-        """Return the signal from outside that has ended the program, or None unless there is evidence of one."""
+        """Return the external signal that ended the program, or None if there is no evidence of one."""
         code = self.exit_code
         assert code is not None
         if sent := self._senders.sent_from_here(self._supervisor.pid):
@@ -316,7 +316,7 @@ class ManagedProcess:
         self._is_paused = True
 
     def assume_paused(self) -> None:
-        """Take a pause by the user for one by `pause`. Another SIGSTOP could arrive just after the user's SIGCONT."""
+        """Record the user's pause without sending SIGSTOP, which could arrive just after the user's SIGCONT."""
         self._is_paused_by_user = True
         self._is_paused = True
 

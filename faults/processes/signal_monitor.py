@@ -1,4 +1,4 @@
-"""The evidence that a program's user has sent the signal that ended it.
+"""Detection of whether the user sent the signal that ended a program.
 
 The kernel does not report the sender to a parent. But the interceptor sees the signals that the program sends, an
 audit hook sees those of this process, and the kernel counts the victims of its OOM killer.
@@ -58,13 +58,13 @@ class SignalMonitor:
         return sent if sent and sent.at_s > self._since_s else None
 
     def disregard(self, sent: SentSignal) -> None:
-        """Keep a signal that the program has survived from explaining a later exit."""
+        """Discard a signal that the program survived, so that a later exit is not attributed to it."""
         self._since_s = sent.at_s
 
     def infer(
         self, exit_code: int, output: str, own_signals: Collection[int], to_descendants: Collection[int]
     ) -> signal.Signals | None:
-        """Return the signal that only another program can have sent, by the process's exit status and its output.
+        """Return the external signal that the process's exit status and output prove, if any.
 
         The last two arguments are the program's own signals, as `SyscallInterceptor` has seen them.
         """

@@ -22,7 +22,7 @@ from faults.processes import lifeline
 from faults.processes.shared_memory import SharedMemory
 
 FIRST_POLL_S = 0.1
-"""The first pause between looks at shared memory."""
+"""The initial interval between scans for shared memory."""
 POLL_GROWTH = 1.1
 """The pauses grow by this factor, because programs create most of their shared memory when they start."""
 MAX_POLL_S = 1.0

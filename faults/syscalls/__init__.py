@@ -1,6 +1,9 @@
-"""The interception of a program's system calls, without root.
+"""System call interception without root.
 
-The `interceptor` redirects connections to the links and applies disk faults, and `seccomp` is the kernel's interface.
-`syscall_files` reports each call's files to the emulation of power loss. `full_disk` decides which calls need space,
-and `breakpoints` stops a process at a call. `pidfd` gives access to its descriptors.
+* `interceptor`: redirects connections to the links, and injects disk faults.
+* `seccomp`, `pidfd`: bindings for the kernel's interfaces.
+* `syscall_files`: reports each call's files to the power loss emulation.
+* `full_disk`: decides which calls fail with ENOSPC.
+* `synchronous`, `aio`: disk faults for O_SYNC writes and Linux AIO.
+* `breakpoints`: stops a process at a file syscall.
 """

@@ -1,4 +1,4 @@
-"""Errors for requests of Linux AIO (`io_submit`).
+"""Error injection for Linux AIO requests (`io_submit`).
 
 The kernel reports a disk's error in the request's completion, and a correct program may abort if `io_submit` itself
 fails. So the request is redirected to a file whose writes fail with that error, and the kernel completes it as usual.

@@ -131,7 +131,7 @@ class SyscallInterceptor:
         self.extra_s = 0.0
         """Extra latency of each fsync and synchronous write."""
         self.fails_next = False
-        """Whether the next of those fails with EIO."""
+        """Whether the next fsync or synchronous write fails with EIO."""
         self.stops_after_exec = False
         """Whether each exec ends with SIGSTOP. That needs `seccomp.can_stop_after_call`, and a caller that resumes."""
         self.admits: Callable[[int], bool] = lambda port: True

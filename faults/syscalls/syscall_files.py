@@ -1,4 +1,4 @@
-"""The meaning of intercepted system calls for a `SyncTracker`. Their files are looked up through /proc."""
+"""Translation of intercepted syscalls into `SyncTracker` records. Their files are looked up through /proc."""
 
 import contextlib
 import errno
@@ -96,7 +96,7 @@ class _Opening(NamedTuple):
 
 
 class SyncRecorder:
-    """The reporter of one incarnation's calls to a tracker. It reports each call before it runs."""
+    """A recorder that reports each syscall of one incarnation to a tracker, before the call runs."""
 
     def __init__(self, tracker: SyncTracker) -> None:
         self._tracker = tracker
