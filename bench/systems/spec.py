@@ -153,9 +153,7 @@ class SystemSpec:
         added = [NODE_ARGUMENTS + text.translate(ESCAPES) for text in arguments]
         added += [NODE_CONFIG + line.translate(ESCAPES) for line in lines]
         if added and self.source in (BUNDLED, COMMAND):
-            raise UserError(
-                "cannot add to the nodes' settings: only a system config takes more; name one with --system"
-            )
+            raise UserError("cannot add to the nodes' settings: that needs a system config; name one with --system")
         return replace(self, variants=tuple((*words, *added) for words in self.variants))
 
     @property

@@ -189,7 +189,7 @@ def resolve_launch(name: str, launch: Launch, nodes: Mapping[str, NodePlan]) -> 
         for field in FIELD_LIKE.finditer(filled):
             if field[1] == "client" or any(field[1] in plan.ports for plan in nodes.values()):
                 forms = f"{{{field[1]}:n1}}, {{{field[1]}.port:n1}} or {{{field[1]}:all}}"
-                raise UserError(f"cannot spawn {name}: {field[0]} is no address; write it as {forms}")
+                raise UserError(f"cannot spawn {name}: {field[0]} is not an address; write it as {forms}")
         return filled
 
     folder = Path(launch.folder).absolute()
@@ -198,7 +198,7 @@ def resolve_launch(name: str, launch: Launch, nodes: Mapping[str, NodePlan]) -> 
     env = {variable: fill(value) for variable, value in launch.env.items()}
     program, *arguments = map(fill, launch.command)
     if any("\0" in text for text in (program, *arguments, *env, *env.values())) or any("=" in key for key in env):
-        raise UserError(f"cannot spawn {name}: no text may have a NUL, and no variable's name an =; remove it")
+        raise UserError(f"cannot spawn {name}: a string contains NUL, or a variable name contains '='; remove it")
     return Launch((_find_program(name, program, folder, env), *arguments), env, str(folder), launch.unset)
 
 

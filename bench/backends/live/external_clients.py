@@ -119,7 +119,7 @@ def _describes(recorded: Request, write: Write) -> bool:
     if not isinstance(recorded, WriteRequest):
         return not write.command
     if not write.keys and not write.ranges:
-        return True  # The bytes cannot tell, so the user's word counts.
+        return True  # The bytes are inconclusive, so trust the user's record.
     keys = {key.removeprefix("/") for key in write.keys}  # ZooKeeper's drivers add that slash.
     items = [item for item in recorded.items if item.key.removeprefix("/") in keys]
     if write.ranges or len(items) < len(keys):

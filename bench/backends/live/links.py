@@ -344,4 +344,4 @@ def _units_of(effect: LinkState) -> list[str]:
         return ["packet", "datagram"]
     if effect.cut:
         return ["byte", "connection", "datagram"]
-    return ["byte", "connection", "message"]  # A short connection can take its bytes with it before they are counted.
+    return ["byte", "connection", "message"]  # A short connection can close before its bytes are counted.

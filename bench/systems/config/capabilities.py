@@ -155,7 +155,7 @@ REQUIREMENTS = (
     Requirement(
         "no role with fewer than three nodes",
         ("damaged_file",),
-        "one node is no minority of a role with fewer than three",
+        "a role with fewer than three nodes has no minority",
         lambda definition: all(role.count >= 3 for role in definition.config.roles.values()),
     ),
     Requirement(

@@ -72,7 +72,7 @@ def _for_toml(key: Schema) -> Schema:
         key["anyOf"] = choices
     elif choices:  # Within "anyOf", an editor would mark a whole table for one wrong key.
         key |= choices[0]
-    if "$ref" in key:  # In this dialect, a reference hides the system config beside it.
+    if "$ref" in key:  # In this dialect, a reference hides the description beside it.
         return {"allOf": [{"$ref": key["$ref"]}]}
     if "propertyNames" in key:  # JavaScript's expressions lack Python's \Z.
         key["propertyNames"] = {"pattern": key["propertyNames"]["pattern"].replace(r"\Z", "$")}

@@ -170,7 +170,7 @@ class GoProgram:
         functions = (self._function_at(self._module[TEXT] + entry) for entry in self._entries[:SAMPLE])
         trees = [tree for tree in map(self._inline_tree, functions) if tree != ABSENT]
         for candidate in self._module[BSS:]:
-            with contextlib.suppress(OSError, OverflowError, struct.error):  # It is no address.
+            with contextlib.suppress(OSError, OverflowError, struct.error):  # Not an address.
                 names = (self._call_at(candidate + tree, 0)[0] for tree in trees)
                 if all(0 < name < len(self._names) and self._names[name - 1] == 0 for name in names):
                     return candidate

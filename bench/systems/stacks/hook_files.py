@@ -26,7 +26,7 @@ def why_no_hook() -> str:
     """Return the reason that a process lacks its hook, with advice."""
     if hooks_requested():
         return "the hook is not active; start the program with the node's whole environment"
-    return f"code that awaits shows only through a hook; run again with {SWITCH}=1"
+    return f"async stacks need a hook; run again with {SWITCH}=1"
 
 
 def with_hooks(env: Mapping[str, str], folder: Path) -> dict[str, str]:
