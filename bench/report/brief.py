@@ -77,7 +77,7 @@ def early_brief(folder: Path, evidence: Evidence, result: CheckResult) -> str:
     notes = tuple("it has not ended yet" if note == NEVER_ENDED else note for note in result.notes)
     lines = brief(view, [replace(result, notes=notes, advice=())], "")
     return "\n".join(
-        [*lines[:-1], f"the run goes on, and then writes the report: {terminal.relative_path(run.report)}"]
+        [*lines[:-1], f"the run continues, and then writes the report: {terminal.relative_path(run.report)}"]
     )
 
 
@@ -119,7 +119,7 @@ def _case(view: RunView, result: CheckResult, *, is_whole: bool) -> list[str]:
     has_failed = result.verdict.is_violation
     title, *items = terminal.faults(view.case, round_of(result, rounds) if has_failed else None).splitlines()
     if has_failed and reproduces_in_recovery(result, rounds):
-        title += "; the violation showed in the recovery phase, after the last round"
+        title += "; the violation was detected in the recovery phase, after the last round"
     return [title, *(items if is_whole else _first(items, MAX_FAULTS, "  "))]
 
 

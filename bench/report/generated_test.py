@@ -36,12 +36,12 @@ WITH_APPLICATIONS = (
     "An application gets the environment of pytest; pass what else it needs as `env`. "
     "Requests of clients that `spawn` did not start may be missing here."
 )
-NEEDS_NO_FAULT = "The bug needs no fault, and the requests of that recovery phase, to keys such as end-1, may show it."
+NEEDS_NO_FAULT = "The bug needs no fault, so the recovery phase's requests, to keys such as end-1, may trigger it."
 RUNS_ROUNDS = "This test runs rounds of the search:"
 NO_RATE = "The failure was seen once, and no replay has repeated it yet, so this test may pass with the bug."
 SHRUNK = (
-    "Shrinking may have left only a part of the bug, so half a fix may pass this test. "
-    "To confirm a fix, also run `replay` on the case, which includes the one that was found."
+    "The shrunk case may cover only a part of the bug, so an incomplete fix may pass this test. "
+    "To confirm a fix, also run `replay` on the case, which includes the original case from before shrinking."
 )
 UNMEASURED_ATTEMPTS = 3
 """The attempts in the test of a case that was never replayed."""
@@ -91,7 +91,7 @@ def as_test(run: StoredRun, file: Path | None = None) -> GeneratedTest:
         kept = stored_violation(violation, coverage_of(run.evidence()))
         return _test_of_finding(case.with_violation(kept), kept, manifest)
     case = interactive.case_of(run)
-    about = [f"Recorded by hand on {_system(manifest)}, on {manifest.began:%Y-%m-%d}."]
+    about = [f"Recorded interactively on {_system(manifest)}, on {manifest.began:%Y-%m-%d}."]
     if violation:
         about.append(f"That run's result was {violation.verdict}: {violation.reason}.")
     assert isinstance(case.body, Steps)
@@ -165,7 +165,7 @@ def _why_it_may_pass(steps: Sequence[Step], results: Sequence[CheckResult]) -> l
         warnings.append(f"The test may not repeat this, because its cause is unknown: {doubt.reason}.")
     unserved = [step for step in steps if isinstance(step, Send | Administer) and not step.was_served]
     if unserved:
-        warnings.append(f"{counted(len(unserved), 'request')} failed by hand. {MAY_FAIL}")
+        warnings.append(f"{counted(len(unserved), 'request')} failed during the recording. {MAY_FAIL}")
     return warnings
 
 

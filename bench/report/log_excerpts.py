@@ -83,7 +83,7 @@ def node_excerpt(log: Sequence[LogLine], evidence: Evidence, result: CheckResult
     shown = sorted(ranked[: most or LINES], key=lambda new: new.line.at_s)
     heading = "distinct log lines" if fault_s is None else f"new log lines since the fault at {fault_s:.4f}"
     if len(shown) < len(ranked):
-        heading += f" (the gravest {len(shown)} of {len(ranked)})"
+        heading += f" (the {len(shown)} most severe of {len(ranked)})"
     return Excerpt({heading: list(map(_with_count, shown))}, ranked[0].line.at_s)
 
 

@@ -42,7 +42,7 @@ from bench.scenarios.known_bugs import BUGS
 STATIC = Path(__file__).with_name("static")
 VERDICT_SUMMARIES = {
     None: "The run has not been checked yet.",
-    Verdict.ERROR: "Something was wrong, and the bench cannot prove whose fault it is.",
+    Verdict.ERROR: "An error occurred. Its cause may be the system, the test or the bench.",
     Verdict.UNKNOWN: "No violation was found, but some checks were inconclusive.",
     Verdict.VALID: "All checks passed.",
     Verdict.SKIPPED: "The run was skipped.",

@@ -178,7 +178,7 @@ def _rounds(body: Rounds, failed: RoundEnded | None) -> str:
     shown = body.rounds
     if failed and len(shown) > 1:
         shown = (failed.round,)
-        title += "; the violation came from this one, or showed first in it"
+        title += "; this round caused the violation, or first exposed it"
     lines = []
     for planned in shown:
         if planned.name in ROUNDS:
@@ -340,7 +340,7 @@ def interactive_result(run: StoredRun) -> list[str]:
             f"  {PROGRAM} check {run.id}",
         ]
     if combined(stored.all) is Verdict.VALID:
-        lines = ["VALID   no check found a violation in what has happened"]
+        lines = ["VALID   no check found a violation in this run"]
     else:
         lines = results(notable(stored.all), system=system_of(run.manifest))
     skipped = [found for found in stored.offline if found.verdict is Verdict.SKIPPED]

@@ -31,7 +31,7 @@ def case_of(run: StoredRun) -> Case:
             raise UserError(f"{run.id} has no steps: no command changed or read its cluster; try `isolate` and `put`")
     if case is None or not isinstance(case.body, Steps):
         advice = f"copy its {store.CASE} into your tests as NAME.case.json" if case else "choose a run of `up`"
-        raise UserError(f"{run.id} has no steps: it was not made by hand; {advice}")
+        raise UserError(f"{run.id} has no steps: it is not an interactive run; {advice}")
     return case
 
 

@@ -27,7 +27,7 @@ MAX_FUTILE_ATTEMPTS = 4
 """A replay gives up after this many attempts in a row that cannot have reproduced the violation."""
 REPRODUCTION_ATTEMPTS = 10
 """The most attempts to make a case fail again, for shrinking it or for keeping its cluster."""
-NO_RATE = "it is not known to recur with these options; `shrink` measures that while the bug is there"
+NO_RATE = "its reproduction rate with these options is unknown; to measure it, run `shrink` on the buggy version"
 
 T = TypeVar("T")
 
@@ -256,12 +256,12 @@ class Reproduction:
         if find_in(run, kept):
             return ""
         if run.verdict is Verdict.INVALID:
-            return f"it ended at another violation, {signature(run.decisive)}"
+            return f"it ended at another violation ({signature(run.decisive)})"
         body = self._case.body
         has_skipped_rounds = isinstance(body, Rounds) and len(run.coverage.rounds) < len(body.rounds) * body.repeat
         for other in distinct_violations(run.results):
             if has_skipped_rounds or other.verdict is Verdict.CRASH or other.verdict == kept.verdict:
-                return f"another violation may have hidden it, {signature(other)}"
+                return f"another violation may have hidden it ({signature(other)})"
         return why_inconclusive(run, kept.round, needs_precondition=kept.needs_precondition)
 
     @property
@@ -287,29 +287,33 @@ class Reproduction:
 
     def summary(self) -> str:
         """Return the counts of this case's own attempts, and the reason if they are inconclusive."""
-        shown = sum(run in self.failed for run in self._runs)
+        attempts = counted(len(self._runs), "attempt")
+        if reproduced := sum(run in self.failed for run in self._runs):
+            return f"occurred in {reproduced} of {attempts}"
         reasons = [reason for run in self._runs if (reason := self._why_no_test(run))]
-        attempts = len(self._runs)
-        counts = f"reproduced in {shown} of {counted(attempts, 'attempt', 'attempts')}, and {attempts - len(reasons)} met its precondition"
-        is_undecided = reasons and not (self.failed or self._has_passed)
-        return f"{counts}; the last that did not: {reasons[-1]}" if is_undecided else counts
+        met = f"{len(self._runs) - len(reasons)} of {attempts} met its precondition"
+        if self.failed:
+            return f"occurred only in the original case; in the shrunk case, {met}"
+        if reasons and not self._has_passed:
+            return f"did not reproduce, but {met}; last inconclusive attempt: {reasons[-1]}"
+        return f"did not reproduce, and {met}"
 
     def lines(self) -> list[str]:
         """Return the answer with its counts, and then what else went wrong."""
         kept = self._violation
-        attempts = counted(len(self.runs), "attempt", "attempts")
-        lines = [f"{self.answer}: {kept.signature} {self.summary()}"]
+        attempts = counted(len(self.runs), "attempt")
+        lines = [f"{self.answer}: '{kept.signature}' {self.summary()}"]
         if kept.precondition:
             lines.append(f"  precondition: {kept.precondition}")
         if kept.attempts:
-            lines.append(f"  when the case was kept, it reproduced in {kept.reproduced} of {kept.attempts}")
+            lines.append(f"  when the case was saved, it reproduced in {kept.reproduced} of {kept.attempts} attempts")
         if self._found and self._found.runs:
-            lines.append(f"  in the case as it was found, it {self._found.summary()}")
+            lines.append(f"  in the original case (before shrinking), it {self._found.summary()}")
         elif self.answer is ReplayOutcome.INCONCLUSIVE and self._needed:
-            lines.append(f"  {counted(self._needed, 'attempt', 'attempts')} must meet its precondition")
+            lines.append(f"  to confirm a fix, {counted(self._needed, 'attempt')} must meet the precondition")
         elif self.answer is ReplayOutcome.INCONCLUSIVE:
             lines.append(f"  {NO_RATE}")
         for name, count in self.others.most_common():
-            label = "ignored" if name in self._ignored else "another finding"
+            label = "ignored" if name in self._ignored else "another failure"
             lines.append(f"{label}, in {count} of {attempts}: {name}")
         return lines

@@ -69,11 +69,9 @@ UNFINISHED_RECOVERY = CheckResult(OUTCOME, Verdict.ERROR, "the recovery phase di
 UNCONFIRMED = CheckResult(
     OUTCOME,
     Verdict.ERROR,
-    "the recovery phase was cut short at a violation that the final checks lack; repeat with --diagnose",
+    "recovery was cut short by a violation that the final checks did not confirm; repeat with --diagnose",
 )
-SKIPPED_RECOVERY = CheckResult(
-    OUTCOME, Verdict.UNKNOWN, "the search skipped the recovery phase, at a finding that is ignored"
-)
+SKIPPED_RECOVERY = CheckResult(OUTCOME, Verdict.UNKNOWN, "recovery was not checked: the run hit an ignored failure")
 
 OnFailure = Callable[[Cluster, CheckResult], None]
 

@@ -47,4 +47,4 @@ def _seconds(name: str) -> float:
     try:
         return float(durationpy.from_str(text).total_seconds())
     except (ValueError, OverflowError) as error:
-        raise UserError(f"invalid {name}: {text!r} is no duration; write it as 500ms or 1s") from error
+        raise UserError(f"invalid {name}: {text!r} is not a duration; write it as 500ms or 1s") from error

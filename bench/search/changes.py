@@ -177,4 +177,4 @@ def _change_outside_config(need: str) -> str:
         return ""
     if need == "upgrades":
         return "name two versions, as in --system NAME@OLD,NAME@NEW"
-    return f"give this machine what `{PROGRAM} doctor` misses"
+    return f"set up what `{PROGRAM} doctor` reports as missing"

@@ -117,11 +117,11 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         needs = {need for spec in rounds for need in spec.needs}
         missing = [fault.replace("_", " ") for fault in BASIC_FAULTS if fault in needs - self.faults_hit]
         if missing:
-            return f"too little was tested: no {listed(missing, 'or')} has hit; {self.how_to_go_on}"
+            return f"too little was tested: no {listed(missing, 'or')} took effect; {self.how_to_go_on}"
         enough = min(MIN_ROUNDS, (len(rounds) + 1) // 2)
         reached = sum(spec.name in self.preconditions_met for spec in rounds)
         if reached < enough:
-            problem = f"only {counted(reached, 'different round')} reached the intended state, and {enough} are needed"
+            problem = f"only {counted(reached, 'different round')} met the precondition, and {enough} are needed"
             return f"too little was tested: {problem}; {self.how_to_go_on}"
         return ""
 
@@ -135,7 +135,7 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         """The advice for a longer search, with options to add to its command."""
         limit = f"--for {self._minutes_for_the_rest()}m"
         if difference(self.seeds, self.done):
-            return f"go on with --resume {limit}"
+            return f"continue with --resume {limit}"
         return f"search again with --seeds {10 * count(self.seeds)} {limit}"
 
     def _minutes_for_the_rest(self) -> int:

@@ -74,7 +74,7 @@ def _shrink_kind(out: Console, search: Search, kind: str, deadline_s: float) -> 
             list(follow(out, search.replay(kind, lambda: time.monotonic() > deadline_s)))
     failure = search.stored_failure(kind)
     if failure is None:
-        print_lines(out, f"not shrinking {kind}: it did not recur under that name in a replay")
+        print_lines(out, f"not shrinking {kind}: no replay reproduced this failure signature")
         return
     if shrinks and len(search.result.kinds) > 1:
         print_lines(out, f"shrinking {kind}")
@@ -131,11 +131,11 @@ class Shrinker:
                 progress.detail = "Ctrl-C keeps the smallest case so far"
                 for best in steps:
                     self._save(best.smallest)
-                    attempts = counted(best.attempts, "attempt", "attempts")
+                    attempts = counted(best.attempts, "attempt")
                     progress.done = f"shrinking: {_describe_size(best.case)} after {attempts}"
         finally:
             end = "nothing more can be removed" if best.minimal else "`shrink --for 10m` may reduce it further"
-            attempts = counted(best.attempts, "attempt", "attempts")
+            attempts = counted(best.attempts, "attempt")
             sizes = f"{_describe_size(best.case)}, from {failed.case.body.size}"
             print_lines(self._out, f"shrunk to {sizes} in {attempts}; {end}")
         return best
@@ -154,13 +154,13 @@ class Shrinker:
                         self._save(best)
                 if is_last or _rate(result) >= RELIABLE:
                     break
-                print_lines(self._out, f"the case of {_describe_rate(result)}; going back to a larger one")
+                print_lines(self._out, f"the case {_describe_rate(result)}; falling back to a larger one")
         if best is None:
-            print_lines(self._out, "no replay ended in time, so the case has no rate; `shrink --for 10m` measures it")
+            print_lines(self._out, "no replay finished in time; to measure the failure rate, use `shrink --for 10m`")
             return
         faults = best.wanted.signature.faults
         needs = f"; its faults: {listed(faults)}" if faults else ""
-        print_lines(self._out, f"the smallest case, of {_describe_rate(best)}{needs}")
+        print_lines(self._out, f"the smallest case {_describe_rate(best)}{needs}")
 
     def _measure(
         self, failed: CaseResult, deadline_s: float, *, may_give_up: bool
@@ -218,7 +218,7 @@ def _describe_rate(measured: CaseResult) -> str:
     violation = measured.case.violation
     assert violation is not None
     return (
-        f"{measured.case.body.size}, failed again in {violation.reproduced} of {counted(violation.attempts, 'replay')}"
+        f"({measured.case.body.size}) failed again in {violation.reproduced} of {counted(violation.attempts, 'replay')}"
     )
 
 

@@ -181,8 +181,8 @@ def _only_round(failure: CaseResult) -> str:
 
 
 def _not_reached(search: Search, name: str, kind: str, weight: int = 1) -> Skipped:
-    change = "go on past violations with --resume --keep-going" if search.has_stopped else search.result.how_to_go_on
-    return Skipped(name, f"no case with a verdict got there; {change}", change, kind, weight)
+    change = "continue past violations with --resume --keep-going" if search.has_stopped else search.result.how_to_go_on
+    return Skipped(name, f"not covered by any case with a verdict; {change}", change, kind, weight)
 
 
 def _skipped_faults(search: Search) -> Iterator[Skipped]:
@@ -206,7 +206,9 @@ def _skipped_faults(search: Search) -> Iterator[Skipped]:
 
 def _skipped_messages(space: SearchSpace) -> Skipped:
     udp = "delay, duplication and reordering of datagrams, " if space.system.definition.udp_ports else ""
-    return Skipped(f"{udp}duplication and reordering of messages within a TCP connection", "no live fault does that")
+    return Skipped(
+        f"{udp}duplication and reordering of messages within a TCP connection", "not supported on real processes"
+    )
 
 
 def _skipped_rounds(search: Search) -> Iterator[Skipped]:
@@ -243,10 +245,10 @@ def _skipped_setups(search: Search) -> Iterator[Skipped]:
     if can_damage and not system.checksummed_files and "damaged_file" not in faults_hit:
         yield Skipped("checksums", CHECKSUMS, CHECKSUMS, weight=len(CHECKSUM_ROUNDS))
     if system.compacts_after(space.case_of(0).plan) is None:
-        reason = f"it is unknown whether one happened; {COMPACTIONS.advice}"
+        reason = f"the bench cannot tell whether the log was compacted; {COMPACTIONS.advice}"
         yield Skipped("compactions", reason, COMPACTIONS.advice, weight=FEATURE_WEIGHT)
     if "power_loss" in faults_hit and space.disk != "posix":
-        yield _setup_skip("missing syncs of folders", "search again with --disk posix")
+        yield _setup_skip("missing directory fsyncs", "search again with --disk posix")
 
 
 def _setup_skip(name: str, change: str) -> Skipped:

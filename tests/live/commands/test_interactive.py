@@ -231,4 +231,4 @@ def test_signals_from_outside_are_kept_and_a_test_that_cannot_fail_says_so(termi
     assert "cluster.kill(old_leader)" in shown.stdout
     assert "cluster.shutdown(follower)" in shown.stdout
     assert "Add an assertion" not in shown.stdout + shown.stderr
-    assert "warning: 1 request failed by hand" in shown.stderr
+    assert "warning: 1 request failed during the recording" in shown.stderr

@@ -213,7 +213,7 @@ def test_check_of_a_cluster_that_is_up_stores_nothing(runs: Path) -> None:
 def test_a_generated_test_names_the_bundled_node(runs: Path) -> None:
     with start_up_run(runs) as recording:
         (recording.folder / store.CASE).write_bytes(Case(body=Steps(steps=(Wait(1),))).to_json())
-        assert "Recorded by hand on the bundled node, on " in bench("show", "last", "--as-test").output
+        assert "Recorded interactively on the bundled node, on " in bench("show", "last", "--as-test").output
 
 
 def test_the_test_of_a_finding_has_its_seed_and_the_attempts_that_its_rate_needs(runs: Path) -> None:

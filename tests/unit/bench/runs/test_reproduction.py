@@ -118,12 +118,12 @@ def test_a_case_without_a_precondition_gets_one_with_its_own_deadline(tmp_path: 
 def test_the_next_bug_is_reported_apart() -> None:
     assert replayed([run(STUCK_EARLIER, missed="it timed out")] * 9).lines() == [
         (
-            "inconclusive: no writes after pause reproduced in 0 of 4 attempts, and 0 met its precondition; "
-            "the last that did not: another violation may have hidden it, no writes after cut"
+            "inconclusive: 'no writes after pause' did not reproduce, but 0 of 4 attempts met its precondition; "
+            "last inconclusive attempt: another violation may have hidden it (no writes after cut)"
         ),
-        "  when the case was kept, it reproduced in 6 of 6",
-        "  2 attempts must meet its precondition",
-        "another finding, in 4 of 4 attempts: no writes after cut",
+        "  when the case was saved, it reproduced in 6 of 6 attempts",
+        "  to confirm a fix, 2 attempts must meet the precondition",
+        "another failure, in 4 of 4 attempts: no writes after cut",
     ]
 
 

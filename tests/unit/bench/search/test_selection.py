@@ -224,7 +224,7 @@ def result_of(space: SearchSpace, hit: Iterable[str], reached: Iterable[str], un
 @pytest.mark.parametrize(
     ("hit", "reached", "unknown", "words"),
     [
-        (("kill", "power_loss", "cut"), REACHED, 0, "no pause has hit"),
+        (("kill", "power_loss", "cut"), REACHED, 0, "no pause took effect"),
         (BASIC_FAULTS, REACHED[:9], 0, "only 9 different rounds"),
         (BASIC_FAULTS, REACHED, 5, "have no verdict"),
     ],

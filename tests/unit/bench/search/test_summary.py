@@ -163,7 +163,7 @@ def test_a_check_that_only_some_cases_skip_is_counted(search: Search) -> None:
 def test_a_short_search_is_advised_to_go_on_before_anything_else(search: Search) -> None:
     summary = run_once(search, [[PASSED]])
     best, second, third, fourth, *_ = best_changes(search)
-    assert best.advice == "go on with --resume --for 10m"
+    assert best.advice == "continue with --resume --for 10m"
     assert summary.endswith(f"1. {best}\n  2. {second}\n  3. {third}")
     assert str(fourth) in summary_text(search, seconds=1, verbose=True)
 
@@ -180,12 +180,12 @@ def failovers(*seconds: float, modifier: str = "") -> RoundEnded:
     ("rounds", "advice"),
     [
         pytest.param([lag(is_seen=False)] * 2, "no lagging node was seen to receive a snapshot in 2", id="no snapshot"),
-        pytest.param([lag(is_seen=False)], "go on", id="one miss"),
-        pytest.param([lag(is_seen=False), lag(is_seen=False), lag(is_seen=True)], "go on", id="one snapshot"),
+        pytest.param([lag(is_seen=False)], "continue", id="one miss"),
+        pytest.param([lag(is_seen=False), lag(is_seen=False), lag(is_seen=True)], "continue", id="one snapshot"),
         pytest.param([failovers(5, 6), failovers(9)], "a failover took 6.0 s (median of 3)", id="slow failovers"),
-        pytest.param([failovers(6, 6)], "go on", id="too few failovers"),
-        pytest.param([failovers(1, 1, 20)], "go on", id="one slow failover"),
-        pytest.param([failovers(6, 6, 6, modifier="slow_links")], "go on", id="slowed by the bench"),
+        pytest.param([failovers(6, 6)], "continue", id="too few failovers"),
+        pytest.param([failovers(1, 1, 20)], "continue", id="one slow failover"),
+        pytest.param([failovers(6, 6, 6, modifier="slow_links")], "continue", id="slowed by the bench"),
     ],
 )
 def test_settings_come_first_only_with_evidence(search: Search, rounds: list[RoundEnded], advice: str) -> None:
@@ -212,7 +212,7 @@ def test_the_result_names_a_violation_whose_case_another_invalid_has_interrupted
 
 def test_a_slow_search_is_advised_to_go_on_for_longer(search: Search) -> None:
     search.result.rounds_run = {spec.name: (1, 120.0) for spec in search.space.rounds[:-12]}
-    assert search.result.how_to_go_on == "go on with --resume --for 30m"
+    assert search.result.how_to_go_on == "continue with --resume --for 30m"
 
 
 def test_a_search_without_seeds_left_is_not_advised_to_resume(search: Search) -> None:
@@ -227,7 +227,7 @@ def test_the_first_line_has_one_verdict_and_its_reason(search: Search) -> None:
     assert "VALID" not in summary
 
 
-@pytest.mark.parametrize(("passing", "first"), [(0, 'remove the cause of "no verdict"'), (5, "go on with --resume")])
+@pytest.mark.parametrize(("passing", "first"), [(0, 'remove the cause of "no verdict"'), (5, "continue with --resume")])
 def test_the_cause_of_many_missing_verdicts_is_the_first_advice(search: Search, passing: int, first: str) -> None:
     bypassed = [CheckResult("faults_hit", Verdict.ERROR, "n3->n2 was bypassed")]
     assert f"1. {first}" in run_once(search, [bypassed, *[[PASSED]] * passing])

@@ -99,7 +99,7 @@ def test_a_search_with_a_finding_explains_it_at_once_and_ends_with_one_screen(op
     document = json.loads(result.stdout)
     worst, *_ = document["summary"]["violations"]
     output = "\n".join(line for line in result.stderr.splitlines() if not PROGRESS.match(line))
-    early, _, screen = output.rpartition("the run goes on")
+    early, _, screen = output.rpartition("the run continues")
     assert early.startswith("INVALID found after")
     assert "events before the violation" in early
     assert height([screen]) <= 30, screen
