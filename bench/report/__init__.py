@@ -2,11 +2,15 @@
 
     StoredRun -> RunView -> Chart -> SVG -> report.html, `show --svg` and the dashboard
 
-`run_view` loads a run, and `explain` and `causes` select the events that led to a violation. `chart` and the modules of
-its lanes turn evidence into `shapes`, measured in seconds. `drawing` lays them out as SVG, which `static/chart.js` only
-zooms, so the picture also works without scripts. `log_panel` puts the logs on the same axis. `page` renders the HTML
-and `writer` stores it. `terminal` and `link_matrix` produce plain text, `stacks` selects the places where nodes were
-stuck, `new_lines` and `log_excerpts` the log lines, and `brief` fits a result onto one screen.
+* `run_view` loads a run. `explain` and `causes` select the events that led to a violation.
+* `chart`, `node_lanes`, `client_lanes`, `link_lanes` and `log_panel` turn evidence into `shapes`, measured in seconds.
+* `drawing` lays them out as SVG. `static/chart.js` only zooms it, so the chart also works without scripts.
+* `page` renders the HTML, and `writer` stores it.
+* `terminal`, `brief` (one screen) and `link_matrix` produce plain text. `console` and `progress` print it.
+* `stacks` selects stuck threads. `new_lines` and `log_excerpts` select relevant log lines.
+* `generated_test` turns a run into a pytest file. `export` writes a bug report, and `redaction` removes its secrets.
+
+Rules:
 
 * Large runs are summarised, and the picture notes what it omits.
 * All text is escaped, and the content security policy allows only the page's own script.

@@ -28,7 +28,7 @@ from bench.systems.stacks import hook_files
 
 COLUMNS = 120
 ROWS = 25
-"""The rows for a command's result. A screen of 30 also has the command, and a few lines from before its end."""
+"""The row budget for a result. A 30-row terminal then still shows the command and its last progress lines."""
 MIN_EVIDENCE_ROWS = 6
 """The rows for events and log lines that remain if headlines and notes fill the screen."""
 MIN_LOG_LINES = 3
@@ -137,7 +137,7 @@ def _paths(view: RunView, replay: str) -> list[str]:
 
 
 def _evidence(view: RunView, result: CheckResult, explanation: Explanation | None, rows: float) -> list[str]:
-    """Return events and log lines for `rows`. The last lines of applications come on top: they are the user's own."""
+    """Return events and log lines for `rows`. The last lines of applications do not count against that limit."""
     if not result.verdict.exit_status:
         return []
     # A node does not notice a stale read, and a simulated node logs only its events.

@@ -55,7 +55,7 @@ class Explanation:
 
     result: CheckResult
     events: tuple[Event, ...]
-    """In time order, recovery phase with the violation."""
+    """In time order, ending with the violation."""
 
     @property
     def noun(self) -> str:

@@ -1,4 +1,4 @@
-"""A result as a folder for a maintainer. The export copies the code that a run names, and executes none of it."""
+"""Export of a run as a bug report folder. It copies the code that a run names, and executes none of it."""
 
 import ast
 import re

@@ -1,4 +1,4 @@
-"""The pytest file that repeats a run: one by hand, or a result of a search (docs/guides/fixing.md)."""
+"""Generates a pytest file from an interactive run, or from a failure that a search found (docs/guides/fixing.md)."""
 
 from collections.abc import Sequence
 from pathlib import Path

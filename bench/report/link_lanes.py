@@ -18,11 +18,11 @@ MAX_SPAN_S = 5.0
 SPANS_PER_LANE = 100
 """In a long run, a bar covers up to one of this many parts instead."""
 MAX_MARKS = 300
-"""A lane with more marks has none for single connections, and shows those as pale bars."""
+"""Above this many marks, a lane draws connections as pale bars instead."""
 EARLIER_S = 5.0
-"""A link has fallen silent if it was in use within this time before an outage, or later."""
+"""A link can be reported as silent only if it was still in use this long before the outage, or later."""
 MIN_SILENT_SHARE = 0.7
-"""The part of an outage's deadline for which it must then have been idle."""
+"""The fraction of the outage deadline for which a silent link must be idle."""
 
 
 class LinkUse(NamedTuple):

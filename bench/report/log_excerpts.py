@@ -1,4 +1,4 @@
-"""The lines of a run's log that bear on a result: a panic with its stack, or what is new since the fault."""
+"""The log lines relevant to a result: a panic with its stack, or what is new since the fault."""
 
 import math
 import re

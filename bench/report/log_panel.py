@@ -20,7 +20,7 @@ MAX_LINE_CHARS = 2000
 BUCKETS = 500
 """The parts into which a lane divides the run."""
 FULL_BUCKET = 20
-"""The lines at which a column has its whole height."""
+"""The number of lines at which a column reaches its full height."""
 
 
 class LogRow(NamedTuple):

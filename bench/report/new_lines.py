@@ -54,7 +54,7 @@ def suspected_fault_s(evidence: Evidence, result: CheckResult | None, until_s: f
 
 
 def new_lines(log: Iterable[LogLine], evidence: Evidence, fault_s: float | None) -> list[NewLine]:
-    """Return a line for each pattern that is new since `fault_s`: the gravest first, and then the earliest.
+    """Return a line for each pattern that is new since `fault_s`: the most severe first, and then the earliest.
 
     An error that has followed an earlier fault counts too, because a round may do harm only at its second attempt.
     Without a fault, every pattern counts, and the latest comes first.

@@ -22,7 +22,7 @@ class Progress:
     """The state of some work, which the worker updates. Times are those of `time.monotonic`."""
 
     done: str
-    """The progress so far, as in "exploring: 12 rounds, 1 result"."""
+    """The progress so far, as in "exploring: 12 rounds, 1 finding"."""
     deadline_s: float = math.inf
     share: float = 0.0
     """The share of the work that is done, or 0 if that is unknown."""

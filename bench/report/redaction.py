@@ -1,4 +1,4 @@
-"""The removal of this machine's paths and tokens from text that is to be sent."""
+"""Removes local paths and secrets from exported text."""
 
 import os
 import re

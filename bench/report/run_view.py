@@ -31,7 +31,7 @@ class RunView:
 
     @property
     def has_steps(self) -> bool:
-        """Whether the run was made by hand, or replays such a run."""
+        """Whether the run was interactive, or replays such a run."""
         return self.case is not None and isinstance(self.case.body, Steps)
 
 

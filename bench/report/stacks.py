@@ -1,4 +1,4 @@
-"""The places at which nodes were stuck: their stacks that a healthy node does not have. Pure."""
+"""Finds stuck threads by comparing stack dumps with those of healthy nodes. Pure."""
 
 import re
 from collections import defaultdict
@@ -13,7 +13,7 @@ from faults.phrases import listed
 MAX_STACKS = 5
 """The stacks that fit on a screen beside a result."""
 CROWD = 3
-"""A stack that a healthy node has too is unusual if it has more than this many times as many threads."""
+"""A stack is unusual if its thread count exceeds a healthy node's by more than this factor."""
 EVENT_LOOP = re.compile(r"(?i)(_forever|run_until_complete|\bselect|poll|epoll_p?wait|\baccept(4|TCP)?|Queue\.take)$")
 """The functions in which a thread waits for work."""
 GO_LOOP = re.compile(r"runtime\.(selectgo|chanrecv2)")
@@ -123,9 +123,9 @@ def _functions(stacks: Iterable[Stack]) -> set[str]:
 
 
 def _by_interest(counts: dict[Place, dict[str, int]]) -> list[Place]:
-    """Put the largest crowd first, and then one place for each other function, those that most nodes share first.
+    """Sort the stacks: the one with the most threads, and then one per function, those on most nodes first.
 
-    A crowd usually consists of victims. The cause is often a single thread, such as the holder of a lock.
+    A large group of threads is usually blocked by a single other thread, such as the holder of a lock.
     """
     by_threads = sorted(counts, key=lambda place: -sum(counts[place].values()))
     callers = {_function(frame) for frames, _ in counts for frame in frames[1:]}

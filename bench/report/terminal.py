@@ -108,7 +108,7 @@ def applicable(items: Sequence[CheckResult]) -> list[CheckResult]:
 def applicable_recovery_checks(evidence: Evidence, items: Sequence[CheckResult]) -> list[ChecklistRow]:
     """Return the run's recovery checks.
 
-    After a violation, an untested one remains only if `--diagnose` would test it.
+    After a violation, a skipped check is listed only if `--diagnose` would run it.
     """
     rows = recovery_checks(evidence)
     if first_violation(items) is None:
@@ -156,7 +156,7 @@ def header(manifest: Manifest) -> list[str]:
 
 
 def faults(case: Case, failed: RoundEnded | None = None) -> str:
-    """List the case's faults or rounds. Several rounds give way to the one that has `failed`."""
+    """List the case's faults or rounds. If a round has `failed`, list only that one."""
     nodes = listed(case.plan.nodes)
     match case.body:
         case Steps(steps=steps):

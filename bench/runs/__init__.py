@@ -1,9 +1,10 @@
 """One run, from its specification to its stored verdict.
 
-* `runner`: the life of every run. `specs` has its inputs, and `outcomes` turns its errors into results.
-* `checking`: the selection and execution of its checks.
+* `runner`: the lifecycle of every run. `specs` has its inputs, and `outcomes` turns its errors into results.
+* `checking`: the selection and execution of its checks. `check_table` lists the built-in ones.
 * `store`, `manifest`, `folders`: its folder on disk.
 * `round_files`, `case_file`: the loaders of the rounds and cases that users name.
 * `scenario_replay`, `history_file`: the replay of a pytest file, and the check of a history from another tool.
-* `interactive`, `checkup`, `benchmarks`: the runs of `up`, `doctor --system` and `measure`.
+* `reproduction`: repeated attempts that decide whether a stored violation is fixed.
+* `interactive`, `timeout_variables`: the case recorded from `up`, and the environment variables that `up` reads.
 """

@@ -22,9 +22,9 @@ AnyCheck = Callable[[Evidence], CheckResult | list[CheckResult]]
 class CheckScope(Enum):
     EVERY_RUN = auto()
     ON_REQUEST = auto()
-    """Only a test that names the check in its `checks` has it."""
+    """The check runs only if a test lists it in `checks`."""
     LISTS_SKIPPED = auto()
-    """The function only lists what a run has skipped. It follows the checks of every run."""
+    """The function only lists what a run has skipped. It runs after all other checks."""
 
 
 class CheckRow(NamedTuple):

@@ -39,7 +39,7 @@ LIMIT_S = 120.0
 """The time limit for one check."""
 USER_PREFIX = "own:"
 OUTCOME = "outcome"
-"""The name of the result for the scenario's own result."""
+"""The check name under which a run stores the outcome of the test itself."""
 CRASHED = "crashed"
 """The `rule` of the result for a check that has a bug."""
 DID_NOT_END = CheckResult(OUTCOME, Verdict.ERROR, "the run did not end")
@@ -60,7 +60,7 @@ RunCheck = Callable[[AnyCheck, Evidence], list[CheckResult]]
 def checks_of_run(own: Iterable[Check], visibility: Visibility, workload: Workload | None) -> tuple[AnyCheck, ...]:
     """Return the checks of every run and of the workload, plus a test's `own`, in the order of their results.
 
-    Every fault must hit, unless `own` has the weaker `some_fault_hit`. Black-box runs omit the checks of traces.
+    Every fault must take effect, unless `own` has the weaker `some_fault_hit`. Black-box runs omit trace checks.
     """
     own = tuple(own)
     rows = table(workload.all_checks if workload else (), own)

@@ -40,7 +40,7 @@ FAILED_WAIT = "wait"
 TIME_LIMIT = "time limit"
 STOPPED = "stopped"
 NEVER_SERVED = "never served"
-"""The cluster never served the load of its rounds."""
+"""The cluster never served the background workload."""
 
 
 class Phase(StrEnum):
@@ -90,7 +90,7 @@ def classify(error: BaseException, phase: Phase, cluster: Cluster, manifest: Man
 
 
 def timeout_fails_test(manifest: Manifest) -> bool:
-    """Return whether a wait that times out makes the run FAILED. The waits of a case only lead into a state."""
+    """Return whether a wait that times out makes the run FAILED. In a case, waits only set up preconditions."""
     return manifest.kind is RunKind.TEST
 
 

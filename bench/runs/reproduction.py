@@ -1,4 +1,4 @@
-"""Tries a case again, and decides whether the violation for which it was kept is still there."""
+"""Reruns a case, and decides whether its stored violation reproduces or is fixed."""
 
 import math
 import statistics
@@ -24,7 +24,7 @@ from faults.phrases import counted
 SKIP = 125
 """The exit status for which `git bisect run` skips a commit."""
 MAX_FUTILE_ATTEMPTS = 4
-"""A replay gives up after this many attempts in a row that cannot have reproduced the violation."""
+"""A replay gives up after this many consecutive inconclusive attempts."""
 REPRODUCTION_ATTEMPTS = 10
 """The most attempts to make a case fail again, for shrinking it or for keeping its cluster."""
 NO_RATE = "its reproduction rate with these options is unknown; to measure it, run `shrink` on the buggy version"
@@ -39,7 +39,7 @@ def retry(
     until: Callable[[T], object],
     why_futile: Callable[[T], str] | None = None,
 ) -> Iterator[T]:
-    """Yield the results of `run_once`, `until` one of them decides, or until there were `attempts`.
+    """Yield the results of `run_once`, up to `attempts` times or until one satisfies `until`.
 
     An attempt does not count if `why_futile` gives a reason. `MAX_FUTILE_ATTEMPTS` of those in a row end the loop.
     """
@@ -63,7 +63,7 @@ class ReplayOutcome(StrEnum):
 
 
 def stored_violation(result: CheckResult, coverage: Coverage, ignored: Collection[str] = ()) -> StoredViolation:
-    """Return what a case stores about a violation that has shown in a run with this coverage."""
+    """Convert a violation, found in a run with this coverage, to the form that a case stores."""
     likely = likely_round(result, coverage.rounds)
     name = likely.round.name if likely else ""
     verdict: Any = result.verdict.value
@@ -79,9 +79,9 @@ def stored_violation(result: CheckResult, coverage: Coverage, ignored: Collectio
 
 
 def find_in(run: Run, wanted: StoredViolation) -> CheckResult | None:
-    """Return the run's finding with the wanted violation's verdict, symptom and cause, preferably one of its name.
+    """Return the run's result with the wanted verdict, symptom and cause, or None. An exact signature match wins.
 
-    A secondary one counts only if no better one of its verdict explains it.
+    A secondary violation counts only if the run has no primary one with that verdict.
     """
     name = str(wanted.signature)
     violations = [result for result in by_precedence(run.results) if result.verdict == wanted.verdict]
@@ -101,19 +101,19 @@ def _has_symptom(result: CheckResult, wanted: FailureSignature) -> bool:
 
 
 def _has_cause(result: CheckResult, wanted: FailureSignature) -> bool:
-    """Return whether the bench did the same before both: each one's likeliest cause is among the other's faults."""
+    """Return whether similar faults preceded both failures: each one's likeliest cause is among the other's faults."""
     found = signature(result)
     if wanted.place in (ISOLATED, CONNECTED):
         return found.place == wanted.place
     if not wanted.faults:
         return True
-    if not found.faults:  # A wrong response may need no fault. An outage before its fault is another one.
+    if not found.faults:  # A wrong response may need no fault. An outage without one is a different bug.
         return result.verdict is not Verdict.OUTAGE
     return wanted.faults[0] in found.faults and found.faults[0] in wanted.faults
 
 
 def with_rate(case: Case, runs: Sequence[Run]) -> Case:
-    """Return a case with the rate of its violation in these replays, and with only the repetitions that they needed."""
+    """Return the case with its reproduction rate in these replays, and only as many repetitions as they needed."""
     wanted = case.violation
     assert wanted is not None
     failed = [(run, check_result) for run in runs if (check_result := find_in(run, wanted))]
@@ -137,7 +137,7 @@ def _common(preconditions: Sequence[Precondition]) -> Precondition:
 
 
 def without_rate(case: Case) -> Case:
-    """Return a case that cannot count as fixed, for options under which its violation has never been seen."""
+    """Return the case without its reproduction rate, so that a replay with other options cannot report a fix."""
     return case.with_violation(case.violation and replace(case.violation, reproduced=0, attempts=0))
 
 
@@ -153,13 +153,13 @@ def _executions(coverage: Coverage, round_name: str) -> list[RoundResult]:
 
 
 def _needs_state(failed: Sequence[RoundResult], *, default: bool) -> bool:
-    """Return whether a violation may need the state of its round. A run that the bench has stopped is no evidence."""
+    """Return whether a violation may depend on its round's precondition. Rounds stopped early do not count."""
     executions = [result for result in failed if result.ended.missed != STOPPED_AT_VIOLATION]
     return any(result.ended.missed or not result.unmet_precondition for result in executions) if executions else default
 
 
 def _passes_until(result: CheckResult, run: Run, body: Rounds) -> int:
-    """Return how often the run had begun its list of rounds when the violation showed."""
+    """Return how often the run had begun its list of rounds when the violation was detected."""
     begun = sum(result.at_s is None or ended.since_s <= result.at_s for ended in run.coverage.rounds)
     return max(1, math.ceil(begun / len(body.rounds)))
 
@@ -187,10 +187,10 @@ def why_inconclusive(run: Run, round_name: str, *, needs_precondition: bool = Tr
 
 
 class Reproduction:
-    """The attempts of a case that stores its violation. The findings that are `ignored` do not change the status.
+    """The attempts to reproduce a case's stored violation. `ignored` signatures do not affect the exit status.
 
     It counts as fixed after `needed` attempts that have met the precondition; by default, as many as its rate requires.
-    Shrinking can swap one bug for another, so the case as it was found must then pass one such attempt too.
+    Shrinking can swap one bug for another, so the original case must then pass one such attempt too.
     """
 
     def __init__(self, case: Case, ignored: Collection[str] = (), needed: int | None = None) -> None:
@@ -207,7 +207,7 @@ class Reproduction:
         return run
 
     def settle(self, run_once: Callable[[Case], Run], *, at_least: int = 1) -> Iterator[Run]:
-        """Add and yield the runs of `run_once`, until they give an answer or further ones are futile."""
+        """Add and yield the runs of `run_once`, until the outcome is decided or too many are inconclusive."""
         if self.failed:
             return
         yield from retry(
@@ -219,7 +219,7 @@ class Reproduction:
         yield from self.confirm(run_once)
 
     def confirm(self, run_once: Callable[[Case], Run]) -> Iterator[Run]:
-        """If the attempts so far have passed, add and yield those of the case as it was found."""
+        """If the attempts so far have passed, add and yield those of the original, unshrunk case."""
         if self._found and self._has_passed:
             yield from self._found.settle(run_once)
 
@@ -249,7 +249,7 @@ class Reproduction:
     def _why_no_test(self, run: Run) -> str:
         """Return why a run cannot have reproduced the violation, or "".
 
-        A run ends at its first proof, a crash takes a node out of it, and an outage can cover another one. Any
+        A run ends at its first INVALID, a crash removes a node, and an outage can mask another one. Any
         violation ends the repetition of rounds.
         """
         kept = self._violation
@@ -279,7 +279,7 @@ class Reproduction:
 
     @property
     def exit_status(self) -> int:
-        """The violation's status if it has shown, 0 if it is fixed and nothing else failed, and otherwise `SKIP`."""
+        """The violation's status if it reproduced, 0 if it is fixed and nothing else failed, and otherwise `SKIP`."""
         if self.failed:
             return Verdict(self._violation.verdict).exit_status
         is_clean = self.answer is ReplayOutcome.FIXED and self.others.keys() <= set(self._ignored)
@@ -299,7 +299,7 @@ class Reproduction:
         return f"did not reproduce, and {met}"
 
     def lines(self) -> list[str]:
-        """Return the answer with its counts, and then what else went wrong."""
+        """Return the lines that `replay` prints: the outcome with its counts, and then any other failures."""
         kept = self._violation
         attempts = counted(len(self.runs), "attempt")
         lines = [f"{self.answer}: '{kept.signature}' {self.summary()}"]

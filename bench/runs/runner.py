@@ -1,4 +1,4 @@
-"""The life of a run, which is the same for cases, pytest, `up`, `doctor`, `measure` and the simulator.
+"""The lifecycle of a run, which is the same for cases, pytest, `up`, `doctor`, `measure` and the simulator.
 
 `open_run` has all of its steps. `bench.runs.specs` specifies a run, and `bench.runs.outcomes` classifies its errors.
 """
@@ -161,7 +161,7 @@ class Run:
     """A digest of all events, for simulated runs."""
     coverage: Coverage = field(default_factory=Coverage, compare=False)
     missed: str = ""
-    """How the run has missed the precondition of its `RunSpec`, or ""."""
+    """Why the run did not meet the precondition of its `RunSpec`, or ""."""
 
     @classmethod
     def of_stored(cls, stored: StoredRun) -> Run:
@@ -389,7 +389,10 @@ class Session:
         self._outcomes.append(CheckResult(OUTCOME, Verdict.VALID, "no step raised an error"))
 
     def _keeps_faults_after(self, error: BaseException) -> bool:
-        """Return whether faults outlast the blocks that this error ends. After a timeout, `recover` needs them."""
+        """Return whether to leave faults active when this error exits a `with` block.
+
+        After a timeout, `recover` needs them to probe for an outage.
+        """
         is_failed_wait = isinstance(error, WaitTimeoutError) and timeout_fails_test(self._spec.manifest)
         return self._keeps_faults or is_failed_wait or isinstance(error, FailFastError)
 
@@ -412,9 +415,8 @@ class Session:
                     backend.fail_fast.look()
                 recovery.run()
             backend.check_clients()
-        self._is_recovery_due = (
-            self._outcomes[-1] is outcome
-        )  # A recovery phase that has raised an error is not tried again.
+        # A recovery phase that has raised an error is not tried again.
+        self._is_recovery_due = self._outcomes[-1] is outcome
         return self._is_recovery_due
 
     def _can_run_recovery(self) -> bool:

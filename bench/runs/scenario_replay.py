@@ -1,4 +1,4 @@
-"""The replay of a result that is a pytest file, in a session that ignores the user's configuration of pytest."""
+"""The replay of a finding that is a pytest file, in a session that ignores the user's configuration of pytest."""
 
 import os
 import sys
@@ -31,7 +31,7 @@ def replay_scenario(
 
 def _run_test(file: Path, system: SystemSpec, runs: Path, *, timeout_scale: float | None, keep: bool) -> Run:
     """Run the file's test on real processes, and return its run. Raises UserError if it is skipped or cannot start."""
-    root = file.parents[1]  # All results have one file name, so the module's name must include the folder.
+    root = file.parents[1]  # All findings use one file name, so the module's name must include the folder.
     options = [f"--rootdir={root}", f"--confcutdir={root}", f"--cluster-system={system}", f"--cluster-runs={runs}"]
     if timeout_scale:
         options.append(f"--cluster-timeout-scale={timeout_scale}")

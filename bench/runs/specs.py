@@ -100,21 +100,21 @@ class RunSpec:
     limit_s: float = LIMIT_S
     """The time limit of the test, in real seconds."""
     start: Literal["ready", "deferred", "manual"] = "ready"
-    """The test gets a ready cluster; or it starts the nodes (`DeferredStart`); or it also sets them up."""
+    """Who starts the nodes: the bench ("ready"), or the test ("deferred"). With "manual", it also sets them up."""
     recovery: RecoveryMode | None = RecoveryMode.QUICK
-    """None if the cluster stops as the test has left it."""
+    """None skips the recovery phase."""
     probes_service: bool = True
     """False if the test's own load tries every node. A run without a recovery phase gets no probes either."""
     max_checked_bytes: float = math.inf
     """A run with more evidence is stored without a verdict, which the command `check` adds on request."""
     on_slow_start: Callable[[str], None] | None = None
-    """Gets each reason why the cluster is not ready yet."""
+    """Called with each reason why the cluster is not ready yet."""
     announce: Announce | None = None
-    """Gets each violation as soon as it is certain, in any thread, with the run's folder and its evidence so far."""
+    """Called from any thread once a violation is certain, with the run's folder, the evidence and the violation."""
     is_wanted: Callable[[Sequence[CheckResult]], object] | None = None
     """Returns whether these certain violations include the one at which the run stops, without a recovery phase."""
     ignored: Collection[str] = ()
-    """The names of the violations that do not shorten the recovery phase."""
+    """The failure signatures that do not shorten the recovery phase."""
     observer: "Observer | None" = None
     """The observer of a simulated cluster, such as the fuzzer's invariants."""
 
@@ -222,9 +222,8 @@ def prepare_case(
     known = known_rounds(round_file)
     system = SystemSpec.parse(case.system)
     definition = system.definition
-    timeout_scale = (
-        case.settings.timeout_scale
-    )  # A case keeps the timeout scale with which it was found, even if that is 1.
+    # A case keeps the timeout scale with which it was found, even if that is 1.
+    timeout_scale = case.settings.timeout_scale
     case = msgspec.structs.replace(
         case, settings=definition.effective_settings(case.settings, timeout_scale=timeout_scale)
     )

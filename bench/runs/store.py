@@ -93,7 +93,7 @@ class CheckResults(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
 def require_local_disk(runs: Path, variable: str = "BENCH_RUNS", example: str = "/var/tmp/runs") -> Path:
     """Create the folder that the environment `variable` sets, and return it.
 
-    Raises UserError if correct nodes could crash in it, and OSError.
+    Raises UserError if its file system could make correct nodes crash, and OSError.
     """
     runs.mkdir(parents=True, exist_ok=True)
     if reason := why_unsuitable(runs):

@@ -1,4 +1,4 @@
-"""The KONSUL_RAFT_*_TIMEOUT variables, which `up` follows as a node that is started by hand does."""
+"""The KONSUL_RAFT_*_TIMEOUT variables, which `up` reads just as a standalone node does."""
 
 import os
 
@@ -33,7 +33,7 @@ def settings_from_environment(system: SystemDefinition, profile: str) -> Setting
 
 
 def ignored_variables(system: SystemDefinition) -> list[str]:
-    """Return the KONSUL_RAFT_* variables that are set, and that `up` does not follow."""
+    """Return the KONSUL_RAFT_* variables that are set, and that `up` ignores."""
     given = {name for name, value in os.environ.items() if name.startswith("KONSUL_RAFT_") and value}
     return sorted(given.difference(_followed(system)))
 

@@ -13,14 +13,14 @@ from bench.search.context import CaseEvent
 
 @dataclass
 class CaseAttempt:
-    """One attempt's events that have a verdict, and its result. On Dask, they can arrive in any order."""
+    """One attempt's failure events and its result. On Dask, they can arrive in any order."""
 
     events: list[CaseEvent] = field(default_factory=list)
     result: CaseResult | None = None
 
     @property
     def outstanding(self) -> list[CaseEvent]:
-        """The events with a proven violation for which the result has no replacement.
+        """The events whose proven violation is missing from the final result.
 
         The final checks can rename a violation, so any that is at least as severe replaces it.
         """

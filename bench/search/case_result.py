@@ -20,16 +20,16 @@ class CaseResult:
 
     case: Case
     result: CheckResult
-    """The finding that explains the verdict."""
+    """The check result that explains the verdict."""
     other_violations: tuple[CheckResult, ...] = ()
     """The first violation of each further kind."""
     is_shrunk: bool = False
     run: Run | None = None
     """None for a failure that an earlier command has stored, or whose case did not end."""
     ignored: tuple[str, ...] = ()
-    """The names of the violations that its search has ignored."""
+    """The failure signatures that the search ignores (--ignore)."""
     files: Mapping[str, bytes] = field(default_factory=dict)
-    """The files of `run`, on their way from another machine."""
+    """The files of `run` by relative path, when a remote worker sends them."""
     attempt: str = ""
     """The `CaseEvent.attempt` of its events."""
 
@@ -67,11 +67,11 @@ class CaseResult:
 
     @property
     def kind(self) -> str:
-        """The name under which a search files the violation: its failure signature."""
+        """The violation's failure signature, by which a search groups failures."""
         return str(signature(self.result))
 
     def beside(self, ignored: Collection[str]) -> CaseResult:
-        """Return the result with a violation for each failure signature. One that is ignored then hides no other."""
+        """Return the result with one violation per failure signature, so that an ignored one hides no other."""
         if not (self.run and self.violation):
             return self
         first, *others = distinct_violations(self.run.results, ignored)
@@ -82,14 +82,14 @@ class CaseResult:
         return [self._only(violation) for violation in (self.violation, *self.other_violations) if violation]
 
     def _only(self, violation: CheckResult) -> CaseResult:
-        """Return the result with this violation alone. Its case is then kept for that."""
+        """Return a copy with only this violation, which is also stored in its case."""
         case = self.case
         if self.run:
             case = case.with_violation(stored_violation(violation, self.run.coverage, self.ignored))
         return replace(self, case=case, result=violation, other_violations=())
 
     def find_repeat_of(self, wanted: StoredViolation | None) -> CaseResult | None:
-        """Return this result with the wanted violation alone, if its run shows that, perhaps under fewer faults.
+        """Return a copy with only the wanted violation, or None if the run did not reproduce it.
 
         If `wanted` is None, any violation counts.
         """
@@ -103,7 +103,7 @@ class CaseResult:
 
     @property
     def wanted(self) -> StoredViolation:
-        """The violation of this failure, as further runs look for it."""
+        """The violation that replays of this failure must reproduce."""
         return stored_violation(self.result, self.run.coverage if self.run else Coverage(), self.ignored)
 
 

@@ -52,10 +52,10 @@ class CaseRunner:
     wanted: StoredViolation | None = None
     """The violation at which a run stops, if its case stores none."""
     explain: Callable[[str], None] | None = None
-    """Gets the explanation of any other violation as soon as that is certain. A search gets it as an event."""
+    """Callback that receives the explanation of any other violation once it is certain. A search uses events."""
 
     def record(self, case: Case, on_failure: OnFailure | None = None) -> Run:
-        """Run the case in this process, and store its run whatever the verdict. `on_failure` is that of `open_run`."""
+        """Run the case in this process, and store its run whatever the verdict. For `on_failure`, see `open_run`."""
         wanted = case.violation or self.wanted
         return run_case(
             case,
@@ -108,7 +108,10 @@ class CaseRunner:
             yield from workers.map(self.run, cases, in_order=in_order, is_time_up=is_time_up)
 
     def reproduce(self, case: Case, is_time_up: Callable[[], bool] | None = None) -> Iterator[CaseResult]:
-        """Yield stored runs of the case, until one reproduces its violation, or any if it has none, or they are futile."""
+        """Rerun the case and yield each result, until it reproduces its violation or the attempts run out.
+
+        If the case stores no violation, any violation counts.
+        """
         cases = [case] * REPRODUCTION_ATTEMPTS
         if isinstance(case.body, Rounds):
             times = max(2 * case.body.repeat, ROUNDS_PER_ATTEMPT // len(case.body.rounds))

@@ -21,14 +21,14 @@ from faults.errors import UserError
 from faults.phrases import counted
 
 SIZES = (3, 3, 5, 3, 3, 4, 3)
-"""The sizes of clusters, which seeds take in turn."""
+"""Cluster sizes, assigned to seeds in rotation."""
 FULL_DISK_EVERY = 4
-"""A disk that can fill up slows every write. So few clusters have one, and those have the smallest size.
+"""One case in this many can fill a disk. That slows every write, so these cases use the smallest cluster.
 
-With five nodes that reconnect in a partition, the bench has served the writes so slowly that it caused an outage.
+With five nodes reconnecting during a partition, intercepted writes were slow enough to cause an outage.
 """
 START_ROUND_EVERY = 4
-"""Few cases begin with a round that starts the nodes. Seed 0 does not, because a plain start diagnoses mistakes."""
+"""One case in this many begins with a startup round. Seed 0 starts normally, to expose setup mistakes."""
 WRITERS = (6, 6, 12, 32)
 """Choices for `LoadSize.writers`."""
 VALUE_BYTES = (0, 600, 5000)
@@ -52,7 +52,7 @@ class SearchSpace(NamedTuple):
     modifiers: tuple[str, ...] = ()
     sizes: tuple[int, ...] = SIZES
     workloads: tuple[str, ...] = ()
-    """The workloads that have the checks of the system's default one."""
+    """The workloads with the same checks as the system's default workload."""
     settings: tuple[str, ...] = ()
     """The fields of `NodeSettings` that affect the system."""
 
@@ -63,7 +63,7 @@ class SearchSpace(NamedTuple):
         excluded: Collection[str] = (),
         named: Collection[str] = (),
     ) -> SearchSpace:
-        """Return the cases with the rounds and modifiers that the system supports here. Raises UserError.
+        """Return a copy with the rounds and modifiers that the system supports here. Raises UserError.
 
         The modifiers that are `excluded` are left out too. A round or a family that the user has `named` runs
         even if the system config lists it as unsupported.

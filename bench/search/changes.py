@@ -1,6 +1,6 @@
-"""The gaps of a search, and the changes that would close them, ranked by how much each would test.
+"""What a search skipped, and the changes that would let it test more, ranked by added coverage.
 
-A round counts with its weight in a search, and only for a change that alone makes it runnable.
+A round adds its weight to a change only if that change alone makes it runnable.
 """
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
@@ -36,21 +36,21 @@ SLOW_FAILOVER_S = 2.5
 
 
 class Skipped(NamedTuple):
-    """Something that was skipped."""
+    """A round, fault, feature or check that a search skipped."""
 
     name: str
     reason: str
     change: str = ""
-    """An instruction that closes the gap, or "" if no single change does."""
+    """An instruction that enables this item, or "" if no single change does."""
     kind: str = ""
-    """The word for counting such gaps: "round", "fault", or "" for those that are always named."""
+    """The noun for counting such items: "round", "fault", or "" for items that are always listed by name."""
     weight: int = 1
     is_in_config: bool = False
     """Whether the system config alone is the cause."""
 
 
 class Change(NamedTuple):
-    """An instruction, such as "add [leader] or a function leader", with the gaps that it closes."""
+    """An instruction, such as "add [leader] or a function leader", with the skipped items that it enables."""
 
     advice: str
     skips: tuple[Skipped, ...]
@@ -79,7 +79,7 @@ class Change(NamedTuple):
 
 
 def rank(skips: Iterable[Skipped]) -> list[Change]:
-    """Return the changes that close these gaps, beginning with the one that would test most."""
+    """Return the changes that enable these skipped items, the most valuable first."""
     by_change: dict[str, list[Skipped]] = {}
     for skip in skips:
         if skip.change:
@@ -100,7 +100,7 @@ def snapshots_seen(rounds: Iterable[RoundEnded]) -> list[bool]:
 
 
 def settings_changes(rounds: Sequence[RoundEnded], min_lags: int = 2) -> Iterator[Change]:
-    """Yield the changes of the system's own settings that these rounds give evidence for, the best first.
+    """Yield advice on the system's own settings, based on these rounds, the best first.
 
     The rounds of a search disturb the transfer of a snapshot, so fewer than `min_lags` misses are no evidence.
     """
@@ -128,7 +128,7 @@ def config_changes(system: SystemSpec) -> list[Change]:
 
 
 def impossible_round(system: SystemSpec, round_: Round, left_out: Collection[str] = ()) -> Skipped | None:
-    """Return the gap if the machine, the system or the faults that are `left_out` rule out this round."""
+    """Return a `Skipped` if the machine, the system or the faults that are `left_out` rule out this round."""
     skip = impossible(system, round_.name, (round_.name, round_.family, *round_.needs), left_out)
     if skip is None:
         return None
@@ -137,7 +137,7 @@ def impossible_round(system: SystemSpec, round_: Round, left_out: Collection[str
 
 
 def impossible_fault(system: SystemSpec, fault: str, left_out: Collection[str] = ()) -> Skipped | None:
-    """Return the gap if the machine or the system rules out this fault, or if it is `left_out`."""
+    """Return a `Skipped` if the machine or the system rules out this fault, or if it is `left_out`."""
     skip = impossible(system, fault, [fault], left_out)
     return skip._replace(kind="fault") if skip else None
 
@@ -152,7 +152,7 @@ def impossible_features(system: SystemSpec) -> Iterator[Skipped]:
 
 
 def impossible(system: SystemSpec, name: str, needs: Collection[str], left_out: Collection[str] = ()) -> Skipped | None:
-    """Return the gap `name` with its first obstacle, or None if all `needs` are met."""
+    """Return a `Skipped` for `name` with its first obstacle, or None if all `needs` are met."""
     definition = system.definition
     obstacles = []
     is_in_config = True

@@ -22,13 +22,13 @@ RECOVERY = "the recovery phase"
 OVERHEAD_SHARE = 0.2
 """The share of a case's time for its start and recovery phase. Longer cases would try fewer sizes and settings."""
 MAX_WRITES = 20_000
-"""A longer history takes too long to check."""
+"""The writes after which a case ends, because a longer history takes too long to check."""
 MIN_ROUNDS = 14
-"""Otherwise a system with a quick start and slow elections would run little but first and last rounds."""
+"""The minimum rounds per case. Without it, a system with slow elections would run mostly first and last rounds."""
 LAST_ROUND_S = 5.0
-"""The time before the end of a search at which a case turns to its last round, which is about a round's length."""
+"""A case starts its last round this long before the search's deadline. It is about one round's duration."""
 REST_S = 5.0
-"""The pause of a case on an overloaded machine, which is as long as one measurement of the load."""
+"""How long a case pauses on an overloaded machine: one load measurement window."""
 
 
 class CaseEvent(NamedTuple):
@@ -40,7 +40,7 @@ class CaseEvent(NamedTuple):
     verdict: str = ""
     """The verdict of the case's violation so far, if it has one that is not ignored."""
     seconds: float | None = None
-    """The length of a round that has ended. With None, the activity begins."""
+    """The duration of a finished round, or None if this event marks the start of the activity."""
     pair: str = ""
     """The round with its modifier, if it has one."""
     violation: CheckResult | None = None
@@ -56,16 +56,16 @@ class CaseEvent(NamedTuple):
 
     @property
     def result(self) -> str:
-        """The name of the `violation`, or ""."""
+        """The failure signature of the `violation`, or ""."""
         return str(self.violation.signature) if self.violation else ""
 
 
 Executions = Mapping[str, tuple[int, float]]
-"""The number of runs of each activity, and their seconds. A pair of a round and a modifier has no seconds."""
+"""(Run count, total seconds) by activity. For a round-modifier pair, the seconds are always 0."""
 
 
 def with_events(earlier: Executions, events: Iterable[CaseEvent]) -> Executions:
-    """Return the runs after these events. A run counts when it begins, and its seconds when it ends."""
+    """Return updated totals. A run counts when it begins, and its seconds when it ends."""
     executions = dict(earlier)
     for event in events:
         number, seconds = executions.get(event.activity, (0, 0.0))
@@ -80,7 +80,7 @@ def with_events(earlier: Executions, events: Iterable[CaseEvent]) -> Executions:
 RoundOrder = Callable[[Rounds, int, Callable[[], bool], Callable[[], Executions]], Iterator[PlannedRound]]
 """Chooses a case's rounds, each after the previous one has ended.
 
-Its arguments are the body, the seed, a test for time for another round, and `SearchContext.executions`.
+It receives the body, the seed, a predicate for whether another round fits, and `SearchContext.executions`.
 """
 
 
@@ -95,14 +95,14 @@ class SearchContext:
     ends_at: float = math.inf
     """The time after which only a case's first round begins, in seconds since the epoch."""
     points: tuple[tuple[str, str], ...] = ()
-    """The round and the crash point of each fault that earlier cases have placed at one."""
+    """The (round, crash point) pairs that earlier cases have tried."""
     events: list[CaseEvent] = field(default_factory=list)
     """The queue that all cases on this machine append to. They also read it, so that they run different rounds."""
     position: int = 0
     earlier: Executions = field(default_factory=dict)
     """The runs before `position` in the queue, and those before --resume."""
     found: frozenset[str] = frozenset()
-    """The names of the violations before `position`."""
+    """The failure signatures reported before `position`."""
     ignored: tuple[str, ...] = ()
 
     def round_runner(self, cluster: Cluster, workload: Workload, size: LoadSize) -> RoundRunner:
@@ -149,7 +149,7 @@ class SearchRoundRunner(RoundRunner):
         self._report(planned.name, pair=planned.pair if planned.modifier else "")
         since_s = self._cluster.now_s
         missed = super().run(planned, function)
-        # The search charges a round for its finding. With the wait for an outage too, it would hardly run again.
+        # A finding already incurs a time penalty. Adding the outage's duration would starve the round.
         has_stalled = bool(missed) and self._verdict is Verdict.OUTAGE
         self._report(planned.name, 0.0 if has_stalled else self._cluster.now_s - since_s)
         return missed
@@ -221,9 +221,8 @@ class SearchRoundRunner(RoundRunner):
         self._fail_fast.look_if_due()
         may_have_failed = self._verdict or not self._cluster.injector.active()
         if may_have_failed and not self._is_ignored and time.time() >= self._search.ends_at:
-            self._report(
-                RECOVERY
-            )  # No round follows. A search that is overdue interrupts a round, but no recovery phase.
+            # No round follows. A search that is overdue interrupts a round, but no recovery phase.
+            self._report(RECOVERY)
         # After an outage, the cluster must get its time to return, or nothing would be read back.
         is_final = self._fail_fast.certain == self._fail_fast.violations and self._verdict is not Verdict.OUTAGE
         if is_final and self._is_ignored:

@@ -23,7 +23,7 @@ CORES_PER_WORKER = 2
 LOCAL = "local"
 LOOPBACK = ("127.0.0.1", "::1", "localhost")
 RESPONSE_TIMEOUT_S = 20.0
-"""The time after which a frozen scheduler or worker is given up, so that it cannot block the search."""
+"""The timeout for requests to the scheduler or a worker, so that a frozen one cannot block the search."""
 MAX_PARALLEL_CHECKS = 64
 """The new workers whose sources are checked at once, so that a frozen one does not delay the others."""
 UPDATE_HINT = "install the same version of the bench there in the same way, and restart it"

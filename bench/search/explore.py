@@ -35,11 +35,11 @@ from faults.errors import UserError
 from faults.processes.signals import postponed
 
 SAVE_EVERY_S = 5.0
-"""The progress that a search loses at most if it is killed, apart from the cases in flight."""
+"""The interval between checkpoints of the search's result."""
 FINDING_S = 5.0
-"""The time for which each finding counts in the order of rounds, times their weight.
+"""The scheduling penalty for the rounds of a family that found a bug, multiplied by each round's weight.
 
-On two cores, their family then rests for about four minutes. It must come back, because another bug may be behind.
+On two cores, it delays the family by about four minutes. The family still runs again, as one bug can hide another.
 """
 MAX_UNKNOWN_AT_START = 10
 """After this many cases without any verdict, the cause is the setup and not bad luck."""
@@ -84,13 +84,13 @@ class Search:
         self.activities = RoundProgress(dict(self.result.rounds_run))
         self.totals = Totals()
         self.proven: dict[str, CaseEvent] = {}
-        """The violations that running cases have reported, by name. Their results come later."""
+        """The violations that running cases have reported, by failure signature. Their results come later."""
         self.explanations: list[str] = []
         """The explanations of those violations, until the command has printed them."""
         self._attempts = defaultdict[tuple[int, str], CaseAttempt](CaseAttempt)
         """The attempts by their seed and ID."""
         self.replay_commands: dict[str, str] = {}
-        """The command for each kind of violation whose smallest case is saved beside a run."""
+        """The replay command for each failure signature whose smallest case is saved."""
 
     @property
     def space(self) -> SearchSpace:
@@ -108,7 +108,7 @@ class Search:
 
     @property
     def found(self) -> set[str]:
-        """The names of the violations so far. An INVALID keeps its first name, which the final reads may change."""
+        """The failure signatures so far. An INVALID keeps its first signature, even if the final reads change it."""
         announced = {event.seed for event in self.proven.values() if event.verdict == Verdict.INVALID}
         failures = self.result.failures
         invalid = (kind for kind in self.result.kinds if failures[kind].result.verdict is Verdict.INVALID)
@@ -187,7 +187,7 @@ class Search:
                 self.totals.note_found(event.result)
 
     def _penalties(self, result: CaseResult) -> list[CaseEvent]:
-        """Charge time to the families of rounds that have given a finding, so that they make room for the others.
+        """Return time penalties for the round families that found a bug, so that other rounds run first.
 
         A finding at one of several crash points costs only that share, because the next run tries another point.
         """
@@ -278,7 +278,7 @@ class Search:
             yield result
 
     def keep_smallest(self, kind: str, smallest: CaseResult, replay_command: str) -> None:
-        """Store the smallest case of this kind of violation. After shrinking, another check may be its proof."""
+        """Store the smallest case of this kind of violation. After shrinking, a different check may detect it."""
         self.result.failures[kind] = smallest
         self.replay_commands[kind] = replay_command
         self.result.save(self.runner.runs)

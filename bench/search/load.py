@@ -13,13 +13,13 @@ MAX_PER_CORE = 4
 WINDOW_S = 5.0
 """The time between two measurements of the load."""
 IDLE = 0.7
-"""The share of the cores' time below which a cluster is added."""
+"""The CPU utilization below which a cluster is added."""
 BUSY = 0.93
-"""The share of the cores' time above which a cluster beyond one for each core is dropped."""
+"""The CPU utilization above which a cluster beyond one for each core is dropped."""
 OVERLOADED = 1.4
 """The `busy_share` above which any cluster but the last is dropped. That is a load average of 3.5 per core."""
 MAX_LOAD_PER_CORE = 2.5
-"""A load average that counts as fully busy, because at 4 a run doubts its outages. Bursts cause it before the CPU."""
+"""The load average per core that counts as fully busy. At 4, a run no longer trusts its outage verdicts."""
 SPARE_BYTES = 3 << 30
 """The free memory that another cluster needs: five JVMs take most of this."""
 

@@ -1,6 +1,6 @@
 """The order in which a search runs its rounds: breadth first, and then each for its share of the time.
 
-Every family of rounds runs plainly first. After that most runs get a modifier that the round has not had yet.
+Each round family first runs without a modifier. Later runs usually get a modifier that is new to the round.
 
 A case begins with a list of the rounds that it can run, and chooses the next one when the last has ended. The choice
 depends on what all cases have run so far, so the run stores the rounds that it has run, and those replay.
@@ -18,18 +18,18 @@ from bench.search.context import Executions
 from bench.search.selection import FAULT_NAMES, RoundSpec, modifiers_of
 
 USUAL_S = 3.0
-"""About the mean length of a round. Each run counts as this much besides its time, or short rounds would dominate."""
+"""A fixed cost added to each run, about a round's mean duration. Without it, short rounds would dominate."""
 NEW_FAULT_WEIGHT = 6
 NEW_FAMILY_WEIGHT = 4
-"""The least weights of a round with a kind of fault or request that is new to the search, and of a new family."""
+"""The minimum weights of a round with an untried kind of fault or request, and of an untried family."""
 EARLY_RUNS = 2
 """The most runs of a round while another family has had none."""
 JITTER = 0.5
-"""The share by which chance may postpone a round, so that searches from different seeds differ."""
+"""The random increase of a round's cost, as a fraction, so that different seeds give different orders."""
 MIN_NODES = 3
 """A smaller cluster has no node to spare for a modifier."""
 PLAIN_SHARE = 0.25
-"""The share of the runs that stay plain, because a modifier can spoil the race that a round aims at."""
+"""The fraction of runs without a modifier. A modifier can prevent the race that a round targets."""
 
 
 def plan_rounds(seed: int, rounds: Sequence[RoundSpec]) -> tuple[PlannedRound, ...]:
@@ -92,7 +92,7 @@ class Order:
         return min(candidates, key=cost, default=None)
 
     def _choose_modifier(self, spec: RoundSpec, body: Rounds, so_far: Executions, rng: random.Random) -> str:
-        """Return one of those that the round has had least often, or "" while it or a family of the case is new."""
+        """Return one of the round's least used modifiers, or "" while the round or any family has not run yet."""
         families = {other.family for other in self.rounds if other.name in so_far}
         in_case = {planned.name for planned in body.rounds}
         is_early = any(

@@ -21,11 +21,11 @@ from faults.processes.signals import postponed
 T = TypeVar("T")
 
 POLL_S = 1.0
-"""The longest wait for a result, after which the progress, the time limit and the capacity are looked at again."""
+"""The interval for checking the progress, the time limit and the capacity while waiting for results."""
 
 
 class TimeUpError(Exception):
-    """The end of the time for some cases, before all their results have come."""
+    """The time limit expired before all cases returned a result."""
 
 
 @dataclass(frozen=True)
@@ -34,7 +34,7 @@ class WorkerPool:
 
     executor: Executor
     capacity: Callable[[int], int]
-    """Returns the number of tasks to keep in flight, given the number that are. It changes as workers come and go."""
+    """Returns the number of tasks to keep in flight, given the current number. It changes as workers come and go."""
     events: list[CaseEvent] = field(default_factory=list)
     """The queue of the live cases' events. It only grows, because the search and the cases all read it."""
     dask_topic: str | None = None

@@ -14,7 +14,7 @@ LONG_RUN_S = 20.0
 
 
 class RoundProgress:
-    """The rounds of the cases, as far as their events have been read. `earlier` are those before --resume."""
+    """Round counts and current activities, built from case events. `earlier` has the counts from before --resume."""
 
     def __init__(self, earlier: Executions) -> None:
         self.executions = earlier
@@ -22,7 +22,7 @@ class RoundProgress:
         """The number of events that have been read."""
         self._begun = Counter[str]()
         self._present: dict[int, tuple[CaseEvent, float]] = {}
-        """The activity of each running case by its seed, with the time since which it is known."""
+        """The current activity of each running case by seed, with the monotonic time at which it was read."""
 
     def read(self, queue: list[CaseEvent], running: Collection[int]) -> list[CaseEvent]:
         """Read the new events of the queue, and return them. `running` are the seeds whose cases have not ended."""
@@ -56,7 +56,7 @@ class RoundProgress:
 
 
 class Totals:
-    """The cases of one command."""
+    """The seeds and results of one command, without those from before --resume."""
 
     def __init__(self) -> None:
         self.submitted: Ranges = ()

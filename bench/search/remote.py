@@ -1,4 +1,4 @@
-"""Cases on a Dask worker, which has neither the user's system config nor the runs folder. Both travel by content."""
+"""Runs cases on a Dask worker without a shared file system: the system config and the run's files are copied."""
 
 import multiprocessing
 import pickle

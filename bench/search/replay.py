@@ -1,4 +1,4 @@
-"""The attempts of a live case: which ones get the stack hooks, and the exit status that they justify."""
+"""Replay of a live case: its attempts, their stack hooks, and the exit status."""
 
 import os
 from collections.abc import Iterable, Iterator
@@ -44,9 +44,9 @@ def stack_hooks(out: Console, case: Case, earlier: Verdict | None) -> Iterator[b
 def decide(
     out: Console, runner: CaseRunner, case: Case, reproduction: Reproduction, attempts: int | None
 ) -> Iterator[Run]:
-    """Yield the attempts for an answer.
+    """Yield replay attempts until the outcome is reproduced, fixed or inconclusive.
 
-    One with stack hooks cannot show a fix, so only an extra first one gets them.
+    Stack hooks change the timing and so cannot confirm a fix. Only an extra first attempt uses them.
     """
 
     def run_once(tried: Case) -> Run:
@@ -90,7 +90,7 @@ def try_case(out: Console, runner: CaseRunner, case: Case, attempts: int) -> Ite
 
 
 def follow(out: Console, results: Iterable[CaseResult]) -> Iterator[CaseResult]:
-    """Pass the results on, and show each as its case ends."""
+    """Print and yield each result as its case ends."""
     with showing(out, "replaying"):
         for result in results:
             print_case_result(out, result)

@@ -35,15 +35,15 @@ from faults.phrases import counted, listed
 
 FILE = "search.json"
 BASIC_FAULTS = tuple(name for name, kind in KINDS.items() if kind.is_basic)
-"""The faults that must have hit for VALID, if the chosen rounds have them."""
+"""The faults that must take effect for a VALID verdict, if the chosen rounds include them."""
 MIN_ROUNDS = 10
-"""The different rounds that must have met their precondition for VALID. Half of the chosen ones also suffice."""
+"""VALID requires this many distinct rounds, or half of the chosen ones, to meet their precondition."""
 MAX_NAME_LENGTH = 200
 """The limit for a violation's name in its file's name, which Linux limits to 255 bytes."""
 
 
 class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
-    """The seeds of a search, and what their cases have shown. A `kind` of violation is its `CaseResult.kind`."""
+    """The seeds of a search and their results. A `kind` of violation is a failure signature (`CaseResult.kind`)."""
 
     code: str
     """The digest of the bench's sources."""
@@ -67,9 +67,9 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     failing_seeds: dict[str, Ranges] = {}
     """The seeds with each kind of violation."""
     ignored: tuple[str, ...] = ()
-    """The kinds that the user knows. They are in `failures` too, but count for no verdict."""
+    """The signatures passed to --ignore. They appear in `failures`, but do not affect the verdict."""
     faults_hit: frozenset[str] = frozenset()
-    """The kinds of faults that have hit in the cases that are done."""
+    """The kinds of faults that took effect in finished cases."""
     preconditions_met: frozenset[str] = frozenset()
     """The rounds that have met their precondition in those cases."""
     rounds_run: dict[str, tuple[int, float]] = {}
@@ -139,7 +139,7 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         return f"search again with --seeds {10 * count(self.seeds)} {limit}"
 
     def _minutes_for_the_rest(self) -> int:
-        """Return the time for one run of each round that has had none, at the pace so far, in tens of minutes."""
+        """Estimate the minutes needed to run each remaining round once, rounded up to a multiple of ten."""
         executions = sum(self.rounds_run.get(spec.name, (0,))[0] for spec in self.space.rounds)
         spent_s = sum(seconds for _, seconds in self.rounds_run.values())
         not_run = sum(spec.name not in self.rounds_run for spec in self.space.rounds)
@@ -147,7 +147,7 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         return 10 * max(1, math.ceil(minutes / 10))
 
     def count_pairs(self) -> tuple[int, int]:
-        """Return the numbers of the pairs of a round and a modifier that were run, and that are possible."""
+        """Return how many round-modifier pairs have run, and how many are possible."""
         space = self.space
         pairs = [
             PlannedRound(spec.name, modifier=name).pair
@@ -167,11 +167,11 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         return sorted(kinds, key=lambda kind: (self.failures[kind].result.verdict.rank, kind))
 
     def describe_ignored(self) -> list[str]:
-        """Return a line with the count of each kind that is ignored, even if it has not shown."""
+        """Return a line with the count of each kind that is ignored, even if it never occurred."""
         counts = {kind: count(self.failing_seeds.get(kind, ())) for kind in self.ignored}
         return [f"ignored, in {counted(cases, 'case')}: {kind}" for kind, cases in counts.items()]
 
-    # Adding to it
+    # Updates
 
     def add(self, result: CaseResult) -> None:
         """Add the result of a seed's case."""
@@ -224,7 +224,7 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         self.failing_seeds[kind] = union(self.failing_seeds.get(kind, ()), seeds)
         self.failures[kind] = smallest
 
-    # Storing it
+    # Storage
 
     @property
     def id(self) -> str:

@@ -34,7 +34,7 @@ def lagging_node(cluster: Cluster, context: RoundContext) -> None:
 
 
 def probe_settings(system: SystemSpec, runs: Path, timeout_scale: float | None) -> Run | None:
-    """Run both rounds with the settings of a search. Return None if the system has no leader, cuts or writes."""
+    """Run both rounds with the settings of a search. Return None if the system lacks a leader, cuts or writes."""
     definition = system.definition
     if impossible(system, "settings", (*NEEDS, "workload")):
         return None

@@ -29,14 +29,14 @@ from faults.kinds import Stop
 ROUNDS_PER_ATTEMPT = 6
 """A smaller case must fail within about this many rounds."""
 RARE = 4
-"""If no part of a case fails that soon, its likeliest round is run this many times as often."""
+"""The repetition factor for the most suspect round, if no subset of the rounds fails that soon."""
 LOAD_ALONE = (PlannedRound("contention"),)
 SMALL_LOAD = LoadSize(writers=3, value_bytes=0)
 USUAL_NODES = 3
 MANY_STEPS = 12
 """With more steps, leaving out one at a time takes too long."""
 LONG_WAIT_S = 4.0
-"""A wait of at least this length is tried at half of it."""
+"""Shrinking tries to halve waits of at least this duration."""
 
 
 @dataclasses.dataclass(frozen=True)
@@ -49,7 +49,7 @@ class ShrinkProgress:
     minimal: bool = False
     """Whether shrinking has finished: no further reduction preserves the violation."""
     larger: tuple[CaseResult, ...] = ()
-    """The earlier smallest ones. The last may have failed only by luck."""
+    """The previous smallest results, as fallbacks in case `smallest` failed only by chance."""
 
     @property
     def case(self) -> Case:
@@ -120,8 +120,8 @@ def _with_enough_rounds(failed: CaseResult) -> CaseResult:
 def _is_sound(repeat: CaseResult, found: CaseResult) -> bool:
     """Return whether a case fails because of its faults, and can pass after a fix.
 
-    A proof must leave the case's waits intact. A crash or an outage makes them fail, but an overloaded machine can
-    cause either without any fault. A doubt does not count if it also applies to the failure as it was `found`.
+    Accept an INVALID run only if none of its waits timed out. Accept a crash or an outage only if the machine was
+    not overloaded. Tolerate an overload or a round's timeout that the original failure, `found`, also had.
     """
     assert repeat.run is not None
     assert found.run is not None
@@ -144,7 +144,7 @@ def _was_overloaded(failed: CaseResult) -> bool:
 
 
 def size(case: Case) -> tuple[float, ...]:
-    """Return the size, by which any steps are smaller than any rounds."""
+    """Return a sort key for the case's size. A case of steps is always smaller than a case of rounds."""
     body = case.body
     if isinstance(body, Steps):
         waits_s = sum(step.seconds for step in body.steps if isinstance(step, steps.Wait))
@@ -205,7 +205,7 @@ def _fewer_rounds(failed: CaseResult, case: Case) -> Iterator[Case]:
 
 
 def _without_modifiers(case: Case, body: Rounds) -> Iterator[Case]:
-    """Yield the case with each of its rounds in turn ran plainly."""
+    """Yield one variant of the case per modifier, with that modifier removed."""
     for place, planned in enumerate(body.rounds):
         if planned.modifier:
             plain = replace(planned, modifier="")
@@ -248,8 +248,8 @@ def _injects(all_steps: Sequence[Step], kinds: Sequence[str]) -> bool:
 
 
 def _fewer_steps(all_steps: Sequence[Step], verdict: Verdict) -> Iterator[tuple[Step, ...]]:
-    """Yield the first of many steps, the steps without each kind of fault or command, and with a long wait halved."""
-    if len(all_steps) > MANY_STEPS:  # The recovery phase may find the harm of the first ones, without the later ones.
+    """Yield prefixes of a long list, variants without a fault or command, and variants with a long wait halved."""
+    if len(all_steps) > MANY_STEPS:  # The recovery phase may detect the damage from a prefix alone.
         yield from (_tidied(all_steps[: len(all_steps) // parts]) for parts in (4, 2))
     kinds = dict.fromkeys(type(step.fault) for step in all_steps if isinstance(step, steps.Inject))
     for kind in kinds:
@@ -263,7 +263,7 @@ def _fewer_steps(all_steps: Sequence[Step], verdict: Verdict) -> Iterator[tuple[
 
 
 def _tidied(remaining: Iterable[Step]) -> tuple[Step, ...]:
-    """Drop the steps that have lost their purpose, and join waits. Return none if the others cannot work."""
+    """Drop redundant steps and merge adjacent waits. Return () if the remaining steps cannot work."""
     kept: list[Step] = []
     for step in remaining:
         faults = [earlier.fault for earlier in kept if isinstance(earlier, steps.Inject)]

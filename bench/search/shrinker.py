@@ -32,7 +32,7 @@ SHRINK_S = 240.0
 QUICK_S = 50.0
 """The default time for reducing a case that is down to one round, or to steps."""
 RATE_ATTEMPTS = 6
-"""The replays that measure how often a case fails."""
+"""The number of replays that measure how often a case fails."""
 CERTAIN_ATTEMPTS = 4
 """If this many replays all fail, the remaining ones would not shorten the test."""
 RELIABLE = 0.5
@@ -190,7 +190,7 @@ class Shrinker:
 
 
 def offer_test(failed: CaseResult) -> str:
-    """Return the line with the command for a failure's test. Save its case if the run's ID stands for another one."""
+    """Return the `show --as-test` hint for a failure. Save its case first, unless it is the run's main failure."""
     assert failed.run is not None
     stored = failed.run.stored
     if failed.result == failed.run.decisive:

@@ -1,4 +1,4 @@
-"""The summary of a search: its coverage and its gaps."""
+"""The summary of a search: what it covered and what it skipped."""
 
 from collections.abc import Iterator
 from functools import cache
@@ -43,9 +43,9 @@ class RoundRow(NamedTuple):
     round: str
     executed: int
     completed: int
-    """The times that none of its waits timed out."""
+    """The number of runs in which no wait timed out."""
     reached: int
-    """The times that its own faults also hit, and its state was observed."""
+    """The number of completed runs that also met the round's precondition."""
     seconds: float
     longest_gap_s: float
     """The longest time without an acknowledged write. It has no verdict: many rounds leave no majority."""
@@ -59,7 +59,7 @@ class RoundRow(NamedTuple):
 
     @property
     def remark(self) -> str:
-        """The public bugs, with what the round has left untested."""
+        """The text for the table's column of public bugs."""
         parts = [STAND_IN] if self.has_stand_in else []
         if self.shows:
             is_tested = self.reached and not self.has_stand_in
@@ -70,7 +70,7 @@ class RoundRow(NamedTuple):
 
 
 def total_coverage(search: Search) -> Coverage:
-    """Return the coverage of all cases of this command. Those without a verdict count here, but close no gap."""
+    """Return the coverage of all cases of this command. It includes the cases without a verdict."""
     runs = [*search.totals.runs(decided=True), *search.totals.runs(decided=False)]
     return sum((run.coverage for run in runs), Coverage())
 
@@ -111,7 +111,7 @@ def round_rows(search: Search) -> list[RoundRow]:
 
 @cache
 def _bugs_by_round() -> dict[str, list[str]]:
-    """Return the names of the third-party bugs that each round has shown without any other, or a modifier."""
+    """Return the names of the third-party bugs that each round reproduces alone, without a modifier."""
     bugs: dict[str, list[str]] = {}
     for name, bug in THIRD_PARTY_BUGS.items():
         body = case_file.read(bug.file).body if bug.file.suffix == ".json" else None
@@ -121,7 +121,7 @@ def _bugs_by_round() -> dict[str, list[str]]:
 
 
 def where_it_reproduced(failure: CaseResult) -> str:
-    """Return the name of the round in which the violation showed, "the recovery phase", or "" if that is unknown."""
+    """Return the round in which the violation was detected, "the recovery phase", or "" if that is unknown."""
     if failure.run is None:
         return ""
     rounds = failure.run.coverage.rounds
@@ -132,7 +132,7 @@ def where_it_reproduced(failure: CaseResult) -> str:
 
 
 def skip_reasons(search: Search) -> dict[str, str]:
-    """Return each gap of the search, with its reason. Gaps that have the same reason are joined."""
+    """Return the reason for each skipped item. Items with the same reason share one comma-separated key."""
     chosen = {spec.name for spec in search.space.rounds}
     are_most_chosen = 2 * len(chosen) > len(search.known_rounds)
     by_reason: dict[str, list[str]] = {}
