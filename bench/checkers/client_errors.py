@@ -20,11 +20,11 @@ ADVICE = (
 
 
 def client_errors(evidence: Evidence) -> list[CheckResult]:
-    """Return a SKIPPED result for the requests that ended in an error of the client, if there are any."""
+    """Return a SKIPPED result for the requests that failed with a client error, if there are any."""
     failed = [op for op in evidence.history if op.response.is_client_error]
     if not failed:
         return []
-    reason = f"{counted(len(failed), 'request')} ended in an error of the client, first {failed[0].reason}"
+    reason = f"{counted(len(failed), 'request')} failed with a client error, first {failed[0].reason}"
     return [CheckResult("client_errors", Verdict.SKIPPED, reason)]
 
 
@@ -43,7 +43,7 @@ def unless_client_error(result: CheckResult, evidence: Evidence) -> CheckResult:
     if not errors:
         return result
     node, error = errors[0]
-    reason = f"{result.reason}; the cause may be an error of the client on {node}: {error}"
+    reason = f"{result.reason}; the cause may be a client error on {node}: {error}"
     return replace(result, verdict=Verdict.ERROR, reason=reason, advice=(ADVICE,))
 
 

@@ -222,7 +222,7 @@ def stalls_of_the_bench(evidence: Evidence) -> list[CheckResult]:
     if not stalls:
         return []
     lasted_s = sum(stall.lasted_s for stall in stalls)
-    reason = f"the bench stalled for {lasted_s:.1f} s in all, first at {stalls[0].since_s:.4f}; no deadline counts that"
+    reason = f"the bench stalled for {lasted_s:.1f} s in all, first at {stalls[0].since_s:.4f}; deadlines were extended"
     return [CheckResult("availability during stalls", Verdict.SKIPPED, reason)]
 
 
@@ -247,7 +247,7 @@ def service_recovers(evidence: Evidence) -> CheckResult:
     otherwise = passed(RECOVERY, len(in_time_s), reason, "no recovery phase finished with all nodes in time")
     if unproven:
         stall = unproven[0]
-        reason = f"{stall.reason}, but the recovery phase sent no request meanwhile, so that shows no outage"
+        reason = f"{stall.reason}, but the recovery phase sent no request meanwhile, so an outage is unproven"
         advice = "if the system config has no workload, add one; otherwise, please report this bug"
         otherwise = CheckResult(RECOVERY, Verdict.ERROR, f"{reason}; {advice}", at_s=stall.at_s, details=stall.details)
     return first_unwaived(outages, evidence, otherwise)
@@ -510,7 +510,7 @@ def _unchecked(evidence: Evidence) -> tuple[str, ...]:
         lasted_s = until_s - period.since_s - sum(overlap_s for overlap_s in overlaps_s if overlap_s > 0)
         if lasted_s > evidence.settings.deadline_s:
             interval = f"for {lasted_s:.1f} s from {period.since_s:.4f}"
-            lines.append(f"no response was due {interval}, while a node or link was {period.state}")
+            lines.append(f"liveness was not checked {interval}, while a node or link was {period.state}")
     return tuple(dict.fromkeys(lines))
 
 

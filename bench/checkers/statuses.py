@@ -22,7 +22,7 @@ from faults.kinds import DamagedFile, DiskLoss
 from faults.phrases import counted, in_term
 
 CHECK = "statuses_are_consistent"
-STALE_ROLE = "which is no proof: one of them had just led an earlier term, and may not have updated its role"
+STALE_ROLE = "which is unproven: one of them had just led an earlier term, and may not have updated its role"
 
 
 def statuses_are_consistent(evidence: Evidence) -> CheckResult:

@@ -70,7 +70,7 @@ def with_advice_on_requests(result: CheckResult, evidence: Evidence) -> CheckRes
 
 
 def _in_doubt(violation: CheckResult, requests: list[UnrecordedRequest], advice: str) -> CheckResult:
-    reason = f"{violation.reason}; that is no proof, because other clients sent {_summary(requests)}; {advice}"
+    reason = f"{violation.reason}; this is unproven, because other clients sent {_summary(requests)}; {advice}"
     return replace(violation, verdict=Verdict.ERROR, reason=reason)
 
 
@@ -101,7 +101,7 @@ def with_note_on_blocks(result: CheckResult, evidence: Evidence) -> CheckResult:
     if not recorded:
         return result
     note = (
-        f"this proof rests on {counted(len(recorded), '`record` block')}, such as {recorded[-1].request.describe()}; "
+        f"this result relies on {counted(len(recorded), '`record` block')}, such as {recorded[-1].request.describe()}; "
         "it holds only if your client did exactly what each block says"
     )
     return replace(result, notes=(*result.notes, note))

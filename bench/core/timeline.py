@@ -126,7 +126,7 @@ class RoundEnded(Record, frozen=True):
     @property
     def phrase(self) -> str:
         if self.missed:
-            return f"ended the round {self.round} before its state: {self.missed}"
+            return f"ended the round {self.round} before it met its precondition: {self.missed}"
         if self.has_stand_in:
             return f"ended the round {self.round}, in which a random node stood in for the leader"
         return f"ended the round {self.round}"
@@ -441,7 +441,7 @@ class Evicted(NodeRecord, frozen=True):
 
     @property
     def phrase(self) -> str:
-        return "was a member again" if self.is_back else "had been removed without a request of the bench"
+        return "was a member again" if self.is_back else "had been removed, although the bench did not request it"
 
 
 class StateDigest(NodeRecord, frozen=True):
@@ -520,7 +520,7 @@ class UnrecordedRequest(NodeRecord, frozen=True):
     """Whether it arrived during a block of `Cluster.record` that does not describe it for the built-in checks."""
     effect: RequestEffect = RequestEffect.UNKNOWN
     digests: tuple[int, ...] = ()
-    """The `value_digest` of each value that it sets. Empty unless all are known, as for INCR."""
+    """The `value_digest` of each value that it sets. Empty if any is unknown, as for INCR."""
     member: str = ""
     """The node that it removes, or "" if the request gives only an ID or an address."""
     ttl_s: float = 0.0
@@ -669,7 +669,7 @@ class HalfClosed(Record, frozen=True):
     @property
     def effect(self) -> str:
         event = f"{self.link.source} half-closed a connection to {self.link.target}, as some runtimes do at every close"
-        return f"{event}; only if it still expected a response, the bench's proxy has lost that"
+        return f"{event}; if it still expected a response, the bench's proxy dropped that response"
 
 
 class BenchFailed(Record, frozen=True):
@@ -689,7 +689,7 @@ class BenchStalled(Record, frozen=True):
 
     @property
     def phrase(self) -> str:
-        return f"stalled for {self.lasted_s:.1f} s, which no deadline counts"
+        return f"stalled for {self.lasted_s:.1f} s, which does not count towards deadlines"
 
 
 class NoPacketDrops(Record, frozen=True):

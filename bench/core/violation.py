@@ -95,7 +95,7 @@ class StoredViolation(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_
 
     def __post_init__(self) -> None:
         if self.reproduced > self.attempts:
-            raise ValueError("a violation cannot show in more attempts than there were")
+            raise ValueError("`reproduced` must not exceed `attempts`")
 
     @property
     def attempts_needed(self) -> int | None:

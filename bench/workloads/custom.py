@@ -118,7 +118,7 @@ def _as_request(step: object, where: str) -> Request:
             return Invoke(function)
         case (str(function), *arguments):
             return Invoke(function, tuple(arguments))
-    raise UserError(f'{where}: {step!r:.40} is no request; give a function and its arguments, as in "add", 1')
+    raise UserError(f'{where}: {step!r:.40} is not a request; give a function and its arguments, as in "add", 1')
 
 
 def _as_check(function: Callable[..., object]) -> Check:

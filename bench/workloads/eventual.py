@@ -277,7 +277,7 @@ def newer_writes_win(evidence: Evidence) -> CheckResult:
     if doubts:
         return CheckResult(check, Verdict.UNKNOWN, doubts[0])
     reason = f"{counted(count, 'overwritten or deleted key')}, none back in an older state"
-    return passed(check, count, reason, "no node overwrote a key while clocks were true")
+    return passed(check, count, reason, "no node overwrote a key while the clocks were correct")
 
 
 def _despite_other_clients(check: Check, evidence: Evidence, was_written: WasWritten) -> CheckResult:

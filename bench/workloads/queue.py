@@ -298,7 +298,7 @@ def no_message_is_duplicated(evidence: Evidence) -> CheckResult:
         deliveries = messages.deliveries[message]
         where = some_of([f"by {op.node} at {op.completed_s:.4f}" for op in deliveries])
         reason = f"{short(message)!r} was delivered {times(len(deliveries))} ({where}), "
-        reason += f"but the system config promises {guarantee}"
+        reason += f"but the system config claims {guarantee}"
         cited = [*messages.enqueues[message][:1], deliveries[0], deliveries[-1]]
         return violation(check, reason, *cited).named(Anomaly.DUPLICATE_DELIVERY)
     count = len(messages.deliveries)

@@ -65,5 +65,5 @@ def test_the_verdict(application: Scenario, verdict: Verdict, tmp_path: Path) ->
 
     assert run.verdict is verdict, explain(run.stored)
     assert ("cluster.share_keys(" in run.decisive.reason) == (verdict is Verdict.ERROR)
-    rests_on_block = any("rests on 1 `record` block" in note for note in run.decisive.notes)
+    rests_on_block = any("relies on 1 `record` block" in note for note in run.decisive.notes)
     assert rests_on_block == (verdict is Verdict.INVALID)

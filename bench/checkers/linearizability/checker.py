@@ -100,7 +100,11 @@ class Counterexample:
     def lines(self, describe: Callable[[Call], str] = str) -> Iterator[str]:
         """Yield the counterexample as text. `describe` turns a call into one line."""
         of_part = f" of {phrases.short(self.part)}" if self.part else ""
-        yield f"the first {self.completed} completed calls{of_part} have no legal order; without the last one they do"
+        if self.completed == 1:
+            yield f"the first completed call{of_part} cannot be linearized"
+        else:
+            calls = f"the first {self.completed} completed calls{of_part}"
+            yield f"{calls} have no legal order; without the last one they do"
         for heading, shown, total in self.sections():
             if not shown:
                 continue

@@ -112,7 +112,7 @@ class _Log:
             least = start_of(read)
             for position, value in entries_of(read):
                 if position < least:
-                    reason = f"{ObservedEntry(read, position, value)}, when position {least} or later was due"
+                    reason = f"{ObservedEntry(read, position, value)}, when position {least} or later was expected"
                     yield _anomaly("went back", reason, read)
                 least = position + 1
 

@@ -517,7 +517,7 @@ def test_a_small_latency_only_lengthens_the_deadline(latencies_ms: list[int], un
     delays = [record for ms in latencies_ms for record in active(Delay(links=PAIRS, latency_ms=ms), 1)]
     result = check_history(requests(2, until_s) + requests(until_s, 30, OK), *delays)
     assert result.verdict == verdict
-    assert ("no response was due for 29.0 s" in "".join(result.details)) == (verdict == "SKIPPED")
+    assert ("liveness was not checked for 29.0 s" in "".join(result.details)) == (verdict == "SKIPPED")
 
 
 @pytest.mark.parametrize(("node", "rule"), [("n1", "the leader's disk hung"), ("n3", "no writes during slow_disk")])
