@@ -34,7 +34,7 @@ def await_restarted(backend: Backend, nodes: Sequence[str]) -> None:
     intact = [node for node in started if node not in damaged]
     if not intact:
         return
-    may_be_silent = backend.is_forming or not all(_reaches_majority(backend, node) for node in intact)
+    may_be_silent = backend.state.is_forming or not all(_reaches_majority(backend, node) for node in intact)
     what = f"{', '.join(intact)} responds after it was started"
     timeout_s = MINORITY_UP_S if may_be_silent else UP_DEADLINE_S
     try:
@@ -42,7 +42,7 @@ def await_restarted(backend: Backend, nodes: Sequence[str]) -> None:
     except WaitTimeoutError as error:
         if isinstance(error, DidNotStartError) or not may_be_silent:
             raise
-        why = "the cluster has not formed yet" if backend.is_forming else "no majority is reachable"
+        why = "the cluster has not formed yet" if backend.state.is_forming else "no majority is reachable"
         backend.timeline.record(Remark(backend.now_s, f"{why}, so the run continues before {what}"))
 
 

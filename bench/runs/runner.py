@@ -296,7 +296,7 @@ class Session:
             self._watch()
 
     def _report_slow_start(self, record: Record) -> None:
-        is_starting = not (self._backend.lifecycle.has_been_ready or self._backend.is_forming)
+        is_starting = not (self._backend.lifecycle.has_been_ready or self._backend.state.is_forming)
         if self._spec.on_slow_start and isinstance(record, Remark) and is_starting:
             self._spec.on_slow_start(record.words)
 
@@ -426,7 +426,9 @@ class Session:
         if was_cut_short or _is_ignored(backend.timeline):
             return False
         if not outcome.verdict.exit_status:
-            return backend.lifecycle.has_been_ready or backend.is_forming  # The recovery phase completes the start.
+            return (
+                backend.lifecycle.has_been_ready or backend.state.is_forming
+            )  # The recovery phase completes the start.
         if self._keeps_faults:  # The user inspects the cluster as it has failed.
             return False
         return backend.lifecycle.has_been_ready and bool(backend.membership())

@@ -365,7 +365,9 @@ class LiveBackend(Backend):
         self.lifecycle.require_open()
         node = self.resolve(node)
         number = self.history.invoked(client, node, request, self.now_s)
-        if self.is_forming and not self.processes.exists(node):  # An adapter can connect only after a first start.
+        if self.state.is_forming and not self.processes.exists(
+            node
+        ):  # An adapter can connect only after a first start.
             return self.history.completed(number, Response(Outcome.FAILED, f"{node} is not running"), self.now_s)
         response = self._joins.call(self, request, lambda step: self._connections.call(client, node, step))
         if isinstance(request, Join) and request.node in self._nodes:
@@ -420,7 +422,9 @@ class LiveBackend(Backend):
             self.fail_fast.raise_if_wanted()
             self.deferred_start.poll()
             result = self.processes.poll(condition, what)
-            is_plain_start = not (self.lifecycle.has_been_ready or self.is_forming)  # A fault resembles a mistake.
+            is_plain_start = not (
+                self.lifecycle.has_been_ready or self.state.is_forming
+            )  # A fault resembles a mistake.
             if not result and is_plain_start and (mistake := self.system.why_misconfigured()):
                 raise DidNotStartError(mistake)
             return result
@@ -452,7 +456,7 @@ class LiveBackend(Backend):
 
     def _on_ready(self) -> None:
         """Treat the files of the first start as synced. Many systems leave them to the kernel's writeback."""
-        if self.lifecycle.has_been_ready and not self.is_forming:
+        if self.lifecycle.has_been_ready and not self.state.is_forming:
             return
         self.state.is_forming = False
         for node in self._nodes.values():
@@ -467,7 +471,7 @@ class LiveBackend(Backend):
 
     def _record_ready(self, startup_s: float) -> None:
         may_encode_values = self.system.definition.may_encode_values
-        ready = Ready(self.now_s, startup_s, self.supports("workload"), may_encode_values, self.is_forming)
+        ready = Ready(self.now_s, startup_s, self.supports("workload"), may_encode_values, self.state.is_forming)
         self.timeline.record(ready)
         self._restart_s = ready.restart_s
 

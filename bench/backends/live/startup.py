@@ -105,7 +105,7 @@ class LiveDeferredStart(DeferredStart):
     def poll(self) -> None:
         """Note the progress of the start. Call this whenever the test waits."""
         backend = self._backend
-        if backend.is_forming and backend.lifecycle.is_open and self._has_responded:
+        if backend.state.is_forming and backend.lifecycle.is_open and self._has_responded:
             backend.state.lifecycle = (
                 Lifecycle.READY
             )  # From now on, an exit is a crash and no mistake in the system config.

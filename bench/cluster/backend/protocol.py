@@ -163,7 +163,7 @@ class DeferredStart:
     def finish(self) -> None:
         """Complete the start, if one is under way. The faults must be healed. Raises WaitTimeoutError."""
         backend = self._backend
-        if not backend.is_forming:
+        if not backend.state.is_forming:
             return
         members = backend.membership().members
         for node in backend.nodes:
@@ -233,10 +233,6 @@ class Backend(abc.ABC):
     @property
     def lifecycle(self) -> Lifecycle:
         return self.state.lifecycle
-
-    @property
-    def is_forming(self) -> bool:
-        return self.state.is_forming
 
     @property
     def violation(self) -> ViolationError | None:

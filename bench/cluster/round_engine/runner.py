@@ -76,7 +76,7 @@ class RoundRunner:
         self._stats = RoundStats()
         self.why_not_serving = ""
         """Why the cluster can run no further round, or ""."""
-        self._starts_nodes = self._backend.is_forming
+        self._starts_nodes = self._backend.state.is_forming
         """Whether the next round is one that starts the nodes."""
 
         if self._starts_nodes:
