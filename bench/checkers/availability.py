@@ -51,7 +51,7 @@ def enough_operations_succeed(evidence: Evidence) -> list[CheckResult]:
     return []
 
 
-def skips_of(evidence: Evidence) -> list[WriteGap]:
+def gaps_of(evidence: Evidence) -> list[WriteGap]:
     """Return the gaps between acknowledged writes, longest first. Their lengths exclude the bench's stalls."""
     end_s = evidence.end_s
     writes = [

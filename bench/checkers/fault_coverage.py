@@ -6,7 +6,7 @@ from bisect import bisect_left
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Sequence
 
-from bench.checkers.availability import skips_of
+from bench.checkers.availability import gaps_of
 from bench.checkers.majorities import majorities
 from bench.core.analysis.periods import Period, fault_periods
 from bench.core.coverage import Coverage, RoundResult, unmet_preconditions
@@ -206,7 +206,7 @@ def _durations_ms(evidence: Evidence, rounds: Sequence[RoundEnded]) -> Counter[s
 def _write_gaps_ms(evidence: Evidence, rounds: Sequence[RoundEnded]) -> Counter[str]:
     """Return the longest time without an acknowledged write within the rounds of each name."""
     longest_ms = Counter[str]()
-    gaps = skips_of(evidence)
+    gaps = gaps_of(evidence)
     for ended in rounds:
         overlaps_s = (min(gap.until_s, ended.at_s) - max(gap.since_s, ended.since_s) for gap in gaps)
         gap_ms = round(1000 * max(overlaps_s, default=0))
@@ -216,7 +216,7 @@ def _write_gaps_ms(evidence: Evidence, rounds: Sequence[RoundEnded]) -> Counter[
 
 def _outages(evidence: Evidence, rounds: Sequence[RoundEnded]) -> Iterator[tuple[float, str]]:
     """Yield the length and round of the longest write gaps, counting only time with a healthy majority."""
-    longest = skips_of(evidence)[: GAPS_PER_ROUND * len(rounds)]
+    longest = gaps_of(evidence)[: GAPS_PER_ROUND * len(rounds)]
     for gap, majority in itertools.product(longest, majorities(evidence)):
         since_s = max(gap.since_s, majority.since_s)
         until_s = min(gap.until_s, majority.until_s)

@@ -38,7 +38,7 @@ from bench.runs.reproduction import REPRODUCTION_ATTEMPTS, ReplayOutcome, Reprod
 from bench.runs.runner import Run, run_case, worst_run
 from bench.scenarios.known_bugs import BUGS, FINDINGS, THIRD_PARTY_BUGS
 from bench.search.case_result import CaseResult
-from bench.search.replay import decide, earlier_violation, exit_status, print_case_result, stack_hooks, try_case
+from bench.search.replay import attempt_case, decide, earlier_violation, exit_status, print_case_result, stack_hooks
 from bench.systems.spec import SystemSpec
 from faults.errors import UserError
 from faults.phrases import counted
@@ -160,7 +160,7 @@ class _Replay:
             show = partial(print_case_result, console(stderr=True))
             return replay_until_kept(partial(runner.record, case), attempts, lambda run: show(CaseResult.of(case, run)))
         refuse("is for a live case that stores its violation; leave it out", "--ignore")
-        return try_case(self.out, runner, case, attempts)
+        return attempt_case(self.out, runner, case, attempts)
 
     @property
     def _recovery(self) -> RecoveryMode:

@@ -12,7 +12,7 @@ from statistics import median
 
 import msgspec
 
-from bench.checkers.availability import skips_of
+from bench.checkers.availability import gaps_of
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome
 from bench.core.text import phrases
@@ -106,7 +106,7 @@ class ClientLanes:
 
     def _longest_gap(self) -> tuple[Span, ...]:
         """Return the longest period without an acknowledged write, unless it is short."""
-        gap = next(iter(skips_of(self._evidence)), None)
+        gap = next(iter(gaps_of(self._evidence)), None)
         if gap is None or gap.lasted_s < phrases.SLOW_S:
             return ()
         summary = f"{gap.lasted_s:.2f} s without an acknowledged write"

@@ -410,7 +410,7 @@ class Session:
                 if outcome.rule == FAILED_WAIT:
                     recovery.probe_majority()
                 elif self._probes and not outcome.verdict.exit_status:
-                    self._probes.outwait_patience()
+                    self._probes.wait_past_deadline()
                 if not backend.diagnoses:  # A certain failure shortens the recovery phase.
                     backend.fail_fast.look()
                 recovery.run()

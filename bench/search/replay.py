@@ -62,7 +62,7 @@ def decide(
         if is_added:
             yield reproduction.add(run_once(case))
     if attempts:
-        yield from map(reproduction.add, try_case(out, runner, case, attempts))
+        yield from map(reproduction.add, attempt_case(out, runner, case, attempts))
         yield from reproduction.confirm(run_once)
     else:
         yield from reproduction.settle(run_once)
@@ -78,7 +78,7 @@ def exit_status(runs: Iterable[Run], reproduction: Reproduction | None, *, is_kn
     return (Verdict.UNKNOWN if verdict is Verdict.SKIPPED else verdict).exit_status
 
 
-def try_case(out: Console, runner: CaseRunner, case: Case, attempts: int) -> Iterator[Run]:
+def attempt_case(out: Console, runner: CaseRunner, case: Case, attempts: int) -> Iterator[Run]:
     if attempts == 1:
         with showing(out, "replaying"):
             run = runner.record(case)

@@ -84,7 +84,7 @@ class ServiceProbes:
             self._probe(overdue)
         self._polls = self._polls + 1 if overdue else 0
 
-    def outwait_patience(self) -> None:
+    def wait_past_deadline(self) -> None:
         """Wait until a stall ends or is an outage, if only the timeout scale has kept it from being one so far.
 
         Otherwise the recovery phase would heal the faults first, and a larger timeout scale would turn a failing test

@@ -166,7 +166,7 @@ class RoundContext:
                 cluster.network.reset(new)
         cluster.network.heal(present - wanted, Cut)
 
-    def kill(self, nodes: Collection[str], *, restart: bool = False) -> None:
+    def hard_stop(self, nodes: Collection[str], *, restart: bool = False) -> None:
         """Kill the nodes at one instant, or half the time cut their power if the system has data.
 
         Some may be down already. With `restart`, start them again at once, without waiting until they respond.

@@ -67,7 +67,7 @@ def with_modifier(name: str, cluster: RoundCluster, context: RoundContext) -> Ab
 def after_restart(cluster: RoundCluster, context: RoundContext) -> Iterator[None]:
     """All followers have just restarted, so they have only what was on their disks."""
     followers = context.divide().followers
-    context.kill(followers)
+    context.hard_stop(followers)
     cluster.start(followers)
     context.wait_for_service()
     yield
@@ -119,7 +119,7 @@ def then_restart(cluster: RoundCluster, context: RoundContext) -> Iterator[None]
     yield
     with context.load.slowed():
         _heal_and_catch_up(cluster, context)
-        context.kill(context.divide().followers, restart=True)
+        context.hard_stop(context.divide().followers, restart=True)
         context.wait_for_service(writes=1)
         _heal_and_catch_up(cluster, context)
         context.load.compare_replicas()

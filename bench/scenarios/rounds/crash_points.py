@@ -183,7 +183,7 @@ def kill_while_catching_up(cluster: Cluster, context: RoundContext, fault: str) 
         # Otherwise the leader may wait for the snapshot transfer to time out, which delays the test.
         cluster.begin(Reset(sources=(node,)))
     if context.chance(0.25):
-        context.kill(sides.leader, restart=True)
+        context.hard_stop(sides.leader, restart=True)
     cluster.start(node, wait=False)
     cluster.wait_for_writes()
     context.let_lead(node)
@@ -232,7 +232,7 @@ def kill_all_while_compacting(cluster: Cluster, context: RoundContext) -> None:
     context.partition(up_to_date[: len(sides.far)])
     cluster.start(cluster.nodes, wait=False)
     cluster.wait(context.rng.random() * context.election_s)
-    context.kill(cluster.nodes, restart=True)
+    context.hard_stop(cluster.nodes, restart=True)
     cluster.wait_for_writes()
 
 

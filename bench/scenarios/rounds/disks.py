@@ -55,7 +55,7 @@ def harm_disk(cluster: Cluster, context: RoundContext, fault: FullDisk | FailedF
     cluster.start(node, wait=False)
     cluster.wait_for_writes()
     if context.chance(0.5, "kill", "restart"):  # The next compaction would hide a gap in the log.
-        context.kill(node, restart=True)
+        context.hard_stop(node, restart=True)
     context.let_lead(node)
     context.observe("writes are acknowledged after a call of the node has failed")
 

@@ -34,7 +34,7 @@ def depose(cluster: Cluster, context: RoundContext, leader: str) -> None:
     """Wait until a leader without a majority steps down, and restart it if it does not."""
     has_stepped_down = cluster.wait(2 * context.election_s, until=lambda: status_of(cluster, leader).leader != leader)
     if not has_stepped_down:
-        context.kill(leader, restart=True)
+        context.hard_stop(leader, restart=True)
 
 
 def cut_at_vote(cluster: Cluster, candidates: list[str], voters: list[str]) -> None:
@@ -73,7 +73,7 @@ def two_votes(cluster: Cluster, context: RoundContext, *, loses_power: bool = Fa
     else:
         first = wait_for_victory(cluster, context, near)
         context.load.burst(first, 4)  # Its log must differ from the rival's.
-        context.kill(voters)
+        context.hard_stop(voters)
 
     cluster.network.cut(cuts.split(near, voters))
     context.partition(near)
@@ -86,7 +86,7 @@ def two_votes(cluster: Cluster, context: RoundContext, *, loses_power: bool = Fa
         is_next_term = old_term < highest_term(cluster, voters + far) <= old_term + 2
     context.observe("the first candidate stands in the next term", is_next_term)
     # The next leader compares its log with the first winner's only at that log's end.
-    context.kill(second, restart=True)
+    context.hard_stop(second, restart=True)
     cluster.wait_for_writes()
 
 

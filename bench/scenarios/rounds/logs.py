@@ -30,7 +30,7 @@ def conflicting_tails(cluster: Cluster, context: RoundContext) -> None:
     context.partition()
     cluster.wait_for_writes(10)
     if context.chance(0.5, "kill", "restart"):
-        context.kill(old, restart=True)
+        context.hard_stop(old, restart=True)
     context.let_lead(old)
 
 
@@ -151,7 +151,7 @@ def broken_snapshot(cluster: Cluster, context: RoundContext) -> None:
         cluster.network.reset(links)
         cluster.wait(context.election_s / 2)
         if context.chance(0.5, "kill", "restart"):
-            context.kill(context.choose_leader(), restart=True)
+            context.hard_stop(context.choose_leader(), restart=True)
         cluster.network.reset(links)
     cluster.wait_for_writes()
     context.let_lead(node)

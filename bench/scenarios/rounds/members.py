@@ -64,7 +64,7 @@ def uncommitted_change(cluster: Cluster, context: RoundContext) -> None:
         is_unrefused = bool(unrefused_requests(cluster, leader, context.began_s))
         context.observe("neither leader refuses the change of members", is_unrefused)
     if context.chance(0.5, "kill", "restart"):
-        context.kill(old, restart=True)
+        context.hard_stop(old, restart=True)
 
 
 @fault_round(
@@ -192,5 +192,5 @@ def interrupted_operation(cluster: Cluster, context: RoundContext) -> None:
     cluster.wait(context.rng.uniform(0, 1) ** 3)  # Mostly short, because an operation may take only milliseconds.
     context.observe("the operation is not refused", bool(unrefused_requests(cluster, node, context.began_s)))
     if context.chance(0.6, "kill", "restart"):
-        context.kill(node, restart=True)
+        context.hard_stop(node, restart=True)
     context.let_lead(node)

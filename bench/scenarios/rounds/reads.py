@@ -48,7 +48,7 @@ def old_leader_reads(cluster: Cluster, context: RoundContext, fault: str) -> Non
         if fault == "pause":
             cluster.begin(Pause(old))
         elif context.chance(0.3, "kill", "restart"):  # Restarted followers may vote before the lease is over.
-            context.kill(others, restart=True)
+            context.hard_stop(others, restart=True)
         cluster.wait_for_writes(2, on=others)
         read_on_replaced_leader(cluster, context, old)
 

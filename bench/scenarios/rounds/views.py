@@ -49,7 +49,7 @@ def restart_in_partition(cluster: Cluster, context: RoundContext) -> None:
     """
     minority = split(cluster, context)
     context.wait_until_given_up(minority)
-    context.kill(context.rng.choice((minority[0], *cluster.nodes)), restart=True)
+    context.hard_stop(context.rng.choice((minority[0], *cluster.nodes)), restart=True)
     wait_for_first_contact(cluster)
 
 

@@ -132,7 +132,7 @@ class _Writer:
                 self._outside.add(name)
                 step = msgspec.structs.replace(step, command=tuple(map(self._word, command)))
             case steps.Wait(shortened_from_s=pause_s) if pause_s:
-                comment = f"by hand: {pause_s:g} s"
+                comment = f"recorded: {pause_s:g} s"
         call = call_of(step, self._endpoint)
         if isinstance(step, steps.Send):
             self._add_request(step, self._code_of(call))
@@ -224,7 +224,7 @@ class _Writer:
 
     def _add_request(self, step: steps.Send, code: str) -> None:
         request = as_declared(step.request, request_types())
-        comment = f"by hand: {step.seen}" if step.seen else ""
+        comment = f"recorded: {step.seen}" if step.seen else ""
         if isinstance(request, WriteRequest):
             statement = self._add(code, comment="" if step.how == "until a leader serves it" else comment)
             for item in request.items:

@@ -184,7 +184,7 @@ def test_timeout_variables_and_plain_http_requests_reach_the_generated_test(term
     assert 'cluster.read_newest("absent")' in source
     assert '.set_all({"a": "2"})' in source
     assert '.put("a", "3")' in source
-    assert f'.cas("a", "4", {index})  # by hand: refused' in source
+    assert f'.cas("a", "4", {index})  # recorded: refused' in source
     assert "1 passed" in run_generated_test(terminal, SIMULATED)
 
 

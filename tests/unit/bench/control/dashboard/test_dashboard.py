@@ -11,7 +11,7 @@ import pytest
 from flask.testing import FlaskClient
 
 from bench.backends.simulated.backend import SimulatedCluster
-from bench.checkers.availability import skips_of
+from bench.checkers.availability import gaps_of
 from bench.control.api import control_app
 from bench.control.dashboard.pages import cluster_blueprint, shared
 from bench.control.dashboard.recent import TAIL_BYTES, WINDOW_S, RecentActivity
@@ -207,4 +207,4 @@ def test_outage_lasts_until_now_while_a_write_hangs() -> None:
         cluster.pause(cluster.wait_for_leader())
         cluster.history.invoked(99, "n1", Put("x", "1"), cluster.now_s)
         cluster.backend.pass_time(cluster.now_s + 5)
-        assert skips_of(RecentActivity(cluster, {}).evidence())[0].lasted_s == pytest.approx(5)
+        assert gaps_of(RecentActivity(cluster, {}).evidence())[0].lasted_s == pytest.approx(5)

@@ -65,7 +65,7 @@ def failover(person: Person) -> None:
     new_leader = cluster.wait_for_leader(other_than=old_leader)
     cluster.wait(100.2)
     cluster.put("x", "2")
-    read = cluster.client(old_leader).get("x", consistent=True)  # by hand: failed
+    read = cluster.client(old_leader).get("x", consistent=True)  # recorded: failed
     if read.ok:
         assert read.value == "2"
     cluster.heal()
@@ -117,8 +117,8 @@ def slow_leader(person: Person) -> None:
     cluster.begin(Delay(sources=[old_leader], latency_ms=3000))
     cluster.wait_for_leader(other_than=old_leader, may_stay=True, timeout_s=20)
     cluster.wait(10.2)
-    cluster.client(old_leader).put("x", "1")  # by hand: failed
-    cluster.read_newest("x")  # by hand: ok
+    cluster.client(old_leader).put("x", "1")  # recorded: failed
+    cluster.read_newest("x")  # recorded: ok
     """
     person.do(steps.Inject(Delay(links=tuple(cuts.isolate(person.leader, person.followers)), latency_ms=3000)))
     person.pause(10)
@@ -157,8 +157,8 @@ def long_partition(person: Person) -> None:
     cluster.heal()
     cluster.wait_until_converged()
     cluster.start_clients("plain", clients=1, rate=Rate(rate_per_s=0.1))
-    cluster.wait(30)  # by hand: 40 s
-    cluster.read_newest("x")  # by hand: ok
+    cluster.wait(30)  # recorded: 40 s
+    cluster.read_newest("x")  # recorded: ok
     """
     person.cut([person.leader], person.followers)
     person.pause(60)
