@@ -28,11 +28,14 @@ from typing import NoReturn
 PACKAGES = (
     "_pytest",
     "bench.commands",
+    "bench.commands.doctor",
+    "bench.commands.explore",
     "bench.backends.live",
     "bench.report",
     "bench.runs",
     "bench.backends.simulated",
     "bench.systems",
+    "bench.systems.bundled",
 )
 """Their modules are imported in advance. The plugin is not, because pytest would warn that it cannot rewrite it."""
 MODULES = ("pytest", "pdb", "node.__main__")

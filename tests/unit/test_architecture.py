@@ -89,7 +89,8 @@ def test_each_folder_of_unit_tests_is_named_after_a_package() -> None:
 
 def test_each_top_level_package_has_a_folder_of_unit_tests() -> None:
     packages = {file.parent.relative_to(ROOT) for name in PACKAGES for file in (ROOT / name).glob("*/__init__.py")}
-    assert packages - folders_with_tests() == set()
+    tested = {parent for folder in folders_with_tests() for parent in (folder, *folder.parents)}
+    assert packages - tested == set()
 
 
 def variables(file: Path) -> Iterator[tuple[str | None, int]]:
