@@ -134,7 +134,7 @@ def check_name(name: str, backend: Backend) -> None:
     if not NAME.fullmatch(name):
         problem = "use up to 32 lower-case letters, digits and _, beginning with a letter"
     elif name in (*RESERVED, *backend.nodes, *backend.roles.values()) or re.fullmatch(PART, name):
-        problem = "that name has a meaning already; choose another"
+        problem = "that name is reserved; choose another"
     elif name in backend.processes.applications and backend.processes.exists(name):
         problem = "it is running; kill it first, or choose another name"
     else:

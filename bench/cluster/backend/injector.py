@@ -370,7 +370,7 @@ class Injector:
         nodes = backend.roles or members_of(backend.statuses().values()) or backend.plan.members
         members = with_same_role(backend, node, nodes)
         if 2 * len(damaged) >= len(members):
-            problem = f"{listed(damaged)} would be no minority of {counted(len(members), 'member')}"
+            problem = f"{listed(damaged)} would not be a minority of {counted(len(members), 'member')}"
             raise UserError(f"cannot damage a file of {node}: {problem}; damage fewer nodes, or use more")
 
     def _validate(self, targets: Collection[Target]) -> None:

@@ -332,7 +332,7 @@ class Backend(abc.ABC):
         if of_role := [node for node, role in self.roles.items() if role == name]:
             return max(of_role, key=self.processes.is_running)
         if name == CLIENT or name in self.processes.applications:
-            raise NoSuchNodeError(f"{name} is no node of the system; name one of {', '.join(self.nodes)}")
+            raise NoSuchNodeError(f"{name} is not a node of the system; name one of {', '.join(self.nodes)}")
         if name not in ROLES:
             names = ", ".join(dict.fromkeys((*self.nodes, *self.roles.values(), *self.processes.applications)))
             hint = ", and with a trigger also any" if name == ANY else ""

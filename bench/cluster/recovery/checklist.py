@@ -298,7 +298,7 @@ class RecoveryChecklist:
         if "pause" in self._began.lacks:
             return (
                 CheckState.SKIPPED,
-                "only a pause of other nodes shows it; the system config or --faults leaves that out",
+                "this check must pause other nodes; the system config or --faults leaves that out",
             )
         majorities = [record for record in self._evidence.records(timeline.BareMajority) if node in record.nodes]
         tried = [op for op in self._writes for bare in majorities if bare.since_s <= op.invoked_s <= bare.at_s]
@@ -452,7 +452,7 @@ def _cause_of_early_end(evidence: Evidence) -> str:
         if stopped.cause is timeline.StopCause.INVALID:
             return "an INVALID"
         if stopped.cause is timeline.StopCause.IGNORED:
-            return "a finding that is ignored"
+            return "an ignored failure"
     return ""
 
 

@@ -162,7 +162,7 @@ def _check_parameters(function: Callable[..., None], each: Mapping[str, object])
     required = [parameter.name for parameter in parameters[1:] if parameter.default is parameter.empty]
     unknown = [name for name in required if name != "context" and name not in each]
     if unknown or not parameters:
-        problem = f"nothing gives it {', '.join(unknown)}" if unknown else "it takes no cluster"
+        problem = f"no value is provided for {', '.join(unknown)}" if unknown else "it takes no cluster"
         advice = "let it take the cluster first, and then only `context` and the names in `each`"
         raise UserError(f"{function.__name__} cannot be a round: {problem}; {advice}")
 

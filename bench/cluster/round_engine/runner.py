@@ -138,9 +138,8 @@ class RoundRunner:
             why_stop = self.why_not_serving
             if self._verdict and (self._is_decided(missed) or body.repeat > 1):
                 why_stop = f"the run was already {self._verdict}"
-        if (
-            not why_stop
-        ):  # The recovery phase reads a node's own copy only if statuses show that the node has caught up.
+        if not why_stop:
+            # The recovery phase reads a node's own copy only if statuses show that the node has caught up.
             with self._clients.mixed(Mix(fast=False)):  # These many reads would each queue behind the fast clients.
                 self._clients.compare_replicas(0.0, LAST_COMPARISON)
         self._fail_fast.look()

@@ -161,7 +161,7 @@ def late_append(cluster: Cluster, context: RoundContext) -> None:
     wait_for_victory(cluster, context, [leader])
     cluster.wait_for_writes(1)
     was_deposed = has_stepped_down or successors or highest_term(cluster, [leader]) > old_term
-    context.observe("the leader loses its office and regains it", bool(was_deposed))
+    context.observe("the leader loses and regains leadership", bool(was_deposed))
 
     minority = [leader, *cluster.others(leader, *late, *successors)][: len(near)]
     context.partition(minority, late)  # Only the late messages can complete a majority.

@@ -75,9 +75,8 @@ def figure_8(cluster: Cluster, context: RoundContext) -> None:
         context.partition(near, far)
     context.observe("the old leader has uncommitted entries", has_tail(cluster, context, leader, cut_s))
 
-    with cluster.network.bandwidth_limited(
-        cuts.one_way(near, voters), rate_kib_s=400
-    ):  # The new term's entry comes last.
+    # The new term's entry comes last.
+    with cluster.network.bandwidth_limited(cuts.one_way(near, voters), rate_kib_s=400):
         context.partition(far)
         wait_for_victory(cluster, context, near)
         cluster.wait(context.rng.uniform(0.2, 0.6), until=cluster.writes_condition(1))

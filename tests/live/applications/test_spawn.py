@@ -254,7 +254,7 @@ def test_mistakes_are_refused(cluster: Cluster) -> None:
     python(cluster, "import time; time.sleep(60)")
     mistakes: dict[str, Callable[[], object]] = {
         "it is running": lambda: python(cluster, ""),
-        "has a meaning already": lambda: python(cluster, "", name="n1"),
+        "name is reserved": lambda: python(cluster, "", name="n1"),
         "lower-case letters": lambda: python(cluster, "", name="../x"),
         "give each argument as an item": lambda: cluster.spawn("bob", "node worker.js"),
         "has no port 'sentinel'": lambda: cluster.spawn("bob", ["true", "{sentinel:n1}"]),
@@ -263,7 +263,7 @@ def test_mistakes_are_refused(cluster: Cluster) -> None:
         "a variable name contains '='": lambda: cluster.spawn("bob", ["true"], env={"A=B": "C"}),
         "has only the faults kill": lambda: cluster.begin(SlowDisk("alice", 10)),
         "no process of its own": lambda: cluster.kill(CLIENT),
-        "alice is no node": lambda: cluster.status("alice"),
+        "alice is not a node": lambda: cluster.status("alice"),
     }
     for message, mistake in mistakes.items():
         with pytest.raises(UserError, match=message):

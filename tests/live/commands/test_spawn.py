@@ -123,11 +123,11 @@ def test_impossible_commands_are_refused_and_a_killed_bench_leaves_no_applicatio
     spawn_poller(terminal)
     for command, reason in {
         "spawn alice -- true": "it is running",
-        "spawn n1 -- true": "has a meaning already",
+        "spawn n1 -- true": "name is reserved",
         "spawn bob -- no-such-program": "there is no program",
         "spawn bob -- true {nope:n1}": "has no port",
         "disk alice full": "an application has only the faults",
-        "disk alice slow 0s": "alice is no node",
+        "disk alice slow 0s": "alice is not a node",
         "power-loss alice": "an application has only the faults",
         "restart alice --wipe": "an application has only the faults",
         "damage alice truncate": "an application has only the faults",

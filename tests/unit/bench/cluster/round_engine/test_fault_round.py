@@ -144,5 +144,5 @@ def test_a_body_that_a_call_would_not_run_is_refused() -> None:
 def test_another_fixture_is_refused_by_name() -> None:
     def test_with_a_folder(cluster: Cluster, tmp_path: Path) -> None: ...
 
-    with pytest.raises(UserError, match="cannot be a round: nothing gives it tmp_path"):
+    with pytest.raises(UserError, match="cannot be a round: no value is provided for tmp_path"):
         fault_round(test_with_a_folder)
