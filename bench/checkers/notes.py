@@ -194,7 +194,7 @@ def with_clues(results: Sequence[CheckResult]) -> list[CheckResult]:
 
 
 def with_notes(result: CheckResult, evidence: Evidence) -> CheckResult:
-    """Add to a violation its failure signature, its precondition, and notes on other events of its nodes and the bench."""
+    """Add a violation's failure signature, its precondition, and notes on related events."""
     if not result.verdict.is_violation:
         return result
     since_s = causes_since_s(result, evidence)

@@ -953,7 +953,7 @@ class Cluster:
                 return
 
     def wait_past_deadline(self) -> None:
-        """Wait until a majority has been healthy for so long that a stall from now on is an outage, at any timeout scale.
+        """Wait until a majority has been healthy for long enough that a further stall counts as an outage.
 
         Clients must be running to show that outage. Nothing fails if no majority becomes healthy.
         """

@@ -24,7 +24,8 @@ def await_restarted(backend: Backend, nodes: Sequence[str]) -> None:
     membership = backend.membership()
     if set(nodes).intersection(membership.held_back) and membership.lacks_majority():
         raise UserError(
-            f"cannot start {listed(membership.held_back)}: in this system, a majority must add a wiped node again, and none"
+            f"cannot start {listed(membership.held_back)}:"
+            " in this system, a majority must add a wiped node again, and none"
             " remains; wipe only a minority at a time, or use start=False in the marker to test a first start"
         )
     started = [node for node in nodes if node in backend.nodes and backend.processes.faults.states[node].may_start]

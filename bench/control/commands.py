@@ -183,7 +183,7 @@ class Commands:
         }
 
     def stacks(self, node: str | None = None) -> dict[str, Any]:
-        """Dump the stacks of one node or of all. Return the unusual ones as lines, and the files with the full dumps."""
+        """Dump the stacks of one node or of all. Return the unusual ones as lines, and the dump files."""
         backend = self._backend
         nodes = [self._cluster.resolve(node)] if node else []
         dumps = backend.stacks.dump(DumpReason.COMMAND, nodes)

@@ -215,7 +215,7 @@ class TakeSnapshot(_Admin, frozen=True, gc=False):
 
 
 class Perform(_Admin, frozen=True, gc=False):
-    """A request for the receiving node to perform one of the `operations` of its system config, such as a compaction."""
+    """A request that a node perform one of the `operations` of its system config, such as a compaction."""
 
     name: str
 

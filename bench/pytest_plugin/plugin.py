@@ -45,7 +45,7 @@ HELP = {
 }
 FLAGS = {
     "keep": "leave the cluster of a failed test running for inspection, until Ctrl-C",
-    "diagnose": "run the whole recovery phase after a failure, and see whether a longer wait or a restart ends an outage",
+    "diagnose": "run the whole recovery phase after a failure, to see if a longer wait or a restart ends an outage",
 }
 CASE_KEYS = (
     (b'"schedule"', b'"members"', b'"length_s"'),

@@ -155,7 +155,7 @@ class SearchRoundRunner(RoundRunner):
         return missed
 
     def _plan_rounds(self, body: Rounds) -> Iterator[PlannedRound]:
-        """Yield rounds until the start and the recovery phase have become a small share of the time, and then the last one.
+        """Yield rounds until start-up and recovery have become a small share of the time, and then the last one.
 
         A case continues if the search has too little time left for another case. After the search's deadline, only a
         case's first round begins.

@@ -1,4 +1,4 @@
-"""Shrinking of rounds and steps on real processes, where each attempt takes seconds and a failure recurs only sometimes.
+"""Shrinking of rounds and steps on real processes, where attempts are slow and failures intermittent.
 
     many rounds ──> one round ──┬──> no modifier, or plain steps ──> fewer steps
                                 └──> the load alone, a smaller load, or fewer kinds of faults

@@ -46,7 +46,7 @@ class NodePlan:
     proxy: Address
     """The address of the client link for the bench's own clients."""
     external: Address
-    """The address of the client link for all other clients, which users see (`bench.backends.live.external_clients`)."""
+    """The address that users see, for clients outside the bench (`bench.backends.live.external_clients`)."""
     peer: Address
     folder: Path
     trace: Path

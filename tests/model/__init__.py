@@ -1,4 +1,4 @@
-"""A model of a replicated system, on which the real `Cluster`, recovery phase, checks and pytest decision run in virtual time.
+"""A model of a replicated system, on which the real `Cluster`, recovery phase and checks run in virtual time.
 
 The model records what its bug has really done, so the bench's verdicts can be tested against ground truth.
 

@@ -81,7 +81,7 @@ class ClientGroup(Protocol):
 
 
 class Monitor(Protocol):
-    """A Prometheus server that scrapes the nodes of a live cluster, and evaluates the rules in `bench/backends/live/monitoring`.
+    """A Prometheus server that scrapes the nodes of a live cluster, and evaluates the bundled alerting rules.
 
     It scrapes the nodes' own ports, so it sees both sides of a partition. It stops with the cluster.
     """

@@ -66,7 +66,7 @@ def new_recovery(backend: Backend, workload: Workload, *, precedes_restart: bool
 
 
 class RecoveryAttempt:
-    """The requests of the recovery phase that `began`, to a cluster that must make progress every `timeout_s` seconds."""
+    """The requests of one recovery phase. The cluster must make progress every `timeout_s` seconds."""
 
     def __init__(self, backend: Backend, workload: Workload, began: RecoveryBegan, timeout_s: float = 0) -> None:
         self._backend = backend

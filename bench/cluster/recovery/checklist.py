@@ -486,7 +486,7 @@ def finished_recovery(evidence: Evidence) -> tuple[RecoveryBegan, RecoveryFinish
 
 
 def recovery_checks(evidence: Evidence) -> list[ChecklistRow]:
-    """Return the table as the run's last recovery phase has left it, or no rows unless that recovery phase has finished."""
+    """Return the table at the end of the last recovery phase, or no rows if that phase is unfinished."""
     recovery = finished_recovery(evidence)
     if recovery is None:
         return []

@@ -1,4 +1,6 @@
-"""The recovery phase of every run: heal, and work off the recovery checks. After a certain failure, only read the data back.
+"""The recovery phase of every run: heal all faults, and complete the recovery checks.
+
+After a certain failure, it only reads the data back.
 
 The recovery phase decides nothing. It records the outcome of a stall, and `bench.checkers.liveness` turns that into a
 result.

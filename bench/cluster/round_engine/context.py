@@ -102,7 +102,7 @@ class RoundContext:
         mode: The `Mode` of `partition`, which the seed has chosen. A round that needs one kind of cut may set it.
         loses_bytes: Whether a blackhole of `partition` also resets the connections. It may be set too.
         needs: The round's `needs`, as a set. The faults among them must hit, so discard one that may miss.
-        file_syscalls: The time, node and `FileSyscall` of each change of a file in this round, if the cluster reports them.
+        file_syscalls: The time, node and `FileSyscall` of each file change in this round, if the cluster reports them.
         crash_points: The file syscalls at which this round has been tried, for a round that aims at one.
     """
 

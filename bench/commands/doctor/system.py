@@ -105,7 +105,8 @@ def _print_replay(out: Console, replay: Replay) -> None:
         lines = ["a case of these steps reproduces it on a new cluster too:", f"{result.verdict} {result.reason}"]
     else:
         lines = [
-            f"a case of these steps did not reproduce it in {REPLAY_ATTEMPTS} attempts; the last was {replay.run.verdict}"
+            f"a case of these steps did not reproduce it in {REPLAY_ATTEMPTS} attempts;"
+            f" the last was {replay.run.verdict}"
         ]
     for line in (*lines, f"to replay: {_relative(terminal.repeat_command(stored))}", terminal.as_test_line(stored.id)):
         print_lines(out, line)

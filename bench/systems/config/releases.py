@@ -71,7 +71,7 @@ class Release:
             self._is_probed = True
 
     def find_version(self) -> str:
-        """Return the version in the system's name, or else the first that the system config's `version` gives, or ""."""
+        """Return the version in the system's name, or else the first that the `version` key gives, or ""."""
         if self._named_version:
             return self._named_version
         source = self._config.version.strip()

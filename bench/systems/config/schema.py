@@ -248,7 +248,7 @@ class SystemConfig(_Table, frozen=True, kw_only=True):
     """The command that runs one node in the foreground. It is split into arguments as a shell would, but no shell runs
     it. A list starts several programs, which form one node."""
     working_folder: Literal["", "{data}", "{folder}"] = ""
-    """The folder in which `command` runs. Without this key, it is the system config's folder. A program such as `./mydb`
+    """The folder in which `command` runs. The default is the system config's folder. A program such as `./mydb`
     is always found from the system config's folder."""
     arguments: str = ""
     """Extra arguments for the first `command` of each node that has clients. They go to its end, or replace the field

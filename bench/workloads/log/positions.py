@@ -71,7 +71,8 @@ def entries_were_appended(evidence: Evidence) -> CheckResult:
                 reason = f"{ObservedEntry(read, position, value)}, but no client had sent it"
                 return _anomaly("unsent", reason, read, check=check)
             if all(op.outcome is Outcome.FAILED and not duplicated(op) for op in sent):
-                reason = f"{ObservedEntry(read, position, value)}, but its append to {sent[0].node} failed ({sent[0].reason})"
+                entry = ObservedEntry(read, position, value)
+                reason = f"{entry}, but its append to {sent[0].node} failed ({sent[0].reason})"
                 return _anomaly("failed", reason, sent[0], read, check=check)
     reason = f"{counted(count, 'entry', 'entries')} read, each sent by a client"
     return passed(check, count, reason, "no entry was read")
