@@ -71,7 +71,10 @@ class CaseResult:
         return str(signature(self.result))
 
     def beside(self, ignored: Collection[str]) -> CaseResult:
-        """Return the result with one violation per failure signature, so that an ignored one hides no other."""
+        """Return a copy that lists the run's distinct violations, given the `ignored` failure signatures.
+
+        Normally only the first INVALID result is listed. If it is ignored, it stays, and the next one is listed too.
+        """
         if not (self.run and self.violation):
             return self
         first, *others = distinct_violations(self.run.results, ignored)

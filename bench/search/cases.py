@@ -121,7 +121,10 @@ class SearchSpace(NamedTuple):
         return self.sizes[seed % len(self.sizes)]
 
     def _can_fill_disk(self, seed: int) -> bool:
-        """Return whether the seed is the last one with the smallest size in its group of `FULL_DISK_EVERY`."""
+        """Return whether this seed's case may include a full-disk fault.
+
+        In each block of `FULL_DISK_EVERY` consecutive seeds, only the last seed that gets the smallest cluster may.
+        """
         rest = range(seed, seed - seed % FULL_DISK_EVERY + FULL_DISK_EVERY)
         return [other for other in rest if self._size_of(other) == min(self.sizes)] == [seed]
 

@@ -270,7 +270,10 @@ class Search:
         return case_file.load(self.result.case_file(self.runner.runs, kind), self.space.system)
 
     def replay(self, kind: str, is_time_up: Callable[[], bool] | None = None) -> Iterator[CaseResult]:
-        """Replay the smallest case of this kind of violation, and yield each result. Failures join the totals."""
+        """Rerun the smallest case with this kind of violation, and yield the result of each attempt.
+
+        Failed attempts are added to `totals.failed`.
+        """
         case = self.smallest_case(kind)
         for tried in self.runner.reproduce(case, is_time_up):
             result = tried.find_repeat_of(case.violation) or tried

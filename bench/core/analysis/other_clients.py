@@ -92,7 +92,10 @@ class UnrecordedWrites:
                 yield from periods.during(since_s, until_s)
 
     def have_named(self, key: str, since_s: float) -> bool:
-        """Return whether the key is shared, or a write that names it may have taken effect since then."""
+        """Return whether an unrecorded write to this key, or a range with it, may have taken effect since `since_s`.
+
+        Always true for a key that matches a pattern passed to `Cluster.share_keys`.
+        """
         return bool(self.shared_as(key)) or any(self.naming(key, since_s, math.inf))
 
     def cast_doubt_on(self, state: KeyState) -> bool:
@@ -106,7 +109,7 @@ class UnrecordedWrites:
 
 
 def unrecorded_writes(evidence: Evidence) -> UnrecordedWrites:
-    """Return the writes that the built-in checks cannot see."""
+    """Return the possible writes that built-in checks cannot model: other clients' requests and unknown calls."""
     return evidence.derive(UnrecordedWrites)
 
 

@@ -48,10 +48,10 @@ HANDOVER_S = 5.0
 def derive_steps(
     evidence: Evidence, plan: Plan, shown_s: float = math.inf, *, typing_s: float = TYPING_S
 ) -> tuple[Step, ...]:
-    """Return the steps that repeat the run's commands, or none if it had none.
+    """Convert the user's commands in an interactive run to scenario steps. Return no steps if there were no commands.
 
-    `shown_s` is the time of its violation. The pause after the last command is left out if it began later. So is
-    any pause that is shorter than `typing_s`.
+    Pauses between commands become waits, but those shorter than `typing_s` are normally dropped. `shown_s` is the time
+    of the run's violation. The final pause is dropped if the violation came before it.
     """
     signals = [_as_command(signalled, evidence) for signalled in evidence.records(Signalled)]
     records = sorted([*_with_responses(evidence), *signals], key=lambda record: record.since_s)

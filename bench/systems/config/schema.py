@@ -432,7 +432,7 @@ class SystemConfig(_Table, frozen=True, kw_only=True):
 
     @property
     def commands(self) -> list[str]:
-        """The commands of a node or, if only the roles have any, of all roles."""
+        """The command lines that start nodes: the top-level `command` if set, otherwise those of all `roles`."""
         given = [self.command] if self.command else [role.command for role in self.roles.values()]
         commands = []
         for command in given:

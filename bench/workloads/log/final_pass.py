@@ -122,7 +122,10 @@ def acknowledged_entries_survive(evidence: Evidence) -> CheckResult:
 
 
 def _loss(lost: Sequence[Operation], marker: Operation, read: Operation) -> CheckResult:
-    """Return the violation for the earliest of the `lost` appends. `read` is the one that reached the log's end."""
+    """Return a lost-write violation for the earliest of the `lost` appends.
+
+    `marker` is the append that began the final pass, and `read` is the read that reached the end of the log.
+    """
     append = min(lost, key=lambda op: op.completed_s)
     where = "" if position_of(append) is None else f" at position {append.value}"
     reason = f"{short(value_of(append))!r} was acknowledged by {append.node}{where}, but {read.node} "

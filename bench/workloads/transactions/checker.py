@@ -431,7 +431,7 @@ class _Analysis:
         return order[: order.index(append.element)] if append.element in order else order
 
     def _ordered_reads(self, t: int) -> list[MicroRead]:
-        """Return the reads of a committed transaction on the keys that have an order."""
+        """Return transaction `t`'s reads of keys whose version order is known, or none unless `t` committed."""
         if self.history[t].outcome is not Outcome.OK:
             return []
         reads = (step for step in self.history[t].steps if isinstance(step, MicroRead))
