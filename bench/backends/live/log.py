@@ -27,7 +27,8 @@ RECEIVED_SNAPSHOT = re.compile(
     r"|\b(starts to restore|restored) snapshot \[?index\b"  # A plain "restored" may be about the node's own.
 )
 NOT_RECEIVED = re.compile(
-    r"\b(no|not|cannot|unable|fail|error|ignor|reject|wait|request|response|reply|status|ack)(ed|ing)?\b"
+    r"\b(no|not|cannot|\w+n't|unable|fail|failure|error|abort|timeout|timed out|ignore?|reject|discard|chunk"
+    r"|wait|request|response|reply|status|ack)(ed|ing)?\b"
 )
 """Words that mark a failed snapshot transfer, the sending side, or an operator's snapshot request."""
 

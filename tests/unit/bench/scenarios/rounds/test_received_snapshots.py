@@ -21,6 +21,11 @@ from bench.scenarios.rounds.observations import Lag
         ("[INFO]  raft: restored from snapshot: id=2-310-1798776559000", False),
         ("received snapshot response from n2", False),
         ("failed to read the snapshot from the leader", False),
+        ("Abort install snapshot from Leader", False),
+        ("received snapshot chunk 1 of 9", False),
+        ("ignore the snapshot from the leader", False),
+        ("can't load the snapshot from the leader", False),
+        ("timeout in reading the snapshot from leader n1", False),
     ],
 )
 def test_only_the_log_line_of_a_receiver_counts(line: str, *, is_received: bool) -> None:
