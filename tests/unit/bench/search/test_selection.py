@@ -203,7 +203,7 @@ def test_a_system_without_a_disk_loses_nodes_only_for_good(tmp_path: Path) -> No
 
 def test_an_old_kernel_keeps_its_crash_points(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("bench.search.cases.unsupported_here", lambda _: frozenset({"after_file_syscalls"}))
-    assert names_in(space_of()) >= {name for name in ROUNDS if name.startswith("crash_while")}
+    assert names_in(space_of()) >= {name for name in ROUNDS if name.startswith("kill_while")}
 
 
 def result_of(space: SearchSpace, hit: Iterable[str], reached: Iterable[str], unknown: int = 0) -> SearchResult:
