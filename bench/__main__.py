@@ -26,7 +26,7 @@ def main() -> None:
         print("  use the virtual environment from README.md: .venv/bin/python -m bench", file=sys.stderr)
         sys.exit(2)
     if sys.flags.optimize:
-        # -O strips the assertions that rounds rely on, and -OO also their system configs.
+        # -O strips the assertions that rounds rely on, and -OO also their docstrings.
         print(
             "bench: cannot check anything: Python runs without assertions; unset PYTHONOPTIMIZE, and leave out -O",
             file=sys.stderr,

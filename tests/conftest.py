@@ -24,7 +24,7 @@ from tests import budget, skips
 
 MAX_WORKERS = 8
 TIMEOUT_S = 120
-"""Not in tox.ini, where it would also limit the built-in scenarios and the results on slow systems."""
+"""Not in tox.ini, where it would also limit the built-in scenarios and the findings on slow systems."""
 TESTS = Path(__file__).parent
 FIRST_NAMES = ("three_nodes", "kill_leader", "split_brain", "latency")
 FIRST_FILES = [TESTS / f"integration/test_{name}.py" for name in FIRST_NAMES]

@@ -54,8 +54,8 @@ def no_node_crashes(evidence: Evidence) -> list[CheckResult]:
         panics.sort(key=lambda panic: not BUG_LINES.search(panic.line))  # The first one names the crash.
         waivers = _waivers(panics, end, evidence)
         waived += [waiver for waiver in dict.fromkeys(waivers.values()) if waiver]
-        if member_state := [record for record, waiver in waivers.items() if not waiver]:
-            result = _crash(member_state, evidence)
+        if unwaived := [record for record, waiver in waivers.items() if not waiver]:
+            result = _crash(unwaived, evidence)
             found.setdefault(result.rule, []).append(result)
     results = [_with_repeats(*alike) for alike in found.values()]
     if not results:

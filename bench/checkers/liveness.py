@@ -301,14 +301,14 @@ def _outage_of_recovery(ended: RecoveryFinished, stall: Stall, evidence: Evidenc
 def first_unwaived(outages: Iterable[Outage], evidence: Evidence, otherwise: CheckResult) -> CheckResult:
     """Return the first outage that no waiver covers, or `otherwise`, with the waivers of the others."""
     waived = []
-    member_state = []
+    unwaived = []
     for outage in outages:
         if waiver := waive(outage, evidence):
             waived.append(waiver)
         else:
-            member_state.append(_explained(outage, evidence))
-    first = member_state[0] if member_state else otherwise
-    starts_s = [result.since_s or 0 for result in member_state]
+            unwaived.append(_explained(outage, evidence))
+    first = unwaived[0] if unwaived else otherwise
+    starts_s = [result.since_s or 0 for result in unwaived]
     later_s = sorted({round(since_s) for since_s in starts_s if since_s > (first.at_s or 0)})
     notes = first.notes
     if later_s:

@@ -88,7 +88,7 @@ def _outages(evidence: Evidence, ready: Ready, calm_since_s: float, calm_until_s
         if until_s < due_s or reaches_stalled_recovery(evidence, since_s, until_s):
             continue
         if ready.has_workload and not _has_written(evidence, since_s, (since_s + due_s) / 2):
-            continue  # An idle cluster need not make progress, and one that refuses writes has another result.
+            continue  # An idle cluster need not make progress, and one that refuses writes fails another check.
         known = [polled for polled in polls if polled.at_s <= due_s]
         found = views.disagreements(known[-1], members)
         reason = f"without a fault, the views differed for {until_s - since_s:.1f} s: {views.summary(found)}"

@@ -144,7 +144,7 @@ class System:
         self.is_under_load = False
         """Whether the test has background clients that write, however rarely."""
         self.has_misbehaved = False
-        """Whether a violation would be a true result, even if no client can have observed it."""
+        """Whether a violation would be a real bug, even if no client can have observed it."""
 
     @property
     def effects(self) -> set[str]:

@@ -1,4 +1,4 @@
-"""A test's own signals and requests to a node cause no result against the system."""
+"""A test's own signals and requests to a node are not blamed on the system."""
 
 import contextlib
 import os
