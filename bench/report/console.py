@@ -36,7 +36,7 @@ PIPE_WIDTH = 200
 """The width of tables when the output is not a terminal."""
 DEFAULT_WIDTH = 80
 """The width of the link matrix when the output is not a terminal."""
-UNWRAPPED = ("/", PROGRAM, "replay: ", "as a test: ", "ignored: ", "report: ", "summary: ")
+UNWRAPPED = ("/", PROGRAM, "replay: ", "as a test: ", "to ignore: ", "report: ", "summary: ")
 """Prefixes of lines that users copy, which are never wrapped."""
 
 

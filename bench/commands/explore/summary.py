@@ -175,7 +175,7 @@ def _describe_violation(search: Search, kind: str, rows: float) -> list[str]:
     run = search.result.failures[kind].run
     replay = _replay_command(search, kind)
     commands = [offer_test(search.result.failures[kind])] if run else []
-    commands.append(f"ignored: --ignore {shlex.quote(kind)}")
+    commands.append(f"to ignore: --ignore {shlex.quote(kind)}")
     has_report = run is not None and run.stored.report.exists()  # A run without one cannot be explained either.
     if run and has_report and rows:
         finding = _with_occurrences(search, kind, names_round=False)
