@@ -33,9 +33,8 @@ def simulated(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
 
 
 def test_the_summary_has_a_row_for_each_chosen_round_and_names_the_others(tmp_path: Path) -> None:
-    result = bench(
-        tmp_path, f"{EXPLORE} --seeds 1 --rounds rounds.py,h*less,longer_log --faults -cut,-kill,-delay,-snapshot -v"
-    )
+    faults = "-cut,-kill,-delay,-snapshot,-strand"  # The simulator cannot strand connections for a modifier.
+    result = bench(tmp_path, f"{EXPLORE} --seeds 1 --rounds rounds.py,h*less,longer_log --faults {faults} -v")
     summary = json.loads(result.stdout)["summary"]
     rows = {row["round"]: (row["reached"] > 0, row["sources"]) for row in summary["rounds"]}
     assert result.exit_code == 0, result.output
