@@ -26,7 +26,10 @@ from faults.errors import UserError, require_known
 
 
 def replay_case(item: pytest.Item, system: str | Path) -> None:
-    """Run the item's case file. `system` replaces another version, or a system that is not shipped."""
+    """Run a NAME.case.json file as a test.
+
+    The configured `system` overrides the file's if both are versions of one system, or the file's is not built in.
+    """
     options = item.config.stash[OPTIONS]
     with runs.as_test_outcome():
         case = _load_case(item.path, runs.parse_system(item.config, system))
@@ -66,7 +69,7 @@ def _load_case(file: Path, configured: SystemSpec) -> Case:
 
 
 class RoundsFixture:
-    """The value of the fixture `run_rounds`. `marker` has the arguments of the test's marker."""
+    """The callable that the `run_rounds` fixture returns. `marker` has the arguments of the `cluster` marker."""
 
     def __init__(self, item: pytest.Item, marker: Mapping[str, Any]) -> None:
         self._item = item
@@ -144,7 +147,7 @@ def _body(
 
 
 def _keeps(config: pytest.Config, backend: str) -> bool:
-    """Return whether a cluster stays up at its failure. That includes --pdb: a case has no test code to debug."""
+    """Return whether to leave a failed live cluster running for inspection, as with --cluster-keep or --pdb."""
     return backend == "live" and (config.stash[OPTIONS].keep or config.getoption("usepdb"))
 
 
@@ -185,7 +188,10 @@ def _ends_test(run: Run) -> bool:
 
 
 def _conclude(item: pytest.Item, executed: Sequence[Run], preferred: Iterable[Run] = ()) -> None:
-    """Report a preferred run, or else the worst. Raises pytest's failure or UnsupportedError."""
+    """Set the test's outcome from the first `preferred` run, or else from the worst of the `executed` runs.
+
+    Raises pytest's failure, or UnsupportedError for a skip.
+    """
     decisive = next(iter(preferred), worst_run(executed))
     reporting.attach_waivers(item, count_waivers(result for run in executed for result in run.results))
     try:

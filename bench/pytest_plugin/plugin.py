@@ -183,7 +183,7 @@ def _start(
 def _marked(
     request: pytest.FixtureRequest, system: str | Path, seed: int, /, *nodes: int, **overrides: Any
 ) -> dict[str, Any]:
-    """Return the arguments for a cluster: those of the markers and the factory, or else of the options."""
+    """Return a cluster's arguments. `nodes` and `overrides` beat the markers, which beat the plugin's options."""
     from bench.pytest_plugin.runs import as_test_outcome, marker_arguments
 
     defaults = {"system": system, "seed": seed, "workload": _load(request.config).workload}
@@ -195,7 +195,7 @@ def _marked(
 
 
 def pytest_sessionfinish(session: pytest.Session) -> None:
-    """Fail a session in which no test ran, because this host lacks what they need."""
+    """Fail the session if every test was skipped and the cause is a capability that this machine lacks."""
     reporter = session.config.pluginmanager.get_plugin("terminalreporter")
     if reporter is None or session.exitstatus or reporter.stats.get("passed"):
         return
@@ -249,9 +249,9 @@ def pytest_runtest_teardown(item: pytest.Item) -> Generator[None, None, None]:
 
 
 def pytest_runtest_makereport(item: pytest.Item, call: pytest.CallInfo[None]) -> None:
-    """Check the test's clusters, and make a violation the result of its call.
+    """Check the test's clusters, and report a violation as a failure of the test's call phase.
 
-    At teardown it would show as "1 passed, 1 error". Before this hook, the result of a unittest method is not known.
+    A failure at teardown would show as "1 passed, 1 error". Earlier hooks lack the result of a unittest method.
     """
     if IS_RUNNING in item.stash:  # The report is a subtest's.
         return
@@ -290,7 +290,7 @@ def pytest_terminal_summary(terminalreporter: Any) -> None:
 
 
 def _print_waivers(terminalreporter: Any, reports: list[pytest.TestReport]) -> None:
-    """List each symptom that did not fail its test. The reports of a call and its teardown repeat the properties."""
+    """Print the symptoms that were waived instead of failing a test, once for each test."""
     lines = {
         f"{report.nodeid}: {value}"
         for report in reports

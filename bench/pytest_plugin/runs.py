@@ -61,7 +61,7 @@ def as_test_outcome() -> Iterator[None]:
 
 
 def marker_arguments(node: pytest.Item | pytest.Module, /, *nodes: int, **overrides: Any) -> dict[str, Any]:
-    """Return the arguments of the module's marker, updated by the test's, and then by those of this call."""
+    """Merge the arguments of the `cluster` markers. The closest marker wins, and `nodes` and `overrides` beat all."""
     arguments: dict[str, Any] = {}
     markers = [(marker.args, marker.kwargs) for marker in node.iter_markers("cluster")]
     for positional, named in (*reversed(markers), (nodes, overrides)):
@@ -90,7 +90,7 @@ def spec_of_marker(
     precondition: Precondition | None = None,
     **unknown: object,
 ) -> RunSpec:
-    """Return the run that a marker's arguments and the options specify, and install its system. Raises UserError."""
+    """Build a `RunSpec` from the `cluster` marker and pytest's options, and install the system. Raises UserError."""
     if unknown:
         raise UserError(f"the cluster marker has no argument {', '.join(unknown)}; see: pytest --markers")
     options = owner.config.stash[OPTIONS]
@@ -122,7 +122,10 @@ def spec_of_marker(
 
 
 class ClusterRun:
-    """The run of one test, or of a module that shares a cluster. The arguments are the marker's. Raises UserError."""
+    """The cluster and checks of one test, or of a module that shares a cluster.
+
+    The keyword arguments are those of the `cluster` marker. Raises UserError.
+    """
 
     def __init__(self, owner: pytest.Item | pytest.Module, *, skip_inconclusive: bool = False, **marker: Any) -> None:
         self._spec = spec_of_marker(owner, **marker)
@@ -193,7 +196,7 @@ class ClusterRun:
             instance.shared_cluster = self.cluster
 
     def _marker_of(self, item: pytest.Item) -> dict[str, Any]:
-        """Return the marker's arguments for this test. Raises UserError if a shared cluster cannot follow them."""
+        """Return the test's `cluster` marker arguments. Raises UserError if they conflict with the shared cluster."""
         if not self._is_shared:
             return self._marker
         wanted = marker_arguments(item)
@@ -208,7 +211,7 @@ class ClusterRun:
 
     @existing_folder()
     def after_test(self, item: pytest.Item, error: BaseException | None) -> None:
-        """Check the cluster. Raises pytest's skip or failure if that changes the test's result."""
+        """Check the cluster after a test that raised `error`, if any. Fail or skip the test if the checks say so."""
         with as_test_outcome():
             try:
                 if not self.has_ended:
@@ -248,7 +251,7 @@ class ClusterRun:
             raise UnsupportedError(f"inconclusive: {run.missed}")
 
     def _check_for_reuse(self, outcome: CheckResult, error: BaseException | None) -> list[CheckResult] | None:
-        """Return the test's results if the next test can use its cluster: only the test's own code may have failed."""
+        """Heal and check a shared cluster. Return the test's results, or None if the cluster cannot be reused."""
         has_unraised_error = outcome.verdict.is_failure and error is None
         if not self._is_shared or has_unraised_error or not self._session.recover():
             return None
@@ -262,7 +265,7 @@ class ClusterRun:
         return results
 
     def _unreported(self, run: Run) -> list[CheckResult]:
-        """Return the results that no earlier test has reported. The final checks may have reworded those."""
+        """Return the run's check results, except those already reported for an earlier test on this cluster."""
 
         def identity(result: CheckResult) -> object:
             return result.check, result.at_s, result.verdict.is_failure
@@ -271,7 +274,7 @@ class ClusterRun:
         return [result for result in run.results if identity(result) not in reported]
 
     def _keep_for_prompt(self) -> CheckResult | None:
-        """If the run has failed, leave its cluster as it is until the teardown, and return the failure."""
+        """If the run has failed, keep its cluster running for --pdb until the teardown, and return the failure."""
         from bench.control.keep import kept  # Slow to import.
         from bench.control.serving import StopRequests
 
@@ -329,13 +332,16 @@ def exit_if_terminated(keep_cluster: "KeepCluster | None", run: Run) -> None:
 
 @existing_folder()
 def parse_system(config: pytest.Config, system: str | Path) -> SystemSpec:
-    """Return the system of a marker or a fixture, whose paths are relative to pytest's root folder."""
+    """Parse a system's name or config path, resolving relative paths against pytest's rootdir."""
     with contextlib.chdir(config.rootpath):
         return SystemSpec.parse(str(system)).absolute()
 
 
 def chosen_system(config: pytest.Config, system: str | Path) -> SystemSpec:
-    """Return a marker's system, or else another version or option of it from the command line, such as a fixed one."""
+    """Return the system from --cluster-system if given, or else the test's `system`.
+
+    The two may differ only in version and options. Otherwise raises UnsupportedError.
+    """
     spec = parse_system(config, system)
     require_chosen_system(config, spec)
     return config.stash[OPTIONS].system if config.getoption("cluster_system") else spec
@@ -347,7 +353,7 @@ def chosen_seeded_bug(config: pytest.Config, seeded_bug: str | None) -> str | No
 
 
 def require_chosen_system(config: pytest.Config, system: SystemSpec) -> None:
-    """Raise UnsupportedError if --cluster-system names another system, because a pass would then mislead."""
+    """Raise UnsupportedError, which skips the test, if --cluster-system names a system other than `system`."""
     chosen = config.getoption("cluster_system")
     if chosen and system.source != config.stash[OPTIONS].system.source:
         raise UnsupportedError(
@@ -383,7 +389,7 @@ def _print_step(step: InstallStep) -> None:
 
 
 def report(item: pytest.Item, folder: Path, results: Sequence[CheckResult], *, may_fail: bool) -> None:
-    """Attach the worst result to the test. With `may_fail`, it also decides the test's result."""
+    """Attach the worst result to the test's report. With `may_fail`, also fail the test or warn accordingly."""
     decisive = by_precedence(results)[0]
     fails = may_fail and decisive.verdict.is_failure
     if not may_fail and (decisive.check, decisive.rule) == (OUTCOME, CRASHED):

@@ -10,7 +10,7 @@ from bench.core.user_code.timeouts import time_limit
 
 
 class TimeLimits:
-    """A plugin that limits a test's setup and its call, each from the moment at which the test has a cluster.
+    """A plugin that times out a test's setup and call phases. Each timer starts once the test has a cluster.
 
     `limits_of` returns the limit of each of a test's running clusters, in seconds.
     """

@@ -19,7 +19,7 @@ from faults.errors import UserError, require_known
 
 
 def load(file: Path, system: SystemSpec | None = None) -> Case:
-    """Return the case, to run on the user's `system` or else on the shipped one that it names.
+    """Load a case to run on `system`, or by default on the built-in system that the file names.
 
     Raises OSError, and UserError if the case is invalid or would run a path or a command of its own.
     """
@@ -53,7 +53,7 @@ def _trusted(case: Case, file: Path, system: SystemSpec | None) -> Case:
 
 
 def read(file: Path) -> Case:
-    """Return the case as written, for inspection: its system is not trusted. Raises UserError and OSError."""
+    """Parse a case file for inspection only; `load` checks that it is safe to run. Raises UserError and OSError."""
     try:
         case = Case.from_json(file.read_bytes())
         require_known("workload", case.workload, [*WORKLOADS, OWN])
@@ -91,19 +91,19 @@ def find(source: str, system: SystemSpec | None, runs: Path) -> tuple[Case, str,
 
 
 def live_run_of(source: str, runs: Path) -> store.StoredRun | None:
-    """Return the finished live run that `source` names, or whose folder has that file. Raises UserError."""
+    """Return the finished live run for `source`, a run ID or a file in a run's folder, or None. Raises UserError."""
     folder = Path(source).parent if Path(source).is_file() else store.find(runs, source).folder
     run = store.read(folder) if (folder / store.VERDICT).exists() else None
     return run if run and run.manifest.backend == "live" else None
 
 
 def default_backend(case: Case, *, keep: bool) -> str:
-    """Return "simulated", which is faster, unless the case or keeping its cluster needs real processes."""
+    """Return "live" if the case or --keep needs real processes, and otherwise the faster "simulated"."""
     needs_processes = keep or case.violation or isinstance(case.body, Steps)
     return "live" if needs_processes or SystemSpec.parse(case.system).why_not_simulated else "simulated"
 
 
 def _needs_invariants(case: Case) -> bool:
-    """Return whether this is the case of a seeded bug, and would pass the bench's own checks."""
+    """Return whether the case reproduces a seeded bug that only the fuzzer's invariants can detect."""
     bug = BUGS.get(case.seeded_bug or "")
     return bug is not None and bug.needs_invariants and case == read(bug.case_file)

@@ -35,7 +35,7 @@ class CheckRow(NamedTuple):
 
 
 def table(of_workload: Iterable[Check], of_test: Iterable[Check]) -> list[CheckRow]:
-    """Return the rows in the order of their results, with the checks of a workload and a test in their places."""
+    """Return the built-in checks together with the workload's and the test's checks, in reporting order."""
     return [
         CheckRow(crashes.no_node_crashes),
         CheckRow(elections.one_leader_at_a_time, visibility=Visibility.TRACES),

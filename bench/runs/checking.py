@@ -58,7 +58,7 @@ RunCheck = Callable[[AnyCheck, Evidence], list[CheckResult]]
 
 
 def checks_of_run(own: Iterable[Check], visibility: Visibility, workload: Workload | None) -> tuple[AnyCheck, ...]:
-    """Return the checks of every run and of the workload, plus a test's `own`, in the order of their results.
+    """Return the checks to run, in reporting order: the standard ones, the workload's, and the test's `own`.
 
     Every fault must take effect, unless `own` has the weaker `some_fault_hit`. Black-box runs omit trace checks.
     """
@@ -83,13 +83,16 @@ def _visibility_of(check: AnyCheck) -> Visibility | None:
 
 
 def workload_of(own: Collection[Check], system: Provider) -> Workload | None:
-    """Return the system's first workload, or None if it has none and only the test's `own` checks apply."""
+    """Return the system's default workload, or None if it supports none and `own` has a user-defined check."""
     has_user_check = any(name_of(check).startswith(USER_PREFIX) for check in own)
     return None if has_user_check and not supported_workloads(system) else default_workload(system)
 
 
 def check_all(checks: Iterable[AnyCheck], evidence: Evidence, run: RunCheck | None = None) -> tuple[CheckResult, ...]:
-    """Return the results of the checks with their notes, and what was skipped. `run` replaces `run_check`."""
+    """Run the checks on the evidence, and return annotated results, including SKIPPED ones for untested items.
+
+    `run` executes a single check. The default is `run_check`.
+    """
     if run is None:
         with time_limits(LIMIT_S) as limit:
             return check_all(checks, evidence, partial(run_check, limit=limit))
@@ -110,9 +113,9 @@ def check_all(checks: Iterable[AnyCheck], evidence: Evidence, run: RunCheck | No
 
 
 def check_last_test(checks: Iterable[AnyCheck], evidence: Evidence, since_s: float) -> tuple[CheckResult, ...]:
-    """Return `check_all` for a test that began at `since_s`, on a cluster that earlier tests have used.
+    """Run the checks after a test that began at `since_s` on a cluster shared with earlier tests.
 
-    Only its own faults and requests decide whether it has done enough. All other checks need the whole run.
+    The checks that faults took effect and enough requests succeeded see only this test. The others see the whole run.
     """
     faults = FaultArmed | FaultBegan | FaultEnded
     earlier = {record.number for record in evidence.timeline if isinstance(record, faults) and record.at_s < since_s}
@@ -144,9 +147,9 @@ def violations_among(results: Iterable[CheckResult]) -> list[CheckResult]:
 
 
 def _is_suspicious_since(checks: Iterable[AnyCheck], evidence: Evidence, since_s: float) -> bool:
-    """Return whether a check fails on the part of the history that is new since then. Only `check_all` proves it.
+    """Return whether a check fails on the recent history. This is a cheap filter, which `check_all` must confirm.
 
-    The checks of data get all operations on the objects in use, and the others get the most recent operations.
+    Workload checks get all operations on the objects used since `since_s`. The others get only recent operations.
     """
     deadline_s = recovery_deadline_s(evidence.settings)
     recent = replace(evidence, history=tuple(op for op in evidence.history if op.completed_s >= since_s - deadline_s))
@@ -156,7 +159,7 @@ def _is_suspicious_since(checks: Iterable[AnyCheck], evidence: Evidence, since_s
 
 
 def _on_objects_in_use(history: Sequence[Operation], since_s: float) -> tuple[Operation, ...]:
-    """Return the operations on the objects that were used since then, or that share a write with one of those."""
+    """Return all operations on the objects used since `since_s`, and on objects written together with them."""
     objects = {name for op in history if op.completed_s >= since_s for name in op.request.objects}
     writes = (op.request.objects for op in history if op.request.access is Access.WRITE)
     batches = [names for names in writes if len(names) > 1]
@@ -175,7 +178,7 @@ def _results_of(checks: Iterable[AnyCheck], evidence: Evidence, run: RunCheck) -
 
 
 def _despite_other_clients(violation: CheckResult, check: AnyCheck, evidence: Evidence, run: RunCheck) -> CheckResult:
-    """If the check reads the history, allow for the writes of clients that the history lacks."""
+    """Reassess a violation, in case unrecorded writes by other clients explain it. Return the revised result."""
     workload = next((workload for workload in WORKLOADS.values() if check in workload.all_checks), None)
     if workload is not None:
         check_again = partial(workload.despite_other_clients, lambda part: run(check, part)[0], evidence)
@@ -286,7 +289,7 @@ def recheck(run: StoredRun, own: Collection[Check] = ()) -> Recheck:
 def check_run(
     kind: RunKind, checks: Iterable[AnyCheck], evidence: Evidence, *, is_running: bool = False
 ) -> tuple[CheckResult, ...]:
-    """Return `check_all` for a run of this kind, allowing for an interactive run to have no recovery phase."""
+    """Run the checks on a run's evidence. An interactive run skips those that need a recovery phase to decide."""
     run_one = partial(_run_without_recovery, is_running=is_running) if kind is RunKind.UP else None
     return check_all(checks, evidence, run_one)
 

@@ -17,7 +17,7 @@ MAX_CONFIGURATIONS = 2_000_000
 
 
 def check_calls(calls: list[Call], model: Model, seconds: float) -> tuple[Verdict, str, Iterable[str]]:
-    """Return the verdict, its reason with any advice on the model, and a line for each call that is involved."""
+    """Check within `seconds` that the calls are linearizable. Return the verdict, reason and lines of evidence."""
     result = _linearize(calls, model, seconds)
     if result.verdict is Verdict.ERROR and not all(map(model.supports, calls)):
         suitable = " or ".join(name for name, other in MODELS.items() if all(map(other.supports, calls)))

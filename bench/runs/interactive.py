@@ -15,7 +15,7 @@ from faults.errors import UserError
 
 
 def store_case(run: StoredRun) -> None:
-    """Store the case of a run that has ended and was checked, if it has any steps."""
+    """Save the commands of a finished, checked interactive run as a replayable case file, if there were any."""
     results = run.results()
     case = _derive_case(run, results) if results else None
     if case:

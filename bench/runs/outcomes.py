@@ -53,7 +53,7 @@ class Phase(StrEnum):
 
 
 def classify(error: BaseException, phase: Phase, cluster: Cluster, manifest: Manifest) -> CheckResult:
-    """Return the outcome of a run in whose `phase` this error was raised. It is never VALID.
+    """Convert an exception raised during `phase` of a run to a check result, which is never VALID.
 
     A violated invariant is INVALID. A failed assertion of the user is FAILED, and so is a timeout or a crash
     during a wait of the user's test. A capability that the test lacks is SKIPPED. Everything else is ERROR.
@@ -114,7 +114,7 @@ def _failed_wait(cluster: Cluster, error: WaitTimeoutError | NodeCrashedError, m
 
 
 def _error(cluster: Cluster, error: BaseException) -> CheckResult:
-    """Return the message of an error that the bench has raised on purpose, and the traceback of any other."""
+    """Return an ERROR result: with the message for the bench's own exception types, and a traceback for others."""
     if type(error).__module__.startswith(("bench.", "faults.")):
         return CheckResult(OUTCOME, Verdict.ERROR, headline(error), at_s=cluster.now_s, details=error_details(error))
     location = line_of(error)

@@ -113,7 +113,7 @@ def _has_cause(result: CheckResult, wanted: FailureSignature) -> bool:
 
 
 def with_rate(case: Case, runs: Sequence[Run]) -> Case:
-    """Return the case with its reproduction rate in these replays, and only as many repetitions as they needed."""
+    """Return the case with its reproduction rate in `runs`, and the repeat count that their failures needed."""
     wanted = case.violation
     assert wanted is not None
     failed = [(run, check_result) for run in runs if (check_result := find_in(run, wanted))]
@@ -129,7 +129,7 @@ def with_rate(case: Case, runs: Sequence[Run]) -> Case:
 
 
 def _common(preconditions: Sequence[Precondition]) -> Precondition:
-    """Return the most frequent precondition, without the faults that another failure has not needed."""
+    """Return the most frequent precondition, keeping only the faults that all `preconditions` share."""
     usual = statistics.mode(preconditions)
     faults = tuple(kind for kind in usual.faults if all(kind in other.faults for other in preconditions))
     during = tuple(kind for kind in usual.during if all(kind in other.during for other in preconditions))
@@ -142,7 +142,7 @@ def without_rate(case: Case) -> Case:
 
 
 def with_repeat(case: Case, times: int) -> Case:
-    """Return a case that is repeated this often. With fewer repetitions than before, its rate is no longer known."""
+    """Return the case repeated `times` times. Lowering the repeat count clears the stored reproduction rate."""
     if isinstance(case.body, Rounds) and times < case.body.repeat:
         case = without_rate(case)
     return case.repeated(times)
@@ -153,21 +153,25 @@ def _executions(coverage: Coverage, round_name: str) -> list[RoundResult]:
 
 
 def _needs_state(failed: Sequence[RoundResult], *, default: bool) -> bool:
-    """Return whether a violation may depend on its round's precondition. Rounds stopped early do not count."""
+    """Return False if the `failed` runs' rounds all completed without meeting their precondition, else True.
+
+    False shows that the violation does not need the precondition. Rounds that stopped at the violation are ignored, and
+    `default` is returned if no round remains.
+    """
     executions = [result for result in failed if result.ended.missed != STOPPED_AT_VIOLATION]
     return any(result.ended.missed or not result.unmet_precondition for result in executions) if executions else default
 
 
 def _passes_until(result: CheckResult, run: Run, body: Rounds) -> int:
-    """Return how often the run had begun its list of rounds when the violation was detected."""
+    """Return the repetition of the round list, counted from 1, in which the violation `result` was detected."""
     begun = sum(result.at_s is None or ended.since_s <= result.at_s for ended in run.coverage.rounds)
     return max(1, math.ceil(begun / len(body.rounds)))
 
 
 def why_inconclusive(run: Run, round_name: str, *, needs_precondition: bool = True) -> str:
-    """Return why a run that passes would prove nothing, or "". The round, if there is one, must meet its precondition.
+    """Return why the run is no evidence that a bug is fixed, or "" if it is.
 
-    Without `needs_precondition`, it need only complete.
+    The round `round_name`, if given, must have met its precondition, or only completed without `needs_precondition`.
     """
     executions = _executions(run.coverage, round_name)
     reasons = [result.unmet_precondition if needs_precondition else result.ended.missed for result in executions]
@@ -207,7 +211,7 @@ class Reproduction:
         return run
 
     def settle(self, run_once: Callable[[Case], Run], *, at_least: int = 1) -> Iterator[Run]:
-        """Add and yield the runs of `run_once`, until the outcome is decided or too many are inconclusive."""
+        """Replay the case with `run_once`, yielding each run, until it is reproduced, fixed or inconclusive."""
         if self.failed:
             return
         yield from retry(
@@ -219,7 +223,7 @@ class Reproduction:
         yield from self.confirm(run_once)
 
     def confirm(self, run_once: Callable[[Case], Run]) -> Iterator[Run]:
-        """If the attempts so far have passed, add and yield those of the original, unshrunk case."""
+        """If the shrunk case has passed enough attempts, replay the original case too, and yield those runs."""
         if self._found and self._has_passed:
             yield from self._found.settle(run_once)
 
@@ -235,7 +239,7 @@ class Reproduction:
 
     @property
     def others(self) -> Counter[str]:
-        """The number of runs with each other violation, and with each check that has reported an ERROR."""
+        """Run counts of the failures other than the stored violation, by failure signature or "ERROR <check>"."""
         names = Counter[str]()
         for run in self.runs:
             if run not in self.failed:
@@ -247,7 +251,7 @@ class Reproduction:
         return names
 
     def _why_no_test(self, run: Run) -> str:
-        """Return why a run cannot have reproduced the violation, or "".
+        """Return why the run had no chance to reproduce the violation, or "" if it counts as an attempt.
 
         A run ends at its first INVALID, a crash removes a node, and an outage can mask another one. Any
         violation ends the repetition of rounds.
@@ -286,7 +290,7 @@ class Reproduction:
         return 0 if is_clean else SKIP
 
     def summary(self) -> str:
-        """Return the counts of this case's own attempts, and the reason if they are inconclusive."""
+        """Return a phrase such as "occurred in 2 of 5 attempts", with the reason if attempts were inconclusive."""
         attempts = counted(len(self._runs), "attempt")
         if reproduced := sum(run in self.failed for run in self._runs):
             return f"occurred in {reproduced} of {attempts}"

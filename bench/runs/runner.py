@@ -119,10 +119,11 @@ def run_case(
     until: Callable[[Run], object] | None = None,
     **options: Any,
 ) -> Run:
-    """Run the case in the "live" or the "simulated" backend. `options` are those of `prepare_case`.
+    """Run the case in the "live" or the "simulated" backend. `options` are passed to `prepare_case`.
 
-    In a `search`, the run stores only the rounds that it has run, and `announce` gets only what is new to it.
-    `until` gets a run with the certain violations so far. If it returns something true, the run stops there.
+    `announce` is called once a violation is certain; in a `search`, only for violations new to that search. `until` is
+    called with a `Run` of the certain violations so far, and stops the run by returning a true value. In a `search`,
+    the stored case lists only the rounds that ran. For `on_failure`, see `open_run`.
     """
     spec, test = prepare_case(case, backend=backend, search=search, **options)
     spec = replace(spec, announce=announce)
@@ -183,7 +184,7 @@ class Run:
         return by_precedence(self.results)[0]
 
     def as_run(self, case: Case) -> Case:
-        """Return the case with the rounds of this run, and the crash points that they chose."""
+        """Return a copy of the case that lists the rounds and crash points which this run actually executed."""
         executed = tuple(ended.round for ended in self.coverage.rounds)
         return case.with_body(rounds=executed, repeat=1) if executed else case
 
@@ -252,7 +253,10 @@ class Session:
 
     @contextmanager
     def _phase(self, phase: Phase) -> Iterator[None]:
-        """Run the block within a time limit, and turn its error into an outcome."""
+        """Run the block within the phase's time limit, and record an exception as a check result.
+
+        Ctrl-C and a full disk are raised instead.
+        """
         limit_s = (
             self._spec.limit_s if phase is Phase.TEST else LIMITS_S[phase] * self._cluster.plan.settings.wait_factor
         )
@@ -307,7 +311,7 @@ class Session:
         return self._cluster
 
     def live_cluster(self) -> LiveCluster:
-        """Return the `started_cluster` of a live run."""
+        """Return the cluster of a run on real processes. Raises the error that prevented its start, if any."""
         cluster = self.started_cluster()
         assert isinstance(cluster, LiveCluster)
         return cluster
@@ -347,7 +351,7 @@ class Session:
             self._spec.announce(self.folder, replace(evidence, timeline=(*evidence.timeline, *dumps)), found)
 
     def _stacks_at(self, found: CheckResult) -> list[StacksDumped]:
-        """Return the stacks during an outage. Dump them, unless the backend's own watch has seen that outage first."""
+        """Return the nodes' stack dumps since the outage `found` began, dumping now if needed. [] if no outage."""
         backend = self._backend
         if found.verdict is not Verdict.OUTAGE:
             return []
@@ -372,7 +376,7 @@ class Session:
             self._confirm_success()
 
     def end_test(self, error: BaseException | None = None) -> CheckResult:
-        """Return the outcome of a test that the caller has run itself, and that has raised `error`, if any."""
+        """Record and return the outcome of a test that ran outside `execute`. `error` is its exception, if any."""
         self._is_recovery_due = True
         if error is not None:
             return self._add_error(error, Phase.TEST)
@@ -381,7 +385,7 @@ class Session:
         return self._outcomes[-1]
 
     def _confirm_success(self) -> None:
-        """Add the outcome VALID, or raise an error that the test has caught or has not noticed."""
+        """Record the test as VALID, or raise a violation or background error that the test swallowed or missed."""
         if self._backend.violation:
             raise self._backend.violation
         self._backend.check_clients()
@@ -399,7 +403,7 @@ class Session:
     # The end
 
     def recover(self) -> bool:
-        """Run the recovery phase if it is due and possible, unless it is done. Return whether it has finished."""
+        """Heal the faults and run the recovery phase after a test, if possible. Return whether the phase finished."""
         if not (self._is_recovery_due and self._spec.recovery and self._can_run_recovery()):
             return False
         backend = self._backend
@@ -434,7 +438,7 @@ class Session:
         return backend.lifecycle.has_been_ready and bool(backend.membership())
 
     def mark_end(self) -> None:
-        """Record the time at which the run ends, and the hits of the faults that are still active."""
+        """Record the run's end time, and how often each fault that is still active has taken effect."""
         self._backend.fail_fast.stop()
         self._is_recovery_due = False
         if not self._start_error:
@@ -446,7 +450,7 @@ class Session:
         return self._recording.evidence() if self._recording and is_live else self._backend.evidence()
 
     def failure_so_far(self) -> CheckResult | None:
-        """Return the first violation of a started cluster, or else its first outcome that is a failure, if any."""
+        """Run the checks now. Return the first violation, or else the first test failure or error, or None."""
         if self._start_error:
             return None
         violation = first_violation(checking.check_all(self._spec.checks, self.evidence_so_far()))
@@ -503,9 +507,9 @@ class Session:
         return CheckResults(online=(*self._spec.skipped, *outcomes), offline=checked)
 
     def _final_outcomes(self, evidence: Evidence) -> list[CheckResult]:
-        """Return the failures.
+        """Return the failed outcomes of the run's tests and phases, or a single overall outcome if none failed.
 
-        Without any, return one outcome, which is VALID only after a test and its recovery phase.
+        That outcome is VALID only if a test and any required recovery phase have finished.
         """
         if failures := self._failures():
             return failures
@@ -522,12 +526,12 @@ def _is_ignored(timeline: Iterable[Record]) -> bool:
 
 
 def _is_disk_full(error: BaseException) -> bool:
-    """Return whether a write of the bench has found no space. A test's own write may have gone to another disk."""
+    """Return whether this is a disk-full error raised by the bench itself, and not by the user's test."""
     return isinstance(error, OSError) and error.errno in DISK_FULL_ERRNOS and not is_raised_by_user(error)
 
 
 def _collect(cluster: SimulatedCluster, recording: Recording) -> str:
-    """Store the traces and the log, which live nodes write by themselves. Return the digest of the run."""
+    """Write a simulated cluster's traces and log to the run's folder, and return the digest of its events."""
     evidence = cluster.backend.evidence()
     for node, trace in evidence.traces.items():
         recording.trace(node, trace)

@@ -24,7 +24,10 @@ QUIET = ("-qq", "--no-summary", "--capture=no")
 def replay_scenario(
     file: Path, system: SystemSpec, runs: Path, attempts: int, *, timeout_scale: float | None, keep: bool
 ) -> Iterator[Run]:
-    """Yield the run of each attempt. With `keep`, the first one that fails is the last."""
+    """Run the pytest `file` up to `attempts` times, and yield each run.
+
+    With `keep`, the first failure leaves its cluster running for inspection, and ends the attempts.
+    """
     run_once = partial(_run_test, file, system, runs.absolute(), timeout_scale=timeout_scale, keep=keep)
     return retry(run_once, attempts, until=lambda run: keep and run.verdict.exit_status)
 

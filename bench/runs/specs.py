@@ -169,7 +169,7 @@ def spec_of(
 def _new_spec(
     manifest: Manifest, definition: SystemDefinition, own_checks: Sequence[Check], workload: Workload | None
 ) -> RunSpec:
-    """Select the checks that the system allows, and add them and the system's claims to the manifest."""
+    """Return a `RunSpec` with the checks that the system supports, recording its guarantees in the manifest."""
     check_unsupported(definition)
     visibility = manifest.visibility
     if definition.why_unsupported("traces") is not None:

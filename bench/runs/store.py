@@ -171,7 +171,7 @@ class Recording:
             self._ended_s = time.monotonic()
 
     def end_writes(self) -> None:
-        """Refuse records from leftover threads. Remove trace and log lines written after `stop_recording`."""
+        """Make further appends raise RunOverError, and cut trace and log lines written after `stop_recording`."""
         with self._lock:
             self._over = True
         while self._final_sizes:
@@ -322,7 +322,7 @@ class StoredRun:
         return self.read_evidence().until(now_s)
 
     def read_evidence(self) -> Evidence:
-        """Return the whole content of the files, which are read one after another."""
+        """Parse the run's history, timeline and traces in full. For a running cluster, use `evidence` instead."""
         manifest = self.manifest
         plan = manifest.plan
         traces = {}
@@ -388,7 +388,7 @@ def _timeline(lines: list[bytes]) -> tuple[Record, ...]:
 
 
 def _trace(lines: list[bytes]) -> tuple[TraceRecord, ...]:
-    """Decode a trace. Skip bad lines only where a crash leaves them: last, or before a `start`."""
+    """Decode a node's trace. Skip torn lines only where a kill leaves them: at the end, or before a restart."""
     decode = msgspec.json.Decoder(dict[str, Any]).decode
     records: list[TraceRecord] = []
     torn: UserError | None = None

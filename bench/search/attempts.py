@@ -20,9 +20,9 @@ class CaseAttempt:
 
     @property
     def outstanding(self) -> list[CaseEvent]:
-        """The events whose proven violation is missing from the final result.
+        """The events with a proven violation that the attempt's result lacks. Empty if the attempt passed.
 
-        The final checks can rename a violation, so any that is at least as severe replaces it.
+        The final checks can rename a violation, so a final violation that is at least as severe counts as the same.
         """
         if self._has_passed:
             return []

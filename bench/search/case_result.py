@@ -40,7 +40,7 @@ class CaseResult:
 
     @classmethod
     def of_event(cls, case: Case, event: CaseEvent, ignored: tuple[str, ...]) -> CaseResult:
-        """Return the violation that the running case has reported, with the rounds that it had run by then."""
+        """Build a result from a violation `event` of an unfinished case. Its case has only the rounds run so far."""
         assert event.violation is not None
         if event.rounds:
             case = case.with_body(rounds=tuple(ended.round for ended in event.rounds))
@@ -57,7 +57,7 @@ class CaseResult:
 
     @property
     def error(self) -> CheckResult | None:
-        """The first ERROR, even beside a violation, which the search may have ignored."""
+        """The run's first check result with the verdict ERROR, or None. A violation in the run does not hide it."""
         results = (self.result, *(self.run.results if self.run else ()))
         return next((result for result in results if result.verdict is Verdict.ERROR), None)
 
@@ -81,7 +81,7 @@ class CaseResult:
         return replace(self, result=first, other_violations=tuple(others), ignored=tuple(ignored))
 
     def by_kind(self) -> list[CaseResult]:
-        """Return this result once for each kind of violation in it, so that a frequent crash hides no other."""
+        """Split this result into one copy per failure signature. Return an empty list if there is no violation."""
         return [self._only(violation) for violation in (self.violation, *self.other_violations) if violation]
 
     def _only(self, violation: CheckResult) -> CaseResult:

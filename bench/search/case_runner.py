@@ -79,7 +79,7 @@ class CaseRunner:
             self.explain(text)
 
     def run(self, case: Case) -> CaseResult:
-        """Run the case in this process. A failure may not recur, so only a run that passes is removed."""
+        """Run the case in this process. A passed or skipped run is deleted, unless `keep_all`."""
         with interrupting():
             if _terminated.is_set():
                 raise KeyboardInterrupt

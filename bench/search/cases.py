@@ -36,7 +36,7 @@ VALUE_BYTES = (0, 600, 5000)
 
 
 class SearchSpace(NamedTuple):
-    """The parameters for generating and checking cases. `with_rounds` completes them."""
+    """The parameters from which a search generates each seed's case. Call `with_rounds` before `case_of`."""
 
     seeded_bug: str | None = None
     visibility: Visibility = Visibility.TRACES
@@ -149,7 +149,7 @@ class SearchSpace(NamedTuple):
         )
 
     def _settings(self, rng: random.Random) -> Settings:
-        """Return short timeouts and frequent snapshots, as far as the system follows the settings."""
+        """Return random short timeouts and frequent snapshots, omitting node settings that the system ignores."""
         drawn: dict[str, Any] = {
             "snapshot_threshold": rng.choice((50, 100)),
             "trailing_logs": rng.choice((3, 20)),
@@ -164,7 +164,7 @@ class SearchSpace(NamedTuple):
 
 
 def _with_one_start(seed: int, rounds: Sequence[RoundSpec]) -> list[RoundSpec]:
-    """Return the rounds with at most one that starts the nodes. Such rounds take turns."""
+    """Return the rounds with at most one startup round left. The seed decides which, if any."""
     starts = [spec for spec in rounds if spec.place == "start"]
     others = [spec for spec in rounds if spec.place != "start"]
     turn, position = divmod(seed, START_ROUND_EVERY)

@@ -89,7 +89,7 @@ def rank(skips: Iterable[Skipped]) -> list[Change]:
 
 
 def measured_failovers_s(rounds: Iterable[RoundEnded]) -> list[float]:
-    """Return the durations of the failovers from a known leader that no modifier has slowed."""
+    """Return the failover durations in seconds, except from rounds with a modifier or without a known leader."""
     plain = [ended for ended in rounds if not (ended.round.modifier or ended.has_stand_in)]
     return [seconds for ended in plain for seconds in ended.failovers_s]
 
@@ -100,9 +100,9 @@ def snapshots_seen(rounds: Iterable[RoundEnded]) -> list[bool]:
 
 
 def settings_changes(rounds: Sequence[RoundEnded], min_lags: int = 2) -> Iterator[Change]:
-    """Yield advice on the system's own settings, based on these rounds, the best first.
+    """Yield advice to tune the system under test, if these rounds saw no snapshot transfer or slow failovers.
 
-    The rounds of a search disturb the transfer of a snapshot, so fewer than `min_lags` misses are no evidence.
+    Faults can disturb a transfer, so the snapshot advice needs at least `min_lags` observations of a lagging node.
     """
     seen = snapshots_seen(rounds)
     if len(seen) >= min_lags and not any(seen):
@@ -143,7 +143,7 @@ def impossible_fault(system: SystemSpec, fault: str, left_out: Collection[str] =
 
 
 def impossible_features(system: SystemSpec) -> Iterator[Skipped]:
-    """Yield the `FEATURES` that a key-value system or this machine lacks."""
+    """Yield a `Skipped` for each of `FEATURES` that the system or this machine lacks. Key-value systems only."""
     if system.definition.why_unsupported("put"):
         return
     for need, feature in FEATURES.items():
@@ -152,7 +152,10 @@ def impossible_features(system: SystemSpec) -> Iterator[Skipped]:
 
 
 def impossible(system: SystemSpec, name: str, needs: Collection[str], left_out: Collection[str] = ()) -> Skipped | None:
-    """Return a `Skipped` for `name` with its first obstacle, or None if all `needs` are met."""
+    """Return why the round, fault or feature `name` cannot run, or None if all capabilities in `needs` exist.
+
+    `left_out` has the faults that --faults excludes.
+    """
     definition = system.definition
     obstacles = []
     is_in_config = True

@@ -32,7 +32,7 @@ REST_S = 5.0
 
 
 class CaseEvent(NamedTuple):
-    """A report from the running case of `seed`."""
+    """A progress or violation message that a running case sends to its search."""
 
     seed: int
     activity: str
@@ -65,7 +65,7 @@ Executions = Mapping[str, tuple[int, float]]
 
 
 def with_events(earlier: Executions, events: Iterable[CaseEvent]) -> Executions:
-    """Return updated totals. A run counts when it begins, and its seconds when it ends."""
+    """Return the `earlier` run counts and durations plus `events`. A round counts as soon as it starts."""
     executions = dict(earlier)
     for event in events:
         number, seconds = executions.get(event.activity, (0, 0.0))
@@ -115,7 +115,7 @@ class SearchContext:
         self.events.append(event)
 
     def report_if_new(self, seed: int, found: CheckResult, evidence: Evidence) -> bool:
-        """Report a certain violation, unless it is known or may be ignored. Return whether it was reported."""
+        """Send a proven violation to the search, unless it is known or may be ignored. Return whether it was sent."""
         name = str(found.signature)
         # The recovery phase may rename an anomaly.
         may_be_ignored = found.anomaly and any(other.startswith(tuple(Anomaly)) for other in self.ignored)
@@ -129,7 +129,7 @@ class SearchContext:
         return name in self.found or any(event.result == name for event in self.events[self.position :])
 
     def has_other_case(self, seed: int) -> bool:
-        """Return whether another case has run on this machine since that of `seed` began."""
+        """Return whether any case other than `seed`'s has started an activity here since this context was made."""
         return any(event.seed != seed and event.seconds is None for event in self.events[self.position :])
 
     def executions(self) -> Executions:
@@ -155,7 +155,7 @@ class SearchRoundRunner(RoundRunner):
         return missed
 
     def _plan_rounds(self, body: Rounds) -> Iterator[PlannedRound]:
-        """Yield rounds until start-up and recovery have become a small share of the time, and then the last one.
+        """Yield the search's choice of rounds, until startup and recovery are a small share of the case's time.
 
         A case continues if the search has too little time left for another case. After the search's deadline, only a
         case's first round begins.
@@ -185,7 +185,7 @@ class SearchRoundRunner(RoundRunner):
                 self._rest_if_overloaded()
 
     def _rest_if_overloaded(self) -> None:
-        """Leave the cores to the other cases for a while, because an overload casts doubt on their outages."""
+        """Ease the workload for `REST_S` after a CPU overload, which could cause false outages in parallel cases."""
         since_s = self._cluster.now_s - REST_S
         if any(overload.at_s > since_s for overload in select(self._backend.timeline, Overloaded)):
             with self._backend.processes.supervised(), self._clients.mixed(Mix(fast=False)):

@@ -92,12 +92,15 @@ def _local_cluster(jobs: int) -> Iterator[Any]:
 
 
 def why_incompatible(code: str) -> str | None:
-    """Compare this process's sources with a digest. Other sources would give other results for the same seed."""
+    """Return an error message if this process's source code does not have the digest `code`, or else None.
+
+    A different version of the bench would give different results for the same seed.
+    """
     return None if code_digest() == code else f"its sources have the digest {code_digest()}, not {code}; {UPDATE_HINT}"
 
 
 def _check_scheduler(client: Any) -> None:
-    """Raise UserError if the scheduler has other sources. It decodes each task and encodes it again."""
+    """Raise UserError if the Dask scheduler, which re-encodes each task, has a different version of the bench."""
     try:
         reason = client.run_on_scheduler(why_incompatible, code_digest())
     except (ImportError, AttributeError) as error:
@@ -107,7 +110,7 @@ def _check_scheduler(client: Any) -> None:
 
 
 class _CompatibleWorkers(Executor):
-    """An executor that skips workers with other sources. Dask moves a lost worker's tasks to the remaining ones."""
+    """An executor that uses only single-threaded Dask workers with the same version of the bench as this process."""
 
     def __init__(self, client: Any, report: Callable[[str], None]) -> None:
         self._client = client
@@ -125,7 +128,10 @@ class _CompatibleWorkers(Executor):
         return future
 
     def poll(self) -> int:
-        """Check new workers, cancel tasks whose workers are all lost, and count the usable. Raises UserError."""
+        """Return the number of usable workers, after checking the new ones. Raises UserError.
+
+        Also cancels each task whose permitted workers have all been lost.
+        """
         try:
             threads: dict[str, int] = self._client.nthreads(callback_timeout=RESPONSE_TIMEOUT_S)
             self._admit({worker: threads[worker] for worker in threads.keys() - self._seen})

@@ -46,11 +46,11 @@ MAX_UNKNOWN_AT_START = 10
 
 
 class Search:
-    """One command's search of `seeds`. Raises UserError and OSError.
+    """A random search that runs one generated case for each of `seeds`. Raises UserError and OSError.
 
-    It records each kind of crash and outage, and ends at the first INVALID unless `keep_going`. The kinds that are
-    `ignored` are only counted. It replaces the stored result of the same search, or with `resume` adds to it.
-    `result` is about the whole search, and all other attributes are only about this command.
+    It records each kind of crash and outage, and ends at the first INVALID unless `keep_going`. The `ignored` failure
+    signatures are only counted. It replaces the stored result of the same search, or with `resume` adds to it. `result`
+    includes the cases from before --resume, and `totals` does not.
     """
 
     def __init__(
@@ -117,7 +117,7 @@ class Search:
 
     @property
     def has_only_earlier_cases(self) -> bool:
-        """Whether an earlier command has run all cases of the result, and this one has begun none."""
+        """Whether this is a resumed search that has earlier results, but has started no new case."""
         return bool(self.done_earlier) and not self.totals.submitted
 
     @property
@@ -189,7 +189,7 @@ class Search:
     def _penalties(self, result: CaseResult) -> list[CaseEvent]:
         """Return time penalties for the round families that found a bug, so that other rounds run first.
 
-        A finding at one of several crash points costs only that share, because the next run tries another point.
+        The penalty is divided by the round's number of crash points, because the next run tries another point.
         """
         rounds = result.run.coverage.rounds if result.run else ()
         likely = (likely_round(failure.result, rounds) for failure in result.by_kind())

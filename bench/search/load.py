@@ -41,9 +41,9 @@ def busy_share(meter: host.CpuMeter) -> float:
 
 
 class ClusterCount:
-    """A `WorkerPool.capacity` that follows the load: at most one more or one fewer cluster every `WINDOW_S`.
+    """A callable that returns how many clusters to run at once, adjusted to the CPU load every `WINDOW_S`.
 
-    A cluster beyond one for each core is added for one case only.
+    It serves as `WorkerPool.capacity`. A slot beyond one cluster per core lasts for a single case.
     """
 
     def __init__(

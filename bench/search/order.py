@@ -33,7 +33,7 @@ PLAIN_SHARE = 0.25
 
 
 def plan_rounds(seed: int, rounds: Sequence[RoundSpec]) -> tuple[PlannedRound, ...]:
-    """Return each of the rounds once, with a seed, in an order in which all of them can be run."""
+    """Return the rounds shuffled, each with its own seed. Rounds that must run first or last keep that position."""
     rng = random.Random(f"{seed}/rounds")
     shuffled = rng.sample(rounds, len(rounds))
     in_order = sorted(shuffled, key=lambda spec: get_args(Place).index(spec.place))
@@ -42,7 +42,10 @@ def plan_rounds(seed: int, rounds: Sequence[RoundSpec]) -> tuple[PlannedRound, .
 
 @dataclass(frozen=True)
 class Order:
-    """A `RoundOrder` for the `rounds` of one search. Workers receive it as a pickle."""
+    """The scheduler that picks a case's next round and modifier, favouring those that the search has run least.
+
+    Implements `RoundOrder`. Workers receive it as a pickle.
+    """
 
     rounds: tuple[RoundSpec, ...]
     modifiers: tuple[str, ...] = ()
@@ -71,7 +74,7 @@ class Order:
         yield from run_best("last")
 
     def _choose(self, candidates: Sequence[RoundSpec], so_far: Executions, rng: random.Random) -> RoundSpec | None:
-        """Return the round that is furthest behind its share of the time, if there is a candidate."""
+        """Return the candidate with the least run time `so_far` relative to its weight, with some jitter, or None."""
         executions = Counter({name: number for name, (number, _) in so_far.items()})
         executed = [spec for spec in self.rounds if executions[spec.name]]
         families = {spec.family for spec in executed}
@@ -92,7 +95,10 @@ class Order:
         return min(candidates, key=cost, default=None)
 
     def _choose_modifier(self, spec: RoundSpec, body: Rounds, so_far: Executions, rng: random.Random) -> str:
-        """Return one of the round's least used modifiers, or "" while the round or any family has not run yet."""
+        """Return one of the modifiers used least with this round, or "" for none.
+
+        A round gets no modifier until it and every round family have run once, nor in `PLAIN_SHARE` of later runs.
+        """
         families = {other.family for other in self.rounds if other.name in so_far}
         in_case = {planned.name for planned in body.rounds}
         is_early = any(

@@ -48,9 +48,9 @@ class WorkerPool:
         in_order: bool = False,
         is_time_up: Callable[[], bool] | None = None,
     ) -> Iterator[T]:
-        """Run the cases, at most `capacity` ahead of the consumer. Yield each result when it is ready, or in order.
+        """Call `run` on each case in the workers. Yield results as they finish, or in case order with `in_order`.
 
-        Raises TimeUpError once `is_time_up`, without waiting for the cases that run.
+        At most `capacity` cases are in flight. Raises TimeUpError once `is_time_up()`, without waiting for them.
         """
         submitted = (self.executor.submit(run, case) for case in cases)
         running: list[Future[T]] = []
@@ -68,7 +68,7 @@ class WorkerPool:
 
 
 class _Worker(SpawnProcess):
-    """A process that blocks SIGINT until `die_with_parent`. Ctrl-C during its imports would print a traceback."""
+    """A worker process that starts with SIGINT blocked, because Ctrl-C during its imports would print a traceback."""
 
     def start(self) -> None:
         resource_tracker.ensure_running()  # Its start unblocks the signal.

@@ -37,16 +37,16 @@ class RoundProgress:
         return events
 
     def count_begun(self, rounds: Collection[str]) -> int:
-        """Return the number of times that this command's cases have begun one of the rounds."""
+        """Return how many times the named rounds have started in total, not counting runs before --resume."""
         return sum(self._begun[name] for name in rounds)
 
     def await_verdict(self) -> bool:
-        """Return whether an interruption could hide a failure: a case reads its data back, or suspects a violation."""
+        """Return whether stopping now could hide a failure: a case is in recovery or suspects a new violation."""
         events = (event for event, _ in self._present.values() if not event.is_known)
         return any(event.activity == RECOVERY or event.verdict for event in events)
 
     def describe(self) -> Iterator[str]:
-        """Yield what each running case runs, such as "the recovery phase after OUTAGE (for 58 s)"."""
+        """Yield the current activity of each running case, such as "the recovery phase after OUTAGE (for 58 s)"."""
         for event, since_s in self._present.values():
             running = event.pair or event.activity
             if event.verdict:
@@ -84,7 +84,7 @@ class Totals:
         return difference(self.submitted, self.returned)
 
     def runs(self, *, decided: bool) -> list[Run]:
-        """Return the runs of the cases that have a verdict, or of those that have none."""
+        """Return the runs that were VALID or had a violation if `decided`, and all other runs otherwise."""
         return [executed.run for executed in self.executed if executed.run and executed.is_decided == decided]
 
     def overhead_s(self) -> float:

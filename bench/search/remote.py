@@ -22,7 +22,7 @@ from faults.errors import UserError
 
 @dataclass(frozen=True)
 class RemoteRunner:
-    """A `RunCase` for a Dask worker. Pass its results to `receive`. Raises UserError."""
+    """A callable that runs one case on a Dask worker. Pass its result to `receive`. Raises UserError."""
 
     runner: CaseRunner
     bundle: Bundle

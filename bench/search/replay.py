@@ -22,7 +22,7 @@ from faults.unpatched import environment
 
 
 def earlier_violation(case: Case, source: str) -> Verdict | None:
-    """Return the verdict of the violation that the case stores, or else of the live run that it comes from, if any."""
+    """Return the verdict of the violation stored in the case, or else found by the live run `source`, or None."""
     if case.violation:
         return Verdict(case.violation.verdict)
     run = case_file.live_run_of(source, runs_path())
@@ -32,7 +32,10 @@ def earlier_violation(case: Case, source: str) -> Verdict | None:
 
 @contextmanager
 def stack_hooks(out: Console, case: Case, earlier: Verdict | None) -> Iterator[bool]:
-    """Turn the stack hooks on for an `earlier` outage, unless the user has chosen. Yield whether this added them."""
+    """Enable stack dump hooks in third-party nodes if the case's `earlier` verdict was OUTAGE.
+
+    The user's environment variable takes precedence. Yields whether this function enabled the hooks.
+    """
     is_third_party = SystemSpec.parse(case.system).is_third_party
     is_added = earlier is Verdict.OUTAGE and is_third_party and hook_files.SWITCH not in os.environ
     with environment(**{hook_files.SWITCH: "1"}) if is_added else nullcontext():
@@ -111,6 +114,6 @@ def print_case_result(out: Console, result: CaseResult) -> None:
 
 
 def keep_report(result: CaseResult) -> None:
-    """Write the report of the result's run, if that is kept."""
+    """Write the HTML report of the result's run, unless the run's folder was deleted."""
     if result.run and result.run.folder.exists():
         write_report(result.run.folder)

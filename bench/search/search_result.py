@@ -102,7 +102,7 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
 
     @property
     def reason(self) -> str:
-        """Why the verdict is ERROR or UNKNOWN, or which violation the result lacks, or ""."""
+        """Why the verdict is ERROR or UNKNOWN, or which seed had an unconfirmed violation. Otherwise ""."""
         if self.violated:
             seed, _ = self.violated[0]
             problem = f"the case of seed {seed} had a violation that no final check has confirmed"
@@ -167,7 +167,7 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         return sorted(kinds, key=lambda kind: (self.failures[kind].result.verdict.rank, kind))
 
     def describe_ignored(self) -> list[str]:
-        """Return a line with the count of each kind that is ignored, even if it never occurred."""
+        """Return a line for each ignored failure signature, with the number of cases that had it, even if 0."""
         counts = {kind: count(self.failing_seeds.get(kind, ())) for kind in self.ignored}
         return [f"ignored, in {counted(cases, 'case')}: {kind}" for kind, cases in counts.items()]
 
@@ -196,7 +196,7 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         self._add_seeds(done=seed, unknown=())  # Last, so that Ctrl-C cannot leave a seed done without its violation.
 
     def with_attempts(self, attempts: Iterable[CaseAttempt]) -> SearchResult:
-        """Return a copy with the violations that the attempts have reported, unless their results replace them."""
+        """Return a copy that adds the violations which cases reported mid-run, but which their final results lack."""
         total = msgspec.structs.replace(self, failures=dict(self.failures), failing_seeds=dict(self.failing_seeds))
         for attempt in attempts:
             if attempt.is_inconclusive:
@@ -209,7 +209,7 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         return total
 
     def resumed_from(self, earlier: SearchResult) -> SearchResult:
-        """Return the result of an earlier command with the same `id`, for this command's system and options."""
+        """Return the `earlier` result of the same search, updated with the current system path and ignore list."""
         system = str(self.space.system)  # The earlier command may have had the system config elsewhere.
         failures = {kind: replace(failure, case=failure.case.on(system)) for kind, failure in earlier.failures.items()}
         return msgspec.structs.replace(earlier, space=self.space, failures=failures, ignored=self.ignored)

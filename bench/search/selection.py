@@ -34,7 +34,7 @@ class RoundSpec(NamedTuple):
 
 
 def faults_left_out(names: Sequence[str]) -> frozenset[str]:
-    """Return the faults that --faults excludes: those with a minus, and any that it omits.
+    """Return the faults that the --faults `names` exclude: each "-name", and all unlisted ones if any is selected.
 
     Raises UserError for a fault that is unknown or that real processes lack, and if none is left.
     """
@@ -96,12 +96,12 @@ def find_rounds(pattern: str, known: Mapping[str, Round]) -> list[Round]:
 
 
 def modifiers_of(spec: RoundSpec, names: Iterable[str]) -> list[str]:
-    """Return those of the named modifiers that fit the round."""
+    """Return the modifiers in `names` that are allowed at the round's position in a case (`spec.place`)."""
     return [name for name in names if spec.place in MODIFIERS[name].places]
 
 
 def fitting(rounds: Iterable[RoundSpec], size: int, without: Collection[str] = ()) -> list[RoundSpec]:
-    """Return the rounds that a cluster of this size can run without these capabilities."""
+    """Return the rounds that can run on `size` nodes and need none of the capabilities in `without`."""
     lacking = set(without)
     if size % 2 == 0:
         lacking.add("odd_size")

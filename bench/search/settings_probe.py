@@ -34,7 +34,10 @@ def lagging_node(cluster: Cluster, context: RoundContext) -> None:
 
 
 def probe_settings(system: SystemSpec, runs: Path, timeout_scale: float | None) -> Run | None:
-    """Run both rounds with the settings of a search. Return None if the system lacks a leader, cuts or writes."""
+    """Run a case that measures failover time and snapshot transfer, with the settings that a search would use.
+
+    Returns None if the bench cannot identify the system's leader, cut its links or write to it.
+    """
     definition = system.definition
     if impossible(system, "settings", (*NEEDS, "workload")):
         return None

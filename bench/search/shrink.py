@@ -97,9 +97,10 @@ def has_several_rounds(case: Case) -> bool:
 
 
 def fallbacks(progress: ShrinkProgress) -> list[CaseResult]:
-    """Return the smallest case, and then those to use instead if it has failed only by luck.
+    """Return the smallest failing case, followed by larger ones to use if it does not fail reliably.
 
-    These are the first steps that failed, the last rounds, and the first single round, which still has all its faults.
+    The larger ones are the first case made of steps, the last case made of rounds, and the first case with a single
+    round, which still has all its faults.
     """
     failed = (*progress.larger, progress.smallest)
     with_steps = [result for result in failed if isinstance(result.case.body, Steps)]
@@ -110,7 +111,7 @@ def fallbacks(progress: ShrinkProgress) -> list[CaseResult]:
 
 
 def _with_enough_rounds(failed: CaseResult) -> CaseResult:
-    """Repeat a single round as in an attempt. A case that a search has found runs it only once."""
+    """If the failed case has a single round, return a copy that repeats it at least `ROUNDS_PER_ATTEMPT` times."""
     body = failed.case.body
     if not isinstance(body, Rounds) or len(body.rounds) > 1:
         return failed
@@ -118,7 +119,7 @@ def _with_enough_rounds(failed: CaseResult) -> CaseResult:
 
 
 def _is_sound(repeat: CaseResult, found: CaseResult) -> bool:
-    """Return whether a case fails because of its faults, and can pass after a fix.
+    """Return whether a smaller case's failure, `repeat`, is due to its faults, so that it can pass after a fix.
 
     Accept an INVALID run only if none of its waits timed out. Accept a crash or an outage only if the machine was
     not overloaded. Tolerate an overload or a round's timeout that the original failure, `found`, also had.
@@ -178,12 +179,12 @@ def _candidates(failed: CaseResult) -> Iterator[Case]:
 
 
 def _usual(settings: Settings) -> Settings:
-    """Return the settings without those that a search has drawn, which a test would have to spell out."""
+    """Return default settings, keeping only the timeout scale and disk model, so that a generated test is short."""
     return Settings(timeout_scale=settings.timeout_scale, disk=settings.disk)
 
 
 def _fewer_rounds(failed: CaseResult, case: Case) -> Iterator[Case]:
-    """Yield the likely round of the violation alone, then its neighbours, the rounds up to it, and each other one."""
+    """Yield cases with a subset of the rounds, starting with the round that most likely caused the violation."""
     assert failed.run is not None
     executed = failed.run.coverage.rounds
     rounds = tuple(case.body.entries)
@@ -213,7 +214,7 @@ def _without_modifiers(case: Case, body: Rounds) -> Iterator[Case]:
 
 
 def _as_steps(failed: CaseResult, case: Case, body: Rounds) -> Iterator[Case]:
-    """Yield the round as plain steps. Each comes with two seeds, because it has only one chance in an attempt."""
+    """Yield cases that replace the failed round with explicit steps. Each gets two seeds, as steps run only once."""
     assert failed.run is not None
     if failed.result.at_s is None:
         return
@@ -225,7 +226,7 @@ def _as_steps(failed: CaseResult, case: Case, body: Rounds) -> Iterator[Case]:
 
 
 def _lighter_round(failed: CaseResult, case: Case) -> Iterator[Case]:
-    """Yield the load alone, fewer nodes, the round without each kind of fault, and a smaller load."""
+    """Yield simpler variants of a one-round case: no faults, fewer nodes, one kind of fault less, a lighter load."""
     assert failed.run is not None
     body = case.body
     assert isinstance(body, Rounds)
@@ -248,7 +249,7 @@ def _injects(all_steps: Sequence[Step], kinds: Sequence[str]) -> bool:
 
 
 def _fewer_steps(all_steps: Sequence[Step], verdict: Verdict) -> Iterator[tuple[Step, ...]]:
-    """Yield prefixes of a long list, variants without a fault or command, and variants with a long wait halved."""
+    """Yield reduced step lists: prefixes, lists without a fault or command, and lists with a long wait halved."""
     if len(all_steps) > MANY_STEPS:  # The recovery phase may detect the damage from a prefix alone.
         yield from (_tidied(all_steps[: len(all_steps) // parts]) for parts in (4, 2))
     kinds = dict.fromkeys(type(step.fault) for step in all_steps if isinstance(step, steps.Inject))

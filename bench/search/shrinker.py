@@ -40,7 +40,10 @@ RELIABLE = 0.5
 
 
 def failure_to_shrink(out: Console, runner: CaseRunner, case: Case, source: str) -> CaseResult:
-    """Return the failure of the source's run if that ran exactly this case, or of a replay. Raises UserError."""
+    """Return a failed result of the case: the stored run `source` if it matches, or else a new replay.
+
+    Raises UserError if the violation does not reproduce.
+    """
     kept = case.violation
     stored = case_file.live_run_of(source, runs_path())
     earlier = CaseResult.of(case, Run.of_stored(stored)) if stored and stored.case() == case else None
@@ -54,7 +57,7 @@ def failure_to_shrink(out: Console, runner: CaseRunner, case: Case, source: str)
 
 
 def shrink_failures(out: Console, search: Search, limit_s: float) -> None:
-    """Shrink one case of each kind of violation, the smallest first. Without time for that, only save it."""
+    """Shrink one case per failure signature, smallest first. If `limit_s` runs short, save the rest unshrunk."""
     deadline_s = time.monotonic() + min(limit_s, SHRINK_S)
     failures = search.result.failures
     for kind in sorted(search.result.kinds, key=lambda kind: size(failures[kind].case)):
@@ -93,7 +96,10 @@ class Shrinker:
         self._smallest = failed
 
     def shrink(self, limit_s: float, *, is_quick: bool = True) -> tuple[CaseResult, str]:
-        """Return the result of the best case after `limit_s` or Ctrl-C, and the command that replays it."""
+        """Shrink for up to `limit_s` or until Ctrl-C. Return the best case's result and the command that replays it.
+
+        With `is_quick`, reduction stops after `QUICK_S` if the case is down to one round or to steps.
+        """
         found = self._found
         self._save(found)
         if limit_s > 0:
@@ -141,7 +147,7 @@ class Shrinker:
         return best
 
     def _save_most_reliable(self, candidates: list[CaseResult], deadline_s: float) -> None:
-        """Save the first case that fails in half of its replays, or else the one that fails most, with its rate."""
+        """Replay the candidates, and save the first that fails at least half the time, or else the most reliable."""
         measured: dict[Case, CaseResult] = {}
         best = None
         with suppress(TimeUpError):
@@ -165,7 +171,10 @@ class Shrinker:
     def _measure(
         self, failed: CaseResult, deadline_s: float, *, may_give_up: bool
     ) -> Generator[CaseResult, None, None]:
-        """Replay a case. After each replay, yield one of its failures with the rate so far. Raises TimeUpError."""
+        """Replay the case repeatedly, each time yielding its latest failure with the updated reproduction rate.
+
+        With `may_give_up`, stops once the rate cannot reach `RELIABLE`. Raises TimeUpError after `deadline_s`.
+        """
         wanted = failed.wanted
         case = failed.case.with_violation(wanted)
         runs = []

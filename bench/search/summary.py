@@ -38,7 +38,7 @@ CHECKSUMS = 'if the system detects damaged files, add checksummed_files = "*" to
 
 
 class RoundRow(NamedTuple):
-    """A row of the table of rounds."""
+    """The statistics of one round, as a row of the table in a search's summary."""
 
     round: str
     executed: int
@@ -59,7 +59,7 @@ class RoundRow(NamedTuple):
 
     @property
     def remark(self) -> str:
-        """The text for the table's column of public bugs."""
+        """The row's note: the known third-party bugs that the round covers, and whether the leader was unknown."""
         parts = [STAND_IN] if self.has_stand_in else []
         if self.shows:
             is_tested = self.reached and not self.has_stand_in
@@ -76,7 +76,7 @@ def total_coverage(search: Search) -> Coverage:
 
 
 def crash_points(search: Search) -> tuple[int, int]:
-    """Return the numbers of crash points that were tried and seen. Each counts once for each of its rounds."""
+    """Return how many distinct (round, crash point) pairs the search has tried, and how many it has discovered."""
     tried = {(planned.name, planned.point) for planned in _decided_coverage(search).reached if planned.point}
     seen = {(ended.round.name, point) for ended in total_coverage(search).rounds for point in ended.points}
     return len(tried), len(seen)
@@ -150,7 +150,7 @@ def count_skips(search: Search) -> int:
 def best_changes(search: Search) -> list[Change]:
     """Return the changes of settings, options, system config or machine that would test more, the best first.
 
-    Many cases without a verdict, and then the system's settings, come first: they would limit a longer search too.
+    Advice on cases without a verdict and on the system's settings comes first, as a longer search fixes neither.
     """
     changes = [*settings_changes(total_coverage(search).rounds), *rank(_skips(search))]
     if search.unknown and search.result.lacks_verdicts:
@@ -173,7 +173,7 @@ def _decided_coverage(search: Search) -> Coverage:
 
 
 def _only_round(failure: CaseResult) -> str:
-    """Return the name of the case's round, or "" if it ran several. Only a round that fails alone gets credit."""
+    """Return the name of the only round that the failed run executed, or "" if there was not exactly one."""
     if failure.run is None:
         return ""
     names = {ended.round.name for ended in failure.run.coverage.rounds}
@@ -231,7 +231,7 @@ def _skipped_rounds(search: Search) -> Iterator[Skipped]:
 
 
 def _skipped_setups(search: Search) -> Iterator[Skipped]:
-    """Yield what another workload, system config or disk model would test."""
+    """Yield a `Skipped` for each item that needs a different workload, system config or disk model."""
     space = search.space
     system = space.system.definition
     if system.why_unsupported("workload"):
