@@ -29,7 +29,7 @@ class NodeNames(NamedTuple):
 class Body(
     msgspec.Struct, frozen=True, tag_field="kind", tag=str.lower, forbid_unknown_fields=True, omit_defaults=True
 ):
-    """The interface of `Schedule`, `Rounds` and `Steps`."""
+    """The part of a case that lists what happens to the cluster: a `Schedule`, `Rounds` or `Steps`."""
 
     ENTRY: ClassVar[str]
     """The word for one entry, such as "round". Its plural names the field that lists them."""
@@ -50,7 +50,7 @@ class Body(
 
     @property
     def needs(self) -> tuple[str, ...]:
-        """The capabilities that its own faults require, without duplicates."""
+        """The cluster capabilities that the faults listed in this body require, without duplicates."""
         return ()
 
     def repeated(self, times: int) -> Self:

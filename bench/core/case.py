@@ -49,7 +49,7 @@ OUTAGE_AFTER_S = 10.0
 
 
 class Timings(NamedTuple):
-    """The timeouts of a profile, in seconds."""
+    """The heartbeat, election and lease timeouts of a timing profile such as "tight", in seconds."""
 
     heartbeat_timeout_s: float
     election_timeout_s: float
@@ -57,7 +57,10 @@ class Timings(NamedTuple):
 
     @property
     def outage_after_s(self) -> float:
-        """Ten election timeouts, but at least the 5 s for which a busy machine or a real disk can stall."""
+        """The seconds without service that count as an outage: ten election timeouts, but at least 5 s.
+
+        A busy machine or a real disk can stall for that long.
+        """
         return max(10 * self.election_timeout_s, 5.0)
 
     def __str__(self) -> str:
@@ -136,7 +139,7 @@ class NodeSettings(msgspec.Struct, omit_defaults=True, frozen=True, kw_only=True
 
     @property
     def timings(self) -> Timings:
-        """The three timeouts that a profile sets."""
+        """The heartbeat, election and leader lease timeouts."""
         lease_s = self.leader_lease_timeout_s or self.heartbeat_timeout_s / 2
         return Timings(self.heartbeat_timeout_s, self.election_timeout_s, lease_s)
 
@@ -302,7 +305,7 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, tag_field="version", tag=V
 
     @property
     def as_found(self) -> Case | None:
-        """The case before shrinking, if any, with this one's system, timeout scale and disk model."""
+        """The original, unshrunk case, if any, set to the system, timeout scale and disk model of `self`."""
         if self.found is None or self.found.violation is None:
             return None
         found = msgspec.structs.replace(self.found, system=self.system, seeded_bug=self.seeded_bug, found=None)

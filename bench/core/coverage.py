@@ -35,7 +35,7 @@ class RoundResult:
 
 @dataclass(frozen=True)
 class Coverage:
-    """The faults by `Fault.kind`, the rounds and the operations of some runs. `+` adds two."""
+    """Counts of the faults, rounds and operations that some runs exercised. `+` combines two coverages."""
 
     injected: Counter[str] = field(default_factory=Counter)
     hit: Counter[str] = field(default_factory=Counter)

@@ -41,7 +41,7 @@ class ViolationError(Exception):
 
 
 class FailFastError(BaseException):
-    """A violation at which a replay, or a run with `--keep`, stops. It bypasses ``except Exception``."""
+    """Stops a replay, or a run with `--keep`, as soon as a violation is found. Bypasses ``except Exception``."""
 
     def __init__(self, result: CheckResult) -> None:
         super().__init__(f"{result.verdict} {result.check}: {result.reason}")

@@ -73,7 +73,7 @@ class Evidence:
         return {}
 
     def until(self, at_s: float) -> Self:
-        """Return the evidence of a run that ends at `at_s`.
+        """Return a copy of the evidence, truncated as if the run had ended at `at_s`.
 
         Later records are left out. A request that was in flight at `at_s` has the outcome UNKNOWN.
         """

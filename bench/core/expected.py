@@ -16,7 +16,7 @@ from faults.kinds import KINDS
 
 
 class Expected(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_defaults=True):
-    """An exit, an outage or a log line that is by design. An event must match all keys that are set."""
+    """A rule that declares an exit, outage or log line to be by design. An event must match all fields that are set."""
 
     exit: int | Literal["hang"] | None = None
     """An exit status, which is negative for a signal. `"hang"` matches a node that does not exit at a graceful stop."""
@@ -48,7 +48,7 @@ class Expected(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit_def
 
 
 def limits_outages(entries: Iterable[Expected]) -> bool:
-    """Return whether outages are expected up to a time limit, so that an outage must end before it can be checked."""
+    """Return whether any entry allows outages only up to a maximum duration, so their length must be measured."""
     return any(entry.outage not in (None, "any") for entry in entries)
 
 

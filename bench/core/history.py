@@ -33,7 +33,7 @@ class Invoked(_Record, frozen=True):
 
 
 class Completed(_Record, frozen=True):
-    """The fields of a `Response`."""
+    """The history record of a request's completion, with the fields of the `Response`."""
 
     outcome: Outcome
     reason: str = ""
@@ -96,7 +96,7 @@ class History:
         return list(newest)[::-1]
 
     def discard_before(self, at_s: float) -> None:
-        """Drop from memory the operations completed before `at_s`. `admin` stays, and the last of `writes`."""
+        """Drop from memory the operations completed before `at_s`, except admin requests and the latest write."""
         finished = bisect.bisect_left(self._finished, at_s, key=lambda operation: operation.completed_s)
         del self._finished[:finished]
         writes = bisect.bisect_left(self.writes[:-1], at_s, key=lambda operation: operation.completed_s)
@@ -144,7 +144,10 @@ def parse_lines(lines: Iterable[bytes], types: Sequence[type[Request]] = ()) -> 
 
 
 def as_declared(stored: Invoke, types: Sequence[type[Request]]) -> Request:
-    """Return the request as the first of these classes that declares its function, arguments and access."""
+    """Convert a generic `Invoke` to the first class in `types` that matches its function, arguments and access.
+
+    Returns `stored` unchanged if no class matches.
+    """
     for kind in types:
         if vars(kind).get("function") != stored.function:
             continue

@@ -161,7 +161,7 @@ class Invoke(Request, frozen=True, gc=False):
 
 
 class _Admin(Request, frozen=True, tag_field="ask", tag=str.lower, gc=False):
-    """A request of an operator. It needs the capability that has its function's name."""
+    """The base class of admin requests. Each needs the cluster capability of the same name, such as "join"."""
 
     access: ClassVar[Access] = Access.ADMIN
 
@@ -328,7 +328,7 @@ class Operation(msgspec.Struct, frozen=True, gc=False):
 
 
 def removals(history: Iterable[Operation]) -> Iterator[tuple[str, float, float]]:
-    """Yield each node that may have been removed, with the times of the request and of its next confirmed join."""
+    """Yield (node, time of the request, time it rejoined or infinity) for each `Leave` that may have taken effect."""
     changes = [op for op in history if isinstance(op.request, Join | Leave)]
     for leave in changes:
         if not isinstance(leave.request, Leave) or leave.outcome is Outcome.FAILED:

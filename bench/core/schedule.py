@@ -40,7 +40,10 @@ class Clients(Action, frozen=True, kw_only=True):
 
 
 class Admin(Action, frozen=True, kw_only=True):
-    """An admin request to `node`, retried until it succeeds or `for_s` has passed. Raises UserError for an address."""
+    """An admin request to `node`, retried until it succeeds or `for_s` has passed.
+
+    Raises UserError for a `Join` with an explicit address.
+    """
 
     node: Name
     request: AdminRequest

@@ -124,7 +124,7 @@ def have_converged(statuses: Mapping[str, NodeStatus | None]) -> bool:
 
 
 def have_applied(statuses: Mapping[str, NodeStatus | None], leader: NodeStatus, index: int) -> bool:
-    """Return whether all members in `statuses` follow the leader, and have applied one log at least up to `index`."""
+    """Return whether all members in `statuses` follow `leader` and have applied `index`, with no digest conflict."""
     digests: dict[int, str] = {}
     for name in set(leader.members).intersection(statuses):
         status = statuses[name]
@@ -139,7 +139,10 @@ def have_applied(statuses: Mapping[str, NodeStatus | None], leader: NodeStatus, 
 
 
 def lagging(statuses: Mapping[str, NodeStatus | None]) -> tuple[str, ...]:
-    """Return the leader and the members whose view differs from its own. Without a leader, return all nodes."""
+    """Return the leader's name, then the members that differ from it in leader, log indexes or digest.
+
+    Without a leader, return all nodes.
+    """
     leader = leader_among(statuses.values())
     if leader is None:
         return tuple(statuses)

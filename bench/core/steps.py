@@ -37,7 +37,10 @@ class Inject(_Step, frozen=True):
 
 
 class Heal(_Step, frozen=True):
-    """The end of the faults on `links`, or of `node` and its links, or else of all. `only` names a class of faults."""
+    """A step that ends the faults on `links`, or on `node` and its links. With neither set, it ends all faults.
+
+    `only` restricts the step to one class of faults, such as "Pause".
+    """
 
     node: Name | None = None
     links: tuple[Link, ...] = ()
@@ -78,7 +81,11 @@ class Send(_Step, frozen=True):
 
 
 class Administer(_Step, frozen=True):
-    """An operator's request. A join, leave or transfer that `was_served` is retried until it succeeds again."""
+    """A step that sends an admin request to `node`.
+
+    `was_served` says that the request succeeded when recorded. A join, leave or transfer is then retried until it
+    succeeds again.
+    """
 
     node: Name
     request: AdminRequest
@@ -96,7 +103,10 @@ class StopClients(_Step, frozen=True):
 
 
 class Spawn(_Step, frozen=True):
-    """The start of an application, without its environment. A case is data, so only a generated test runs this."""
+    """A step that starts a user's application. Environment variables are not recorded.
+
+    Only a generated test runs this step: replaying a case file never executes a command from the file.
+    """
 
     name: Name
     command: tuple[str, ...]
@@ -135,7 +145,7 @@ class AwaitLeader(_Step, frozen=True):
 
 
 class PickFollower(_Step, frozen=True):
-    """A step that binds an alias to any node that has none yet."""
+    """A step that gives an alias, such as ``follower``, to a node that has no alias yet."""
 
     part: Part
     other_than: tuple[Name, ...]

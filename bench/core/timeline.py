@@ -33,7 +33,7 @@ class Record(msgspec.Struct, frozen=True, tag_field="event", tag=True, forbid_un
 
 
 class NodeRecord(Record, frozen=True):
-    """A record whose subject is a node. The subject of the others is the bench."""
+    """A timeline record about one node, rather than about the bench."""
 
     node: str
 
@@ -63,7 +63,7 @@ class FaultArmed(Record, frozen=True):
 
 
 class Triggered(NodeRecord, frozen=True):
-    """The file syscall or log line at which a fault begins."""
+    """The record of a node reaching the file syscall or log line that triggers a waiting fault."""
 
     trigger: Trigger
     what: str
@@ -83,7 +83,7 @@ class RoundsPlanned(Record, frozen=True):
 
 
 class StopCause(StrEnum):
-    """A failure that decides a run before its last round."""
+    """The kind of failure that made a run stop before its last round."""
 
     ERROR = "error"
     """A round has raised an error, which is then the run's outcome."""
@@ -133,9 +133,9 @@ class RoundEnded(Record, frozen=True):
 
 
 class FaultEnded(Record, frozen=True):
-    """The end of the fault with this `number` on some or all of its targets, recorded once it has no effect.
+    """The record that fault `number` has stopped affecting `targets`, which may be only some of its targets.
 
-    A fault that outlasts the scenario gets a record without targets, for its hits.
+    A fault that outlasts the scenario gets a record without targets, which only reports its `hits`.
     """
 
     number: int
@@ -187,7 +187,7 @@ class UntrackedSyscall(NodeRecord, frozen=True):
 
 
 class FileDamaged(NodeRecord, frozen=True):
-    """The effect of a `DamagedFile`."""
+    """The byte range of a node's file that a `DamagedFile` fault damaged."""
 
     file: str
     offset: int
@@ -346,7 +346,7 @@ class Ready(Record, frozen=True):
 
 
 class ShardsFound(Record, frozen=True):
-    """One key of each shard of a new cluster."""
+    """The shards discovered in a new cluster, each represented by one key that it stores."""
 
     keys: tuple[str, ...]
 
@@ -377,7 +377,10 @@ class View(msgspec.Struct, frozen=True, array_like=True):
 
 
 class ViewsPolled(Record, frozen=True):
-    """The views of all nodes that have responded to a poll from `since_s`. They hold until the next such record."""
+    """The leader and members that each responding node reported to a poll begun at `since_s`.
+
+    The views count as current until the next such record.
+    """
 
     since_s: float
     views: tuple[View, ...]
@@ -452,7 +455,7 @@ class StateDigest(NodeRecord, frozen=True):
 
 
 class DigestFailed(NodeRecord, frozen=True):
-    """The first error of the function `digest` on a node."""
+    """The first failure to fetch a node's state digest."""
 
     reason: str
 
@@ -469,7 +472,7 @@ class Converged(Record, frozen=True):
 
 
 class Logged(NodeRecord, frozen=True):
-    """A line that reports a panic, corruption or an I/O error, or that the system config's `expected` names."""
+    """A node's log line that reports a panic, corruption or an I/O error, or matches an `expected` pattern."""
 
     line: str
     panic: str = ""
@@ -485,7 +488,7 @@ class Logged(NodeRecord, frozen=True):
 
 
 class RequestEffect(StrEnum):
-    """The effect of another client's request on its keys, or on a node."""
+    """What a request from a client outside the bench does to the keys it names, or to a node."""
 
     UNKNOWN = auto()
     """The effect is unknown, as for a script. The keys may still be known."""
@@ -506,7 +509,7 @@ def value_digest(value: bytes) -> int:
 
 
 class UnrecordedRequest(NodeRecord, frozen=True):
-    """The arrival of another client's request that is not in the history and may be a write."""
+    """The arrival of a request from a client outside the bench. It is not in the history and may be a write."""
 
     number: int
     command: str = ""
@@ -535,7 +538,7 @@ class UnrecordedResponse(Record, frozen=True):
 
 
 class AddressDiscovered(NodeRecord, frozen=True):
-    """A response gave another client a port without a relay, so the bench may miss that client's writes."""
+    """A node revealed an unmonitored port to a client outside the bench, whose writes may now go unseen."""
 
 
 class KeysShared(Record, frozen=True):
@@ -577,7 +580,7 @@ class Probed(NodeRecord, frozen=True):
 
 
 class BareMajority(Record, frozen=True):
-    """The end of a pause of all voters except `nodes`, which began at `since_s`.
+    """The record that all voters except `nodes` were paused from `since_s` until `at_s`.
 
     A write that was acknowledged during the pause needed every one of `nodes`.
     """

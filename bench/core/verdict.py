@@ -226,7 +226,7 @@ def by_precedence(results: Iterable[CheckResult]) -> list[CheckResult]:
 
 
 def first_violation(results: Iterable[CheckResult]) -> CheckResult | None:
-    """Return the first result `by_precedence`, or None if it is not a violation."""
+    """Return the most severe violation, normally the earliest among equals, or None if there is no violation."""
     return next((result for result in by_precedence(results) if result.verdict.is_violation), None)
 
 
@@ -249,7 +249,7 @@ def distinct_violations(results: Iterable[CheckResult], ignored: Collection[str]
 
 
 def count_waivers(results: Iterable[CheckResult]) -> Counter[str]:
-    """Return how often each waiver was applied.
+    """Count how often each waiver (a rule that excuses an expected symptom) was applied.
 
     Uses the maximum over the checks, because they see the same symptoms.
     """

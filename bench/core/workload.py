@@ -39,7 +39,7 @@ Unread = Callable[[Evidence, Collection[str], float], Sequence[Request]]
 
 
 class KeyState(NamedTuple):
-    """The state in which a request found a key. Only a write between the two times can have caused it."""
+    """The state of a key as a request observed it. Only a write between `since_s` and `until_s` can explain it."""
 
     key: str
     since_s: float
@@ -127,7 +127,10 @@ class Workload:
 
 
 def each_served(reads: Callable[[Sequence[Operation]], Sequence[Request]]) -> Unread:
-    """Return a `Workload.unread` for reads that only have to succeed. `reads` derives them from the earlier history."""
+    """Build a `Workload.unread` function, which returns the final reads that have not succeeded yet.
+
+    `reads` takes the history before the final reads, and returns all the reads that are required.
+    """
 
     def unread(evidence: Evidence, nodes: Collection[str], since_s: float) -> list[Request]:
         served = {op.request for op in evidence.history if op.ok and op.node in nodes and op.invoked_s >= since_s}

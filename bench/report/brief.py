@@ -43,14 +43,14 @@ def height(lines: Iterable[str]) -> int:
 
 
 def notable(view: RunView) -> list[CheckResult]:
-    """Return the results that explain the run's verdict, and then the skipped ones that bear on it."""
+    """Return the results that explain the run's verdict, followed by the skipped checks worth showing."""
     results = terminal.notable(view.results)
     others = [result for result in terminal.applicable(view.results) if result not in results]
     return results + [result for result in others if result.verdict is Verdict.SKIPPED]
 
 
 def brief(view: RunView, results: Sequence[CheckResult], replay: str, rows: float = ROWS) -> list[str]:
-    """Return the results, the case, the evidence for the first result, the report's path, and the command `replay`.
+    """Return a one-screen summary of a run: results, case, evidence, report path and the `replay` command.
 
     Events and log lines are cut to fit into `rows`. With `math.inf`, nothing is cut.
     """
@@ -91,7 +91,10 @@ def _explanation(view: RunView, results: Sequence[CheckResult]) -> Explanation |
 
 
 def _with_few_details(result: CheckResult, view: RunView, explanation: Explanation) -> CheckResult:
-    """Drop the details that the events repeat, and cut the others. A failed assertion keeps its source and values."""
+    """Return `result` with its details shortened, or removed if `explanation` repeats them.
+
+    A failed assertion keeps its source and values.
+    """
     if result.verdict is Verdict.FAILED or not result.verdict.is_violation:
         return result
     if signature(result) == signature(explanation.result) and result.detected_by is not None:
@@ -137,7 +140,7 @@ def _paths(view: RunView, replay: str) -> list[str]:
 
 
 def _evidence(view: RunView, result: CheckResult, explanation: Explanation | None, rows: float) -> list[str]:
-    """Return events and log lines for `rows`. The last lines of applications do not count against that limit."""
+    """Return the events and log lines behind a failure, cut to about `rows` screen rows plus application output."""
     if not result.verdict.exit_status:
         return []
     # A node does not notice a stale read, and a simulated node logs only its events.

@@ -129,7 +129,7 @@ def _violation_event(result: CheckResult, at_s: float) -> Event:
 
 
 def _with_essentials(result: CheckResult, evidence: Evidence, events: list[Event], at_s: float) -> list[Event]:
-    """For a failed test, mark the starts of the active faults and the last change of the leader among sorted events.
+    """For a failed test, flag the last two elections and the starts of faults active at `at_s` as always shown.
 
     A wait fails only at its timeout, which can be long after both.
     """
@@ -167,9 +167,10 @@ def _relevant(result: CheckResult, events: Sequence[Event]) -> Iterator[Event]:
 
 
 def _with_faults(events: Sequence[Event], kept: Sequence[Event], outside: set[str]) -> Iterator[Event]:
-    """Yield the kept events, those of `outside` endpoints, and each node's faults between its first and last one.
+    """Yield the `kept` events, plus the faults that hit a node between that node's first and last kept event.
 
-    For a leader, that period extends until its successor is elected.
+    For a leader, that period extends until its successor is elected. All events of the clients and applications in
+    `outside` are included too.
     """
     kept_ids = set(map(id, kept))
     violation = kept[-1]
@@ -201,7 +202,7 @@ def _with_faults(events: Sequence[Event], kept: Sequence[Event], outside: set[st
 
 
 def is_same_fault(event: Event, other: Event) -> bool:
-    """Return whether both are parts of the start of one fault, or of its end. A partition takes several events."""
+    """Return whether two events describe the same fault start or fault end. A partition produces several events."""
     return event.at_s == other.at_s and event.kind is other.kind and event.kind in (*FAULT_STARTS, *FAULT_ENDS)
 
 
@@ -217,7 +218,10 @@ def _merged(events: Iterable[Event]) -> Iterator[Event]:
 
 
 def _with_summary(events: Iterable[Event], evidence: Evidence, due_s: float, now_s: float) -> Iterator[Event]:
-    """Summarise the longest period without new faults, and keep only each node's first election in it."""
+    """Yield the events of an outage from `due_s` to `now_s`, condensing its longest period without new faults.
+
+    In that period, each node keeps only its first election, and gets one event that summarises its activity.
+    """
     faults_s = sorted(event.at_s for event in of_faults(evidence.timeline) if due_s < event.at_s < now_s)
     since_s, until_s = max(itertools.pairwise([due_s, *faults_s, now_s]), key=lambda span: span[1] - span[0])
     first_terms: dict[str, int] = {}

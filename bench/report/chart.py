@@ -99,7 +99,7 @@ def _end_s(evidence: Evidence, pins: Iterable[Pin]) -> float:
 
 
 def _key_instants(pins: Sequence[Pin], lanes: Iterable[Lane]) -> list[float]:
-    """Return the sorted times of the violations, or else those at which the lanes' spans begin."""
+    """Return the sorted times around which to draw full detail: violations, or else role changes and faults."""
     if pins:
         return sorted(pin.at_s for pin in pins)
     return sorted({span.from_s for lane in lanes for span in lane.spans})

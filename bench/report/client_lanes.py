@@ -32,7 +32,7 @@ MIN_LATENCY_S = 1e-5
 
 
 class ClientLanes:
-    """The operations of a period, divided by the way in which they are drawn."""
+    """Builds the chart lanes for the client operations, throughput and latency between `from_s` and `to_s`."""
 
     def __init__(self, evidence: Evidence, violations: Iterable[CheckResult], from_s: float, to_s: float) -> None:
         self._evidence = evidence
@@ -69,7 +69,7 @@ class ClientLanes:
             yield Lane(group=group, spans=(note_bar,))
 
     def _bars(self, row: Iterable[Operation], chosen: Collection[int]) -> Iterator[Span]:
-        """Yield a row's bars. Adjacent operations not in `chosen` share a bar while `is_final` stays the same."""
+        """Yield a bar for each operation whose `id()` is in `chosen`, and merged bars for the similar ones between."""
         for (alone, _), group in itertools.groupby(row, key=lambda op: (id(op) in chosen, op.is_final)):
             if alone:
                 yield from map(self._bar, group)
@@ -164,7 +164,7 @@ def _scripted(operations: Sequence[Operation]) -> list[Operation]:
 
 
 def _notes_of_cited(violations: Iterable[CheckResult]) -> dict[tuple[int, float], str]:
-    """Return the first operations that the violations cite, by their `_key`, each with its last note or ""."""
+    """Map (client, invocation time) to a note or "", for the first `MAX_OWN_LANES` operations that violations cite."""
     notes: dict[tuple[int, float], str] = {}
     for result in violations:
         for cited in result.operations:

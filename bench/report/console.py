@@ -70,7 +70,7 @@ def print_lines(out: Console, lines: str, *, beside: str = "") -> None:
 
 
 def print_last(text: str) -> None:
-    """Print a line about the end of a cluster, unless the terminal is gone after SIGHUP."""
+    """Print a shutdown message. Ignores write errors, because the terminal may be gone after SIGHUP."""
     with suppress(OSError):
         console().print(text, markup=False, soft_wrap=True)
 
@@ -140,7 +140,7 @@ def describe_split_brain(status: Mapping[str, Any]) -> str:
 
 
 def _other_addresses(rows: Iterable[Mapping[str, Any]]) -> list[Text]:
-    """Return a line for each further port for clients, with its address on each node."""
+    """Return a line for each client port besides the main one, listing that port's address on every node."""
     by_port: dict[str, list[str]] = defaultdict(list)
     for row in rows:
         for port, address in row.get("other_addresses", {}).items():

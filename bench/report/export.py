@@ -42,7 +42,7 @@ PRIVATE_KEY = re.compile(rb"-----BEGIN [A-Z ]*PRIVATE KEY-----")
 
 
 def export(run: StoredRun, folder: Path) -> list[str]:
-    """Write the folder, and return a line for each file. Raises UserError and OSError."""
+    """Write a redacted bug report for the run into `folder`, and list its files. Raises UserError and OSError."""
     if folder.exists() and any(folder.iterdir()):
         raise UserError(f"cannot export to {folder}: it is not empty; name a new folder")
     run, case = _smallest(run)
@@ -96,7 +96,7 @@ def _why_no_replay(run: StoredRun, case: Case | None) -> str:
 
 
 def _portable_view(view: RunView, case: Case | None, system: str, own: Path | None) -> RunView:
-    """Return the view of a run whose system and code are the copies in the export."""
+    """Return a copy of `view` that refers to the exported `system` and the exported copy of the rounds file `own`."""
     manifest = view.run.manifest
     portable = structs.replace(
         manifest,
@@ -114,7 +114,7 @@ def _with_redacted_log(view: RunView, names: Mapping[Path, str]) -> RunView:
 
 
 def _texts(view: RunView, issue: str, command: str) -> dict[str, str]:
-    """Return the export's own files by name, before their redaction."""
+    """Return the export's generated files (issue, replay script, report, logs) by name, not yet redacted."""
     script = f'{USE_CLONE}\ncd "$(dirname "$0")" && exec {command} "$@"\n'
     return {"ISSUE.md": issue, SCRIPT: script, **_evidence_texts(view)}
 
@@ -162,7 +162,7 @@ def _read(file: Path) -> str:
 
 
 def _copy(source: Path | None, folder: Path, part: Path) -> list[str]:
-    """Copy a file with those that it mentions, and return a line for each."""
+    """Copy `source` and the files it refers to into ``folder / part``, redacted. Return lines that list them."""
     if source is None:
         return []
     lines = []
@@ -183,7 +183,7 @@ def _copy(source: Path | None, folder: Path, part: Path) -> list[str]:
 
 
 def _summaries(own: Path | None) -> dict[str, str]:
-    """Return a line on each family of rounds, and on each function of the user's file."""
+    """Return one-line descriptions by name, for the built-in rounds and the functions in the rounds file `own`."""
     summaries = {built_in.family: built_in.description for built_in in ROUNDS.values()}
     if own:
         for statement in ast.parse(own.read_bytes()).body:

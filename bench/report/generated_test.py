@@ -58,13 +58,13 @@ class GeneratedTest(NamedTuple):
 
 
 def best_file(run: StoredRun) -> Path:
-    """Return the path of a run's smallest case, or else of its own, which need not exist."""
+    """Return the path of the run's shrunk case if there is one, or else of its original case, which may be missing."""
     smallest = run.folder / store.SMALLEST
     return smallest if smallest.exists() else run.folder / store.CASE
 
 
 def last_kept(runs: Sequence[StoredRun]) -> StoredRun | None:
-    """Return the interactive run, or the run with the case of a failure, that was saved last."""
+    """Return the most recently saved run that can become a test: an interactive run, or one with a failing case."""
 
     def saved_at(run: StoredRun) -> float:
         file = best_file(run)
@@ -78,7 +78,10 @@ def last_kept(runs: Sequence[StoredRun]) -> StoredRun | None:
 
 
 def as_test(run: StoredRun, file: Path | None = None) -> GeneratedTest:
-    """Return the test of the failure in a run's case `file`, or else of the run's recorded steps. Raises UserError."""
+    """Generate a pytest file from the run's failing case, or else from its recorded steps. Raises UserError.
+
+    `file` is the case file to use. The default is the run's smallest case.
+    """
     manifest = run.manifest
     file = file or best_file(run)
     case = case_file.read(file) if file.exists() else None
@@ -159,7 +162,7 @@ def _statements(body: Steps, manifest: Manifest) -> list[str]:
 
 
 def _why_it_may_pass(steps: Sequence[Step], results: Sequence[CheckResult]) -> list[str]:
-    """Return what the test of a run without a violation cannot notice."""
+    """Return warnings about problems in the recorded run, such as failed requests, that its test would not catch."""
     warnings = []
     if doubt := next((result for result in results if result.verdict is Verdict.ERROR), None):
         warnings.append(f"The test may not repeat this, because its cause is unknown: {doubt.reason}.")

@@ -66,7 +66,10 @@ def _marks(uses: Iterable[LinkUse]) -> Iterator[Mark]:
 def _spans(
     link: Link, amounts: Iterable[tuple[LinkUse, int]], kind: str, unit: str, longest_s: float
 ) -> Iterator[Span]:
-    """Yield a bar for each series of consecutive uses that have an amount."""
+    """Yield chart bars that sum a link's consecutive non-zero samples, merging up to `longest_s` into one bar.
+
+    Each amount counts `unit`, such as "byte". `kind` is the bars' CSS class.
+    """
     series: list[tuple[float, float, int]] = []
     for use, amount in amounts:
         if not amount:
@@ -81,7 +84,7 @@ def _spans(
 
 
 def link_clues(results: Iterable[CheckResult], evidence: Evidence) -> dict[str, list[str]]:
-    """Return what was unusual about the links during the first outage, under a heading."""
+    """Return {heading: lines} on the silent links and dead connections during the first outage, or {} if none."""
     outage = next((result for result in results if result.verdict is Verdict.OUTAGE), None)
     if outage is None or outage.since_s is None or outage.at_s is None:
         return {}

@@ -42,7 +42,7 @@ class Excerpt(NamedTuple):
 def log_excerpts(
     run: StoredRun, evidence: Evidence, result: CheckResult | None, *, with_applications: bool = True
 ) -> dict[str, list[str]]:
-    """Return lines by their heading. They end at the result, or else before the bench stops the nodes."""
+    """Return {heading: lines} from node and application logs, up to the time of `result` or the scenario's end."""
     log = list(read_log(run))
     of_nodes = node_excerpt(log, evidence, result).sections
     of_applications = application_excerpts(log, evidence, result) if with_applications else {}
@@ -58,7 +58,7 @@ def _end_s(evidence: Evidence, result: CheckResult | None) -> float:
 def application_excerpts(
     log: Sequence[LogLine], evidence: Evidence, result: CheckResult | None
 ) -> dict[str, list[str]]:
-    """Return each application's last lines as it printed them. Unlike a node's, they may differ only in a number."""
+    """Return {heading: lines} with each application's last output before `result`. Similar lines are not merged."""
     until_s = _end_s(evidence, result)
     excerpts = {}
     for name in evidence.applications:
@@ -68,7 +68,10 @@ def application_excerpts(
 
 
 def node_excerpt(log: Sequence[LogLine], evidence: Evidence, result: CheckResult | None, most: int = 0) -> Excerpt:
-    """Return a crashed node's panic, or else the new lines of all nodes. `most` makes it shorter than usual."""
+    """Return a crashed node's panic, or else the kinds of log lines that first appeared after the suspected fault.
+
+    `most` limits the number of lines; 0 uses the default limit.
+    """
     until_s = _end_s(evidence, result)
     nodes = {start.node for start in evidence.records(Started)}
     if result and result.verdict is Verdict.CRASH and nodes.intersection(result.nodes[:1]):
@@ -106,7 +109,7 @@ def _lines_of_process(log: Iterable[LogLine], node: str, crashed_s: float, evide
 
 
 def read_log(run: StoredRun) -> Iterator[LogLine]:
-    """Yield the lines of a stored run. One without a prefix, as in a traceback, continues the previous one."""
+    """Yield a stored run's log lines. A line without a node and time, as in a traceback, inherits the last ones."""
     line = LogLine("", 0, "")
     for text in run.log_lines():
         found = SIMULATED_LINE.match(text) or LIVE_LINE.match(text)

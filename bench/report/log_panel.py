@@ -40,7 +40,7 @@ class LogPanel(NamedTuple):
 
 
 def log_lanes(log: Sequence[LogLine], sources: Sequence[str], to_s: float) -> Iterator[Lane]:
-    """Yield a lane for each of the sources that has logged anything, with a column for its lines at each time."""
+    """Yield a chart lane for each node or application in `sources` that logged: a histogram of lines over time."""
     width_s = to_s / BUCKETS
     counts = Counter((line.node, int(line.at_s / width_s)) for line in log if 0 <= line.at_s < to_s)
     for source in sources:
@@ -57,9 +57,9 @@ def log_lanes(log: Sequence[LogLine], sources: Sequence[str], to_s: float) -> It
 def log_panel(
     log: Sequence[LogLine], evidence: Evidence, chart: Chart, *, with_applications: bool, cause_s: float | None = None
 ) -> LogPanel:
-    """Return the lines with the faults and the nodes' states.
+    """Build the HTML report's log panel: log lines, faults and node states in time order.
 
-    Of a long log, keep those closest to the violations, and to their likely cause at `cause_s`.
+    A long log is cut to the lines closest to the violations, and to their likely cause at `cause_s`.
     """
     omissions = []
     if not with_applications and evidence.applications:
@@ -86,7 +86,7 @@ def log_panel(
 
 
 def _closest_lines(log: Sequence[LogLine], instants: Sequence[float]) -> list[LogLine]:
-    """Return as many of the lines closest to the sorted instants as fit, in their order."""
+    """Return the lines nearest in time to the sorted `instants`, in log order, up to the report's size limits."""
     kept = []
     chars = 0
     for index in closest([line.at_s for line in log], instants, MAX_LINES):
@@ -98,7 +98,7 @@ def _closest_lines(log: Sequence[LogLine], instants: Sequence[float]) -> list[Lo
 
 
 def _parts(message: str) -> list[str]:
-    """Return the rows of a line. One of JSON with a stack trace has several."""
+    """Split a log message into display rows. A JSON message with a stack trace gives several rows."""
     text = without_middle(readable(message), MAX_LINE_CHARS)
     return [xml_safe(part) for part in text.expandtabs(4).splitlines()]
 
@@ -114,7 +114,7 @@ def _reports(evidence: Evidence) -> Iterator[LogRow]:
 
 
 def _states(lane: Lane) -> Iterator[LogRow]:
-    """Yield a row for each change of the bars in the lane of a node or an application."""
+    """Yield a log panel row for each change of role, state or fault in a node's or application's chart lane."""
     for at_s in sorted({at_s for span in lane.spans for at_s in (span.from_s, span.to_s)})[:-1]:
         labels = (span.label for span in lane.spans if span.from_s <= at_s < span.to_s)
         yield LogRow(at_s, lane.name, "state", " ".join("; ".join(labels).split()))

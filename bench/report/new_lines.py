@@ -54,7 +54,7 @@ def suspected_fault_s(evidence: Evidence, result: CheckResult | None, until_s: f
 
 
 def new_lines(log: Iterable[LogLine], evidence: Evidence, fault_s: float | None) -> list[NewLine]:
-    """Return a line for each pattern that is new since `fault_s`: the most severe first, and then the earliest.
+    """Return one log line for each message pattern first seen after `fault_s`, by severity and then by time.
 
     An error that has followed an earlier fault counts too, because a round may do harm only at its second attempt.
     Without a fault, every pattern counts, and the latest comes first.
@@ -80,7 +80,10 @@ def new_lines(log: Iterable[LogLine], evidence: Evidence, fault_s: float | None)
 
 
 def _pattern(message: str) -> str:
-    """Return the words of a line. Of JSON, only the level, the message and the error count."""
+    """Reduce a log message to its words, without numbers, IDs and paths, so that similar lines compare equal.
+
+    For a JSON line, only the level, message and error fields are used.
+    """
     text = COLOUR.sub("", message[:MAX_COMPARED_CHARS])
     if text.startswith("{") and ('msg"' in text or 'message"' in text):
         text = " ".join(JSON_MESSAGE.findall(text))

@@ -101,7 +101,7 @@ def _application_states(name: str, evidence: Evidence, to_s: float) -> Iterator[
 
 
 def _application_faults(name: str, evidence: Evidence, to_s: float) -> Iterator[Span]:
-    """Yield a span for each stretch with the same faults, the latest first in its label. They share one row."""
+    """Yield a bar for each period in which the application's active faults stay the same, labelled newest first."""
     own = (period for period in fault_periods(evidence.timeline) if name in period.nodes)
     periods = [period for period in own if not isinstance(period.fault, Stop)]
     changes_s = {min(at_s, to_s) for period in periods for at_s in (period.since_s, period.until_s)}
@@ -210,7 +210,7 @@ def _reported_roles(node: str, evidence: Evidence) -> Iterator[_RoleChange]:
 
 
 def _marks(trace: Sequence[TraceRecord]) -> Iterator[Mark]:
-    """Yield the marks, skipping the initial start."""
+    """Yield a chart dot for each traced vote, restart, transfer, membership change and snapshot."""
     for record in trace[1:]:
         # A starting node traces its initial configuration again.
         if record["event"] in MARKS and (record["event"] != "membership" or record["index"] > 1):

@@ -31,7 +31,10 @@ def has_credentials(text: str) -> bool:
 
 
 def redact_source(text: str, folders: Mapping[Path, str]) -> str:
-    """Replace `folders`, the user's folders and the environment's secrets. All else stays, so that code still runs."""
+    """Replace local folders and secret environment values with placeholders, changing no other code.
+
+    `folders` maps further paths to their placeholders.
+    """
     names = {Path.home(): "~", Path(tempfile.gettempdir()): "TMP", ROOT: "BENCH", **folders}
     if sys.prefix != sys.base_prefix:
         names[Path(sys.prefix)] = "VENV"
@@ -44,7 +47,7 @@ def redact_source(text: str, folders: Mapping[Path, str]) -> str:
 
 
 def redact(text: str, folders: Mapping[Path, str]) -> str:
-    """Do what `redact_source` does, cut other absolute paths to their last part, and remove credentials."""
+    """Remove secrets, credentials and absolute paths from `text`. `folders` maps paths to their placeholders."""
     roots = "|".join(re.escape(folder.name) for folder in Path("/").iterdir())
     text = redact_source(text, folders)
     text = re.sub(rf"{PATH_START}/(?:Users|{roots})/(?:[\w.@+-]+/)*", ".../", text)

@@ -26,7 +26,7 @@ Place = tuple[tuple[str, ...], str]
 def stuck_nodes(
     results: Iterable[CheckResult], evidence: Evidence, most: int | None = MAX_STACKS
 ) -> dict[str, list[str]]:
-    """Return the stacks of the first of these results that has any, under their heading."""
+    """Return {heading: lines} with up to `most` unusual thread stacks, for the first result that has stack dumps."""
     for result in results:
         if dumps := _dumps_of(result, evidence):
             heading = f"threads at {dumps[0].at_s:.4f} that a healthy node does not have"
@@ -56,7 +56,10 @@ def _dumps_of(result: CheckResult, evidence: Evidence) -> list[StacksDumped]:
 
 
 def stack_lines(dumps: Sequence[StacksDumped], earlier: Iterable[StacksDumped], most: int | None) -> list[str]:
-    """Return the unusual stacks of `dumps`, each once with its nodes. `earlier` may have those of healthy nodes."""
+    """Format up to `most` distinct stacks from `dumps` that look stuck, each with the nodes that have it.
+
+    The dumps of healthy nodes in `earlier` are the baseline for comparison.
+    """
     healthy_dumps = [dumped for dumped in earlier if dumped.dump_reason is DumpReason.HEALTH and dumped.file]
     counts: dict[Place, dict[str, int]] = defaultdict(dict)
     idle = set()
@@ -85,7 +88,7 @@ def stack_lines(dumps: Sequence[StacksDumped], earlier: Iterable[StacksDumped], 
 
 
 def _is_usual(stack: Stack, at_s: float, healthy: Iterable[StacksDumped]) -> bool:
-    """Return whether a healthy node in any role has about as many threads at this place."""
+    """Return whether some healthy node's dump has the same stack, with a comparable or larger thread count."""
     for dumped in healthy:
         factor = CROWD if dumped.at_s <= at_s else 1  # Just after a recovery, some threads are still stuck.
         alike = (other for other in dumped.stacks if (other.frames, other.inside) == (stack.frames, stack.inside))
@@ -95,7 +98,10 @@ def _is_usual(stack: Stack, at_s: float, healthy: Iterable[StacksDumped]) -> boo
 
 
 def _is_idle(stack: Stack, dumps: Sequence[StacksDumped]) -> bool:
-    """Return whether this is an idle event loop. A run may lack a healthy dump, and none has a candidate's loop."""
+    """Return whether the stack is an event loop waiting for work.
+
+    Healthy dumps cannot rule these out: a run may have none, and they never include a Raft candidate's loop.
+    """
     is_asyncio = stack.inside == "run" and stack.frames[-1].startswith("<module>")
     is_go_loop = GO_LOOP.match(stack.inside) and len(stack.frames) < OWN_FRAMES
     is_loop = is_asyncio or is_go_loop or EVENT_LOOP.search(stack.inside or _function(stack.frames[0]))
@@ -123,7 +129,7 @@ def _functions(stacks: Iterable[Stack]) -> set[str]:
 
 
 def _by_interest(counts: dict[Place, dict[str, int]]) -> list[Place]:
-    """Sort the stacks: the one with the most threads, and then one per function, those on most nodes first.
+    """Sort stacks for display: the stack with the most threads, then one per innermost function, then the rest.
 
     A large group of threads is usually blocked by a single other thread, such as the holder of a lock.
     """

@@ -93,13 +93,13 @@ def _checklist(evidence: Evidence, items: Sequence[CheckResult]) -> list[str]:
 
 
 def notable(items: Sequence[CheckResult]) -> list[CheckResult]:
-    """Return one result for each event that went wrong, or else the results that have the run's verdict."""
+    """Return the distinct violations or, if there are none, the results with the worst verdict."""
     verdict = combined(items)
     return distinct_violations(items) or [item for item in by_precedence(items) if item.verdict is verdict]
 
 
 def applicable(items: Sequence[CheckResult]) -> list[CheckResult]:
-    """After a violation, leave out the checks that did not apply. They only limit what a pass would have meant."""
+    """Return the results to display: all of them or, if there is a violation, all but the inapplicable checks."""
     if first_violation(items) is None:
         return list(items)
     return [item for item in items if item.verdict is not Verdict.SKIPPED or item.rule == LEFT_OUT]
@@ -122,7 +122,7 @@ def system_of(manifest: Manifest) -> str:
 
 
 def log(run: StoredRun, evidence: Evidence, result: CheckResult | None, *, with_applications: bool = True) -> list[str]:
-    """Return a section for each excerpt of the log that bears on the result."""
+    """Return the log excerpts relevant to `result`, each as a heading with indented lines."""
     excerpts = log_excerpts(run, evidence, result, with_applications=with_applications)
     return [_section(heading, lines) for heading, lines in excerpts.items()]
 
@@ -204,7 +204,7 @@ def outcome(run: StoredRun) -> str:
 
 
 def results(items: Iterable[CheckResult], evidence: Evidence | None = None, system: str = "") -> list[str]:
-    """Return the results `by_precedence`, the waivers that were applied, and what was skipped."""
+    """Format check results as lines, worst first, followed by the applied waivers and the skipped checks."""
     ordered = by_precedence(items)
     lines: list[str] = []
     skipped = []
@@ -221,7 +221,7 @@ def results(items: Iterable[CheckResult], evidence: Evidence | None = None, syst
 
 
 def _without_repeats(items: Iterable[CheckResult], system: str) -> list[CheckResult]:
-    """Keep one violation for each reason if a `system` is named in place of the checks, since they read the same."""
+    """Drop violations with a duplicate reason if `system` is set, because they would print identical headlines."""
     distinct: dict[str | int, CheckResult] = {}
     for item in items:
         key = item.reason if system and item.verdict.is_violation else id(item)
@@ -235,7 +235,7 @@ def waivers(counts: Mapping[str, int]) -> list[str]:
 
 
 def result(result: CheckResult, evidence: Evidence | None = None, system: str = "") -> Iterator[str]:
-    """Yield the result and its details. A violation names a third-party `system` in place of its check.
+    """Yield the display lines of a check result. If `system` is set, a violation shows it instead of the check's name.
 
     With `evidence`, add the faults that were active in the bundled node's cluster.
     """
@@ -253,7 +253,7 @@ def result(result: CheckResult, evidence: Evidence | None = None, system: str = 
 
 
 def advice(items: Iterable[CheckResult]) -> list[str]:
-    """Return the results' advice. It can make a real bug pass, so it comes after all evidence."""
+    """Return the results' distinct advice lines. Print them after the evidence: following advice can hide a bug."""
     return list(dict.fromkeys(f"advice: {line}" for item in items for line in item.advice))
 
 
@@ -313,7 +313,7 @@ def command(name: str, file: Path, *options: str) -> str:
 
 
 def as_test_line(source: str) -> str:
-    """Return the line with the command that writes the test of a run's ID, or of a case in a run's folder."""
+    """Return a hint with the command that generates a pytest file from `source`, a run ID or a case file's path."""
     return f"as a test: {PROGRAM} show {shlex.quote(source)} --as-test > test_finding.py"
 
 
@@ -332,7 +332,7 @@ def _shortened(lines: list[str], run: StoredRun) -> list[str]:
 
 
 def interactive_result(run: StoredRun) -> list[str]:
-    """Return the result of a cluster that has stopped, what was not checked, and how to keep its steps."""
+    """Return the lines printed after an interactive run: verdict, skipped checks, and how to save it as a test."""
     stored = run.results()
     if stored is None or not stored.all:
         return [
@@ -369,7 +369,7 @@ def _interactive_notes(run: StoredRun) -> Iterator[str]:
 
 
 def storage_summary(run: StoredRun) -> str:
-    """Return the last line of `up` and `down`."""
+    """Return a line with the location and size of the run's folder."""
     from rich.filesize import decimal  # The pytest plugin uses this module, and needs no rich.
 
     return f"its run is kept in {run.folder} ({decimal(run.size_bytes)})"

@@ -20,7 +20,7 @@ ABANDON_S = 70.0
 
 
 def backoff_periods(timeline: Sequence[Record]) -> list[Period]:
-    """Return the backoff after each fault that dropped packets, from the heal until its target must work again."""
+    """Return the periods after healed packet-dropping faults in which TCP backoff may keep connections silent."""
     is_live = any(select(timeline, Ready))
     if not is_live or any(select(timeline, NoPacketDrops)):
         return []
@@ -30,7 +30,7 @@ def backoff_periods(timeline: Sequence[Record]) -> list[Period]:
 
 
 def backoff_end_s(timeline: Sequence[Record]) -> float:
-    """Return the end of the last of the `backoff_periods`, or 0."""
+    """Return the time until which TCP backoff after a healed fault may keep a connection silent, or 0."""
     return max((period.until_s for period in backoff_periods(timeline)), default=0.0)
 
 
@@ -53,7 +53,7 @@ def _is_cut(period: Period, mode: Mode) -> bool:
 
 
 def _retransmissions(periods: Sequence[Period], round_ends_s: Sequence[float]) -> Iterator[Period]:
-    """Yield each fault's backoff. A fault that begins during the backoff of an earlier one extends that silence.
+    """Yield the TCP backoff period after each packet-dropping fault. A new fault during a backoff lengthens it.
 
     Faults do not add up across rounds, because a round ends only when every node is back.
     """
@@ -76,7 +76,10 @@ def _backoff(silence: Period) -> Period:
 
 
 def _lasting_strands(periods: Sequence[Period]) -> Iterator[Period]:
-    """Yield the time after the heal of a permanent strand, until its connections are reset or must be abandoned."""
+    """Yield the periods in which connections that a permanent `Strand` silenced stay silent after the heal.
+
+    Each ends when the link is reset, or at the latest `ABANDON_S` after the fault began.
+    """
     for period, effective in zip(periods, with_lasting_strands(periods), strict=True):
         until_s = min(effective.until_s, period.since_s + ABANDON_S)
         if period.until_s < until_s:

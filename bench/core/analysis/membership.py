@@ -46,7 +46,10 @@ class MemberState(StrEnum):
 
 
 class Membership(dict[str, MemberState]):
-    """The state of each node that has run, by name. `requests` include those of operators."""
+    """A map from the name of each node that has run to its `MemberState`.
+
+    `requests` must include the joins and leaves. `spares` are the nodes that were not members at the start.
+    """
 
     def __init__(self, timeline: Sequence[Record], requests: Iterable[Operation], spares: Collection[str]) -> None:
         self._timeline = timeline
@@ -76,7 +79,7 @@ class Membership(dict[str, MemberState]):
 
     @property
     def with_clients(self) -> list[str]:
-        """The members to which clients connect. Only they report a view, and only they must be listed."""
+        """The members that accept client connections. Only these are checked for agreement on leader and members."""
         without_clients = {start.node for start in select(self._timeline, Started) if not start.has_clients}
         return [node for node in self.members if node not in without_clients]
 
@@ -119,7 +122,7 @@ class Membership(dict[str, MemberState]):
         return is_undone or is_confirmed or self.get(node) is not MemberState.MEMBER
 
     def _is_removed_before_joins(self, node: str) -> bool:
-        """Return whether a join of the node begins with its removal (`bench.backends.live.joins`)."""
+        """Return whether the bench removes the node before it adds it again (`bench.backends.live.joins`)."""
         return any(record.node == node for record in select(self._timeline, StartSuppressed))
 
     def _member_state(self, node: str, *, is_held_back: bool) -> MemberState:
@@ -197,7 +200,7 @@ def _last_leader(timeline: Sequence[Record]) -> Status | None:
 
 
 def _damaged(timeline: Sequence[Record]) -> set[str]:
-    """Return the nodes that have a damaged file, or that lost only some of their files in their last disk change."""
+    """Return the nodes that have a damaged file, or whose latest `DiskLoss` removed only some of their files."""
     lacks_files: dict[str, bool] = {}
     for began in select(timeline, FaultBegan):
         if isinstance(began.fault, DiskLoss):

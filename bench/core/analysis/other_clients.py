@@ -35,7 +35,10 @@ class UnrecordedWrite(NamedTuple):
 
 
 class UnrecordedWrites:
-    """The unrecorded writes of a run. Set `knows_all_calls` for a check that interprets every `Invoke` itself."""
+    """An index of the possible writes that checks cannot model: outside clients' requests and unknown calls.
+
+    Set `knows_all_calls` for a check that interprets every `Invoke` itself, so that no call counts as unknown.
+    """
 
     def __init__(self, evidence: Evidence, *, knows_all_calls: bool = False) -> None:
         declarations = list(evidence.records(KeysShared))
@@ -85,7 +88,7 @@ class UnrecordedWrites:
         return [pattern for pattern in self._shared if key == pattern or fnmatch.fnmatchcase(key, pattern)]
 
     def naming(self, key: str, since_s: float, until_s: float) -> Iterator[UnrecordedRequest]:
-        """Yield the writes that name the key, and may have taken effect in this interval."""
+        """Yield the unrecorded writes to `key`, or to a range with it, that may have taken effect in this interval."""
         yield from self._by_key[key].during(since_s, until_s)
         for (first, end), periods in self._by_range.items():
             if first <= key and (not end or key < end):
@@ -99,7 +102,7 @@ class UnrecordedWrites:
         return bool(self.shared_as(key)) or any(self.naming(key, since_s, math.inf))
 
     def cast_doubt_on(self, state: KeyState) -> bool:
-        """Return whether a write whose keys, effect or encoding are unknown may have caused the state."""
+        """Return whether an unrecorded write with unknown keys, effect or encoding may explain a key's `state`."""
         interval = state.since_s, state.until_s
         if any(self._anywhere.during(*interval)) or any(self._by_bare_name[state.key].during(*interval)):
             return True
@@ -114,7 +117,7 @@ def unrecorded_writes(evidence: Evidence) -> UnrecordedWrites:
 
 
 class _Periods:
-    """The periods of some writes, which are added in the order of their starts."""
+    """An index of writes by the time interval in which each may take effect. Add writes in order of arrival."""
 
     def __init__(self) -> None:
         self._open: list[UnrecordedRequest] = []
@@ -136,7 +139,7 @@ class _Periods:
 
 
 def _names_without_prefixes(key: str) -> list[str]:
-    """Return the names that a client file may have for a key, if it adds a prefix: "a/b" gives "b"."""
+    """Return each suffix of `key` after a separator ("a/b" gives "b"), since a client may add a prefix to keys."""
     return [key[separator.end() :] for separator in SEPARATOR.finditer(key)]
 
 
@@ -156,7 +159,10 @@ def _relayed_writes(evidence: Evidence) -> Iterator[UnrecordedWrite]:
 
 
 def _unknown_calls(evidence: Evidence) -> Iterator[UnrecordedWrite]:
-    """Yield a wildcard write for each call of an undeclared function, unless a relay saw the call."""
+    """Yield a write with unknown keys for each writing call that no workload declares.
+
+    Skips calls that failed, and calls whose keys the bench decoded from the network traffic.
+    """
     relayed = sorted((each for each in evidence.records(UnrecordedRequest) if each.is_in_block), key=_time_of)
     for op in evidence.history:
         if not isinstance(op.request, Invoke) or op.request.access is not Access.WRITE or op.outcome is Outcome.FAILED:

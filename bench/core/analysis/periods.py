@@ -82,7 +82,7 @@ def cluster_fault_periods(evidence: Evidence) -> list[Period]:
 
 
 def with_lasting_strands(periods: Sequence[Period]) -> Iterator[Period]:
-    """Yield the periods, extending each permanent strand until its link is reset. A heal does not end it."""
+    """Yield the periods, extending each permanent `Strand` (silenced connections) past its heal, to a link reset."""
     resets = [period for period in periods if isinstance(period.fault, Reset)]
     for period in periods:
         if isinstance(period.fault, Strand) and period.fault.forever:
@@ -115,7 +115,10 @@ def _traced_stops(evidence: Evidence) -> Iterator[Stopped]:
 
 
 def stall_periods(evidence: Evidence) -> Iterator[Period]:
-    """Yield each stall of the bench as a period of every node. A node stalls too, or waits for the interceptor."""
+    """Yield a period for every node whenever the bench's own process was stalled.
+
+    The nodes were then stalled too, or were waiting for the bench's syscall interceptor.
+    """
     for stall in evidence.records(BenchStalled):
         for node in dict.fromkeys(start.node for start in evidence.records(Started)):
             yield Period(stall.since_s, stall.at_s, node)
@@ -227,7 +230,7 @@ def _suspects(begun: Sequence[RoundEnded], shown_s: float) -> Sequence[RoundEnde
 
 
 def last_right_s(result: CheckResult, default_s: float) -> float:
-    """Return the time of the last cited operation before the wrong one. The cause lies between the two.
+    """Return when the last correct operation that a violation cites was invoked. The cause comes after that time.
 
     If the result cites only one operation, return the time of that. If it cites none, return `default_s`.
     """

@@ -21,7 +21,7 @@ class Disagreement(NamedTuple):
 
 
 def disagreements(polled: ViewsPolled, members: Collection[str]) -> list[Disagreement]:
-    """Return how these members' views differ from those of a healthy cluster. Unresponsive members are ignored."""
+    """Return the disagreements of `members` about membership and the leader. Unresponsive members are ignored."""
     return [*of_members(polled, members), *of_leader(polled, members)]
 
 
@@ -122,7 +122,7 @@ def with_starts(timeline: Iterable[Record], members: Collection[str]) -> dict[Di
 
 
 def describe_starts(timeline: Iterable[Record], members: Collection[str]) -> tuple[str, ...]:
-    """Return a line for each item of `with_starts`, for the details of a result."""
+    """Return a line for each current disagreement about the members or the leader, with the time it began."""
     return tuple(f"since {at_s:.4f} {found.sentence}" for found, at_s in with_starts(timeline, members).items())
 
 

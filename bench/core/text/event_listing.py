@@ -72,7 +72,7 @@ def log(evidence: Evidence, logged: Iterable[Event]) -> list[str]:
 
 
 def line(operation: Operation) -> str:
-    """Return one operation in the format of `lines`."""
+    """Format an operation as one line: invocation time, client, request and outcome."""
     return _line(_request(operation))
 
 
@@ -81,7 +81,7 @@ def _line(event: Event) -> str:
 
 
 def _events(evidence: Evidence, *traced: str) -> Iterator[Event]:
-    """Yield the events of the timeline, and those of the traces with these names. A traced start is shown once."""
+    """Yield the timeline's events, and the node trace events named in `traced`. A node start in both appears once."""
     traces = evidence.traces
     yield from of_timeline(
         record for record in evidence.timeline if not (isinstance(record, Started) and traces.get(record.node))

@@ -72,7 +72,7 @@ class Event(NamedTuple):
 
 
 class EventFormat(NamedTuple):
-    """A format string over a record's fields, and the kind of its event."""
+    """How to display one type of trace record: a format string over the record's fields, and an event kind."""
 
     phrase: str
     kind: EventKind = EventKind.OTHER
@@ -133,7 +133,7 @@ ONE_WAY_CUTS = {
 
 
 def phrase(record: TraceRecord) -> str:
-    """Return a record's phrase. An unknown or incomplete record is shown field by field."""
+    """Describe a trace record, as in "entered term 3". An unknown or incomplete record is shown field by field."""
     fields = {name: _display(value) for name, value in record.items()}
     clauses = "".join(clause for name, clause in CLAUSES.items() if record.get(name))
     try:
@@ -156,7 +156,7 @@ def _display(value: object) -> object:
 
 
 def event_of(record: TraceRecord, **fields: object) -> Event:
-    """Return the event of a trace record, with `fields` added to it. The subject is its `node`."""
+    """Convert a trace record to a display event. `fields` add to or override the record's fields."""
     record = {**record, **fields}
     kind = EVENTS[record["event"]].kind if record["event"] in EVENTS else EventKind.OTHER
     terms = (record["term"],) if kind in (EventKind.CAMPAIGN, EventKind.VOTE, EventKind.ELECTED) else ()
@@ -181,7 +181,7 @@ def of_timeline(records: Iterable[Record], faults: Mapping[int, FaultBegan] | No
 
 
 def _of_fault(record: FaultBegan | FaultEnded, began: FaultBegan) -> Iterator[Event]:
-    """Yield the start or end of a fault, unless the stops and starts of its nodes show it."""
+    """Yield the event for a fault's start or end. Skips faults such as kills, which node stop events already show."""
     fault = began.fault
     is_start = record is began
     if fault.IS_INSTANT and is_start:
@@ -200,7 +200,7 @@ def _of_fault(record: FaultBegan | FaultEnded, began: FaultBegan) -> Iterator[Ev
 
 
 def _is_irreversible(fault: Fault) -> bool:
-    """Return whether the end of the fault restores nothing."""
+    """Return whether healing cannot undo the fault: it is instantaneous, or silences connections forever."""
     return fault.IS_INSTANT or (isinstance(fault, Strand) and fault.forever)
 
 
@@ -262,7 +262,7 @@ def _of_trace(
 
 
 def _restart(record: TraceRecord, term: int, vote: str | None, committed: int) -> Event:
-    """Return the event of a restart, with the persistent state that the node lost."""
+    """Return a restart event that notes if the node lost its earlier `term`, `vote` or `committed` index."""
     return event_of(
         record,
         earlier_vote=vote if vote != record["voted_for"] else None,
@@ -330,7 +330,7 @@ def of_black_box(evidence: Evidence) -> Iterator[Event]:
 
 
 def of_reported_leaders(records: Iterable[Record]) -> Iterator[Event]:
-    """Yield the first status of each leadership."""
+    """Yield an event whenever a polled status first shows a new leader, or a leader in a new term."""
     shown_terms: set[int] = set()
     roles: dict[tuple[str, str], str] = {}
     for status in select(records, timeline.Status):
@@ -393,7 +393,10 @@ def _update_links(
 
 
 def _by_endpoint(links: set[Link], outside: Collection[str]) -> Iterator[tuple[tuple[str, ...], str]]:
-    """Group links like `_by_node`, but attribute a link to its endpoint `outside` the cluster, if it has one."""
+    """Group links for display, as in ``("n1",), "to n2 and n3"``.
+
+    `outside` names the clients and applications. Their links are listed under them, rather than under a node.
+    """
     yield from _by_node({link for link in links if set(link).isdisjoint(outside)})
     remaining = {link for link in links if not set(link).isdisjoint(outside)}
     for endpoint in sorted(outside):

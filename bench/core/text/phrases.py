@@ -107,7 +107,7 @@ def describe_blockers(blockers: ElectionBlockers) -> str:
 
 
 def _cuts_by_node(cut: Sequence[Link]) -> Iterator[tuple[str, list[str]]]:
-    """Yield the node with the most cuts and the nodes at their other ends, then the same for the remaining cuts."""
+    """Group cut links as (node, peers it is cut off from), most cuts first. Each pair of nodes appears once."""
     pairs = {frozenset((link.source, link.target)) for link in cut}
     while pairs:
         ends = [node for pair in pairs for node in pair]

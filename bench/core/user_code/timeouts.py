@@ -49,7 +49,10 @@ def time_limit(seconds: float) -> Iterator[None]:
 
 @contextlib.contextmanager
 def time_limits(seconds: float) -> Iterator[Limit]:
-    """Yield a `time_limit` for consecutive blocks. They share one thread, whose start costs more than a short block."""
+    """Yield a factory of context managers, each of which raises TimeLimitError if its block exceeds `seconds`.
+
+    The blocks must run one after another. They share a watchdog thread, whose start costs more than a short block.
+    """
     if threading.current_thread() is not threading.main_thread():
         yield contextlib.nullcontext
         return
@@ -68,7 +71,7 @@ def time_limits(seconds: float) -> Iterator[Limit]:
 
 
 class _TimedBlock:
-    """The clocks of one block."""
+    """A stopwatch for a ``with`` block that has a time limit."""
 
     def __init__(self) -> None:
         self._began_s = time.monotonic()
@@ -117,7 +120,7 @@ class _Interrupter:
             raise TimeLimitError(self._seconds)
 
     def watch(self) -> None:
-        """Signal the main thread while its block is late. Returns once `ended` is set."""
+        """Repeatedly signal the main thread while the timed block is over its limit. Returns once `ended` is set."""
         while not self.ended.is_set():
             block = self.block
             left_s = self._seconds - block.spent_s() if block else self._seconds

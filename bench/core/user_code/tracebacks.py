@@ -24,7 +24,7 @@ LIBRARIES = {Path(sysconfig.get_path(name)).resolve() for name in ("stdlib", "pl
 
 
 def without_pytest(error: BaseException) -> BaseException:
-    """Convert `pytest.fail` and a failed `pytest.raises` to an assertion, and `pytest.skip` to a missing capability."""
+    """Convert pytest's failure exception to AssertionError and its skip to UnsupportedError. Return others as is."""
     pytest = sys.modules.get("pytest")  # It takes long to import, and code that raises these has done so.
     if pytest and isinstance(error, pytest.skip.Exception):
         return UnsupportedError(str(error))
