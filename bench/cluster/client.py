@@ -74,7 +74,7 @@ class Client(KeyValueClient):
 
 @dataclass
 class Recorded:
-    """An operation of the user's own client, while its block runs."""
+    """The value of a ``with cluster.record(...)`` block, on which the test sets the operation's outcome."""
 
     result: Any = None
     """What the operation returned, as JSON."""
@@ -116,9 +116,9 @@ def recording(backend: Backend, client: int, node: str, request: Invoke) -> Iter
 
 
 def _as_workload_request(request: Invoke, backend: Backend) -> Request:
-    """Return the request of a built-in workload that has this function and these arguments, if there is one.
+    """Convert a generic call to the matching request of a built-in workload, such as `Get`, if there is one.
 
-    Raises UserError if it differs from one of the system's requests only in the type of an argument.
+    Raises UserError if the call would match except for the type of an argument.
     """
     has_keys = backend.supports("put")
     match request.function, request.arguments:

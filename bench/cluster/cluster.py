@@ -512,7 +512,7 @@ class Cluster:
     def _retry_on_leader(
         self, send: Callable[[Client], Operation], what: str, among: Sequence[str] | None = None, key: str = ""
     ) -> Operation:
-        """Call `send` with a client of the current leader until its operation is final, and return that operation."""
+        """Retry `send` on the current leader until the response is definitive, and return that operation."""
         any_node = itertools.cycle(self.backend.with_clients(self._resolve_among(among, key)))
 
         def attempt() -> Operation | None:
@@ -894,7 +894,7 @@ class Cluster:
         self.wait_until(holds, f"{node} is {verb} by {listed(observers or ['another member'])}", timeout_s)
 
     def _late_probes(self, timeout_s: float | None) -> Probes:
-        """Return the probe writes for a test's wait. They start late, because the test does not expect them."""
+        """Return probe writes that start halfway through a wait of `timeout_s`, so that most waits send none."""
         probes = Probes(self.backend, default_workload(self.backend) if self.supports("single_writes") else None)
         timeout_s = self.default_timeout_s if timeout_s is None else timeout_s
         probes.postpone(timeout_s * self.plan.settings.wait_factor / 2)

@@ -31,7 +31,7 @@ STATUS_POLL_S = 0.1
 
 
 class Nemesis:
-    """The runner of a case's schedule. The cluster must be open."""
+    """The runner that injects a case's faults at their scheduled times. The cluster must be open."""
 
     def __init__(self, cluster: Cluster, case: Case) -> None:
         self._cluster = cluster
@@ -114,9 +114,10 @@ class Nemesis:
 
     @contextmanager
     def _damaged(self, fault: DamagedFile) -> Iterator[None]:
-        """Keep the node down until the recovery phase, unless the others commit a write without it during the fault.
+        """Damage a node's file, and restart the node after the block only if a write has succeeded meanwhile.
 
-        It may have lost the end of its log, and could otherwise elect a leader that lacks acknowledged writes.
+        Otherwise it stays down until the recovery phase: it may have lost the end of its log, and could elect a leader
+        that lacks acknowledged writes.
         """
         targets = self._cluster.injector.begin(msgspec.structs.replace(fault, node=self._resolve(fault.node)))
         since_s = self._backend.now_s
@@ -134,7 +135,7 @@ class Nemesis:
             self._backend.processes.halt([node for other in together for node in other.named()], spare_helpers=True)
 
     def _resolve(self, name: str, among: Sequence[str] = ()) -> str:
-        """Resolve a role to a node. Picks a random node, by default among all, if there is no leader.
+        """Resolve "leader" or "follower" to a node. Without a leader, pick at random from `among` (default: all).
 
         In a sharded system, "leader" is the leader of the most recently written key.
         """
@@ -170,5 +171,5 @@ class Nemesis:
             group.stop()
 
     def _random(self, name: str) -> random.Random:
-        """Return an independent random stream, unaffected by draws from the others."""
+        """Return a random generator seeded from the case's seed and `name`."""
         return random.Random(f"{self._case.seed}/{name}")

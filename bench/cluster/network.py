@@ -76,7 +76,10 @@ class Network:
         return self._injector.block(fault)
 
     def stranded(self, links: Collection[Link], *, forever: bool = False) -> AbstractContextManager[object]:
-        """Silence the links' open connections while new ones pass. They deliver after the block, unless `forever`."""
+        """Hold the traffic of the links' open connections during the block. New connections work.
+
+        The held bytes are delivered when the block ends, unless `forever` is set.
+        """
         return self._injector.block(Strand(links=tuple(sorted(links)), forever=forever))
 
     def reset(self, links: Collection[Link]) -> None:
@@ -106,7 +109,10 @@ class Network:
         self._injector.heal(resolved, lambda fault: isinstance(fault, only))
 
     def address_map(self, *, recorded: bool = False) -> dict[Address, Address]:
-        """Return `Cluster.client_address` for each node's own ports for clients, for a library that discovers nodes."""
+        """Map each address at which a node listens for clients to its proxied `Cluster.client_address`.
+
+        Use it with a client library that discovers nodes. `recorded` is as for `Cluster.client_address`.
+        """
         addresses: dict[Address, Address] = {}
         for node in self._backend.nodes:
             routes = self._backend.links.client_routes(node, recorded=recorded).values()

@@ -21,7 +21,7 @@ LINES_SHOWN = 20
 
 
 class Waits(Protocol):
-    """The waits of a `Cluster`."""
+    """The methods of `Cluster` that a `Process` uses to wait."""
 
     def wait(self, seconds: float, until: Callable[[], bool | None] | None = None) -> bool | None: ...
 
@@ -54,12 +54,12 @@ class Process(str):
 
     @property
     def pid(self) -> int | None:
-        """The ID of its first process, or None while it is down."""
+        """The ID of the program's first process, or None while the program is down."""
         return self._backend.processes.program(self).pid
 
     @property
     def lines(self) -> list[str]:
-        """The lines that it has printed or logged so far, through all its restarts."""
+        """The lines that the program has printed or logged so far, across restarts."""
         return list(self._backend.processes.program(self).lines())
 
     def wait_for_line(self, pattern: str = "", *, new: bool = False, timeout_s: Seconds | None = None) -> str:

@@ -67,7 +67,7 @@ def _responds_if_it_may(backend: Backend, node: str) -> bool:
 
 
 def _reaches_majority(backend: Backend, node: str) -> bool:
-    """Return whether the node reaches a majority of each role."""
+    """Return whether `node` can reach a majority of the members, counted per role of the system config."""
     members = backend.plan.members
     cut = backend.blockers().cut
     running = filter(backend.processes.is_running, set(members) - backend.membership().damaged)

@@ -92,7 +92,7 @@ def write_on_leader(cluster: Cluster, prefix: str, among: Sequence[str] | None =
 
 
 def name_led_by(cluster: Cluster, leader: str, prefix: str) -> str:
-    """Return a name for a write that `leader` serves even in a sharded system."""
+    """Return a key that starts with `prefix` and, in a sharded system, belongs to a shard that `leader` leads."""
     if cluster.supports("one_leader"):
         return prefix
     names = (f"{prefix}-{number}" for number in range(MAX_NAMES))

@@ -94,7 +94,10 @@ class FailFastMonitor:
             self.look()
 
     def look(self, *pending: Record) -> None:
-        """Check the evidence, as if the timeline already had the `pending` records. Then call `raise_if_wanted`."""
+        """Run the policy's checks now, and raise FailFastError in the test's thread if a violation stops the run.
+
+        The checks see the `pending` records as if they were already on the timeline.
+        """
         with self._lock:
             if self._wanted is None:
                 self._look(pending)
@@ -133,7 +136,7 @@ class FailFastMonitor:
 
 
 def _repeats(result: CheckResult, earlier: CheckResult) -> bool:
-    """Return whether a violation adds nothing to one that was announced."""
+    """Return whether the violation `result` duplicates, or probably follows from, the `earlier` violation."""
     # Later reads may reclassify an INVALID result, and the violations after it are probably its consequences.
     if earlier.verdict is Verdict.INVALID or str(result.signature) == str(earlier.signature):
         return True

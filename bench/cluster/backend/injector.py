@@ -105,7 +105,7 @@ class Injector:
         return tuple(followers.pop(0) if name == "follower" else name for name in names)
 
     def with_named_followers(self, fault: F) -> F:
-        """Return the fault with `name_followers` applied to each of its lists of nodes."""
+        """Return a copy of the fault in which the "follower" entries of each node list mean different nodes."""
         for field in fault.NAMES:
             names = getattr(fault, field)
             if isinstance(names, tuple):
@@ -123,7 +123,7 @@ class Injector:
         return [injection.fault for injection in self._injections if injection.fault.on and not _has_hit(injection)]
 
     def hits(self, targets: Collection[Target], kind: type[Fault] = Fault) -> Counter[str]:
-        """Return the hits so far of the active faults on these nodes or links, by unit. Empty if none has hit."""
+        """Count the traffic or syscalls that active faults of class `kind` have affected on `targets`, by unit."""
         amounts = Counter[str]()
         for injection in self.active():
             if not isinstance(injection.fault, kind):
@@ -134,7 +134,10 @@ class Injector:
         return +amounts
 
     def block(self, fault: AnyFault, wait_s: float = 0.0) -> AbstractContextManager[tuple[Target, ...]]:
-        """Return `during` for a user's ``with`` statement. Without that statement, `check_blocks` fails."""
+        """Return a context manager that injects the fault, as `during` does.
+
+        `check_blocks` raises if the caller never enters it.
+        """
 
         @contextlib.contextmanager
         def enter() -> Iterator[tuple[Target, ...]]:
@@ -146,7 +149,7 @@ class Injector:
         return enter()
 
     def check_blocks(self) -> None:
-        """Raise UserError if a `block` has not been entered since the last call, so that its fault never began."""
+        """Raise UserError if the test called a method such as `Cluster.inject` without a ``with`` statement."""
         if self._unentered:
             phrase = self._unentered[0].phrase
             self._unentered.clear()
@@ -170,9 +173,10 @@ class Injector:
                     self._backend.wait_until(partial(_has_hit, injection), f"{fault.phrase} {fault.on}", wait_s)
 
     def begin(self, fault: AnyFault, *, must_hit: bool = True) -> tuple[Target, ...]:
-        """Inject a fault until `heal`, and return its targets. On them, it replaces an earlier `begin` of its class.
+        """Inject a fault until `heal`, and return the affected nodes or links.
 
-        Without `must_hit`, the fault counts no hits, so that it cannot miss.
+        On those targets, it replaces a fault of the same class from an earlier `begin`. If `must_hit` is false, the
+        fault is not reported as missed when it affects nothing.
         """
         injection = self._begin(fault, self.resolve)
         if not must_hit:
@@ -211,7 +215,10 @@ class Injector:
         return [node for node in backend.nodes if membership.get(node) is not MemberState.REMOVED]
 
     def spawn(self, name: str, launch: Launch) -> None:
-        """Start an application. A new name gets the cuts of `CLIENT`, and an old one keeps its links and its clock."""
+        """Start a user's program as the endpoint `name`.
+
+        A new endpoint inherits the active link cuts of `CLIENT`. A reused name keeps its link faults and clock offset.
+        """
         processes = self._backend.processes
         is_new = name not in processes.applications
         if not is_new:
@@ -252,7 +259,7 @@ class Injector:
             self.heal([name], lambda _: True)
 
     def end_scenario(self) -> None:
-        """Record the end of the scenario, and the hits of the faults that are still active."""
+        """Record the end of the scenario, and how much each fault that is still active has affected."""
         backend = self._backend
         backend.processes.reap()
         for injection in list(self._injections):
@@ -304,7 +311,7 @@ class Injector:
         return injection
 
     def _arm(self, fault: Fault, trigger: Trigger, resolve: Resolve) -> Injection:
-        """Begin the fault at its trigger's first event. Roles mean the nodes that have them now."""
+        """Set the fault to begin when `trigger` first fires. Names such as "leader" are resolved now."""
         backend = self._backend
         begun: list[Injection] = []
         seen_calls: dict[str, None] = {}

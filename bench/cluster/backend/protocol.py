@@ -97,7 +97,10 @@ class Monitor(Protocol):
 
 @dataclass(frozen=True, eq=False)
 class Watch:
-    """A callback for an event of the kind of `trigger`. `accepts` must be fast; `fire` gets the event's node."""
+    """A subscription to the nodes' file syscalls or log lines, whichever `trigger` refers to.
+
+    ``fire(node)`` runs at the first event for which ``accepts(node, event)`` is true. `accepts` must be fast.
+    """
 
     trigger: Trigger
     accepts: Callable[[str, FileSyscall | str], bool]
@@ -161,7 +164,10 @@ class DeferredStart:
         self._backend.state.is_forming = True
 
     def finish(self) -> None:
-        """Complete the start, if one is under way. The faults must be healed. Raises WaitTimeoutError."""
+        """Start the members that the test has left down, and wait for the cluster to form.
+
+        Does nothing unless `begin` was called. The faults must be healed. Raises WaitTimeoutError.
+        """
         backend = self._backend
         if not backend.state.is_forming:
             return
@@ -249,7 +255,10 @@ class Backend(abc.ABC):
         return self.timeline.clock()
 
     def deadline_s(self, timeout_s: float) -> float:
-        """Return the deadline in `awake_s` for a wait that starts now, or once nodes and links should be back up."""
+        """Return the `clock.awake_s` time at which a wait of `timeout_s` expires.
+
+        The wait counts from now, or from when restarted nodes and healed links should be back up.
+        """
         return self.clock.awake_s + timeout_s
 
     @abc.abstractmethod
@@ -385,7 +394,7 @@ class Backend(abc.ABC):
         """Create the group for these clients, without starting it."""
 
     def disconnect_clients(self) -> None:  # noqa: B027
-        """Close the idle connections of clients, so that nodes release what these hold, such as taken messages."""
+        """Close idle client connections, so that nodes release their resources, such as unacknowledged messages."""
 
     def check_clients(self) -> None:
         """Re-raise the exception that ended a background client, or raise NodeCrashedError for a failed application."""
@@ -397,9 +406,10 @@ class Backend(abc.ABC):
     # Optional methods
 
     def watching(self, watch: Watch, needs: Collection[str]) -> AbstractContextManager[None]:
-        """Fire the watch at the first event that it accepts, in another thread. `needs` are those of its fault.
+        """During the block, call `watch.fire` in another thread at the first event that `watch` accepts.
 
-        The end of the block waits for that thread, and re-raises its error.
+        `needs` names the capabilities that `watch.fire` uses. The end of the block waits for the thread, and re-raises
+        its error.
         """
         raise UnsupportedError(self.why_unsupported(watch.trigger.needs[0]))
 
@@ -408,7 +418,10 @@ class Backend(abc.ABC):
 
 
 def with_same_role(backend: Backend, node: str, among: Iterable[str]) -> list[str]:
-    """Return those of `among` that have the role of `node`. Majorities are counted within one role."""
+    """Return the nodes in `among` that have the same role in the system config as `node`.
+
+    Majorities are counted within one role.
+    """
     return [other for other in among if backend.roles.get(other) == backend.roles.get(node)]
 
 

@@ -80,7 +80,7 @@ class ClusterState:
                 raise UnsupportedError(self.why_unsupported(need) or f"the case leaves out {need}")
 
     def evidence(self) -> Evidence:
-        """Return the evidence so far."""
+        """Return a snapshot of the checkers' input: the history, timeline and traces so far."""
         plan = self.plan
         history = tuple(self.history)
         timeline = tuple(self.timeline)

@@ -9,7 +9,7 @@ from bench.core.timeline import ViewsPolled
 
 
 class ViewLog:
-    """The recorder of a cluster's views. A system that reports neither members nor a leader has none. Thread-safe."""
+    """A thread-safe recorder of views: the member list and the leader that each node reports."""
 
     def __init__(self, state: ClusterState) -> None:
         self._state = state
@@ -17,7 +17,10 @@ class ViewLog:
         self._lock = threading.Lock()
 
     def note(self, statuses: Iterable[NodeStatus | None], since_s: float, *, always: bool = False) -> ViewsPolled:
-        """Return the views in one poll of all nodes, and record them `always` or if they have changed."""
+        """Return each node's members and leader, given the `statuses` of a poll that began at `since_s`.
+
+        The result is added to the timeline if it differs from the last poll's, or if `always` is set.
+        """
         state = self._state
         has_leader = state.supports("leader")
         member_lists = state.guarantees.get("member_lists", "all") if state.supports("members") else "none"

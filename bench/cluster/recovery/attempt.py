@@ -66,7 +66,10 @@ def new_recovery(backend: Backend, workload: Workload, *, precedes_restart: bool
 
 
 class RecoveryAttempt:
-    """The requests of one recovery phase. The cluster must make progress every `timeout_s` seconds."""
+    """One attempt to pass the recovery checks, by writing and reading on a healed cluster.
+
+    The cluster must make progress every `timeout_s` seconds.
+    """
 
     def __init__(self, backend: Backend, workload: Workload, began: RecoveryBegan, timeout_s: float = 0) -> None:
         self._backend = backend
@@ -94,7 +97,7 @@ class RecoveryAttempt:
         return Probes(self._backend, None if "workload" in self._began.lacks else self._workload)
 
     def run(self) -> float:
-        """Send requests until no check is open, and return that time. Raises StallError."""
+        """Send requests until no recovery check is pending, and return the finish time. Raises StallError."""
         backend = self._backend
         has_checked_state = False
         earlier_progress = 0
@@ -135,7 +138,10 @@ class RecoveryAttempt:
         return RecoveryChecklist(self._backend.evidence(), self._began, self._workload)
 
     def _work_off(self, rows: Sequence[ChecklistRow], table: RecoveryChecklist) -> None:
-        """Send the next requests. Writes go first: their position in a log or queue marks where the reads end."""
+        """Send the next requests that the pending recovery checks in `rows` need.
+
+        Writes go first: their position in a log or queue marks where the reads end.
+        """
         writers = [
             row.subject for row in rows if row.check is RecoveryCheck.WRITE and row.subject in (CLUSTER, *table.servers)
         ]
@@ -161,7 +167,10 @@ class RecoveryAttempt:
             self._probe_while_open(rows)
 
     def _probe_while_open(self, rows: Sequence[ChecklistRow]) -> None:
-        """Write until a row changes, as when an evicted member rejoins. The writes do not extend the deadline."""
+        """Send probe writes until one of the pending checks in `rows` changes, as when an evicted member rejoins.
+
+        Raises StallError at the deadline, which these writes do not extend.
+        """
         backend = self._backend
         probes = self._idle_probes
         while set(rows) <= set(self._table().service_rows):
@@ -190,7 +199,7 @@ class RecoveryAttempt:
         return self._stall(summarize(rows), nodes)
 
     def _stall_of_views(self) -> StallError | None:
-        """Return a StallError that describes how the views differ, or None if they agree."""
+        """Return a StallError if the nodes disagree about the members or the leader, or else None."""
         backend = self._backend
         found = differing_views(backend)
         if not found:
@@ -233,7 +242,10 @@ class RecoveryAttempt:
         backend.poll_statuses(at_once=True)
 
     def _postpone_probes(self) -> None:
-        """Delay the probes, so that members can converge unaided. Traced nodes must, so their delay is longer."""
+        """Delay the probe writes, so that members can converge without them.
+
+        Nodes that emit traces are required to converge unaided, so their delay is longer.
+        """
         backend = self._backend
         if backend.supports("traces"):
             last_deadline_s = self._deadline_s - backend.plan.settings.deadline_s
@@ -336,9 +348,11 @@ class RecoveryAttempt:
         self._read(reads)
 
     def _consume(self, subjects: Sequence[str], table: RecoveryChecklist) -> None:
-        """Read on one node at a time, and give each member a new write to return.
+        """Make the next final reads of a workload whose reads remove data, such as a queue.
 
-        A read without a response may have consumed anything, which would mask a loss. So prefer nodes that are serving.
+        `subjects` are the nodes, or `CLUSTER`, whose read check is pending. One node is read at a time, and a member
+        first gets a new write to return. Serving nodes are preferred, because a read without a response may have
+        consumed anything, which would mask a loss.
         """
         if CLUSTER not in subjects or not self._serving:  # Another consumer may hold messages.
             self._backend.disconnect_clients()
@@ -365,7 +379,7 @@ class RecoveryAttempt:
             self._backend.pass_time(self._backend.now_s + POLL_S)
 
     def _read(self, reads: Mapping[str, Sequence[Request]]) -> None:
-        """Send each node its reads, unless it serves none."""
+        """Send each node the requests in ``reads[node]``, and give up on a node that refuses them."""
         if self._workload.next_read is not None:
             for node, requests in reads.items():
                 for request in requests:

@@ -91,7 +91,10 @@ REPORT_IT = "the recovery phase should have done that, so please report this bug
 
 
 class RecoveryChecklist:
-    """The checks of the recovery phase `began`, evaluated on the evidence so far."""
+    """The checks that a healed cluster must pass, such as a write and a read on each member.
+
+    They are evaluated on the evidence so far. `began` is the start record of the recovery phase.
+    """
 
     def __init__(self, evidence: Evidence, began: RecoveryBegan, workload: Workload) -> None:
         self._evidence = evidence
@@ -117,7 +120,7 @@ class RecoveryChecklist:
         """The nodes to which the recovery phase sends requests."""
 
     def rows(self) -> list[ChecklistRow]:
-        """Return the whole table."""
+        """Return one row for each check of the cluster, a node, a client function or a round."""
         rows = list(self.service_rows)
         rows += [ChecklistRow(node, RecoveryCheck.RESTART, *self._restart(node)) for node in self.membership.members]
         for node, member_state in self.membership.items():
@@ -167,7 +170,10 @@ class RecoveryChecklist:
         return [self._workload.read(name)]
 
     def awaits_write(self, node: str) -> bool:
-        """Return whether the node was sent no new write, or has refused it although other followers accept writes."""
+        """Return whether the recovery phase still has to send `node` a write.
+
+        That is so if none was sent yet, or if the node has refused although other followers accept writes.
+        """
         own = [op for op in self._writes if op.node == node]
         return not own or (not any(op.ok for op in own) and self._must_serve(own[-1]))
 
@@ -281,7 +287,10 @@ class RecoveryChecklist:
         return CheckState.SKIPPED, "no write was made to depend on it, and it reports no applied index"
 
     def _needs_bare_majority(self, node: str) -> bool:
-        """Return whether only a bare majority can prove that the node replicates. It may refuse or forward reads."""
+        """Return whether to test that `node` replicates, by pausing other nodes until the quorum needs it.
+
+        Reads do not always prove replication, because a node may refuse or forward them.
+        """
         leader = self.membership.leader
         if {"leader", "one_leader", "identical_nodes"}.intersection(self._began.lacks) or leader is None:
             return False
@@ -367,7 +376,7 @@ class RecoveryChecklist:
 
 
 def agreement_s(evidence: Evidence, began: RecoveryBegan) -> float:
-    """Return the time for which the views must agree without a break, because a node may flap.
+    """Return for how many seconds the nodes must agree on the members and the leader, to rule out flapping.
 
     Without data, it also covers the time that nodes take to notice a fault. In a store whose members are a fixed
     configuration, one poll suffices, because a new write shows that the links work.
@@ -422,7 +431,10 @@ def _function_rows(evidence: Evidence, membership: Membership) -> Iterator[Check
 
 
 def _is_broken(failures: Sequence[Operation], evidence: Evidence) -> bool:
-    """Return whether a function kept failing on nodes that were in service. A test may call it only in a minority."""
+    """Return whether the `failures` of a client function occurred on nodes that were in service.
+
+    Other failures prove nothing: a test may call the function only on the minority side of a partition.
+    """
     served_s: dict[tuple[str, Access], list[float]] = defaultdict(list)
     for op in sorted(evidence.history, key=lambda op: op.completed_s):
         if op.ok:
@@ -477,7 +489,7 @@ def _round_rows(evidence: Evidence) -> Iterator[ChecklistRow]:
 
 
 def finished_recovery(evidence: Evidence) -> tuple[RecoveryBegan, RecoveryFinished] | None:
-    """Return the two records of the run's last recovery phase, or None unless there is one and it has finished."""
+    """Return the start and end records of the last recovery phase, or None if it is missing or unfinished."""
     records = [record for record in evidence.timeline if isinstance(record, RecoveryBegan | RecoveryFinished)]
     match records[-2:]:
         case [RecoveryBegan() as began, RecoveryFinished() as finished]:
@@ -486,7 +498,7 @@ def finished_recovery(evidence: Evidence) -> tuple[RecoveryBegan, RecoveryFinish
 
 
 def recovery_checks(evidence: Evidence) -> list[ChecklistRow]:
-    """Return the table at the end of the last recovery phase, or no rows if that phase is unfinished."""
+    """Return the checklist rows as of the end of the last recovery phase, or none if that phase is unfinished."""
     recovery = finished_recovery(evidence)
     if recovery is None:
         return []
@@ -564,7 +576,7 @@ def _shows_service(row: ChecklistRow) -> bool:
 
 
 def summarize(rows: Sequence[ChecklistRow]) -> str:
-    """Return the first row as a sentence that names the subjects of all rows with the same detail."""
+    """Describe the first row in a sentence, naming every node or function whose row has the same `detail`."""
     subjects = dict.fromkeys(row.subject for row in rows if row.detail == rows[0].detail)
     return f"{CLUSTER if CLUSTER in subjects else listed(list(subjects))} {rows[0].detail}"
 

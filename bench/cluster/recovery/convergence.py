@@ -38,7 +38,7 @@ def _may_have_old_leader(backend: Backend, statuses: Mapping[str, NodeStatus | N
 
 
 def differing_views(backend: Backend) -> list[Disagreement]:
-    """Poll the nodes, and return how the views of the running members differ."""
+    """Poll the nodes, and return the running members' disagreements about the member list and the leader."""
     polled = backend.poll_views()
     return disagreements(polled, list(filter(backend.processes.is_running, backend.membership().with_clients)))
 
@@ -57,7 +57,7 @@ class _Goal(NamedTuple):
 
 
 class Convergence:
-    """The condition `has_converged` for a wait, which sends `probes` to the leader and to the nodes that lag.
+    """A pollable check that all members have caught up, which sends the writes of `probes` while some lag.
 
     In some systems followers always lag, because only the next entry propagates a commit. So it also suffices that
     every member has applied the log that the leader had after a probe. This weaker condition is not recorded for
@@ -70,7 +70,7 @@ class Convergence:
         self._goal: _Goal | None = None
 
     def is_reached(self) -> bool:
-        """Poll the nodes once, and send the probes that are due."""
+        """Poll the nodes once, and return whether they have converged. If not, send the probe writes that are due."""
         backend = self._backend
         probes = self.probes
         was_idle = probes.are_idle

@@ -52,7 +52,10 @@ class RecoveryMode(Enum):
 
 
 class RecoveryPhase:
-    """The recovery phase of one cluster. `workload` supplies the requests; by default, it is the system's first."""
+    """The last phase of a run: heal all faults, wait for convergence, and read back the acknowledged writes.
+
+    `workload` supplies the requests. The default is the system's first workload.
+    """
 
     def __init__(self, backend: Backend, injector: Injector, workload: Workload | None = None) -> None:
         self._backend = backend
@@ -145,7 +148,7 @@ class RecoveryPhase:
         return stall
 
     def _escalate(self, stall: Stall) -> StallOutcome:
-        """Read what a stalled cluster serves, and take the further steps that the verdict or the user needs."""
+        """Handle a stalled recovery: read what nodes still serve, try remedies if useful, and return the outcome."""
         backend = self._backend
         if backend.membership().lacks_majority():
             self._last_attempt.read_what_is_served()
@@ -175,7 +178,10 @@ class RecoveryPhase:
         return self._diagnose() if backend.diagnoses or may_be_expected else StallOutcome.GAVE_UP_WITHOUT_RESTART
 
     def _has_lost_data(self) -> bool:
-        """Return whether the final reads are waiting for lost data. Single-key reads accept any value, so never do."""
+        """Return whether the workload's final checks report INVALID, so that more waiting cannot help.
+
+        Always false for a workload with single-key reads, which complete whatever value they return.
+        """
         checks = () if self._workload.read else self._workload.final_checks
         return any(check(self._backend.evidence()).verdict is Verdict.INVALID for check in checks)
 

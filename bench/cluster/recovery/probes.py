@@ -27,7 +27,10 @@ POLL_S = 0.01
 
 
 class Probes:
-    """The writes of `workload` for one wait. Without a workload, nothing is sent."""
+    """Periodic writes during a wait, for systems that elect a leader or catch up only on a write.
+
+    Nothing is sent if `workload` is None.
+    """
 
     def __init__(self, backend: Backend, workload: Workload | None) -> None:
         self._backend = backend
@@ -54,7 +57,7 @@ class Probes:
         return all(group.idle for group in self._last.values())
 
     def send(self, nodes: Iterable[str]) -> None:
-        """Send a write to each of the nodes that has completed its last one, without waiting for the responses."""
+        """Send a probe write to each of `nodes` that has none in flight, without waiting for the responses."""
         backend = self._backend
         self.postpone()
         if self._workload is None:
@@ -135,7 +138,10 @@ def single_write(
 
 
 def new_writer(backend: Backend, workload: Workload, key: str = "") -> OpGenerator:
-    """Yield writes of `key`, or of new names, until one succeeds. Without single writes, yield a client's requests."""
+    """Yield writes of `key`, or of new keys, until one succeeds.
+
+    If the workload has no `write`, yield the requests of its ordinary client instead.
+    """
     number = next(backend.client_numbers)
     if workload.write is None:
         yield from workload.generator(number, random.Random(number))

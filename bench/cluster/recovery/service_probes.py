@@ -35,7 +35,10 @@ def healthy_for_s(backend: Backend) -> float:
 
 
 class ServiceProbes:
-    """The service probes of one cluster. `clients` are the test's background clients. Call `poll` every `poll_s`."""
+    """Extra requests that check whether the cluster is available while the test's own requests go unserved.
+
+    `clients` are the test's background clients. Call `poll` every `poll_s` seconds.
+    """
 
     def __init__(self, backend: Backend, workload: Workload, clients: Sequence[ClientGroup]) -> None:
         self._backend = backend
@@ -85,7 +88,7 @@ class ServiceProbes:
         self._polls = self._polls + 1 if overdue else 0
 
     def wait_past_deadline(self) -> None:
-        """Wait until a stall ends or is an outage, if only the timeout scale has kept it from being one so far.
+        """If requests have stalled past the unscaled outage deadline, wait for service or for the scaled deadline.
 
         Otherwise the recovery phase would heal the faults first, and a larger timeout scale would turn a failing test
         into a pass.
@@ -140,7 +143,7 @@ class ServiceProbes:
         return until_done(self._workload.read(key or "probe"), lambda: False)
 
     def _send(self, client: OpGenerator, node: str) -> None:
-        """Start a client that waits for a whole deadline, whatever the timeout of the test's clients."""
+        """Run the probe `client` on `node`, with the outage deadline as its request timeout."""
         backend = self._backend
         first_number = next(backend.client_numbers)
         group = backend.client_group([client], [node], Rate(0), self._deadline_s)

@@ -33,9 +33,10 @@ class _Absence(NamedTuple):
 
 @converts_method_arguments
 class RoundCluster(Cluster):
-    """A `Cluster` for rounds, with `clients` as its background workload.
+    """The `Cluster` that a round receives, with `clients` as its background workload.
 
-    Its waits last long enough to prove an outage, unless a node logs an expected one.
+    Its default timeout exceeds the outage deadline. A wait ends early if a node logs a line that the system config
+    lists as an expected outage.
     """
 
     def __init__(self, cluster: Cluster, clients: BackgroundClients) -> None:
@@ -83,7 +84,7 @@ class RoundCluster(Cluster):
         self.injector.heal(targets, lambda fault: not isinstance(fault, DamagedFile))
 
     def has_majority(self, without: str = "") -> bool:
-        """Return whether a majority of the nodes runs, and has no fault on its nodes or on the links between them."""
+        """Return whether a majority, excluding the node `without`, runs with no node or link fault among its nodes."""
         injections = (injection for injection in self.injector.active() if not isinstance(injection.fault, ClockJump))
         faulty = {target for injection in injections for target in injection.targets}
         healthy = [node for node in self.nodes if node != without and node not in faulty and self.is_running(node)]
@@ -109,7 +110,7 @@ class RoundCluster(Cluster):
 
     @property
     def absent_node(self) -> str:
-        """The node that `absence` is still keeping away, or ""."""
+        """The node that an open `absence` block keeps unavailable, or ""."""
         return self._absence.node if self._absence else ""
 
     def _end_absence_if_needed(self, *addressed: str, waited_s: float = 0.0) -> None:

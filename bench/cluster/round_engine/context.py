@@ -53,7 +53,7 @@ class Sides(NamedTuple):
         return [*self.shared, *self.far, *self.near[1:]]
 
     def sharing_leader(self) -> "Sides":
-        """Return the sides on which the leader and a shared follower have changed places."""
+        """Return a copy with the leader moved to `shared`, and the first shared follower moved to `near`."""
         return self._replace(near=[self.shared[0], *self.near[1:]], shared=[self.leader, *self.shared[1:]])
 
 
@@ -80,7 +80,7 @@ class RoundStats:
 
 @converts_method_arguments
 class RoundContext:
-    """The load, the random choices and the observations of one round, and its division of the nodes.
+    """A round's helper object: background load, seeded randomness, partitions and precondition tracking.
 
     A round gets it by naming a parameter `context`:
 
@@ -145,7 +145,7 @@ class RoundContext:
     # Random choices
 
     def chance(self, probability: float, *needs: str) -> bool:
-        """Return True with this probability, if the cluster has these capabilities."""
+        """Return True with the given probability, but always False if the cluster lacks a capability in `needs`."""
         is_drawn = self.rng.random() < probability
         return self._cluster.supports(*needs) and is_drawn
 
@@ -262,7 +262,7 @@ class RoundContext:
         cluster.wait_until(agree, f"the views of {', '.join(nodes)} agree")
 
     def wait_until_given_up(self, away: Collection[str], longer_s: float = 0) -> None:
-        """Wait until `away` and the other nodes have dropped each other from their lists, and `longer_s` more.
+        """Wait until the nodes `away` and the rest drop each other from their member lists, and `longer_s` more.
 
         If the system config has `forgets_after`, wait that long instead. The result is recorded with `observe`. It
         waits at most 75 s for the lists, because some systems never drop a peer.
@@ -310,7 +310,7 @@ class RoundContext:
         self.load.read_on(majority)
 
     def let_lead(self, node: str) -> None:
-        """Give the node the longest log of a majority, so that only it can win the election, and read.
+        """Partition the cluster so that only `node` can win the next election, then write and read on its side.
 
         The reads expose any write that the node has lost. If the statuses then name another leader, the round has not
         met its precondition.

@@ -29,7 +29,7 @@ LAZY_KINDS = (inspect.iscoroutinefunction, inspect.isgeneratorfunction, inspect.
 
 @dataclass(frozen=True, kw_only=True)
 class Round:
-    """One variant of a function that `@fault_round` has declared."""
+    """A fault scenario declared with `@fault_round`, for one combination of the values in `each`."""
 
     name: str
     family: str
@@ -148,7 +148,7 @@ def _variants_of(function: object) -> tuple[Round, ...]:
 
 
 def _check_declarable(function: Callable[..., None]) -> None:
-    """Raise UserError for an async function, a generator, or a name that a round of its module already has."""
+    """Raise UserError if `function` is async, is a generator, or has the name of another round in its module."""
     if any(is_lazy(function) for is_lazy in LAZY_KINDS):
         problem = "a call of an async function or a generator runs none of its body"
         raise UserError(f"cannot declare {function.__name__}: {problem}; use a plain `def`, with asyncio.run in it")
@@ -157,7 +157,7 @@ def _check_declarable(function: Callable[..., None]) -> None:
 
 
 def _check_parameters(function: Callable[..., None], each: Mapping[str, object]) -> None:
-    """Raise UserError for a parameter that no round is given, such as another fixture of a pytest test."""
+    """Raise UserError unless `function` takes a cluster, and otherwise requires only `context` or names in `each`."""
     parameters = list(inspect.signature(function).parameters.values())
     required = [parameter.name for parameter in parameters[1:] if parameter.default is parameter.empty]
     unknown = [name for name in required if name != "context" and name not in each]

@@ -72,14 +72,17 @@ class Keys:
                     key = yield from self._replace(key, value_bytes)
 
     def overwrite(self, name: str) -> Request:
-        """Retire a key, and return one more write of it."""
+        """Stop the background writers from using the key `name`, and return a request that overwrites it."""
         assert self._workload.write is not None
         self._retire(name)
         return self._workload.write(name, self._text(0))
 
     @contextlib.contextmanager
     def at_rest(self, since_s: float) -> Iterator[list[str]]:
-        """Withhold the pooled keys from writers, and yield them and those retired since `since_s`, newest first."""
+        """Yield the names of keys that no writer changes during the block, most recently written first.
+
+        These are the idle keys of the pool, and the keys that writers have stopped using since `since_s`.
+        """
         held = []
         for pool in list(self._pools.values()):
             with contextlib.suppress(IndexError):
@@ -126,7 +129,10 @@ class Keys:
         return _Key(name, last, is_conditional)
 
     def _replace(self, key: _Key, value_bytes: int) -> Generator[Request, Operation, _Key | None]:
-        """Verify the key's last write and replace it. Return the key, or None if that has retired it."""
+        """Yield requests that verify the key's value, and then overwrite or delete it.
+
+        Return the key for reuse, or None if it was deleted or the write did not succeed.
+        """
         assert self._workload.write is not None
         deletion = self._rewrite(key.name, None, key.last) if self._rng.random() < DELETE_SHARE else None
         text = self._text(value_bytes)

@@ -75,7 +75,7 @@ class Load:
 
     @property
     def timeout_s(self) -> float:
-        """The time after which a fast client gives up: several times the measured latency, and at least 0.25 s."""
+        """The request timeout of the fast background clients: several times the measured latency, at least 0.25 s."""
         return self._clients.timeout_s
 
     @property
@@ -110,7 +110,7 @@ class Load:
         self._clients.compare_replicas(self._since_s)
 
     def compact(self, times: float = 1.3, until: Callable[[], object] | None = None, *, trailing: bool = False) -> None:
-        """Write at full speed, enough for this many compactions, or `until` a condition is truthy.
+        """Write at full speed, enough for `times` log compactions, or `until` a condition is truthy.
 
         With `trailing`, also write as many entries as a node keeps behind its snapshot.
         A system that compacts on request gets that request on each running node whenever a compaction is due.
@@ -160,7 +160,7 @@ class Load:
             group.stop()
 
     def slowed(self) -> AbstractContextManager[None]:
-        """Leave only the slow clients during the block. Each sends about one request a second."""
+        """Reduce the load during the block to the slow clients, which each send about one request a second."""
         return self._clients.mixed(self._clients.mix._replace(fast=False))
 
     def paused(self) -> AbstractContextManager[None]:
@@ -186,7 +186,7 @@ class Mix(NamedTuple):
 
 
 class _Group(NamedTuple):
-    """Clients that start and stop together. Those of several nodes move on to the next one when they fail."""
+    """Background clients that start and stop together. With several `nodes`, a failure moves a client to the next."""
 
     is_fast: bool
     writes: bool
@@ -226,7 +226,7 @@ class BackgroundClients:
     def start(
         self, clients: Sequence[ClientGenerator], nodes: Sequence[str], rate: Rate, timeout_s: float = 0
     ) -> ClientGroup:
-        """Start clients on these nodes. With `timeout_s` they are fast ones, which begin at different times."""
+        """Start `clients` on `nodes`. A nonzero `timeout_s` sets their request timeout, and staggers their start."""
         group = self._backend.client_group(clients, nodes, rate, timeout_s)
         group.start(at_once=not timeout_s)
         return group
@@ -238,7 +238,7 @@ class BackgroundClients:
 
     @contextlib.contextmanager
     def mixed(self, mix: Mix) -> Iterator[None]:
-        """Run these kinds of clients until the block ends."""
+        """Run only the kinds of clients that `mix` enables, until the block ends."""
         previous = self.mix
         self.mix = mix
         self._follow_mix()
@@ -249,7 +249,10 @@ class BackgroundClients:
             self._follow_mix()
 
     def follow_latency(self) -> None:
-        """Start the fast clients, or replace them if the latency has changed. Short timeouts add to an overload."""
+        """Derive the fast clients' timeout from the recent write latency, and start them with it.
+
+        Later calls restart them only if it has halved or doubled. A timeout that is too short adds to an overload.
+        """
         recent = self._backend.history.writes[-LATENCY_SAMPLE:]
         if not recent:
             return
@@ -265,7 +268,7 @@ class BackgroundClients:
         self._follow_mix()
 
     def note_serving_nodes(self) -> None:
-        """Set `all_serve` from the writes so far."""
+        """Set `all_serve` to whether every node has acknowledged a write so far."""
         self.all_serve = {write.node for write in self._backend.history.writes} == set(self.nodes)
 
     def _stop(self, selects: Callable[[_Group], bool]) -> None:
@@ -321,7 +324,7 @@ class BackgroundClients:
     # Single requests
 
     def overwrite(self, node: str, keys: Iterable[str]) -> None:
-        """Read each key on the node, write it once more, and retire it."""
+        """Read and then overwrite each key on `node`. The background writers no longer use these keys."""
         if read := self._workload.read:
             for key in keys:
                 self._backend.call(self._reader, node, read(key))
@@ -358,7 +361,10 @@ class BackgroundClients:
                         break
 
     def review(self, since_s: float) -> None:
-        """Make the readers of each node also read some keys that were retired since then, and a few older ones."""
+        """Queue a sample of keys that are no longer written for each node's readers to verify.
+
+        The sample favours keys that the writers have stopped using since `since_s`.
+        """
         retired_s = self._keys.retired_s.copy()
         recent = [key for key, at_s in retired_s.items() if at_s >= since_s]
         keys = [*self._sample(recent, RECENT_READS), *self._sample(list(retired_s), OLDER_READS)]
@@ -374,7 +380,7 @@ class BackgroundClients:
         return self._workload.generator(number, random.Random(f"{self._backend.plan.seed}/client/{number}"))
 
     def writer(self, value_bytes: int = 0) -> OpGenerator:
-        """Return the requests of a writer of `Keys`, or the workload's own if it has no single write."""
+        """Return a request generator that writes pooled keys, or the workload's own client if it has no `write`."""
         return self._keys.writer(value_bytes) if self._workload.write else self.workload_client()
 
     def _reader_on(self, node: str) -> ClientGenerator:

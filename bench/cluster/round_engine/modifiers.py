@@ -36,7 +36,7 @@ class Modifier(NamedTuple):
 
     @property
     def description(self) -> str:
-        """The first line of its docstring."""
+        """The first line of the modifier function's docstring."""
         return (self.function.__doc__ or "").partition("\n")[0]
 
 
@@ -46,7 +46,11 @@ MODIFIERS: dict[str, Modifier] = {}
 def modifier(
     *needs: str, weight: int = 1, places: tuple[Place, ...] = ("first", "any", "last")
 ) -> Callable[[Around], Around]:
-    """Declare a modifier that needs these capabilities."""
+    """Register a generator as a modifier: extra faults or load around a round, which runs at the ``yield``.
+
+    `needs` are the required capabilities, and `weight` is the relative frequency in a search. The modifier applies only
+    to rounds whose `place` is in `places`.
+    """
 
     def declare(function: Around) -> Around:
         MODIFIERS[function.__name__] = Modifier(function, needs, weight, places)
@@ -56,7 +60,7 @@ def modifier(
 
 
 def with_modifier(name: str, cluster: RoundCluster, context: RoundContext) -> AbstractContextManager[None]:
-    """Return the block in which a round has the named modifier, or none for ""."""
+    """Return a context manager that applies the modifier `name` around a round. For "", it does nothing."""
     return contextmanager(MODIFIERS[name].function)(cluster, context) if name else nullcontext()
 
 
@@ -154,7 +158,7 @@ def _heal_and_catch_up(cluster: RoundCluster, context: RoundContext) -> None:
 
 
 def _most_disturbed(cluster: RoundCluster, context: RoundContext) -> str:
-    """Return the node that the most active faults touch, or else the most faults of the round, or else any."""
+    """Return the node with the most active faults. If none is active, count all faults of this round."""
     active = [target for injection in cluster.injector.active() for target in injection.targets]
     began = (record for record in select(cluster.timeline, FaultBegan) if record.at_s >= context.began_s)
     targets = active or [target for record in began for target in record.targets]

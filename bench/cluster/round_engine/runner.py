@@ -163,7 +163,10 @@ class RoundRunner:
         return self._verdict is Verdict.INVALID
 
     def _settles_briefly(self, missed: str) -> bool:
-        """Return whether a long wait for the healed cluster would prove nothing new."""
+        """Return whether to shorten the wait for recovery after a round, because the run has already failed.
+
+        `missed` is the reason why the round did not complete, or "".
+        """
         return bool(missed) and self._fail_fast.has_failed and self._verdict is not Verdict.CRASH
 
     def _end_case(self, why_skipped: str) -> None:
@@ -279,7 +282,11 @@ class RoundRunner:
         )
 
     def _settle(self, name: str, since_s: float, *, is_short: bool) -> None:
-        """Heal all faults, wait until every node is back, and read. A cluster that does not return ends the case."""
+        """Clean up after the round `name`: heal all faults, wait until every node has recovered, and read.
+
+        `since_s` is the round's start, and `is_short` shortens the wait. If the cluster does not recover, the case
+        ends.
+        """
         backend = self._backend
         backend.check_clients()
         self._cluster.injector.finish_applications()
@@ -307,7 +314,7 @@ class RoundRunner:
         self._clients.compare_replicas(since_s)
 
     def _wait_until_views_agree(self) -> None:
-        """Wait long enough for `bench.checkers.views` to prove an outage."""
+        """Wait until the nodes agree on the members and the leader, or until their disagreement counts as an outage."""
         backend = self._backend
         if backend.supports("leader") or backend.supports("members"):
             settings = backend.plan.settings

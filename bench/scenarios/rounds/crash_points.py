@@ -48,7 +48,10 @@ Provoke = Callable[[Callable[[], bool]], None]
 
 
 class CrashPointTrigger:
-    """A fault that begins at a crash point: the one stored in the case, or one drawn as the syscalls occur."""
+    """A trigger that injects `fault` on `node` at a crash point, which is one kind of file syscall.
+
+    A replay uses the crash point stored in the case. Otherwise it is drawn as the syscalls occur.
+    """
 
     def __init__(self, cluster: Cluster, context: RoundContext, node: str, fault: str) -> None:
         self._cluster = cluster
@@ -62,7 +65,9 @@ class CrashPointTrigger:
         self._has_fired = False
 
     def spring(self, provoke: Provoke, prepare: Callable[[], object] | None = None) -> None:
-        """Inject the fault at a random new crash point or, on the second attempt, at the least tried one.
+        """Call `provoke` to make the node change its files, and inject the fault at one of those syscalls.
+
+        The first attempt picks a new crash point at random, and the second picks the least tried one.
 
         `prepare` runs before each attempt, while syscalls are not watched. Raises WaitTimeoutError if the node never
         makes the syscall.
@@ -126,7 +131,7 @@ class CrashPointTrigger:
 
 
 def crash_point_round(sources: str, **weights: int) -> Callable[[Callable[..., None]], Callable[..., None]]:
-    """Return the decorator for a round with one variant for each fault in `weights`."""
+    """Return a `fault_round` decorator with one variant per keyword: ``kill=2`` gives the fault "kill" weight 2."""
     return fault_round(
         needs=lambda fault: ["cut", "kill", "file_syscalls", "odd_size", fault],
         each={"fault": list(weights)},
@@ -237,7 +242,10 @@ def kill_all_while_compacting(cluster: Cluster, context: RoundContext) -> None:
 
 
 def fall_behind(cluster: Cluster, context: RoundContext, node: str, restart_chance: float = 0.25) -> Lag:
-    """Cut the node off until the others have compacted the entries that it lacks."""
+    """Cut `node` off until the others have compacted the entries that it lacks. The cut stays active.
+
+    With the probability `restart_chance`, the others then restart.
+    """
     others = cluster.others(node)
     context.mode = Mode.REFUSE  # Held appends would make the snapshot needless.
     context.partition(node)

@@ -43,7 +43,7 @@ def torn_write(cluster: Cluster, context: RoundContext) -> None:
 
 
 def harm_disk(cluster: Cluster, context: RoundContext, fault: FullDisk | FailedFsync) -> None:
-    """Write until the fault has hit its node. Then repair the disk, and let the node lead if it is still running."""
+    """Inject the disk fault, and write until it fails a syscall. Then repair the disk, and make its node lead."""
     node = fault.node
     cluster.begin(fault)
     with context.load.flooded(2, value_bytes=2000):

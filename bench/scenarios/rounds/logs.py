@@ -10,7 +10,7 @@ LARGE_VALUE = 9000
 
 
 def leave_tail(cluster: Cluster, context: RoundContext) -> Sides:
-    """Give the leader's minority entries that it cannot commit, while the others elect a leader and write fewer."""
+    """Partition the leader into a minority, leave it with uncommitted entries, and wait for a new leader."""
     sides = context.divide()
     context.partition(sides.near)
     cut_s = cluster.now_s

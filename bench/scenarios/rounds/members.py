@@ -24,7 +24,10 @@ IDLE_WAITS = 1.75
 
 
 def insist(cluster: Cluster, context: RoundContext, succeeds: Callable[[], bool], what: str) -> None:
-    """Retry an admin request under load, and then in an idle cluster for long enough to prove an outage."""
+    """Retry `succeeds`, which sends an admin request, until it returns True: first under load, then without.
+
+    Raises WaitTimeoutError with `what` once the failures have lasted long enough to count as an outage.
+    """
 
     def try_once() -> bool:
         if succeeds():

@@ -72,7 +72,10 @@ def has_tail(cluster: Cluster, context: RoundContext, node: str, since_s: float)
 
 
 class Lag:
-    """A node that is still cut off, and has missed at least two compactions since `since_s`."""
+    """A detector of whether `node` catches up by installing a snapshot.
+
+    Create it while the node is still cut off, and has missed at least two compactions since `since_s`.
+    """
 
     def __init__(self, cluster: Cluster, context: RoundContext, node: str, since_s: float) -> None:
         self._cluster = cluster
@@ -86,9 +89,10 @@ class Lag:
                 self._newest_indexes |= snapshots[-1] - snapshots[0]
 
     def got_snapshot(self) -> bool:
-        """Return whether the node has reported a received snapshot, or its next one has the index of a peer's newest.
+        """Return whether the node has installed a snapshot from a peer.
 
-        A node that replays the log takes its own snapshot at another index: where the first was due, or at the end.
+        Either the node reports that, or its first new snapshot file has the index of a peer's newest. A node that
+        replays the log takes its own snapshot at another index.
         """
         snapshots = self._snapshot_indexes(self._node, self._ended_s)
         has_copy = bool(snapshots and snapshots[0] & self._newest_indexes)
@@ -98,7 +102,7 @@ class Lag:
         self._context.observe(GETS_SNAPSHOT, self.got_snapshot())
 
     def _snapshot_indexes(self, node: str, since_s: float) -> list[set[str]]:
-        """Return the possible indexes in the name of each snapshot file that the node has completed since then."""
+        """Return, for each snapshot file completed since `since_s`, the numbers in its name that may be log indexes."""
         calls = file_syscalls(self._context, [node], since_s)
         names = [call.paths[-1].lower() for call in calls if call.kind == "rename"]
         return [set(INDEX_IN_NAME.findall(name)) for name in names if "snap" in name]

@@ -58,7 +58,7 @@ def overlapping_faults(cluster: Cluster, context: RoundContext) -> None:
 
 
 def draw_schedule(cluster: Cluster, rng: random.Random, node: str, election_s: float) -> list[AnyAction]:
-    """Return the burst around `node`.
+    """Return a random schedule of overlapping faults, mostly on `node` or the leader, scaled to `election_s`.
 
     A kind that the cluster lacks does not change the other faults, so shrinking can remove one kind at a time.
     """
@@ -121,6 +121,6 @@ def is_supported(cluster: Cluster, action: AnyAction) -> bool:
 
 
 def optional_needs() -> set[str]:
-    """Return the capabilities that a burst uses if the cluster has them."""
+    """Return the capabilities that `overlapping_faults` uses if the cluster has them."""
     examples = draw_each_kind(random.Random(0), ("n1", "n2"), "n1", 1.0)
     return {need for action in examples.values() for need in action.all_needs}

@@ -20,7 +20,10 @@ RETRIED = {"join": "add_member", "leave": "remove_member", "transfer": "transfer
 
 @dataclass(frozen=True)
 class MethodCall:
-    """A call such as ``network.cut``. A `MethodCall` among its arguments stands for a function that makes it."""
+    """A method call as data, such as ``cluster.network.cut(...)``, which can be run or written as source code.
+
+    An argument that is itself a `MethodCall` stands for a lambda that makes that call.
+    """
 
     method: str
     arguments: tuple[object, ...]
@@ -31,7 +34,7 @@ class MethodCall:
     """The variable that gets the result."""
 
     def then(self, method: str, /, *arguments: object, **keywords: object) -> "MethodCall":
-        """Return a call on the result of this one."""
+        """Return a chained call: `method`, called on the result of this call."""
         return replace(_call(method, *arguments, **keywords), on=self)
 
 
@@ -157,7 +160,10 @@ def _request(step: steps.Send, node: str) -> MethodCall:
 
 
 def _expected_indexes(write: WriteRequest, *, was_served: bool) -> dict[str, int] | None:
-    """Return the write's condition. One that held is dropped if it has log indexes, which differ in the next run."""
+    """Return the modify index that a conditional write expects for each key, or None to write unconditionally.
+
+    If the write succeeded (`was_served`), a condition with nonzero indexes is dropped: they differ in the next run.
+    """
     expected = {item.key: item.expected_index for item in write.items if item.expected_index is not None}
     if was_served and any(expected.values()):
         return None

@@ -45,9 +45,10 @@ def write_test(
     fixture: str = "cluster",
     attempts: int = 1,
 ) -> str:
-    """Return a file with the test `name`, whose docstring has the paragraphs `about`.
+    """Return the source of a pytest file with one test, `name`, whose body is `statements`.
 
-    `marker` has the arguments for its cluster. Pytest runs the test `attempts` times, each on a new cluster.
+    `about` has the paragraphs of the test's docstring, and `marker` the arguments of ``pytest.mark.cluster``. Pytest
+    runs the test `attempts` times, each on a new cluster.
     """
     body = "\n".join([_docstring(about), *statements])
     identifier = re.sub("[^a-z0-9]+", "_", name.lower()).strip("_")[:MAX_NAME_CHARS]
@@ -62,7 +63,10 @@ def write_test(
 
 
 def write_rounds(body: Rounds, violation: StoredViolation, attempts: int, file: str | None) -> list[str]:
-    """Return the statement that runs the rounds with the fixture `run_rounds`. `file` has the user's own."""
+    """Return the source of a `run_rounds` call that replays the rounds in `body` to reproduce `violation`.
+
+    `file` is the path of the user-defined rounds, if there are any.
+    """
     rounds = [_call("PlannedRound", planned.name, **_choices(planned)) for planned in body.rounds]
     options = {"repeat": body.repeat, "attempts": attempts, "left_out": body.left_out or None, "file": file}
     if violation.round not in ("", body.rounds[-1].name):
@@ -77,7 +81,10 @@ def _choices(planned: PlannedRound) -> dict[str, object]:
 
 
 def write_steps(all_steps: Sequence[Step], nodes: int, *, asserts: bool = False) -> list[str]:
-    """Return the statements of the test's body."""
+    """Return the source lines of a test body that performs the steps on a cluster of size `nodes`.
+
+    With `asserts`, the test also asserts the results that any correct system must return.
+    """
     writer = _Writer(nodes, asserts=asserts)
     for step in all_steps:
         writer.add(step)
@@ -85,7 +92,7 @@ def write_steps(all_steps: Sequence[Step], nodes: int, *, asserts: bool = False)
 
 
 class _Code(str):
-    """An expression, which is written without quotes."""
+    """A string of Python source, which the generated test contains verbatim instead of quoted."""
 
 
 @dataclass
@@ -108,7 +115,7 @@ class _Write:
 
 
 class _Writer:
-    """The body of a test on a cluster of this many `nodes`."""
+    """A builder that turns steps into the source lines of a test body. `nodes` is the cluster size."""
 
     def __init__(self, nodes: int, *, asserts: bool) -> None:
         self._nodes = nodes
@@ -161,7 +168,7 @@ class _Writer:
         return self._statements[-1]
 
     def _endpoint(self, name: str) -> str:
-        """Return the variable for an alias, or else the name."""
+        """Return `name` as a variable if it is a node alias such as ``old_leader``, or else as a plain string."""
         return _Code(name) if name in self._parts else name
 
     def _word(self, word: str) -> str:

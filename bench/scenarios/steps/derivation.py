@@ -69,7 +69,7 @@ def derive_steps(
 
 
 def _with_responses(evidence: Evidence) -> Iterator[UserCommand]:
-    """Yield the commands, and add the outcome and its time to each request of another client."""
+    """Yield the user's commands. Requests of external clients are completed with their outcome and response time."""
     responses = {response.number: response for response in evidence.records(UnrecordedResponse)}
     for record in evidence.records(UserCommand):
         if record.request_number is None:
@@ -115,7 +115,10 @@ def _never_fired(record: UserCommand, evidence: Evidence) -> bool:
 
 
 def _fixed_nodes(evidence: Evidence, plan: Plan) -> list[str]:
-    """Return the spares and the nodes of another role than the leader's. Without a single leader, return all nodes."""
+    """Return the nodes that keep their names in the steps, instead of getting an alias such as ``follower``.
+
+    These are the spares and the nodes whose configured role is not the leader's. Without a single leader, all do.
+    """
     leader = next((record.leader for record in evidence.records(UserCommand) if record.leader), None)
     if leader is None:
         return list(plan.nodes)
@@ -137,7 +140,7 @@ class _Faults:
         self._halted = {period.target for period in active if isinstance(period.fault, Pause | None)}
 
     def of(self, node: str) -> set[Target]:
-        """Return the faulty ones among the node and its links."""
+        """Return the targets of the active faults that involve `node`: the node itself, or its links."""
         return {period.target for period in self._active if node in period.nodes}
 
     def may_lead(self, node: str) -> bool:
@@ -156,7 +159,7 @@ class _Faults:
 
 
 class _Derivation:
-    """The steps so far, and the state of the cluster that they bring about."""
+    """A builder that converts user commands to steps one by one, and tracks the cluster's state between them."""
 
     def __init__(self, evidence: Evidence, plan: Plan, since_s: float, typing_s: float) -> None:
         self._plan = plan
@@ -192,7 +195,7 @@ class _Derivation:
         return self._load is not None or self._has_application
 
     def add(self, record: UserCommand, next_s: float) -> None:
-        """Add the waits before a command, and then the command. The next one began at `next_s`."""
+        """Add the steps for `record`: the waits before it, then its commands. The next record begins at `next_s`."""
         faults = _Faults(self._periods, record.since_s, self._plan.members)
         pause_s = max(0.0, record.since_s - self._previous.at_s)
         count = len(self._steps)
@@ -244,7 +247,7 @@ class _Derivation:
         self._singled_out.add(leader)
 
     def _since_election_s(self, record: UserCommand) -> float:
-        """Return the time for which the leader before a command had been reporting that role."""
+        """Return for how many seconds `record.leader` had led when the command began, or infinity if unknown."""
         own = [status for status in self._statuses if status.node == record.leader and status.at_s <= record.since_s]
         leading = list(itertools.takewhile(lambda status: status.role == "Leader", reversed(own)))
         return record.since_s - leading[-1].at_s if leading else math.inf
@@ -288,7 +291,7 @@ class _Derivation:
         return min(made, math.ceil(self._load.clients * self._load.rate_per_s * pause_s))
 
     def _times_a_command(self, record: UserCommand) -> bool:
-        """Return whether even a short pause matters: it is all the time that a fault or a pending request gets."""
+        """Return whether to keep even a short pause before `record`, so that a fault or request has time to act."""
         if self._has_application:  # It takes time to start, and to notice each fault.
             return True
         last = self._steps[-1] if self._steps else None
@@ -321,7 +324,7 @@ class _Derivation:
         return step
 
     def _naming_at_fault(self, *nodes: str) -> Callable[[str], str]:
-        """Return the mapping to aliases as of these nodes' last common fault, or else the current mapping."""
+        """Return a function from node name to alias, as of the last fault that named all `nodes`, or else as of now."""
         for parts in reversed(self._parts_at_faults):
             if parts.keys() >= set(nodes):
                 return parts.__getitem__
@@ -362,7 +365,7 @@ def _is_write(command: Command) -> bool:
 
 
 def _isolated_side(links: Collection[Link], nodes: Sequence[str]) -> tuple[str, ...]:
-    """Return the smaller side if these are exactly the links between two sides of the cluster, or else nothing.
+    """If cutting `links` splits the cluster exactly in two, return the smaller side. Otherwise return ().
 
     Endpoints outside the cluster are a side if all nodes are the other.
     """

@@ -44,7 +44,9 @@ TRIGGER_S = 1.0
 
 
 def candidate_steps(result: CheckResult, evidence: Evidence, case: Case) -> Iterator[tuple[Step, ...]]:
-    """Yield candidates: the faults with the requests that prove the violation, then with light and heavy load.
+    """Yield step sequences that may reproduce the violation `result` without running the case's rounds.
+
+    They combine the run's faults with the requests that prove the violation, then with light and heavy load.
 
     If a trigger fired, the first candidate ends with that trigger and the write that fired it.
     """
@@ -167,7 +169,7 @@ def _operators(evidence: Evidence) -> Iterator[UserCommand]:
 
 
 def _requests(cited: Sequence[Operation]) -> Iterator[UserCommand]:
-    """Yield the requests with a short key and short values. Any write becomes a `put`."""
+    """Yield a simplified command for each operation that a violation cites: a short put or a get of one fixed key."""
     for number, op in enumerate(cited, 1):
         freshness = op.request.freshness if isinstance(op.request, Get) else Freshness.STALE
         request = Put(KEY, str(number)) if op.request.access is Access.WRITE else Get(KEY, freshness)
@@ -176,7 +178,10 @@ def _requests(cited: Sequence[Operation]) -> Iterator[UserCommand]:
 
 
 def _clients(result: CheckResult, evidence: Evidence, case: Case, since_s: float, until_s: float) -> steps.StartClients:
-    """Return clients that write about as much as those of this period. A loss shows best if no key is overwritten."""
+    """Return a step that starts clients at about the write rate that the run had from `since_s` to `until_s`.
+
+    If `result` is a lost write, they write unique keys, because overwrites would hide the loss.
+    """
     writes = [op for op in evidence.history if op.ok and op.request.access is Access.WRITE]
     count = sum(since_s <= write.invoked_s <= until_s for write in writes)
     rate_per_s = count / max(until_s - since_s, WARM_UP_S) / CLIENTS
@@ -186,7 +191,7 @@ def _clients(result: CheckResult, evidence: Evidence, case: Case, since_s: float
 
 
 def _steps(commands: Sequence[UserCommand], until_s: float, evidence: Evidence, case: Case) -> tuple[Step, ...]:
-    """Return the `_timed_steps` without the last heals, which the recovery phase makes anyway."""
+    """Convert commands to steps, without trailing heals and restarts, which the recovery phase makes anyway."""
     ordered = sorted(commands, key=lambda record: record.since_s)
     while ordered and all(isinstance(command, steps.Heal | steps.Restart) for command in ordered[-1].commands):
         until_s = ordered.pop().since_s
@@ -194,7 +199,7 @@ def _steps(commands: Sequence[UserCommand], until_s: float, evidence: Evidence, 
 
 
 def _timed_steps(commands: Sequence[UserCommand], until_s: float, evidence: Evidence, case: Case) -> tuple[Step, ...]:
-    """Return the steps of the commands, and a wait until `until_s` unless the last one has got its response."""
+    """Convert commands to steps. Append a wait until `until_s`, unless the last command is a synchronous request."""
     ordered = sorted(commands, key=lambda record: record.since_s)
     statuses = list(evidence.records(Status))
     has_one_leader = any(status.role == "Leader" for status in statuses) and not any(status.key for status in statuses)
@@ -211,7 +216,10 @@ def _timed_steps(commands: Sequence[UserCommand], until_s: float, evidence: Evid
 
 
 def _with_leader(record: UserCommand, evidence: Evidence) -> UserCommand:
-    """Add the leader. A node that has served a write may be polled, and report that it leads, only afterwards."""
+    """Return the command, annotated with the node that was the leader at the time.
+
+    For a served request, slightly later statuses count too, because a new leader may serve before it is polled.
+    """
     command = record.commands[0]
     if isinstance(command, steps.Send) and command.was_served:
         late = with_state(record, evidence, record.at_s + LATE_PROOF_S)

@@ -11,7 +11,7 @@ from bench.core.steps import NODE_FIELD, AwaitLeader, PickFollower, Step
 
 
 class NodeAliases:
-    """The alias (`part`) of each node at one point of a run.
+    """A mapping from nodes to aliases such as ``leader_1``, so that steps replay whichever node is elected.
 
     A follower gets its alias when a step first mentions it. `add_step` receives the steps that assign aliases. Each
     alias has a number, which `with_plain_parts` removes if it is not needed. Applications and the `fixed` nodes are not
@@ -36,7 +36,10 @@ class NodeAliases:
         return self._parts.get(node, node)
 
     def elect(self, leader: str, other_than: str | None, for_s: float | None, rivals: Collection[str]) -> None:
-        """Give a new leader an alias. Its `rivals` lose theirs, because one of them may win on replay."""
+        """Add an `AwaitLeader` step with `other_than` and `for_s`, and give `leader` that step's new alias.
+
+        The nodes in `rivals` lose their aliases, because one of them may win on replay.
+        """
         self._leaders += 1
         part = f"leader_{self._leaders}"
         self._add_step(AwaitLeader(part, other_than and self.of(other_than), for_s))
