@@ -64,7 +64,7 @@ def gaps_of(evidence: Evidence) -> list[WriteGap]:
 
 
 def _gaps(writes: list[Operation], stalls: list[BenchStalled], end_s: float) -> Iterator[WriteGap]:
-    """Yield the gaps in each period of demand. A refusal by the state machine counts as an acknowledgement."""
+    """Yield the gaps between acknowledgements while clients tried to write. A state machine's refusal ends one too."""
     acknowledged_s = sorted(write.completed_s for write in writes if write.is_final)
     for since_s, until_s in _demand_periods(writes, end_s):
         first = bisect.bisect_right(acknowledged_s, since_s)

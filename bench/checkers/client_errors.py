@@ -20,7 +20,7 @@ ADVICE = (
 
 
 def client_errors(evidence: Evidence) -> list[CheckResult]:
-    """Return a SKIPPED result for the requests that failed with a client error, if there are any."""
+    """Return a SKIPPED result if requests failed on an error in the user's client file or system config."""
     failed = [op for op in evidence.history if op.response.is_client_error]
     if not failed:
         return []
@@ -29,7 +29,7 @@ def client_errors(evidence: Evidence) -> list[CheckResult]:
 
 
 def unless_client_error(result: CheckResult, evidence: Evidence) -> CheckResult:
-    """Return the result, turning an OUTAGE or FAILED into an ERROR if a client error may explain it."""
+    """Return the result, as an ERROR if it is an OUTAGE or FAILED that a bug in the user's client may explain."""
     if result.verdict not in (Verdict.OUTAGE, Verdict.FAILED) or result.at_s is None:
         return result
     since_s = result.at_s - aftermath_s(evidence) if result.since_s is None else result.since_s
@@ -48,7 +48,10 @@ def unless_client_error(result: CheckResult, evidence: Evidence) -> CheckResult:
 
 
 def _last_attempts(operations: Iterable[Operation], result: CheckResult) -> Iterable[Operation]:
-    """Return the operations that no later one supersedes. One error on a truncated response explains no outage."""
+    """Return the last attempt of each request or, if `result` is an outage, of each function on each node.
+
+    Earlier attempts are ignored, because a single error on a truncated response does not explain an outage.
+    """
 
     def kind(op: Operation) -> Hashable:
         return (op.node, op.request.function) if result.verdict is Verdict.OUTAGE else op.request

@@ -67,12 +67,12 @@ def no_node_crashes(evidence: Evidence) -> list[CheckResult]:
 
 
 def is_crash(exited: Exit, evidence: Evidence) -> bool:
-    """Return whether no waiver covers this exit of the timeline."""
+    """Return whether a node's exit counts as a crash: no waiver, such as an injected disk error, excuses it."""
     return any(not _waivers(panics, end, evidence)[exited] for panics, end in _incidents(evidence) if end == exited)
 
 
 def _waivers(panics: list[Logged], end: Stopped | None, evidence: Evidence) -> dict[Logged | Exit, str]:
-    """Return the panics and the exit of an incident, each with its waiver or ""."""
+    """Map each panic, and `end` if it is an exit, to the waiver that excuses it, or to ""."""
     records: list[Logged | Exit] = list(panics)
     if isinstance(end, Exit):
         records.append(end)
@@ -96,7 +96,7 @@ def _incidents(evidence: Evidence) -> list[tuple[list[Logged], Stopped | None]]:
 
 
 def _belongs_to(panic: Logged, end: Stopped, evidence: Evidence) -> bool:
-    """Return whether the process that ended logged the panic, and served no client well after it."""
+    """Return whether the process that stopped at `end` logged the panic, and stopped serving soon after the panic."""
     if panic.node != end.node or process_start_s(panic, evidence) != process_start_s(end, evidence):
         return False
     return not has_served(end.node, panic.at_s + aftermath_s(evidence), end.at_s, evidence)
@@ -155,7 +155,7 @@ def _as_name(pattern: str) -> str:
 
 
 def _describe(exited: Exit) -> tuple[str, str]:
-    """Return the kind of an exit, for its failure signature, and its phrase."""
+    """Return a short name for the exit and a phrase for messages, such as ("SIGSEGV", "died of SIGSEGV")."""
     if isinstance(exited, ShutDown) and exited.forced:
         return "hang at a stop", f"hung at a graceful stop, and was killed after {exited.at_s - exited.since_s:.0f} s"
     code = exited.exit_code

@@ -53,7 +53,7 @@ def faults_hit(evidence: Evidence) -> CheckResult:
 
 
 def some_fault_hit(evidence: Evidence) -> CheckResult:
-    """Check that every fault works on this system, and that not all of them missed. Meant for random schedules."""
+    """Check that every fault works on this system, and at least one had an effect. Meant for random schedules."""
     return _check_hits(some_fault_hit.__name__, evidence, allows_chance=True)
 
 
@@ -85,7 +85,10 @@ def _check_hits(check: str, evidence: Evidence, *, allows_chance: bool) -> Check
 
 
 def _first_miss(faults: Sequence[tuple[Fault, Hits | None]], *, allows_chance: bool) -> str:
-    """Return why a fault missed, or "". With `allows_chance`, a fault may miss by chance if another has hit."""
+    """Return why the first ineffective fault had no effect, or "" if there is no such fault.
+
+    With `allows_chance`, a fault that missed only by chance is tolerated if another fault had an effect.
+    """
     have_hit = [fault for fault, hits in faults if hits is None or not hits.missed]
     for fault, hits in faults:
         if hits is None or not hits.missed:
@@ -126,7 +129,7 @@ def half_closes(evidence: Evidence) -> list[CheckResult]:
 
 
 def round_results(evidence: Evidence) -> list[RoundResult]:
-    """Return each round's result. Every required kind of fault that the round injects must hit at least once."""
+    """Return each round's result, which says whether every required kind of fault that it injected had an effect."""
     rounds = list(evidence.records(RoundEnded))
     if not rounds:
         return []
@@ -204,7 +207,7 @@ def _durations_ms(evidence: Evidence, rounds: Sequence[RoundEnded]) -> Counter[s
 
 
 def _write_gaps_ms(evidence: Evidence, rounds: Sequence[RoundEnded]) -> Counter[str]:
-    """Return the longest time without an acknowledged write within the rounds of each name."""
+    """Return the longest time without an acknowledged write, by round name."""
     longest_ms = Counter[str]()
     gaps = gaps_of(evidence)
     for ended in rounds:
@@ -258,7 +261,7 @@ def _link_periods(evidence: Evidence, kind: type[LinkFault]) -> list[Period]:
 
 
 def _hits(evidence: Evidence) -> Iterator[tuple[FaultBegan | FaultArmed, Hits | None]]:
-    """Yield the record of each fault with its hits. A fault that does not count them has None."""
+    """Yield each fault's record with a count of what it affected, such as messages, or None if it keeps no count."""
     ends: dict[int, list[FaultEnded]] = defaultdict(list)
     for ended in evidence.records(FaultEnded):
         ends[ended.number].append(ended)
@@ -283,7 +286,10 @@ def _hits(evidence: Evidence) -> Iterator[tuple[FaultBegan | FaultArmed, Hits | 
 
 
 def _link_of_attempts(period: Period) -> Target:
-    """Return the link whose requests hit a fault. A toxic on responses can close a connection before it is counted."""
+    """Return the link whose client requests count as affected by the period's fault.
+
+    For a toxic on responses this is the reverse link, because the toxic can close a connection before it is counted.
+    """
     link = period.target
     if isinstance(period.fault, Toxic) and isinstance(link, Link) and link.target == CLIENT:
         return link.reverse
@@ -299,7 +305,10 @@ def _attempts_by_link(evidence: Evidence) -> dict[Target, list[float]]:
 
 
 def _with_attempts(hits: Hits | None, attempts: int, began: FaultBegan) -> Hits:
-    """Add hits from the history for client links that could not count their own, such as those refusing connections."""
+    """Return a link fault's `hits` plus `attempts`, the number of requests that clients sent during the fault.
+
+    A link that refuses connections cannot count those requests itself. If the total is 0, the result says why.
+    """
     faulty = describe_links(target for target in began.targets if isinstance(target, Link))
     if hits is None:
         return Hits(0, "message", f"{faulty} never healed, so its traffic was not counted", by_chance=True)

@@ -16,7 +16,7 @@ STARTUP_CHANGES_PER_NODE = 2
 
 
 def followers_serve(refused: Operation, evidence: Evidence, healed_s: float) -> bool:
-    """Return whether followers with the same role as the refusing node serve this kind of request.
+    """Return whether followers normally serve requests like `refused`. Only nodes of its configured role count.
 
     The system config's `served_by` decides. Without it, the history does, but only from before the first fault and from
     the recovery phases, of which the last began at `healed_s`. In between, a node may have led without a status showing

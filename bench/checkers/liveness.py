@@ -211,7 +211,7 @@ def _is_in_stalled_recovery(outage: Outage, evidence: Evidence) -> bool:
 
 
 def reaches_stalled_recovery(evidence: Evidence, since_s: float, until_s: float) -> bool:
-    """Return whether `service_recovers` reports this outage. That result also says what has ended it."""
+    """Return whether the interval overlaps a recovery phase that `service_recovers` reports as an outage."""
     stalled = (ended for ended in evidence.records(RecoveryFinished) if ended.outcome in OUTAGES_OF_STALLS)
     return any(since_s <= ended.at_s and ended.since_s <= until_s for ended in stalled)
 
@@ -266,7 +266,7 @@ def _what_was_shown(evidence: Evidence) -> str:
 
 
 def _was_tried(ended: RecoveryFinished, stall: Stall, evidence: Evidence) -> bool:
-    """Return whether a request was under way within one deadline before the stall, or its node could accept none.
+    """Return whether a stalled recovery phase sent requests shortly before `stall`, or a stalled node was down.
 
     In a system without data, the queries for the views are the requests.
     """
@@ -299,7 +299,7 @@ def _outage_of_recovery(ended: RecoveryFinished, stall: Stall, evidence: Evidenc
 
 
 def first_unwaived(outages: Iterable[Outage], evidence: Evidence, otherwise: CheckResult) -> CheckResult:
-    """Return the first outage that no waiver covers, or `otherwise`, with the waivers of the others."""
+    """Return the result of the first outage that no waiver excuses, or else `otherwise`, listing the waivers used."""
     waived = []
     unwaived = []
     for outage in outages:
@@ -317,7 +317,7 @@ def first_unwaived(outages: Iterable[Outage], evidence: Evidence, otherwise: Che
 
 
 def _likely_causes(outage: Outage, evidence: Evidence) -> list[RecentFault]:
-    """Return the recent faults that an entry of `expected` can name, the likeliest cause of the outage first."""
+    """Return the recent faults that a system config's `expected` can name, the outage's likeliest cause first."""
     since_s, due_s = outage.interval
     small = small_latencies(evidence)
     earliest_s = causes_since_s(outage.result, evidence)
@@ -338,7 +338,7 @@ def _likely_causes(outage: Outage, evidence: Evidence) -> list[RecentFault]:
 
 
 def _explained(outage: Outage, evidence: Evidence) -> CheckResult:
-    """Return the outage's result with the nodes' responses, and with the entry that would declare it expected."""
+    """Return the outage's result with the nodes' responses and, where safe, advice on declaring it `expected`."""
     since_s, due_s = outage.interval
     causes = _likely_causes(outage, evidence)
     details = (*outage.result.details, *_responses(evidence, outage.result.nodes, since_s, due_s))
@@ -398,7 +398,7 @@ def hung_after_s(settings: Settings) -> float:
 
 
 def is_without_data(evidence: Evidence) -> bool:
-    """Return whether the system has no workload and reports views, and no client of the user's has sent anything."""
+    """Return whether the run tests only the nodes' views of the cluster: it has no workload, reads or writes."""
     has_workload = all(ready.has_workload for ready in evidence.records(Ready))
     if has_workload or not any(evidence.records(ViewsPolled)):
         return False
@@ -479,7 +479,7 @@ def _slowdowns(evidence: Evidence) -> list[Period]:
 
 
 def _hindrances(majority: Majority, evidence: Evidence) -> Iterator[Period]:
-    """Yield the slowdowns during the majority's interval, except those that slowed only a follower outside it."""
+    """Yield the fault periods that may have delayed the majority's responses. Slow followers outside it are ignored."""
     for period in evidence.derive(_slowdowns):
         since_s = max(period.since_s, majority.since_s)
         until_s = min(period.until_s + period.delay_s, majority.until_s)
@@ -492,7 +492,7 @@ def _hindrances(majority: Majority, evidence: Evidence) -> Iterator[Period]:
 
 
 def _are_followers(nodes: set[str], since_s: float, until_s: float, evidence: Evidence) -> bool:
-    """Return whether the system reports its one leader, and none of the nodes has led in this interval."""
+    """Return whether `nodes` were all followers throughout the interval. False if no single leader is known."""
     if any(evidence.records(ShardsFound)) or _leader_at(until_s, evidence) is None:
         return False
     traced = (led.node for led in leaderships(evidence) if led.since_s <= until_s and since_s <= led.until_s)
@@ -545,8 +545,9 @@ def _idle_intervals(evidence: Evidence) -> list[tuple[float, float]]:
 
 
 def _find_unserved(majority: Majority, kind: Access, shard_key: str, evidence: Evidence) -> Iterator[Outage | None]:
-    """Find the intervals in which no node served a request of this kind. Yield None unless each one was tried.
+    """Yield an outage for each interval in which no request of this kind succeeded within the deadline.
 
+    Yield None instead if clients retried only some of the majority's nodes after the deadline.
     With `shard_key`, only the requests for that key count.
     """
     deadline_s = evidence.settings.deadline_s
@@ -603,7 +604,10 @@ def _outage(
     *,
     has_ended: bool,
 ) -> Outage:
-    """Return the outage of this interval. Its rule is its `kind`, with the faults that lasted through its deadline."""
+    """Return an outage that spans the majority's interval, and cites the `failed` operations.
+
+    `kind` names it, as in "no leader". `problem` is the phrase for its message, as in "had no leader".
+    """
     nodes = tuple(sorted(majority.nodes))
     since_s = majority.since_s
     due_s = _due_s(since_s, evidence)
@@ -626,7 +630,7 @@ def _outage(
 
 
 def _active_throughout(since_s: float, due_s: float, evidence: Evidence) -> list[Period]:
-    """Return the periods of the faults that lasted through this deadline, except small latencies."""
+    """Return the periods of the faults that lasted from about `since_s` until `due_s`, except small latencies."""
     small = small_latencies(evidence)
     halfway_s = (since_s + due_s) / 2  # The first request that fails may have been sent just before its fault began.
     return [

@@ -82,7 +82,7 @@ MAX_PATTERN_CHARS = 80
 
 
 class LogMatch(NamedTuple):
-    """A line that matters to the checks. The `match` is in the line without colours and escapes."""
+    """A log line that is a panic, suspicious or expected. `match` refers to its text without colours and escapes."""
 
     is_panic: bool
     expected: tuple[str, ...]

@@ -150,7 +150,7 @@ def _configurations(evidence: Evidence) -> list[Members]:
 
 
 def _reported(evidence: Evidence, founders: Nodes) -> Iterator[Members]:
-    """Yield the configuration in each status, with the members that its node has dropped without a request.
+    """Yield the membership in each polled status, adding back voters whose removal was never requested.
 
     A node that lists only the peers that it reaches would otherwise decide by itself that no majority exists.
     """
@@ -246,7 +246,7 @@ class _ClusterState:
         return False
 
     def majority_of(self, names: Nodes) -> Nodes:
-        """Return the largest healthy, connected subset that is a majority of every configuration, or of every role.
+        """Return the largest healthy, connected subset of `names` that is a majority of each configuration or role.
 
         The result is empty if there is none, or if none of its nodes holds a configuration.
         """

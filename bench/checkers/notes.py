@@ -101,7 +101,7 @@ def recent_faults(
 
 
 def is_announced(entry: Expected, evidence: Evidence, nodes: Collection[str], since_s: float, until_s: float) -> bool:
-    """Return whether one of these nodes, or any, had logged the entry's line for an event in this interval.
+    """Return whether one of `nodes` (any node, if empty) logged a match of `entry.log` that applies to the interval.
 
     A line no longer counts once its node has served a client well after it, or has restarted: see `Expected.until`.
     An entry without a line needs no announcement.
@@ -121,7 +121,7 @@ def is_announced(entry: Expected, evidence: Evidence, nodes: Collection[str], si
 
 
 def with_suggestion(result: CheckResult, evidence: Evidence, *entries: Expected) -> CheckResult:
-    """Add the line of a system config that would declare a crash or an outage expected."""
+    """Return the result with advice to add `entries` to the system config's `expected` if the failure is by design."""
     if evidence.guarantees.get("by_design") == "nothing-else":
         return result
     line = f"if this is by design, add to the system config: expected = [{', '.join(map(str, entries))}]"
@@ -167,7 +167,7 @@ def _cause_of_stall(stall: CheckResult, results: Sequence[CheckResult], evidence
 
 
 def with_unread_data(results: Sequence[CheckResult], evidence: Evidence) -> list[CheckResult]:
-    """Note on the worst violation that the recovery phase gave up, if it did: data loss may have gone undetected."""
+    """If the recovery phase gave up, add a note to the worst violation that data loss may have gone undetected."""
     ended = max(evidence.records(RecoveryFinished), key=lambda ended: ended.at_s, default=None)
     worst = first_violation(results)
     if worst is None or ended is None or ended.stall is None or ended.outcome not in EARLY_OUTCOMES:
@@ -276,7 +276,7 @@ def _recent_fault_notes(result: CheckResult, evidence: Evidence, since_s: float,
 
 
 def _targets_in_same_state(period: Period, faults: Sequence[RecentFault], at_s: float) -> list[Target]:
-    """Return the targets that were in the period's state at about its end, or at `at_s` if that is earlier."""
+    """Return the nodes or links that had the same fault as `period` near its end, or at `at_s` if that is earlier."""
     until_s = min(period.until_s, at_s) - TOGETHER_S
     alike = (recent.period for recent in faults if recent.period.state == period.state)
     targets = (other.target for other in alike if other.since_s <= period.until_s and other.until_s >= until_s)
@@ -284,7 +284,7 @@ def _targets_in_same_state(period: Period, faults: Sequence[RecentFault], at_s: 
 
 
 def _earlier_fault_notes(result: CheckResult, evidence: Evidence, at_s: float) -> Iterator[str]:
-    """Describe the faults at an earlier cited request, if it was lost or is much older, and any loss of synced data."""
+    """Yield notes on the faults active when a lost or much older cited request was sent, and on destroyed files."""
     sent_s = last_right_s(result, at_s)
     if result.verdict is Verdict.INVALID and (sent_s < at_s - AFTERMATH_S or result.anomaly in LOSSES):
         still_active = active_faults(evidence, at_s)
@@ -315,7 +315,10 @@ def _disk_notes(result: CheckResult, evidence: Evidence, since_s: float, at_s: f
 
 
 def _event_notes(result: CheckResult, evidence: Evidence, since_s: float, at_s: float) -> Iterator[str]:
-    """Describe the last record of each kind that may be a cause, preferring those of the result's nodes."""
+    """Yield notes on the interval's last trigger, power loss, suspicious log line, eviction and port conflict.
+
+    Events on the result's nodes take precedence.
+    """
     losses = [record for record in evidence.records(UnsyncedDataLost) if record.loss.lost_bytes or record.loss.undone]
     lines = [logged for logged in evidence.records(Logged) if not logged.panic]
     for records, template in (

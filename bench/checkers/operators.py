@@ -41,7 +41,7 @@ def operator_requests_succeed(evidence: Evidence) -> list[CheckResult]:
 
 
 def _futile_attempts(requests: Sequence[Operation], evidence: Evidence) -> Iterator[tuple[list[Operation], float]]:
-    """Yield each series of attempts that had no effect on an idle cluster within the deadline, with its seconds."""
+    """Yield each series of admin requests that had no effect on an idle cluster in time, and its duration."""
     writes = [(op.invoked_s, op.invoked_s) for op in evidence.history if op.request.access is Access.WRITE]
     for (idle_s, busy_s), ended in itertools.product(calm_periods(evidence, 0.0, writes), evidence.records(RoundEnded)):
         attempts = [op for op in requests if max(idle_s, ended.since_s) <= op.invoked_s <= min(busy_s, ended.at_s)]

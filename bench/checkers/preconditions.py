@@ -42,7 +42,7 @@ class _Interval(NamedTuple):
 
 
 def precondition_of(result: CheckResult, evidence: Evidence, since_s: float, at_s: float) -> Precondition:
-    """Return the precondition of a violation whose cause lies between these times."""
+    """Return the faults and requests that a run needs to reproduce a violation caused between these times."""
     found = signature(result)
     periods = [period for period in cluster_fault_periods(evidence) if period.overlaps(since_s, at_s)]
     suspects = found.faults or [period.fault.kind for period in reversed(periods) if period.fault]
@@ -76,7 +76,7 @@ def _strictest_first(result: CheckResult, cited: Sequence[Operation], evidence: 
 
 
 def assumed_precondition(case: Case, violation: StoredViolation) -> Precondition:
-    """Return the precondition for a case that stores none, from the name of its violation and from its steps."""
+    """Infer the faults and requests needed to reproduce the violation, for a case without a stored precondition."""
     symptom = violation.signature.symptom
     cause = violation.signature.faults[:1]
     entries = case.body.entries
@@ -106,7 +106,7 @@ def why_missed(precondition: Precondition, evidence: Evidence) -> str:
 
 
 def _may_hide_outage(precondition: Precondition, evidence: Evidence) -> bool:
-    """Return whether the original deadline might have made this run an outage.
+    """Return whether this run might have reported an outage under the precondition's shorter deadline.
 
     `_stalls` does not detect an outage of a single node or shard.
     """
@@ -143,7 +143,7 @@ def _has_requests(precondition: Precondition, evidence: Evidence) -> bool:
 
 
 def _windows(precondition: Precondition, evidence: Evidence) -> set[_Interval]:
-    """Return the intervals in which a fault of each kind of `during` was active."""
+    """Return the intervals in which all the fault kinds in `precondition.during` were active at once."""
     periods = cluster_fault_periods(evidence)
     windows = {_Interval(0.0, evidence.end_s)}
     for kind in precondition.during:
@@ -156,7 +156,7 @@ def _windows(precondition: Precondition, evidence: Evidence) -> set[_Interval]:
 
 
 def _last_risk_s(precondition: Precondition, evidence: Evidence) -> float:
-    """Return the last time at which the likeliest cause could harm a write: a node's stop, or another fault's end."""
+    """Return when the precondition's main fault could last destroy a write: at a node's stop, or the fault's end."""
     cause = precondition.faults[:1]
     periods = (period for period in cluster_fault_periods(evidence) if period.fault and period.fault.kind in cause)
     times_s = (period.since_s if isinstance(period.fault, Stop) else period.until_s for period in periods)
@@ -192,7 +192,7 @@ def _is_isolated(node: str, at_s: float, evidence: Evidence) -> bool:
 
 
 def _has_served_load(precondition: Precondition, windows: set[_Interval], evidence: Evidence) -> bool:
-    """Return whether a request was served in a window, and no window ended in what may have become an outage."""
+    """Return whether a request succeeded in one of the fault `windows`, and no window ended during a long stall."""
     requests = _requests_of_load(precondition, evidence)
     for stall, window in itertools.product(_stalls(requests, evidence), windows):
         is_cut_short = stall.has(window.until_s)

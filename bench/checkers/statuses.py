@@ -53,7 +53,10 @@ def statuses_are_consistent(evidence: Evidence) -> CheckResult:
 
 
 def _without_stale_roles(timeline: Iterable[Record]) -> Iterator[Record]:
-    """Drop the role of a leader whose term has grown. It may store its successor's term before it steps down."""
+    """Yield the timeline, with the role "Unknown" where a node reports Leader in a later term than it won.
+
+    A deposed leader may store its successor's term before it updates its role.
+    """
     first_terms: dict[str, int] = {}  # The term in which each leader began its present leadership.
     for record in timeline:
         if isinstance(record, Started) or (isinstance(record, Status) and record.role != "Leader"):

@@ -70,7 +70,7 @@ def serving_node_notes(result: CheckResult, evidence: Evidence) -> Iterator[str]
 
 
 def cited_operations(result: CheckResult, evidence: Evidence) -> list[Operation]:
-    """Return the operations that a result cites, with the wrong one last."""
+    """Return the operations that a result cites as evidence. The last is the operation with the wrong response."""
     wanted = [(cited.client, cited.invoked_s) for cited in result.operations]
     found = {(op.client, op.invoked_s): op for op in evidence.history} if wanted else {}
     return [found[key] for key in wanted if key in found]
@@ -81,7 +81,7 @@ def _is_write(op: Operation) -> bool:
 
 
 def _notes_on(op: Operation, evidence: Evidence, noun: str) -> Iterator[str]:
-    """Yield the node's state changes around the operation, and its role unless it was just elected."""
+    """Yield notes on the state and role of the node that served `op`. `noun` names `op`, as in "this read"."""
     if _lacked_majority(op.node, op.invoked_s, op.completed_s, evidence):
         yield f"{op.node} was cut off from a majority throughout {noun}"
     changes = _changes_at(op, evidence)
@@ -107,7 +107,7 @@ def _lacked_majority(node: str, since_s: float, until_s: float, evidence: Eviden
 
 
 def _changes_at(op: Operation, evidence: Evidence) -> list[NodeChange]:
-    """Return what the operation's node did during it or just before, in order."""
+    """Return the restarts, resumes and role changes of the operation's node around that operation, in order."""
     since_s = op.invoked_s - JUST_S
     recorded = [change for change in _recoveries(op.node, evidence) if since_s <= change.at_s <= op.completed_s]
     until_s = op.completed_s + LATE_PROOF_S
@@ -185,12 +185,15 @@ def signature_of(result: CheckResult, evidence: Evidence, since_s: float, at_s: 
 
 
 def _is_earlier_power_loss_elsewhere(period: Period, write: Operation) -> bool:
-    """Return whether another node lost power before the write was sent, which cannot have destroyed a copy of it."""
+    """Return whether `period` is a power loss on a node other than the write's that ended before the write was sent."""
     return isinstance(period.fault, PowerLoss) and period.until_s < write.invoked_s and period.target != write.node
 
 
 def _place_of(missed: Operation, read: Operation, evidence: Evidence) -> str:
-    """Return whether the bench had isolated the node of a read, then or at the operation that the read has missed."""
+    """Return ISOLATED if the read's node was cut off from a majority at `missed` or at `read`, else CONNECTED.
+
+    `missed` is the earlier operation whose value the read should have reflected.
+    """
     moments_s = (missed.completed_s, read.invoked_s)
     return ISOLATED if any(_lacked_majority(read.node, at_s, at_s, evidence) for at_s in moments_s) else CONNECTED
 
@@ -246,7 +249,10 @@ def _suspicion(result: CheckResult, evidence: Evidence) -> Callable[[Period], bo
 
 
 def _suspicion_of_outage(outage: CheckResult, since_s: float, evidence: Evidence) -> Callable[[Period], bool] | None:
-    """Rule out the faults after which every node served, provided that a later fault remains as a cause."""
+    """Return a predicate for the faults that may have caused the outage, or None if all may have.
+
+    A fault is normally ruled out if every node served after it, and a later fault remains as a cause.
+    """
     served_s = {op.node: op.invoked_s for op in evidence.history if op.ok and op.invoked_s < since_s}
     all_served_s = min((served_s.get(node, 0.0) for node in outage.nodes), default=0.0)
     if not any(period.overlaps(all_served_s, since_s) for period in fault_periods(evidence.timeline)):

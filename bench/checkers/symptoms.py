@@ -42,7 +42,7 @@ class CrashEvent(NamedTuple):
 
 
 class Outage(NamedTuple):
-    """A deadline that the cluster missed."""
+    """A failure of the cluster to serve or converge within its deadline."""
 
     result: CheckResult
     lasted_s: float
@@ -62,7 +62,7 @@ Symptom = CrashEvent | Outage | KeyState
 
 
 def exit_status(exited: Exit) -> int | Literal["hang"] | None:
-    """Return the status as an entry of `expected` has it, or None for an exception in a simulated node."""
+    """Return the exit code, "hang" if a shutdown had to be forced, or None for an exception in a simulated node."""
     return "hang" if isinstance(exited, ShutDown) and exited.forced else exited.exit_code
 
 
@@ -82,7 +82,7 @@ def has_served(node: str, since_s: float, until_s: float, evidence: Evidence) ->
 
 
 def recent_fault_kinds(record: Exit | Logged, evidence: Evidence) -> list[str]:
-    """Return the kinds of the node's recent faults. A shutdown concerns only the process that it stops."""
+    """Return the kinds of the faults on the record's node just before it, except shutdowns of earlier processes."""
     started_s = process_start_s(record, evidence)
     recent = recent_faults(evidence, [record.node], record.at_s, record.at_s)
     kinds = [fault.kind for fault, period in recent if fault.kind != "shutdown" or started_s <= period.since_s]

@@ -30,7 +30,7 @@ def unless_explained(
     writes: UnrecordedWrites,
     check_again: Callable[[WasWritten], CheckResult | None],
 ) -> CheckResult:
-    """Return a violation that no unrecorded write explains, or else a weaker result.
+    """Return the violation, downgraded if `writes` by clients outside the recorded history may explain it.
 
     `check_again` repeats the check without what some writes can explain. It returns None if it cannot tell.
     """

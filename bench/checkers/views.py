@@ -98,7 +98,7 @@ def _outages(evidence: Evidence, ready: Ready, calm_since_s: float, calm_until_s
 
 
 def _splits(polls: Sequence[ViewsPolled], members: Sequence[str]) -> Iterator[tuple[float, float]]:
-    """Yield the periods in which every poll has a disagreement. The last may have no end."""
+    """Yield the intervals in which the members' polled views disagreed. The last interval may end at infinity."""
     split_s = None
     for polled in polls:
         is_split = len(polled.views) >= len(members) and bool(views.disagreements(polled, members))

@@ -114,7 +114,7 @@ def _damaged_node(outage: Outage, evidence: Evidence) -> str:
 
 
 def _faults_that_hit(crash: CrashEvent, evidence: Evidence) -> list[Period]:
-    """Return the periods of the node's faults that had begun by then, except those that are known to have missed."""
+    """Return the periods of the node's faults that began before the crash, except those known to have had no effect."""
     own = [period for period in fault_periods(evidence.timeline) if period.target == crash.node]
     begun = [period for period in own if period.since_s <= crash.record.at_s]
     return [period for period in begun if period.hits is None or period.hits.amount]
@@ -217,7 +217,7 @@ def _declared_crash(crash: CrashEvent, evidence: Evidence) -> str:
 
 
 def _has_logged(entry: Expected, exited: Exit, evidence: Evidence) -> bool:
-    """Return whether the entry's line is the error that names the exit, or has announced it."""
+    """Return whether `entry.log` matches the process's last error, or a line that it logged before it exited."""
     error = LogPatterns().search(exit_error(exited), [entry.log])
     if error and error.expected:
         return True

@@ -50,7 +50,7 @@ def request_types() -> tuple[type[Request], ...]:
 
 
 class Provider(Protocol):
-    """A system or a backend."""
+    """A system or a backend, as far as is needed to choose the workloads that it supports."""
 
     max_value_bytes: int | None
 
@@ -62,7 +62,7 @@ class Provider(Protocol):
 
 
 def served_workloads(why_unsupported: Callable[[str], object]) -> dict[str, Workload]:
-    """Return the built-in workloads whose needs are met, by name."""
+    """Return by name the built-in workloads for whose required capabilities `why_unsupported` gives no reason."""
     served = {}
     for workload in (*WORKLOADS.values(), *VARIANTS):
         if not any(why_unsupported(need) for need in workload.needs):
@@ -109,7 +109,7 @@ def make_generator(workload: Workload, client: int, rng: random.Random, *, retri
 
 
 def check_needs(owner: str, needs: Iterable[str]) -> None:
-    """Raise UserError if a need of this test or round is neither a capability nor a function of a workload."""
+    """Raise UserError if `needs` has an unknown capability. `owner` names the test or round in the message."""
     known = (*CAPABILITIES, *FUNCTIONS)
     if unknown := [need for need in needs if need not in known]:
         raise UserError(f"{owner}: unknown capability {', '.join(unknown)}; choose from {', '.join(known)}")

@@ -55,7 +55,10 @@ def linearizable_as(model: Model | type) -> Check:
 
 
 def own_workload(names: Mapping[str, Any], where: str) -> Workload | None:
-    """Return the workload that a file with these global names defines, if any. Raises UserError at `where`."""
+    """Return the workload that a client file defines in its globals, `names`, or None if it has no `generator`.
+
+    Raises UserError, prefixed with the file's location `where`, if the model or check is missing or incomplete.
+    """
     if "generator" not in names:
         return None
     checks = _own_checks(names, where)
@@ -63,7 +66,7 @@ def own_workload(names: Mapping[str, Any], where: str) -> Workload | None:
     reads: dict[float, list[Request]] = {}
 
     def reads_after(history: Sequence[Operation]) -> list[Request]:
-        """Call the user's function once for each recovery phase, because it may choose at random."""
+        """Return the user's `final_reads`, cached for each recovery phase because they may be chosen at random."""
         last_s = history[-1].invoked_s if history else 0.0
         if last_s not in reads:
             reads[last_s] = [_as_request(read, where) for read in final_reads(list(history))]

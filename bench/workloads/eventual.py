@@ -62,9 +62,9 @@ def _generator(client: int, rng: Random, deletes: float = 0) -> OpGenerator:
 
 
 def _unread(evidence: Evidence, nodes: Collection[str], since_s: float) -> list[Get]:
-    """Return a read of each key until all nodes agree on it, and lack no acknowledged write.
+    """Return the final reads still due: one for each key on which nodes disagree or lack an acknowledged write.
 
-    Then each node reads it once more, because retries alone would wait for a node that agrees by chance.
+    Once they agree, each node reads the key again, because retries alone would wait for an agreement by chance.
     """
     order = _write_order(evidence)
     ties_until_s = after_awake(evidence.timeline, since_s, settling_s(evidence.settings) / 2)  # A tie is no outage.
@@ -149,7 +149,10 @@ def _overwrite(history: KeyHistory, value: str | None, order: _WriteOrder) -> _O
         return write.ok and not is_skewed
 
     def replaces(new: Operation, old: Operation) -> bool:
-        """Return whether the node of `new` had `old` already. For a deletion, a read on that node also shows that."""
+        """Return whether write `new` must win over `old`, because its node already had `old` and no clock was wrong.
+
+        If `new` is a deletion, an earlier read of the old value on that node also counts as evidence.
+        """
         sightings = [old]
         if isinstance(new.request, Delete) and len(old_writes) == 1:
             sightings += [op for op, read, _ in history.reads if read == value and op.completed_s > old.completed_s]
@@ -199,7 +202,7 @@ def _final_states(evidence: Evidence) -> Iterator[_FinalState]:
 
 
 def _last_write_s(history: KeyHistory) -> float:
-    """Return the time of the key's last write. One of unknown outcome counts from its invocation."""
+    """Return when the key's last write was acknowledged or, if its outcome is unknown, invoked."""
     effects = itertools.chain.from_iterable(history.effects.values())
     return max(effect.write.completed_s if effect.acknowledged else effect.write.invoked_s for effect in effects)
 

@@ -72,7 +72,7 @@ class Take(Dequeue, frozen=True, gc=False):
 
 
 class Confirm(Enqueue, frozen=True, gc=False):
-    """A request to remove a taken message. It proves no progress, because many protocols send no response to it."""
+    """A request to remove a taken message. Liveness checks ignore it, because many protocols send no response."""
 
     function: ClassVar[str] = "confirm"
     access: ClassVar[Access] = Access.STALE_READ
@@ -130,7 +130,10 @@ class _Messages:
         return missing
 
     def unexplained(self, until_s: float = math.inf) -> list[Operation]:
-        """Return the missing messages that remain if each unknown dequeue before `until_s` took an earlier one."""
+        """Return the enqueues of the missing messages that dequeues of unknown outcome cannot account for.
+
+        Each such dequeue invoked before `until_s` may have consumed one message enqueued before it completed.
+        """
         dequeue_ends_s = sorted(op.completed_s for op in self.unknown["dequeue"] if op.invoked_s < until_s)
         remaining = []
         for enqueue in sorted(self.missing(), key=lambda op: -op.invoked_s):
@@ -141,7 +144,7 @@ class _Messages:
         return remaining[::-1]
 
     def overdue(self) -> list[Operation]:
-        """Return the lost messages.
+        """Return the enqueues of the messages that are lost, and not merely awaiting redelivery.
 
         A redelivery is overdue once a message that was taken later has been redelivered.
         """
@@ -181,8 +184,9 @@ def _generator(dequeue: Dequeue, client: int, rng: Random) -> OpGenerator:
 
 
 def _unread(dequeue: Dequeue, evidence: Evidence, nodes: Collection[str], since_s: float) -> list[Dequeue]:
-    """Return a dequeue until one of the nodes has delivered a message, has then been empty, and none is missing.
+    """Return the next request to drain the queue, or none once it is drained.
 
+    It is drained once one of `nodes` has delivered a message and then been empty, and no message is still awaited.
     A message may return after its consumer is gone.
     """
     messages = _Messages(evidence.history)

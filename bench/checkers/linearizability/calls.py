@@ -17,7 +17,7 @@ STEPS_PER_CALL = 10
 
 
 def violation(check: str, reason: str, *operations: Operation) -> CheckResult:
-    """Return an INVALID result that shows the operations. The last one contradicts the others."""
+    """Return an INVALID result of `check` that cites the operations. The last operation contradicts the others."""
     details = tuple(map(line, operations))
     return CheckResult(check, Verdict.INVALID, reason, operations[-1].completed_s, details).citing(*operations)
 

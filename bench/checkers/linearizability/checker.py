@@ -191,7 +191,7 @@ class _OverBudgetError(Exception):
 
 
 class _Check:
-    """The searches of all parts, which share one budget."""
+    """One linearizability check, which searches each object's history for a legal order under a shared budget."""
 
     def __init__(self, parts: Mapping[str, ObjectHistory], budget: Budget) -> None:
         self._parts = parts
@@ -243,7 +243,7 @@ class _Check:
         return None
 
     def _run_slices(self, searches: dict[OrderSearch, int], slice_steps: int) -> None:
-        """Run each search for one slice. A search that ends raises StopIteration, with its result."""
+        """Run each search for about `slice_steps` model steps. A finished search raises StopIteration(result)."""
         for search in tuple(searches):
             left = slice_steps
             while left > 0 and search in searches:
@@ -253,7 +253,7 @@ class _Check:
                 self._spend(spent, searches)
 
     def _spend(self, spent: Cost, searches: dict[OrderSearch, int]) -> None:
-        """Charge the budget, or raise _OverBudgetError. If memory runs out, first drop this part's larger search."""
+        """Charge the budget, or raise _OverBudgetError. If memory runs out, first drop the largest of `searches`."""
         budget = self._budget
         self._steps += spent.steps
         if self._steps > budget.steps:

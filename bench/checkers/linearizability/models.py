@@ -100,7 +100,7 @@ StepFunction = Callable[[Any, Call], Any]
 def by_key(
     calls: Sequence[Call], keys_of: Callable[[Call], Sequence[str]] = lambda call: [call.key or ""]
 ) -> CallsByObject:
-    """Treat each key as a separate object, except that the keys of one call belong to one object."""
+    """Group the calls by key, so that each group can be checked alone. Keys that share a call share a group."""
     parents: dict[str, str] = {}  # A union-find structure of the keys.
 
     def root(key: str) -> str:
@@ -161,7 +161,10 @@ def as_model(rules: Model | type) -> Model:
 
 
 def _simple(name: str, initial: Hashable, as_state: Callable[[Any], Any], **writes: StepFunction) -> Model:
-    """Return the model of an object that is read as a whole. `as_state` converts the response of a read."""
+    """Return the model of an object that is read as a whole, such as a register.
+
+    `as_state` converts a read's response to a state. `writes` has the step function of each write operation.
+    """
 
     def step(state: Any, call: Call) -> Any:
         if call.function not in READS:
@@ -180,7 +183,10 @@ def _write(state: Any, call: Call) -> Any:
 
 
 def compare_and_set(state: Any, call: Call) -> Any:
-    """Return the new value. The argument is (expected, new), and the response is whether it succeeded."""
+    """Return a register's value after a compare-and-set, or ILLEGAL if the call's response is impossible.
+
+    `call.value` is (expected, new), and `call.response` is whether the call succeeded.
+    """
     if not isinstance(call.value, tuple | list) or len(call.value) != 2:
         raise ValueError(f"a cas takes [expected new], not {text(call.value)}")
     expected, new = call.value

@@ -52,7 +52,7 @@ Configuration = tuple[int, int, Any, LegalOrder]
 
 
 class DeadEnd(NamedTuple):
-    """The point beyond which no order is legal."""
+    """The result of a failed search: the call that cannot be linearized, and the longest legal order before it."""
 
     position: int
     """The index in `ObjectHistory.calls` of the call that cannot be linearized."""
@@ -130,7 +130,7 @@ class ObjectHistory:
         return open_at, open_reads_at, available_at
 
     def step(self, number: int, state: Any) -> Any:
-        """Apply a call to the state. Raises ModelFailedError."""
+        """Return the model's state after `calls[number]`, or ILLEGAL. Raises ModelFailedError."""
         self.steps += 1
         try:
             new = self.model.step(state, self.calls[number])
@@ -147,13 +147,16 @@ class ObjectHistory:
         return new
 
     def take_cost(self, in_memory: int) -> Cost:
-        """Return the cost since the last call of this method."""
+        """Return the model steps taken so far with `in_memory`, the search's size, and reset the step count."""
         cost = Cost(self.steps, in_memory)
         self.steps = 0
         return cost
 
     def linearize_reads(self, position: int, mask: int, state: Any, order: LegalOrder) -> tuple[int, LegalOrder]:
-        """Linearize all open read-only calls that are legal in this state."""
+        """Linearize the read-only calls that are legal in `state` and in flight when call `position` completes.
+
+        Return the extended `mask` and `order`. `mask` has a bit for each in-flight call that is already linearized.
+        """
         for number in self.open_reads[position]:
             if not mask & self.bits[number] and self.step(number, state) == state:
                 mask |= self.bits[number]
@@ -161,7 +164,10 @@ class ObjectHistory:
         return mask, order
 
     def children(self, position: int, mask: int, used: int, state: Any, order: LegalOrder) -> Iterator[Configuration]:
-        """Yield the configurations that one more call can reach before call `position` completes."""
+        """Yield the search states reached by linearizing one more call before call `position` completes.
+
+        The other arguments are the fields of the current `Configuration`.
+        """
         for number in self.open[position]:
             bit = self.bits[number]
             if mask & bit:
@@ -195,7 +201,7 @@ def _is_hashable(value: object) -> bool:
 
 
 def depth_first(part: ObjectHistory) -> OrderSearch:
-    """Search one order at a time. Raises ModelFailedError."""
+    """Search for a linearization of one object's calls by backtracking. Raises ModelFailedError."""
     seen: set[tuple[int, int, int, Any]] = set()
     farthest = DeadEnd(0, EMPTY_ORDER, part.initial)
     stack: list[tuple[int, Iterator[Configuration]]] = [(0, iter([(0, 0, part.initial, EMPTY_ORDER)]))]
@@ -230,7 +236,7 @@ Frontier = dict[tuple[Any, int], dict[int, LegalOrder]]
 
 
 def breadth_first(part: ObjectHistory) -> OrderSearch:
-    """Search all orders together, one completion at a time. Raises ModelFailedError."""
+    """Search for a linearization by extending all legal orders at each call's completion. Raises ModelFailedError."""
     frontier: Frontier = {(part.initial, 0): {0: EMPTY_ORDER}}
     for position in range(part.end):
         bit = part.bits[position]
@@ -261,7 +267,10 @@ def breadth_first(part: ObjectHistory) -> OrderSearch:
 
 
 def _keep_minimal(frontier: Frontier, key: tuple[Any, int], used: int, order: LegalOrder) -> bool:
-    """Add `used` and drop its supersets, unless a subset is present. Return whether it was added."""
+    """Store `order` at `frontier[key][used]`, unless a subset of `used` is there. Return whether it was stored.
+
+    `used` is the bit mask of the calls of unknown outcome in `order`. Its supersets are dropped.
+    """
     orders = frontier.setdefault(key, {})
     if any(fewer & ~used == 0 for fewer in orders):
         return False

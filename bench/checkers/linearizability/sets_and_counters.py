@@ -80,7 +80,7 @@ def _describe_coverage(calls: Sequence[Call], covered: Sequence[Call]) -> str:
 
 
 def _fits(call: Call, model: Model) -> bool:
-    """Return whether the call is a read of the right type, or a change that returns nothing."""
+    """Return whether the one-pass check supports the call: a well-typed read, or an add or dec without a result."""
     if call.function in READS:
         if model is counter:
             return isinstance(call.response, int | None)
@@ -123,7 +123,10 @@ def _duplicate_elements(reads: Sequence[Call]) -> Violations:
 
 
 def _order_violations(adds: Sequence[Call], reads: Sequence[Call]) -> Violations:
-    """Order the reads by size, with each element's add just before the first read of it, and compare with real time."""
+    """Yield the stale reads, unexpected elements and mutually inconsistent reads of a grow-only set.
+
+    Sorts the reads by size, puts each add just before its first read, and compares that order with real time.
+    """
     first_add = {add.value: add for add in reversed(adds)}
     unseen = sorted((add for add in adds if add.known), key=lambda add: -add.completed_s)
     seen: frozenset[object] = frozenset()
@@ -154,7 +157,10 @@ def _order_violations(adds: Sequence[Call], reads: Sequence[Call]) -> Violations
 
 
 def _counter_violations(adds: Sequence[Call], reads: Sequence[Call]) -> Violations:
-    """Bound the sum of the increments and that of the decrements. Both only grow, so a read also raises the floors."""
+    """Yield the reads of a counter that are outside the range which the changes and earlier reads allow.
+
+    Increments and decrements are summed separately. Both sums only grow, so a read also raises their lower bounds.
+    """
     calls = [*adds, *reads]
     events = [(call.invoked_s, False, number) for number, call in enumerate(calls)]
     events += [(call.completed_s, True, number) for number, call in enumerate(calls) if call.known]

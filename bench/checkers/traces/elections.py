@@ -39,7 +39,10 @@ def _duration(overlap_s: float) -> str:
 
 
 def passed_within_drift(check: str, count: int, reason: str, bounded_s: float) -> CheckResult:
-    """Return the result of a check that saw no violation in `count` leaderships before `bounded_s`."""
+    """Return VALID for a check that examined `count` leaderships without a violation, or UNKNOWN if there were none.
+
+    Return SKIPPED if `bounded_s`, the time at which clock drift exceeded what leases tolerate, is finite.
+    """
     if math.isfinite(bounded_s):
         return CheckResult(check, Verdict.SKIPPED, f"from {bounded_s:.4f} clocks drifted more than leases tolerate")
     if not count:

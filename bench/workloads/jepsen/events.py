@@ -41,7 +41,10 @@ class JepsenEvent(msgspec.Struct, Generic[Value], rename={"version": "modify-ind
 
 
 def parse(source: str, decoder: msgspec.json.Decoder[Any]) -> Numbered:
-    """Yield the maps with their line numbers. `decoder` turns the usual lines into events. Raises UserError."""
+    """Yield each entry of an EDN or JSON history with its line number. Raises UserError.
+
+    `decoder` is a fast path that turns simple lines into `JepsenEvent`s. Other entries are yielded as maps.
+    """
     if in_list := re.fullmatch(r"(\s*)[\[(](.*[}\s,])[\])]\s*", source, re.DOTALL):
         source = in_list[1] + in_list[2]
     is_json = re.match(r'[\s\[]*\{\s*"', source) is not None
@@ -108,7 +111,7 @@ def plain(value: Any) -> Any:
 
 
 def client_events(maps: Numbered, convert: Callable[[Any], Any]) -> Iterator[JepsenEvent[Any]]:
-    """Yield the events except those of the nemesis. `convert` gets a map's `:value`. Raises UserError."""
+    """Yield parsed entries as events, except the nemesis's. `convert` decodes a map's `:value`. Raises UserError."""
     last_index = -1
     for at, (line, event) in enumerate(maps):
         if not isinstance(event, JepsenEvent):

@@ -93,7 +93,7 @@ def _log_events(lines: Numbered) -> Numbered:
 
 
 def _with_times(events: Iterable[JepsenEvent[Any]]) -> Iterator[JepsenEvent[Any]]:
-    """Set each event's `at` to its `:time` in seconds, as far as the order of the file allows."""
+    """Yield the events with `at` set to their `:time` in seconds, raised where needed to keep the file's order."""
     now_s = -1.0
     latest_ns = -math.inf
     for event in events:
@@ -122,7 +122,7 @@ def _split_keys(paired: Pairs) -> None:
 
 
 def _has_independent_keys(paired: Pairs) -> bool:
-    """Return whether the first read is invoked with `[key nil]`. Without a read, every call must be."""
+    """Return whether values are jepsen.independent's `[key value]` pairs, judging by the first read or all calls."""
     starts = [start for start, _ in paired]
     first_read = next((start for start in starts if start.f in READS_OF_KEYS), None)
     samples = starts if first_read is None else [first_read]
@@ -134,7 +134,7 @@ def _is_pair(value: Any) -> TypeGuard[tuple[Any, Any]]:
 
 
 def _drop_versions(paired: Pairs) -> None:
-    """Unwrap the results, if writes complete with their value inside a map or a vector, at one key or position."""
+    """Strip the versions from results such as `{:value 1 :version 7}` in place, if writes return such wrappers."""
     places = _places_of_written_values(paired)
     if not places:
         return

@@ -37,7 +37,7 @@ def name_wrong_read(
     missed: Effect | None = None,
     recovery_s: float = math.inf,
 ) -> CheckResult | None:
-    """Return the result for the read, or None if its anomaly has no name.
+    """Classify an incorrect read, for example as a lost write, and return the violation, or None if no anomaly fits.
 
     `missed` is a write that the read must reflect. From `recovery_s` on, all faults were healed.
     """
@@ -61,7 +61,7 @@ def name_wrong_read(
 
 
 class _WrongRead:
-    """A wrong read, and what preceded it on its key. An `as_` method returns None unless its anomaly fits."""
+    """A classifier of an incorrect read by its key's earlier operations. Each `as_` method tests for one anomaly."""
 
     def __init__(self, check: str, history: KeyHistory, read: KeyRead) -> None:
         self._check = check
@@ -75,7 +75,7 @@ class _WrongRead:
         """The first earlier read of the same value."""
 
     def overwrite(self) -> Effect | None:
-        """Return the last write acknowledged before the read, if it replaced the value after that had been seen."""
+        """Return the last write acknowledged before this read, if it overwrote the value after a client saw it."""
         before = [effect for effect in self._history.acknowledged if effect.write.completed_s < self._op.invoked_s]
         if self._first_seen is None or not before:
             return None
@@ -85,7 +85,7 @@ class _WrongRead:
         return None
 
     def as_failed_write(self) -> CheckResult | None:
-        """Match a value whose only writes were refused."""
+        """Return a violation if the read returned the value of a refused write."""
         refused = next((write for write, value in self._history.writes if value == self._read.value), None)
         if refused is None:
             return None
@@ -96,7 +96,7 @@ class _WrongRead:
         return self._result(Anomaly.FAILED_WRITE_APPLIED, clause, refused)
 
     def _condition_held(self, write: Operation) -> bool:
-        """Return whether the write expected the index of the key's last write, and no write came before its effect."""
+        """Return whether `write` is a compare-and-set that expected the key's latest index, so had to succeed."""
         if not isinstance(write.request, Cas):
             return False
         until_s = min(write.completed_s, self._op.completed_s)
@@ -105,11 +105,14 @@ class _WrongRead:
         return None not in indexes and max(filter(None, indexes), default=0) == write.request.expected_index
 
     def as_corrupt_read(self) -> CheckResult:
-        """Match a value that no client tried to write."""
+        """Return the violation for a read of a value that no client tried to write."""
         return self._result(Anomaly.CORRUPT_READ, ", which no client wrote")
 
     def as_duplicate_write(self, overwrite: Effect) -> CheckResult | None:
-        """Match a value that came back after `overwrite`: at a later index, or for good while its write was pending."""
+        """Return a violation if the value reappeared after `overwrite` because its write was applied twice.
+
+        The evidence is a later log index or, without indexes, that the write was still pending and its value stayed.
+        """
         source = self._only_source()
         seen = self._first_seen
         if source is None or seen is None:
@@ -127,7 +130,7 @@ class _WrongRead:
         return self._result(Anomaly.DUPLICATE_WRITE, clause, source.write, seen, overwrite.write)
 
     def as_non_monotonic_read(self) -> CheckResult | None:
-        """Match a key that reverted to a previously read value, or to being absent."""
+        """Return a violation if the key reverted to a previously read value, or to being absent."""
         is_older_state = self._first_seen is not None or self._read.value is None
         if not is_older_state or not self._earlier:
             return None
@@ -138,7 +141,7 @@ class _WrongRead:
         return self._result(Anomaly.NON_MONOTONIC_READ, clause, previous.operation)
 
     def as_changed_index(self) -> CheckResult | None:
-        """Match a value whose index differs from the one at which its write was acknowledged."""
+        """Return a violation if the value was read at another log index than its write was acknowledged at."""
         source = self._only_source()
         index = self._op.modify_index
         if source is None or not index or source.log_index in (None, index):
@@ -149,7 +152,7 @@ class _WrongRead:
         return self._result(Anomaly.CHANGED_INDEX, f" with index {index}, not {source.log_index}", source.write)
 
     def _only_source(self) -> Effect | None:
-        """Return the write of the value, if the read returned one and no other write may have left it."""
+        """Return the write that produced the read's value, or None unless there is exactly one candidate."""
         return self.sources[0] if self._read.value and len(self.sources) == 1 else None
 
     def _result(self, anomaly: Anomaly, clause: str, *earlier: Operation) -> CheckResult:
@@ -160,7 +163,7 @@ class _WrongRead:
 
 
 class _MissedWrite:
-    """A read that missed a write, and the key's later reads. An `as_` method returns None unless its anomaly fits."""
+    """A classifier of a read that missed a write, by the key's later reads. Each `as_` method tests for one anomaly."""
 
     def __init__(self, check: str, history: KeyHistory, read: KeyRead, missed: Effect, recovery_s: float) -> None:
         self._check = check
@@ -187,14 +190,14 @@ class _MissedWrite:
         return values
 
     def _find_lacking(self) -> list[str]:
-        """Return the nodes that end with the old value. There are none if a client has written that value again."""
+        """Return the nodes whose last read has the outdated value, or none if a client wrote that value again."""
         sources = self._history.effects.get(self._read.value, ())
         if any(source.write.invoked_s > self._read.operation.completed_s for source in sources):
             return []
         return sorted(node for node, last in self._last.items() if last.value == self._read.value)
 
     def as_lost_write(self, evidence: Evidence) -> CheckResult | None:
-        """Match if the key ends with the old value, and no node has a newer one."""
+        """Return a violation if the key's last read still has the outdated value, and no node has a newer value."""
         write = self._missed.write
         op = self._read.operation
         if self._having or self._later[-1].operation.node not in self._lacking:
@@ -215,7 +218,7 @@ class _MissedWrite:
         return violation(self._check, reason, *cited).named(anomaly)
 
     def as_diverged_replicas(self) -> CheckResult | None:
-        """Match if the read's node ends with the old value, while other nodes have a newer one."""
+        """Return a violation if the read's node keeps the outdated value, while other nodes have a newer value."""
         write = self._missed.write
         op = self._read.operation
         if not self._having or op.node not in self._lacking or self._may_be_late():
@@ -254,7 +257,7 @@ class _MissedWrite:
         return last.operation.invoked_s >= self._recovery_s and last.value in self._newer_values
 
     def _may_be_late(self) -> bool:
-        """Return whether the read's node was last read before it had to have the newer value."""
+        """Return whether the read's node may merely be lagging: its last read came too early to prove divergence."""
         if not self._read.is_fresh:
             return False  # A stale read is wrong only on a node that had converged.
         newer_reads = (later.operation for later in self._later if later.value in self._newer_values)

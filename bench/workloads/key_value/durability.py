@@ -66,7 +66,7 @@ def _is_overwritten_by_others(history: KeyHistory, evidence: Evidence) -> bool:
 
 
 def _readers(history: KeyHistory, replicas: Replicas) -> set[str]:
-    """Return the nodes that served a read which was fresh as of the key's last acknowledged write."""
+    """Return the nodes that served a read which had to reflect the key's last acknowledged write."""
     last_s = max(effect.write.completed_s for effect in history.acknowledged)
     fresh_s = _fresh_s(history, replicas)
     return {read.operation.node for read, at_s in zip(history.reads, fresh_s, strict=True) if at_s >= last_s}
@@ -160,17 +160,20 @@ def _healed_by_user_s(evidence: Evidence) -> float:
 
 
 def _fresh_s(history: KeyHistory, replicas: Replicas) -> list[float]:
-    """Return the time as of which each of the key's reads is fresh."""
+    """Return a time for each read of the key: the read must reflect all writes acknowledged before that time."""
     return [op.invoked_s if fresh else replicas.converged_since(op) for op, _, fresh in history.reads]
 
 
 def _losses(history: KeyHistory, fresh_s: Sequence[float]) -> Iterator[tuple[Effect, KeyRead]]:
-    """Yield each write that a read missed. `fresh_s` has the time as of which each read is fresh."""
+    """Yield (write, read) for each read that missed an acknowledged write.
+
+    `fresh_s` has a time for each read, which must reflect all writes acknowledged before then.
+    """
     done = sorted(history.acknowledged, key=lambda effect: effect.write.completed_s)
     by_log = all(effect.log_index is not None for effect in done) and history.has_growing_indexes()
 
     def span(effect: Effect) -> tuple[float, float]:
-        """Return the write's place in the log, or else in time. A write overwrites all that end before it starts."""
+        """Return the write's interval in log indexes, or else in time. It overwrites writes of earlier intervals."""
         index = effect.log_index or 0  # Writes with one index overlap; `linearizable` reports them.
         return (index, index + 1) if by_log else (effect.write.invoked_s, effect.write.completed_s)
 

@@ -56,7 +56,7 @@ class KeyHistory:
             self.effects.setdefault(value, []).append(Effect(write, value, acknowledged=False))
 
     def has_growing_indexes(self) -> bool:
-        """Return whether the indexes order the writes. A node that has lost data may assign old indexes again."""
+        """Return whether the writes' log indexes agree with real time. A node that lost data may reuse old indexes."""
         writes = [effect.write for effect in self.acknowledged if effect.log_index is not None]
         writes.sort(key=lambda write: (write.modify_index, -write.invoked_s))
         return not any(inversions(writes))
@@ -108,14 +108,17 @@ class Replicas:
             times.sort()
 
     def incarnation(self, operation: Operation) -> tuple[str, int] | None:
-        """Return the incarnation that served the operation, or None if the node may have restarted during it."""
+        """Return an ID of the node's process that served the operation, or None if it may have restarted meanwhile."""
         restarts_s = self._restarts_s[operation.node]
         before = bisect.bisect_right(restarts_s, operation.invoked_s)
         after = bisect.bisect_right(restarts_s, operation.completed_s)
         return (operation.node, before) if before == after else None
 
     def converged_since(self, read: Operation) -> float:
-        """Return the time by which the read's node had all acknowledged writes, or -infinity if it restarted since."""
+        """Return the time up to which the read's node is known to have all acknowledged writes.
+
+        Return -infinity if the node had not converged before the read, or has restarted since.
+        """
         earlier = [converged for converged in self._converged[read.node] if converged.at_s <= read.invoked_s]
         if not earlier:
             return -math.inf

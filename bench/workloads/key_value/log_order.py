@@ -99,7 +99,7 @@ class _Progress(NamedTuple):
 
 
 class _OrderBuilder:
-    """An attempt to build an order.
+    """An attempt to linearize one object's calls by fitting the other calls between the writes, in log order.
 
     The builder places a write of unknown outcome as soon as a read needs it. Placed later, it could hide a newer write.
     Early placement can make another call illegal, so at a dead end the builder backtracks and places such writes late.
@@ -132,7 +132,7 @@ class _OrderBuilder:
         return not self._progress.waiting and self._progress.begun == len(self._read_windows)
 
     def _retry_lazily(self, done: int, checkpoints: list[_Progress]) -> bool:
-        """Backtrack, and try to get past the write at position `done` with lazy placement."""
+        """Backtrack to a checkpoint, and return whether write `done` fits if unknown-outcome writes are placed late."""
         start = max(done - MAX_BACKTRACK_WRITES, 0)
         self._progress = checkpoints[start]
         self._eager = False
@@ -144,7 +144,7 @@ class _OrderBuilder:
         return succeeded
 
     def _advance(self, done: int) -> bool:
-        """Place the write at position `done` and the calls that belong before it. Return whether that succeeded."""
+        """Linearize the next write after the first `done`, and the calls due before it. Return False if illegal."""
         begun = self._progress.begun
         waiting = list(self._progress.waiting)
         while begun < len(self._read_windows) and self._read_windows[begun].after <= done:
@@ -163,7 +163,7 @@ class _OrderBuilder:
         return self._place_enabling_write(write.number, done)
 
     def _place_reads(self, done: int) -> bool:
-        """Place the waiting read-only calls that are legal here. Return whether there were any."""
+        """Linearize the waiting read-only calls that are legal after `done` writes. Return whether there were any."""
         unplaced: list[_Window] = []
         earliest_completion_s = math.inf
         """The earliest completion of an unplaced call. Calls that were invoked later must wait."""
@@ -179,7 +179,10 @@ class _OrderBuilder:
         return placed_any
 
     def _place(self, number: int, done: int, *, force: bool = True) -> bool:
-        """Place the call if it is legal. With `force`, first place a write of unknown outcome if that helps."""
+        """Linearize call `number` after the first `done` writes, and return whether that was legal.
+
+        With `force`, first linearize a write of unknown outcome if that makes the call legal.
+        """
         new = self._part.step(number, self._progress.state)
         if new is not ILLEGAL:
             self._progress = self._progress._replace(state=new)
@@ -189,7 +192,7 @@ class _OrderBuilder:
         return False
 
     def _place_enabling_write(self, number: int, done: int) -> bool:
-        """Place a write of unknown outcome that makes the call legal, if there is one."""
+        """Linearize a write of unknown outcome that makes call `number` legal after `done` writes, or return False."""
         step = self._part.step
         progress = self._progress
         for candidate in self._candidate_writes(number, done):
@@ -200,7 +203,10 @@ class _OrderBuilder:
         return False
 
     def _candidate_writes(self, before: int, done: int) -> Iterator[int]:
-        """Yield writes of unknown outcome that may precede call `before`. The earliest per kind is enough."""
+        """Yield the numbers of unused unknown-outcome writes that could make call `before` legal after `done` writes.
+
+        Among equivalent writes, only the earliest is yielded.
+        """
         progress = self._progress
         calls = self._part.calls
         bits = self._part.bits
@@ -216,7 +222,7 @@ class _OrderBuilder:
 def _read_windows(
     part: ObjectHistory, indexes: Sequence[int], numbers: Iterable[int], place: _Positions
 ) -> Sequence[_Window]:
-    """Return the windows of the read-only calls, earliest first.
+    """Return the range of possible positions among the writes for each read-only call in `numbers`, earliest first.
 
     A call follows the writes that it observed, and those observed by calls that completed before its invocation.
     """

@@ -110,7 +110,10 @@ class StoreState(NamedTuple):
         return state
 
     def with_exclusions(self, exclusions: Iterable[Exclusion]) -> StoreState | None:
-        """Return the state with only the still undecided `exclusions`, or None if one of them is violated."""
+        """Return the state with only the still undecided `exclusions`, or None if one of them is violated.
+
+        An exclusion comes from a refused conditional write: a set of (key, index) pairs that cannot all be true.
+        """
         undecided = set()
         for exclusion in exclusions:
             narrowed = self.assume_match(Item(key, None, index) for key, index in exclusion)
@@ -144,7 +147,7 @@ class StoreState(NamedTuple):
         return StoreState(low, tuple(writes), self._exclusions_for(remaining))
 
     def _exclusions_for(self, remaining: Sequence[VisibleWrite]) -> frozenset[Exclusion]:
-        """Return the exclusions that still apply, given what remains of each of the `writes` after an overwrite."""
+        """Return the constraints from refused writes that survive when an overwrite reduces `writes` to `remaining`."""
         if not self.exclusions:
             return self.exclusions
         new_first_keys = {
@@ -290,7 +293,7 @@ ANY = _Wildcard()
 
 
 def kinds_of(call: Call) -> Iterator[Hashable]:
-    """Classify a write by function, key, expected index and value."""
+    """Yield a write's lookup keys, (function, key, expected index, value), also with `ANY` for the value."""
     if call.function not in ITEMS:
         return
     for item in ITEMS[call.function](call):
@@ -300,7 +303,7 @@ def kinds_of(call: Call) -> Iterator[Hashable]:
 
 
 def enabling_kinds(state: StoreState, call: Call) -> Iterator[Hashable]:
-    """Yield the kinds of write that could make the call legal. Single-key writes come before batches."""
+    """Yield the lookup keys (see `kinds_of`) of writes that could make the call legal, single-key writes first."""
     values = (call.response,) if call.function in ("get", "read") else (ANY, None)
     for key, value, function in itertools.product(keys_of(call), values, ITEMS):
         write = state.last_write_to(key)

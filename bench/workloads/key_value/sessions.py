@@ -184,7 +184,7 @@ def _bounded_reads(evidence: Evidence, *kinds: type[Get | GetAll]) -> Iterator[B
 
 
 def _spans_in_log(history: KeyHistory) -> dict[str | None, Validity]:
-    """Return the span of each value that has bounds. None stands for the missing key."""
+    """Return the range of log indexes in which the key had each value, where known. None stands for an absent key."""
     if not history.has_growing_indexes():
         return {}
     written = sorted(
@@ -209,7 +209,7 @@ def _spans_in_log(history: KeyHistory) -> dict[str | None, Validity]:
 
 
 def _spans_in_time(history: KeyHistory) -> dict[str | None, Validity]:
-    """Return spans from the invocation of a value's write until the first acknowledgement of one invoked after it."""
+    """Return when the key may have had each value: from its write's invocation until a later write is acknowledged."""
     writes = sorted((effect.write for effect in history.acknowledged), key=lambda write: write.invoked_s)
     completions_s = (write.completed_s for write in reversed(writes))
     first_completed_s = list(itertools.accumulate(completions_s, min, initial=math.inf))[::-1]

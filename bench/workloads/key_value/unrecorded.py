@@ -25,7 +25,10 @@ MAX_KEYS_NAMED = 3
 
 
 def without_foreign_reads(evidence: Evidence) -> Evidence:
-    """Return the evidence without the foreign reads. A batch read keeps its other keys."""
+    """Return the evidence without reads of keys that only unrecorded clients may have written.
+
+    A batch read keeps its other keys.
+    """
     foreign = _foreign_reads(evidence)
     if not foreign:
         return evidence
@@ -58,7 +61,7 @@ def keys_of_other_clients(evidence: Evidence) -> list[CheckResult]:
 
 
 def _foreign_reads(evidence: Evidence) -> dict[int, set[str]]:
-    """Return the keys of the foreign reads, by the position of their operation in the history."""
+    """Map each read's position in the history to its keys that only unrecorded clients may have written."""
     first_s = unrecorded_writes(evidence).first_s
     if first_s == math.inf:
         return {}
@@ -73,7 +76,7 @@ def _foreign_reads(evidence: Evidence) -> dict[int, set[str]]:
 
 
 def check_certain_part(check: Check, evidence: Evidence, was_written: WasWritten) -> CheckResult:
-    """Run the check without the observations that an unrecorded write can explain."""
+    """Run the check without the reads and write conditions that, by `was_written`, another client may have affected."""
     observations = _Observations(evidence, was_written)
     parts = [observations.certain_part(op) for op in evidence.history]
     history = tuple(part for part in parts if part is not None)
@@ -93,7 +96,7 @@ class _Observations:
         self._indexes = {(key, write.modify_index) for key, writes in self._acknowledged.items() for write in writes}
 
     def certain_part(self, op: Operation) -> Operation | None:
-        """Return the operation without its doubtful observations, or None if nothing remains of it."""
+        """Return `op` without the reads and conditions that unrecorded writes can explain, or None if that is all."""
         match op.request:
             case Get(key=key) if op.ok:
                 return op if self._is_certain(op, key) else None

@@ -32,7 +32,10 @@ def _generator(client: int, rng: Random) -> OpGenerator:
 
 
 def _despite_other_clients(check: Check, evidence: Evidence, _: WasWritten) -> CheckResult | None:
-    """Allow for other clients, which can append any entry, even a duplicate, but cannot remove or move one."""
+    """Run the check, but return None if appends by unrecorded clients could explain its violation.
+
+    Such clients can append any entry, even a duplicate, but cannot remove or move an entry.
+    """
     result = check(evidence)
     return None if result.rule in ("unsent", "failed", "duplicated") else result
 

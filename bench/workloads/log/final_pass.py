@@ -29,7 +29,10 @@ MARKER = "end-"
 
 
 class FinalPass:
-    """The progress of each node's reader since the last of the acknowledged `markers`."""
+    """The progress of reading the whole log back from each node at the end of a run.
+
+    `markers` are the recovery phase's acknowledged appends. A node that returns the last marker has caught up.
+    """
 
     def __init__(self, history: Sequence[Operation], markers: Sequence[Operation]) -> None:
         self.marker = max(markers, key=lambda op: op.invoked_s)
@@ -52,7 +55,7 @@ class FinalPass:
             self.values[read.node].update(value for _, value in entries_of(read))
 
     def caught_up(self) -> list[str]:
-        """Return the nodes that have returned the marker."""
+        """Return the nodes whose reads have reached the marker, the entry that the recovery phase appended last."""
         return sorted(node for node, values in self.values.items() if value_of(self.marker) in values)
 
     def missing(self, node: str) -> list[Operation]:
@@ -68,7 +71,10 @@ class FinalPass:
         return node in self.caught_up() and self.last_reads[node].ok and not self.last_reads[node].value
 
     def is_finished(self, node: str) -> bool:
-        """Return whether the node's final pass is complete. An entry without a position may still follow the marker."""
+        """Return whether the node's log was read far enough to find every acknowledged entry, or to prove a loss.
+
+        An entry that was acknowledged without a position may still follow the marker.
+        """
         if node not in self.caught_up():
             return False
         missing = self.missing(node)
@@ -85,7 +91,7 @@ def _markers(evidence: Evidence) -> list[Operation]:
 
 
 def unread_entries(evidence: Evidence, nodes: Collection[str], since_s: float) -> list[Read]:
-    """Return the next read of each node's final pass, or none once one of them has finished it."""
+    """Return the next reads needed to read back the whole log, or none once any of `nodes` has returned all of it."""
     markers = [op for op in _markers(evidence) if op.invoked_s >= since_s]
     if not markers:
         return [Read(0)]
@@ -96,7 +102,7 @@ def unread_entries(evidence: Evidence, nodes: Collection[str], since_s: float) -
 
 
 def next_page(read: Operation) -> Read | None:
-    """Return the read that continues this one, or None if it has returned nothing."""
+    """Return a request for the entries after those that `read` returned, or None if it returned no entries."""
     return Read(next_start(read)) if next_start(read) > start_of(read) else None
 
 

@@ -91,7 +91,7 @@ def entries_keep_their_positions(evidence: Evidence) -> CheckResult:
 
 
 class _Log:
-    """All claims of a history, and the anomalies among them."""
+    """The entries that reads and acknowledgements reported at each log position, and their contradictions."""
 
     def __init__(self, evidence: Evidence) -> None:
         history = sorted(evidence.history, key=lambda op: op.completed_s)
@@ -108,7 +108,7 @@ class _Log:
                 self._places[claim.value].setdefault(claim.position, claim)
 
     def reversals(self) -> Iterator[CheckResult]:
-        """Yield each entry that a read returned before its start, or not after its previous entry."""
+        """Yield a violation for each entry that a read returned out of order, or from before the requested position."""
         for read in self._reads:
             least = start_of(read)
             for position, value in entries_of(read):
@@ -118,7 +118,7 @@ class _Log:
                 least = position + 1
 
     def conflicts(self) -> Iterator[CheckResult]:
-        """Yield each position whose claims disagree."""
+        """Yield a violation for each log position on whose entry two responses disagree."""
         positions = sorted(self.at)
         passed_over: dict[int, list[ObservedEntry]] = defaultdict(list)
         for read in self._reads:
@@ -133,7 +133,10 @@ class _Log:
                 yield self._conflict(sorted(claims, key=lambda claim: claim.op.completed_s))
 
     def _conflict(self, claims: Sequence[ObservedEntry]) -> CheckResult:
-        """Name the anomaly. An acknowledged entry has left the position if no node's last read has it there."""
+        """Classify conflicting reports of one position as a lost, moved, skipped or diverged entry.
+
+        An acknowledged entry is lost or moved if no node's last read has it at that position.
+        """
         last_read = {claim.op.node: claim.value for claim in claims if claim.is_read}
         entries = [claim for claim in claims if claim.value is not None]
         gone = [claim for claim in entries if claim.value not in last_read.values() and self._acknowledgement(claim)]
@@ -147,7 +150,7 @@ class _Log:
         return self._result("lost", first, other, claims)
 
     def copies(self) -> Iterator[CheckResult]:
-        """Yield each entry that has more positions than appends. An unknown outcome means once or never."""
+        """Yield a violation for each value seen at more positions than it has appends that may have succeeded."""
         for value, places in self._places.items():
             appends = self._appends.get(value or "", [])
             sent = [op for op in appends if op.outcome is not Outcome.FAILED]
@@ -160,7 +163,7 @@ class _Log:
             yield self._result("duplicated" if is_duplicated else "moved", first, last, claims)
 
     def reorderings(self) -> Iterator[CheckResult]:
-        """Yield each entry that precedes one which was acknowledged to its client before it was sent."""
+        """Yield a violation wherever the log has a client's successive acknowledged appends in reverse order."""
         latest: dict[tuple[int, str], tuple[Operation, ObservedEntry]] = {}
         for value, (append, *repeats) in self._appends.items():
             places = self._places.get(value, {})
@@ -184,7 +187,7 @@ class _Log:
     def _result(
         self, rule: str, first: ObservedEntry, second: ObservedEntry, claims: Sequence[ObservedEntry]
     ) -> CheckResult:
-        """Return the violation that two claims show. `claims` has all those about their positions."""
+        """Return the violation for two contradicting observations. `claims` has all observations of their positions."""
         cited = []
         reason = str(first)
         acknowledgement = self._acknowledgement(first)
@@ -204,7 +207,7 @@ class _Log:
 def _last_confirmation(
     first: ObservedEntry, second: ObservedEntry, claims: Sequence[ObservedEntry]
 ) -> Operation | None:
-    """Return the last operation that repeated the `first` claim on the node of the `second`, and before it."""
+    """Return the last operation in which the node of `second` still agreed with `first`, before contradicting it."""
     agreeing = [claim.op for claim in claims if (claim.position, claim.value) == (first.position, first.value)]
     earlier = [op for op in agreeing if op.completed_s < second.op.invoked_s]
     repeats = [op for op in earlier[1:] if op.node == second.op.node]
@@ -212,7 +215,7 @@ def _last_confirmation(
 
 
 def _details(claims: Sequence[ObservedEntry]) -> tuple[str, ...]:
-    """Return a line for each node's first claim of each kind."""
+    """Return a report line for each distinct observation, with the time and client of its first occurrence."""
     first_by_text: dict[str, Operation] = {}
     for claim in sorted(claims, key=lambda claim: claim.op.completed_s):
         first_by_text.setdefault(str(claim), claim.op)

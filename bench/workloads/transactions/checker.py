@@ -231,7 +231,7 @@ class _Analysis:
         self._report(SNAPSHOT, "internal", f"{_name(t)} {read}, but its earlier steps imply {_listed(implied)}", t)
 
     def _note_update(self, t: int, append: MicroAppend, version: Version) -> None:
-        """Record that the transaction appended to a version that it had read. A second one is a lost update."""
+        """Record that transaction `t` read `version` and appended to it. Report a lost update if another did so too."""
         other, other_append = self.updaters.setdefault((append.key, version), (t, append))
         if other != t and "lost update" not in self.found:
             read = MicroRead(append.key, version)
@@ -242,7 +242,7 @@ class _Analysis:
     # The versions of one key
 
     def _without_dirty_elements(self, key: Atom, reads: Reads) -> Reads:
-        """Keep only committed elements. A dirty read proves no commit, and its elements may vanish again."""
+        """Return the reads with only the elements known to be committed. Uncommitted elements may vanish again."""
         dirty = {element for element, t in self.writers[key].items() if self.history[t].outcome is not Outcome.OK}
         return [(t, tuple(element for element in version if element not in dirty)) for t, version in reads]
 
@@ -286,7 +286,7 @@ class _Analysis:
     # The graph
 
     def _add_edges(self, key: Atom, reads: Reads) -> None:
-        """Add the ww, wr and rw edges of a key that has an order."""
+        """Add the ww, wr and rw dependency edges for a key whose version order is known."""
         order = self.orders[key]
         writers = self.writers[key]
         chain = [writers[element] for element in order]
@@ -319,7 +319,10 @@ class _Analysis:
                 self._report(COMMITTED, "G1b", summary, writer, t)
 
     def _add_rw_edges(self, reads: Reads, chain: Sequence[int], unread: set[int]) -> None:
-        """Add an edge from each reader to the writer of the next version. `unread` has the writers after `chain`."""
+        """Add an anti-dependency edge from each reader of a key to the transaction that wrote the next version.
+
+        `chain` has the writer of each element, in order. `unread` has the writers whose appends no read returned.
+        """
         missed = []
         up_to_date = set()
         for t, version in reads:
@@ -338,7 +341,10 @@ class _Analysis:
         self.anti_dependencies += [(junction, WIDTH * t) for t in unread]
 
     def _real_time(self) -> Iterator[tuple[int, int]]:
-        """Yield a chain of junctions, one before each invocation. A commit leads to the next of them."""
+        """Yield edges that lead from each committed transaction to all those invoked after it completed.
+
+        They pass through a chain of junction nodes, one for each invocation, so that their number stays linear.
+        """
         starts = [transaction.invoked for transaction in self.history]
         for t in range(len(starts)):
             junction = WIDTH * t + JUNCTION
@@ -403,7 +409,7 @@ class _Analysis:
         self._report(level, name, summary, *members, cycle=cycle)
 
     def _edges_between(self, a: int, b: int, ordering: str) -> Iterator[Edge]:
-        """Yield the reasons why `a` precedes `b`, given that there is one, starting with those of the weakest level."""
+        """Yield the dependency edges from transaction `a` to `b`, those of the weakest isolation level first."""
         first, second = _name(a), _name(b)
         appends = [step for step in self.history[b].steps if isinstance(step, MicroAppend) and step.key in self.orders]
         for append in appends:

@@ -124,7 +124,7 @@ def _plan_steps(keys: Sequence[int], rng: random.Random) -> list[tuple[int, bool
 
 
 def _write(name: str, text: str) -> Transact:
-    """Return an append that stands for the text. Elements are integers, so it appends a hash of 48 bits."""
+    """Return a transaction that appends a 48-bit hash of `text` to the list `name`. Elements must be integers."""
     digest = hashlib.sha256(text.encode()).digest()
     return Transact((MicroAppend(name, int.from_bytes(digest[:6])),))
 
@@ -227,7 +227,10 @@ def committed_appends_survive(evidence: Evidence) -> CheckResult:
 
 
 def _despite_other_clients(check: Check, evidence: Evidence, _: WasWritten) -> CheckResult | None:
-    """Allow for other clients: their appends break no cycle, but shortening a list looks like a missed append."""
+    """Run the check, and return its result only if it is a cycle that unrecorded clients cannot have caused.
+
+    Such a cycle has no rw edge: if another client shortens a list, a later read seems to have missed an append.
+    """
     result = check(evidence)
     return result if result.cycle and all(edge.kind != "rw" for edge in result.cycle) else None
 
