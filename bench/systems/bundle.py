@@ -14,7 +14,7 @@ Contents = dict[str, tuple[bytes, bool]]
 
 
 def contents_of(first: Path) -> Contents:
-    """Read the file and those that it mentions. Raises OSError."""
+    """Return (content, is executable) by relative path, for `first` and the files it refers to. Raises OSError."""
     files = {str(file.relative_to(first.parent)): file for file in with_mentioned(first)}
     return {name: (file.read_bytes(), os.access(file, os.X_OK)) for name, file in files.items()}
 
@@ -28,7 +28,7 @@ class Bundle:
 
     @classmethod
     def of(cls, system: SystemSpec) -> Bundle:
-        """Read the files of a system with absolute paths. Raises OSError."""
+        """Bundle `system` with its config files. Its paths must be absolute. Raises OSError."""
         file = system.config_file
         return cls(system, contents_of(file) if file and system.is_path else {})
 
@@ -43,7 +43,7 @@ class Bundle:
         return self.at(folder)
 
     def at(self, folder: Path) -> SystemSpec:
-        """Return the system whose files are in `folder`."""
+        """Return the system spec that points to a copy of the bundle's files in `folder`."""
         if not self.files:
             return self.system
         return replace(self.system, source=str(folder / next(iter(self.files))))

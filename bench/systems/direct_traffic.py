@@ -41,7 +41,7 @@ class TcpConnection(NamedTuple):
 
 
 class DirectTraffic:
-    """The traffic to the nodes' own ports while their client links are faulty. Thread-safe.
+    """Detects clients that escape a network fault by connecting to a node's real port. Thread-safe.
 
     With `marks_actions`, the adapter wraps each of its own requests in `action`. Otherwise this process is ignored.
     """
@@ -65,7 +65,7 @@ class DirectTraffic:
         """The watched addresses to which the test's own thread has connected."""
 
     def watch(self, nodes: Mapping[Address, str], is_relay: Callable[[int], bool]) -> dict[Address, str]:
-        """Watch these addresses of nodes from now on. Return the previously watched ones that a process has used.
+        """Watch the addresses in `nodes` from now on. Return the client seen at each previously watched address.
 
         `is_relay` takes a socket's inode, and returns whether that socket is part of a link rather than a client.
         """
@@ -114,7 +114,7 @@ class DirectTraffic:
         return client != THIS_PROCESS or (self._marks_actions and connection not in self._opened_by_actions)
 
     def _sample(self) -> None:
-        """Attribute the bytes since the last sample to the actions in progress, or else to clients."""
+        """Attribute new bytes on watched connections to the bench if an `action` is open, or else to clients."""
         if not self._nodes:
             return
         unidentified = []

@@ -14,5 +14,5 @@ PRELOADED = [
 
 
 def preload(*, node: bool = True) -> None:
-    """Start the forkserver. Calling this early hides its startup time of about 0.3 s, most of it for `node`."""
+    """Start the forkserver early to hide its startup time (0.3 s). With `node`, it preloads the bundled node."""
     managed.preload(PRELOADED if node else [])

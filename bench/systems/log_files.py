@@ -13,7 +13,7 @@ COMPARED_BYTES = 256
 
 
 class LogFiles:
-    """The files that match wildcards, relative to `folder`, except `excluded`. Their present content is skipped.
+    """Follows the files in `folder` that match `patterns`, except `excluded`, from their current end.
 
     Files may appear later, and may be rotated or truncated.
     """

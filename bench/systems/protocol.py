@@ -82,7 +82,10 @@ class NodePlan:
         return self.folder.parents[1] / "shared"
 
     def interceptor(self, dial: Mapping[Address, Address], log_files: Sequence[str] = ()) -> SyscallInterceptor:
-        """Return the interceptor for an incarnation. `log_files` are wildcards within the node's folder."""
+        """Return a syscall interceptor for a new process of this node.
+
+        `dial` maps the addresses it connects to onto proxies. `log_files` are wildcards within the node's folder.
+        """
         space = None
         if self.disk_can_fill:
             space = DiskSpace(self.data, [self.folder / pattern for pattern in log_files])
@@ -130,7 +133,10 @@ class Connection(Protocol):
 
 
 class SystemDefinition(abc.ABC):
-    """One version of a system: its shape, claims, capabilities and programs. All clusters of a process share it."""
+    """One version of a system under test: its roles, ports, guarantees, capabilities and programs.
+
+    All clusters in a process share one instance.
+    """
 
     roles: Mapping[str, str] = {}
     """The role of each node, if nodes differ. The cluster then has exactly these nodes."""
@@ -218,7 +224,7 @@ class SystemDefinition(abc.ABC):
         return obstacle.reason if obstacle else None
 
     def why_nothing_to_check(self) -> str | None:
-        """Return why no run can be VALID, or None if the system has a workload or reports views."""
+        """Return why no run can be VALID, or None if the system has a workload or reports its leader or members."""
         if all(map(self.why_unsupported, ("workload", "members", "leader"))):
             return f"{self.why_unsupported('workload')}; for a cluster without data, add [members] or [leader]"
         return None
@@ -232,7 +238,7 @@ class SystemDefinition(abc.ABC):
         """Check that the node's programs exist, installing them if necessary. Raises UserError."""
 
     def installation(self, progress: ReportStep) -> str:
-        """Fetch the system, and return what was found, for `doctor`. Raises UserError."""
+        """Install the system if necessary, and describe the installation for the `doctor` command. Raises UserError."""
         return "built in"
 
     def find_version(self) -> str:
@@ -243,7 +249,7 @@ class SystemDefinition(abc.ABC):
         """Raise UserError if the system cannot have this many nodes."""
 
     def ports_of(self, node: str) -> tuple[str, Sequence[str]]:
-        """Return the names of the node's client port, and of the ports to which links lead, `NodePlan.peer` first."""
+        """Return the name of the node's main client port, and the names of its peer ports, the main one first."""
         return "client", ("peer",)
 
     def client_ports(self, node: str) -> Sequence[str]:
@@ -285,11 +291,11 @@ class System(abc.ABC):
         """
 
     def launch(self, node: NodePlan) -> NodeLaunch | None:
-        """Describe the start of a node that has just started, or return None if the system has no versions."""
+        """Return the version-dependent launch settings of a started node, or None if the system has no versions."""
         return None
 
     def running_helpers(self, node: NodePlan) -> AbstractContextManager[Callable[[], Iterable[str]]]:
-        """Run the cluster's helper programs until the block ends. Its value describes each helper that has exited."""
+        """Run the helper programs during the block. Yields a function that describes each helper that has exited."""
         return nullcontext(lambda: ())
 
     def is_ready(self, node: NodePlan) -> bool:

@@ -73,7 +73,7 @@ class SystemSpec:
 
     @property
     def versions(self) -> list[SystemSpec]:
-        """Each version as a system of its own."""
+        """One single-version `SystemSpec` for each version that this spec lists."""
         return [replace(self, variants=(words,)) for words in self.variants]
 
     @property
@@ -84,7 +84,7 @@ class SystemSpec:
 
     @property
     def is_shipped(self) -> bool:
-        """Whether the name has only a shipped system, its releases and plain options, and no path or command."""
+        """Whether the spec names a system shipped with the bench, with no user-supplied path or command."""
         plain = f"{self.source}(@{RELEASE})?(@{PLAIN_OPTION})*"
         return self.source in NAMES and all(re.fullmatch(plain, str(version)) for version in self.versions)
 
@@ -141,7 +141,7 @@ class SystemSpec:
         return SystemSpec(source, tuple(map(_with_absolute_program, self.variants)))
 
     def with_workload(self, workload: str | None) -> SystemSpec:
-        """Return the system with this workload picked, if any. Raises UserError unless it has a system config."""
+        """Return a copy that uses `workload`, if given. Raises UserError for a system without a config file."""
         if workload is None:
             return self
         if self.source in (BUNDLED, COMMAND):
@@ -149,7 +149,10 @@ class SystemSpec:
         return replace(self, variants=tuple((*words, PICKS_WORKLOAD + workload) for words in self.variants))
 
     def with_additions(self, arguments: Sequence[str], lines: Sequence[str]) -> SystemSpec:
-        """Return the system with further arguments and lines of configuration. Raises UserError as `with_workload`."""
+        """Return a copy whose nodes get extra command-line `arguments` and config file `lines`.
+
+        Raises UserError for a system without a config file.
+        """
         added = [NODE_ARGUMENTS + text.translate(ESCAPES) for text in arguments]
         added += [NODE_CONFIG + line.translate(ESCAPES) for line in lines]
         if added and self.source in (BUNDLED, COMMAND):
@@ -186,7 +189,7 @@ DEFAULT_SYSTEM = SystemSpec()
 
 
 def _split_versions(text: str, start: str) -> list[str]:
-    """Split at each comma before a repetition of the name's `start`. Other commas belong to a path or an option."""
+    """Split a list like ``etcd@3.5,etcd@3.6`` only at commas followed by the system's name, `start`."""
     return re.split(f",(?={re.escape(start)}(?:[@,]|$))", text)
 
 

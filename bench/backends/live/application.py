@@ -36,7 +36,7 @@ FIELD_LIKE = re.compile(r"\{(\w+)[.:][\w.:]+\}")
 
 
 class LiveApplication(LiveProgram):
-    """An application through all its incarnations. Its output goes to `home` and `log`.
+    """A user's application process, across restarts. Its output goes to the folder `home` and to `log`.
 
     `new_interceptor` returns the interceptor for an incarnation. Starts and stops need the lock of `faults`.
     """
@@ -106,7 +106,7 @@ class LiveApplication(LiveProgram):
         super().enforce_on_process(previous, state)
 
     def _stop_at_exec_if_needed(self, interceptor: SyscallInterceptor) -> None:
-        """An exec resets the clock, and a short job could be done before the next `watch`."""
+        """During a clock jump, stop processes after exec (which resets their clock) until `watch` shifts it again."""
         interceptor.stops_after_exec = bool(self.faults.clock_offset_s) and seccomp.can_stop_after_call()
         self._has_stopped_at_exec |= interceptor.stops_after_exec
 
@@ -138,14 +138,14 @@ class LiveApplication(LiveProgram):
                     self.kill()
 
     def kill(self) -> None:
-        """Kill it with SIGKILL, unless it has exited by itself, and record which it was."""
+        """Send SIGKILL to the application, and record whether it was killed or had already exited."""
         if incarnation := self.incarnation:
             has_exited = self.has_exited
             incarnation.process.kill()
             self._record_stop(by_itself=has_exited or incarnation.process.exit_code != -signal.SIGKILL)
 
     def stop_gracefully(self) -> None:
-        """Stop the program, and record that. Takes no lock, so that it can run in a thread of the lock's holder."""
+        """Shut down the application and record the stop. Takes no lock: another thread may hold it for this call."""
         if incarnation := self.incarnation:
             incarnation.process.stop(STOP_DEADLINE_S, lambda: False)
             self._record_stop(by_itself=False)
@@ -165,7 +165,7 @@ class LiveApplication(LiveProgram):
 
 
 def resolve_launch(name: str, launch: Launch, nodes: Mapping[str, NodePlan]) -> Launch:
-    """Return the launch with the nodes' addresses in place of its fields, and with absolute paths. Raises UserError."""
+    """Return `launch` with absolute paths, and node addresses for fields like ``{client:n1}``. Raises UserError."""
 
     def address(node: str, port: str, part: str | None) -> str:
         plan = nodes.get(node)

@@ -151,7 +151,7 @@ class LiveBackend(Backend):
         self.timeline.listeners.append(self._on_record)
 
     def _create_parts(self, state: LiveState) -> Mechanisms:
-        """Create the observers and the mechanisms, each from earlier ones. `opened` adds the callbacks."""
+        """Create the backend's components in dependency order, and return those that inject faults."""
         system = self.system
         files = self.recording
         nodes = self._nodes
@@ -224,7 +224,7 @@ class LiveBackend(Backend):
             self.processes.set_version(name, version)
 
     def stop_recording(self) -> None:
-        """End the run, although the cluster keeps running."""
+        """Finish the run's recording, but leave the cluster running."""
         self.links.wait_for_scan()
         self.links.scan_bypasses()
         for node in self._nodes.values():
@@ -261,7 +261,10 @@ class LiveBackend(Backend):
             self._statuses.poll(self, self.nodes, at_once=True)
 
     def monitor(self, speedup: int = 1) -> Prometheus:
-        """Start a Prometheus that scrapes the nodes. Raises UserError, or ValueError on a second call."""
+        """Start a Prometheus that scrapes the nodes, with the durations in its alert rules divided by `speedup`.
+
+        Raises UserError, or ValueError on a second call.
+        """
         if self.prometheus is not None:
             raise ValueError(f"Prometheus is already monitoring the nodes: {self.prometheus}")
         if not self.lifecycle.is_open:
@@ -455,7 +458,10 @@ class LiveBackend(Backend):
         self._setup.enter_context(self.repeating(SETUP_POLL_S, self.deferred_start.advance))
 
     def _on_ready(self) -> None:
-        """Treat the files of the first start as synced. Many systems leave them to the kernel's writeback."""
+        """Mark the cluster as ready after its first start, and count all files written so far as fsynced.
+
+        Many systems leave these files to the kernel's writeback.
+        """
         if self.lifecycle.has_been_ready and not self.state.is_forming:
             return
         self.state.is_forming = False
@@ -480,7 +486,10 @@ class LiveBackend(Backend):
             self.await_formed(self.system.form_cluster())
 
     def await_formed(self, reasons: Iterator[str]) -> None:
-        """Wait until all nodes respond, and `System.form_cluster` yields no more `reasons`. Raises WaitTimeoutError."""
+        """Wait until all nodes respond and the cluster has formed.
+
+        `reasons` comes from `System.form_cluster`, and ends once the cluster has formed. Raises WaitTimeoutError.
+        """
         system = self.system
         plans = self.processes.plans
         mistake = partial(system.why_misconfigured, has_timed_out=True)

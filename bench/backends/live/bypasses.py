@@ -23,7 +23,10 @@ class Bypass(NamedTuple):
 
 
 class Bypasses:
-    """The bypasses of `routes` found so far. `udp_ports` names the ports that are declared as UDP. Thread-safe."""
+    """A thread-safe detector of traffic that avoids the proxies in `routes`, and so escapes network faults.
+
+    `udp_ports` names the ports that are declared as UDP.
+    """
 
     def __init__(self, routes: Collection[Route], udp_ports: Collection[str] = ()) -> None:
         self._udp_ports = udp_ports
@@ -76,7 +79,10 @@ class Bypasses:
     def _note_new(
         self, sent: set[tuple[str, SocketAddress]], receivers: Mapping[SocketAddress, set[str]]
     ) -> list[Bypass]:
-        """Remember and return the new bypasses among these pairs of a node and its destination."""
+        """Store and return the new proxy bypasses in `sent`, a set of (node, destination) pairs.
+
+        `receivers` maps each listening address to the nodes that own it.
+        """
         new = []
         # Sorting by port puts requests before their responses, which go to ephemeral ports.
         for _, node, destination in sorted((to.port, node, to) for node, to in sent):
@@ -109,7 +115,7 @@ class Bypasses:
 
 
 def _drain(destinations: Mapping[str, set[SocketAddress]]) -> set[tuple[str, SocketAddress]]:
-    """Empty the nodes' sets, and return each node with each of its destinations."""
+    """Empty each set in `destinations`, and return the contents as (node, destination) pairs."""
     sent = set()
     for node, endpoints in destinations.items():
         for _ in range(len(endpoints)):  # Another thread may be adding to the set.
@@ -118,7 +124,10 @@ def _drain(destinations: Mapping[str, set[SocketAddress]]) -> set[tuple[str, Soc
 
 
 def _advice(destination: SocketAddress, name: str | None, *, is_declared: bool) -> str:
-    """Say what to write in the system config. `name` is the name of the destination's port, if it has one."""
+    """Suggest a system config change that routes traffic for `destination` through a link.
+
+    `name` is the name of the destination's port, if any. `is_declared` means that the port is declared as UDP.
+    """
     if destination.protocol != "UDP":
         advice = 'add NAME = "peers" to [ports], and use TCP at {NAME} in place of that address'
         return advice + FIXED_PORT if destination.protocol == "TCP" else advice

@@ -12,7 +12,7 @@ from faults.syscalls import seccomp
 
 
 def why_unsupported_here(need: str, system: SystemSpec) -> str | None:
-    """Return why this machine or the system's name rules out a capability, or None if neither does."""
+    """Return why this machine or the versions in `system` rule out the capability `need`, or None."""
     if need == "upgrades" and len(set(system.versions)) < 2:
         return "there is only one version; name two, as in --system etcd@3.5.17,etcd@3.6.14"
     if need in ("packet_drops", "strand"):

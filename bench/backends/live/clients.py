@@ -26,7 +26,7 @@ REFUSAL_FACTOR = 10
 
 
 class LiveClientGroup:
-    """One thread per client.
+    """A group of background clients, each sending requests from its own thread.
 
     `call` sends a request. It raises NoSuchNodeError for a vacant role ("leader"), and ClusterStoppedError after
     shutdown. Any other exception ends its client, and is re-raised by `idle` and `acknowledged`.

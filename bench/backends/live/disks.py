@@ -24,7 +24,10 @@ MAX_KEPT_BYTES = 16 << 20
 
 
 def power_loss_hits(node: str, loss: DataLoss, *, is_unused: bool) -> Hits:
-    """Return the hits of a power loss. `is_unused` means that acknowledged writes changed no node's data folder."""
+    """Count the unsynced bytes that a power loss discarded, with the reason if it missed the node's data.
+
+    `is_unused` means that acknowledged writes changed no node's data folder.
+    """
     hits = Hits(sum(loss.lost_bytes.values()) + len(loss.undone), "unsynced byte")
     if not loss.files or is_unused:
         found = "no file that the writes had changed" if loss.files else "no file"
@@ -37,7 +40,7 @@ def power_loss_hits(node: str, loss: DataLoss, *, is_unused: bool) -> Hits:
 
 
 class LiveDisks(Disks):
-    """The folders of `nodes`. `on_wipe` is called after each wipe."""
+    """Disk faults on the data folders of `nodes`. `on_wipe` gets the node's name after each wipe."""
 
     restart: Callable[[str], None]
     """Restarts a node whose present process cannot get a full disk. It is set when the cluster opens."""
@@ -54,7 +57,10 @@ class LiveDisks(Disks):
         self._not_followed: set[str] = set()
 
     def maintain(self) -> None:
-        """Update the copies of idle files, and record each interface that escapes the faults. Call this regularly."""
+        """Update the file copies kept for a power loss, and record syscalls that disk faults cannot track.
+
+        Call this periodically.
+        """
         for name, node in list(self._nodes.items()):
             node.synced.catch_up()
             for interface, effect in node.synced.not_followed.copy().items():
@@ -105,7 +111,7 @@ class LiveDisks(Disks):
                 copy_data(plan.data / name, plan.folder / f"power-loss-{at_s:.1f}" / name, MAX_KEPT_BYTES)
 
     def _is_stateless(self, node: str) -> bool:
-        """Return whether only nodes of other roles have files."""
+        """Return whether no node with this node's role has data files, although nodes with another role do."""
         stateful_roles = {role for other, role in self._system.definition.roles.items() if self.state(other)}
         return bool(stateful_roles) and self._system.definition.roles[node] not in stateful_roles
 

@@ -26,7 +26,10 @@ from faults.network.relay import Relay
 
 
 class ExternalClients:
-    """The relays in front of the nodes. `http_api` is that of the system's definition."""
+    """TCP relays that record the writes of clients other than the bench's, such as curl.
+
+    `http_api` describes how to decode the system's HTTP requests.
+    """
 
     def __init__(self, history: History, timeline: Timeline, http_api: HttpApi) -> None:
         self.http_api = http_api
@@ -63,17 +66,20 @@ class ExternalClients:
                 relay.close()
 
     def via_relay(self, route: Route) -> Route:
-        """Start a relay that runs as long as the others, and return the route that leads through it."""
+        """Start a relay in front of the route's node, and return the route through it. It stops when `relayed` ends."""
         relay = Relay(route.upstream, partial(_Connection, self, route.link))
         self._relays.append(relay)
         return replace(route, via=relay.address)
 
     def inodes(self) -> set[int]:
-        """Return the sockets from the relays to the nodes."""
+        """Return the inode numbers of the sockets that connect the relays to the nodes."""
         return set[int]().union(*(relay.inodes for relay in self._relays))
 
     def report(self, link: Link, write: Write) -> Complete:
-        """Record a write that has arrived over `link`, unless an open block of `Cluster.record` describes it."""
+        """Record an external client's write, and return the callback for its outcome.
+
+        Skips a write that the test is already recording in a `Cluster.record` block.
+        """
         blocks = list(self._history.open_blocks.values()) if link.source == CLIENT else []
         if any(_describes(request, write) for request in blocks):
             return ignore
@@ -105,7 +111,7 @@ class ExternalClients:
         self._timeline.record(UnrecordedResponse(self._timeline.clock(), number, outcome is Outcome.FAILED))
 
     def note_discovery(self, node: str, response: bytes) -> bool:
-        """Record it if the response names a client port without a relay, and return whether it does."""
+        """Return whether the response reveals a port that lets the client bypass the relays, and if so record that."""
         if self._unwatched_port is None or not self._unwatched_port.search(response):
             return False
         self._timeline.record(AddressDiscovered(self._timeline.clock(), node))
@@ -113,7 +119,7 @@ class ExternalClients:
 
 
 def _describes(recorded: Request, write: Write) -> bool:
-    """Return whether the checks of the built-in workloads see the write as this recorded request."""
+    """Return whether `recorded`, a request from `Cluster.record`, accounts for the `write` seen on the wire."""
     if not isinstance(recorded, REQUEST_TYPES):
         return not isinstance(recorded, Invoke)
     if not isinstance(recorded, WriteRequest):
@@ -129,7 +135,7 @@ def _describes(recorded: Request, write: Write) -> bool:
 
 
 class _Connection:
-    """The observer of one connection."""
+    """A relay's callbacks for one external client connection, which count and decode its traffic."""
 
     def __init__(self, clients: ExternalClients, link: Link) -> None:
         self._clients = clients

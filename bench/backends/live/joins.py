@@ -18,7 +18,7 @@ from faults.nodes import DOWN
 
 
 class JoinManager:
-    """Adds nodes to the cluster, and notes those that it evicts.
+    """Adds nodes to the cluster, and records members that the leader removes without a request.
 
     `bench.core.analysis.membership` decides who is a member.
     """
@@ -50,7 +50,7 @@ class JoinManager:
                 state.timeline.record(Evicted(state.now_s, node, is_back=node in previous))
 
     def call(self, backend: Backend, request: Request, send: Callable[[Request], Response]) -> Response:
-        """Send a request, with the further steps that a join needs."""
+        """Send a request. For a node that must join before it starts, a `Join` removes, wipes, adds and starts it."""
         if isinstance(request, Join) and self._joins_before_start and self._may_have_to_join(request.node):
             return self._add(backend, request.node, send)
         return send(request)
@@ -98,7 +98,7 @@ class JoinManager:
             self._wiped.add(node)
 
     def add_if_wiped(self, backend: Backend, node: str) -> None:
-        """Add a wiped node through the leader. Without a majority in time it stays down, and the timeline says so."""
+        """If the node's data was wiped, add the node again through the leader. Without a majority it stays down."""
         if node not in self._wiped or not backend.processes.faults.states[node].may_start:
             return
         self._wiped.discard(node)

@@ -23,7 +23,7 @@ NamedPorts = dict[str, Address]
 def lay_out(
     nodes: Sequence[str], system: SystemDefinition, ports: Ports, files: RunFiles
 ) -> tuple[dict[str, NodePlan], list[Route]]:
-    """Return the plan of each node, and the routes of all links. Raises UserError."""
+    """Assign ports and folders, and return each node's `NodePlan` and all proxy routes. Raises UserError."""
     system.check_size(len(nodes))
     client_port: dict[str, str] = {}
     peer_ports: dict[str, Sequence[str]] = {}
@@ -81,7 +81,7 @@ def lay_out(
 
 
 def _client_addresses(nodes: Sequence[str], system: SystemDefinition, ports: Ports, base: int) -> dict[str, NamedPorts]:
-    """Reserve an address for each client port. The nodes' main ones come first, so that they are consecutive."""
+    """Reserve a proxy address for each client port, from port `base` up. Main ports get consecutive numbers."""
     addresses = {node: {system.ports_of(node)[0]: ports.first_free(base)} for node in nodes}
     for node in nodes:
         for name in system.client_ports(node):
@@ -93,7 +93,7 @@ def _client_addresses(nodes: Sequence[str], system: SystemDefinition, ports: Por
 def lay_out_application(
     name: str, plans: Mapping[str, NodePlan], ports: Ports, fixed_ports: Collection[str]
 ) -> tuple[dict[Address, Address], list[Route]]:
-    """Return the address to which the application's connections go for each address of a node, and their routes."""
+    """Reserve proxy ports for the application `name`. Return a map of node address to proxy address, and the routes."""
     dial = {}
     routes = []
     for node, plan in plans.items():

@@ -101,7 +101,7 @@ class LiveLinks(Links):
 
     @contextlib.contextmanager
     def opened(self, servers: Mapping[str, ToxiproxyServer]) -> Iterator[None]:
-        """Use these servers until the block ends. The caller starts them, and closes `proxies`."""
+        """Route the links through `servers` during the block. The caller starts the servers, and closes `proxies`."""
         if reason := why_no_packet_drops():
             if no_counts := host.LACKS.get("byte_counts"):
                 reason += f". {no_counts}"
@@ -176,7 +176,7 @@ class LiveLinks(Links):
             yield "Toxiproxy ran out of file descriptors, and links are dead; raise the limit with ulimit -n"
 
     def note_change(self) -> None:
-        """Record the activity of the links often from now on, as after a fault."""
+        """Note that a fault changed or a node started, so that link activity is sampled more often for a while."""
         self._changed_s = self._timeline.clock()
 
     def _record_activity(self) -> None:
@@ -300,11 +300,14 @@ class LiveLinks(Links):
 
     @property
     def scans_rarely(self) -> bool:
-        """Whether faults skip the wait for a bypass scan. True in rounds, whose faults target short time windows."""
+        """Whether to skip most scans for traffic that bypasses the proxies.
+
+        True in runs made of search rounds, where a scan would delay precisely timed faults.
+        """
         return any(select(self._timeline, RoundsPlanned))
 
     def scan_in_background(self) -> None:
-        """Scan without delaying a scenario, which may be measuring the time of a recovery."""
+        """Run `scan_bypasses` in a thread, so that it does not delay a scenario that is timing a recovery."""
         is_busy = self.scans_rarely and self._last_scan and not self._last_scan.done()
         if any(node.pid for node in self._nodes.values()) and not is_busy:
             self.wait_for_scan()

@@ -44,7 +44,7 @@ class ErrorScanner:
         """For each node and kind of line, the times of the messages that were just recorded."""
 
     def scan(self, node: str, line: str) -> None:
-        """Record the line if it matters, unless it is a repetition or part of a flood."""
+        """Record a log line that matches an error pattern or an expected one. Repeats and floods are dropped."""
         found = self._patterns.search(line, self._expected)
         if found is None:
             return

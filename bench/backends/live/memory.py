@@ -12,7 +12,7 @@ DISCARD_INTERVAL_S = 5.0
 
 
 class MemoryLimit:
-    """The cluster's growing data, which is kept in full until `apply`. `folder` is the run's folder."""
+    """A cap on the memory that a long run uses, inactive until `apply`. `folder` is the run's folder."""
 
     def __init__(self, history: History, timeline: Timeline, nodes: Mapping[str, LiveNode], folder: Path) -> None:
         self._history = history
@@ -23,7 +23,7 @@ class MemoryLimit:
         self._discarded_s = 0.0
 
     def apply(self, kept_s: float) -> None:
-        """Keep only the last `kept_s` seconds of evidence in memory, and the copies for a power loss on the disk.
+        """Keep only the last `kept_s` seconds of evidence in memory, and move power-loss file copies to disk.
 
         The stored evidence stays complete. No test or recovery phase may follow, because these read the evidence in
         memory.

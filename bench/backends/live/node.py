@@ -28,7 +28,7 @@ DAEMON_HINT = ": it exited with status 0, as a daemon does; run it in the foregr
 
 
 class LiveNode(LiveProgram):
-    """A node of `system`. Methods that start or stop it need the lock of `faults`, which has its active faults.
+    """One node's process and disk, across restarts. Hold `faults.lock` to start or stop it.
 
     `lifecycle` returns that of the cluster, for the record of an exit. `on_hang` is called before the node is killed
     because it has ignored a graceful stop.
@@ -75,7 +75,7 @@ class LiveNode(LiveProgram):
         return written if written.exists() else self.plan.folder / "stdout.log"
 
     def watch(self) -> None:
-        """Note the time of an exit, and move the clocks of new processes. Call this periodically."""
+        """Note when the node exits, and apply an active clock jump to new processes. Call this periodically."""
         if self.has_exited and self._exited_s is None:
             self._note_exit_unless_locked()
         super().watch()
@@ -125,7 +125,7 @@ class LiveNode(LiveProgram):
         return is_ready
 
     def observe_version(self) -> None:
-        """Note the files that the node uses. Once it is ready after an upgrade, record what has changed."""
+        """Collect the program files in use. After an upgrade, record how they differ from the previous version's."""
         with self._faults.lock:
             new = self._footprint
             if new is None or self.pid is None:
@@ -170,7 +170,7 @@ class LiveNode(LiveProgram):
         self.enforce_on_disk(HEALTHY, self.faults)
 
     def note_version(self) -> None:
-        """Begin to collect the files that the new process uses, if its version differs from the last one's."""
+        """Start tracking the node's program files if this is its first start or its version has changed."""
         launch = self._system.launch(self.plan)
         last = self._footprint
         if launch and (last is None or last.version != launch.version):
@@ -185,7 +185,7 @@ class LiveNode(LiveProgram):
                 self._is_port_taken = True
 
     def stop_gracefully(self) -> None:
-        """Stop the node, and record that. Takes no lock, so that it can run in a thread of the lock's holder."""
+        """Shut down the node and record the stop. Takes no lock: another thread may hold it for this call."""
         incarnation = self.incarnation
         assert incarnation is not None
         since_s = self._timeline.clock()
@@ -199,7 +199,10 @@ class LiveNode(LiveProgram):
         self._timeline.record(ShutDown(exited_s, self.name, code, printed, self._is_first_start, forced, since_s))
 
     def kill_or_reap(self) -> Exited | None:
-        """Kill the node. If it has exited, record that instead, and return the record unless the user has caused it."""
+        """Kill the node, or record its exit if it is already dead.
+
+        Returns the `Exited` record if the node exited by itself, and None if the bench or a user's signal ended it.
+        """
         incarnation = self.incarnation
         if incarnation is None:
             return None
@@ -231,7 +234,7 @@ class LiveNode(LiveProgram):
             self._timeline.record(ShutDown(exited_s, self.name, code, printed, since_s=since_s))
 
     def _note_own_exit(self, incarnation: RunningNode) -> float:
-        """Return `_note_exit` for an exit that the bench did not request, and note the signal that has caused it."""
+        """Return when an unrequested exit was first seen, and store the external signal that caused it, if any."""
         if self._exited_s is None and self._lifecycle().has_been_ready:
             self._ending_signal = incarnation.process.ending_signal(incarnation.printed())
         return self._note_exit()

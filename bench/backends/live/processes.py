@@ -85,7 +85,10 @@ class LiveProcesses(Processes):
     def opened(
         self, before_start: Callable[[str], None], poll_statuses: Callable[[], object]
     ) -> contextlib.AbstractContextManager[object]:
-        """Let nodes start during the block, and kill them at its end. Both callbacks may send requests."""
+        """Return a context manager that kills all nodes on exit, and register two callbacks that may send requests.
+
+        `before_start` runs before each node starts. `poll_statuses` refreshes the membership after an exit.
+        """
         self._before_start = before_start
         self._poll_statuses = poll_statuses
         return contextlib.closing(self)
@@ -173,7 +176,7 @@ class LiveProcesses(Processes):
         return self._end(self[node].kill_or_reap) if self[node].incarnation else None
 
     def _end(self, stop: Callable[[], T]) -> T:
-        """Scan for bypasses while the node's connections are open, and then stop it."""
+        """Call `stop`, after checking the still open connections for traffic that bypasses the proxies."""
         if not (self._state.lifecycle.is_open and self._links.scans_rarely):
             self._links.scan_bypasses()
         self._links.proxies.count_bytes()
@@ -282,7 +285,10 @@ class LiveProcesses(Processes):
     # External signals
 
     def adopt_signals(self) -> None:
-        """Turn the user's signals into faults, unless a fault is just changing. Call this periodically."""
+        """Record signals that the user sent to nodes (as with `kill -STOP`) as faults.
+
+        Call this periodically. It does nothing while another thread holds `faults.lock`.
+        """
         if not self.faults.lock.acquire(blocking=False):
             return
         try:
@@ -300,7 +306,10 @@ class LiveProcesses(Processes):
                 self._adopt_signal(node)
 
     def _adopt_signal(self, node: str) -> None:
-        """Begin or end the fault that corresponds to an external signal. While `supervised`, it is undone."""
+        """Begin or end the fault that matches a signal sent from outside the bench.
+
+        Inside `supervised`, a new fault is healed at once.
+        """
         lifecycle = self._state.lifecycle
         signalled = self[node].signal_from_outside() if lifecycle.is_open and lifecycle.has_been_ready else None
         if signalled is None:

@@ -17,7 +17,7 @@ CLOCK_RETRY_S = 0.02
 
 
 class LiveProgram:
-    """A program through all its incarnations. `faults` has its active faults under its `name`."""
+    """A node or application process, across restarts. `faults.states[name]` holds its active faults."""
 
     def __init__(self, name: str, faults: ActiveFaults[str, NodeState]) -> None:
         self.name = name
@@ -59,7 +59,7 @@ class LiveProgram:
         return incarnation is not None and not incarnation.process.alive
 
     def watch(self) -> None:
-        """Move the clocks of new processes. Call this periodically."""
+        """Apply an active clock jump to processes that have started since it began. Call this periodically."""
         if self.faults.clock_offset_s:
             with self._faults.lock:
                 self._set_clock()
@@ -81,7 +81,7 @@ class LiveProgram:
                     raise
 
     def _set_clock(self) -> dict[int, str]:
-        """Move the clocks of the program's processes, and return the reason for each that keeps the true time."""
+        """Apply the clock offset to all of the program's processes, and return the reason for each failure by PID."""
         failures = {}
         for pid in self.pids():
             try:
@@ -93,7 +93,7 @@ class LiveProgram:
         return failures
 
     def why_clock_jump_missed(self) -> str:
-        """Return why a process of the program escapes the jump of its clock, or "" if none does."""
+        """Return why the clock jump could not be applied to one of the program's processes, or "" on success."""
         with self._faults.lock:
             failures = self._set_clock() if self.faults.clock_offset_s else {}
             for _ in range(CLOCK_ATTEMPTS):

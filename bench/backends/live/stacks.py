@@ -28,7 +28,7 @@ MAX_OUTAGES = 5
 
 
 class LiveStacks(Stacks):
-    """Dumps `nodes` into their folders below the run's `folder`, and records a summary in the timeline."""
+    """Writes thread stack dumps of `nodes` below the run's `folder`, and records summaries in the timeline."""
 
     def __init__(
         self, state: ClusterState, processes: Processes, nodes: Mapping[str, LiveNode], system: System, folder: Path
@@ -51,7 +51,7 @@ class LiveStacks(Stacks):
             return list(threads.map(partial(self.dump_node, dump_reason), running))
 
     def dump_node(self, dump_reason: DumpReason, name: str) -> StacksDumped:
-        """Dump one node, while some thread holds the lock of the faults."""
+        """Write and record one node's stack dump. Some thread must hold `processes.faults.lock` meanwhile."""
         node = self._nodes[name]
         at_s = self._state.now_s
         try:
@@ -71,7 +71,7 @@ class LiveStacks(Stacks):
 
     @contextlib.contextmanager
     def at_outages(self) -> Iterator[None]:
-        """During the block, dump all nodes as soon as the history shows an outage. The dump cannot then cause one."""
+        """During the block, dump all nodes' stacks once an outage is detected. An earlier dump could cause one."""
         ended = threading.Event()
         thread = threading.Thread(target=self._watch, args=(ended,), name="outages", daemon=True)
         thread.start()
@@ -94,7 +94,7 @@ class LiveStacks(Stacks):
                 self.dump(DumpReason.OUTAGE)
 
     def _do_requests_fail(self) -> bool:
-        """Return whether all writes or all linearizable reads have failed for nearly a deadline. This is cheap."""
+        """Cheaply check whether all writes, or all linearizable reads, have failed for almost `settings.deadline_s`."""
         state = self._state
         since_s = state.now_s - state.plan.settings.deadline_s + POLL_S
         waiting = [op for op in state.history.in_flight() if op.invoked_s < since_s]

@@ -31,7 +31,9 @@ def form_cluster(
     log: Path,
     likely_mistake: Callable[[], str] | None = None,
 ) -> None:
-    """Wait until all nodes respond, and `System.form_cluster` yields no more `reasons`. Raises WaitTimeoutError.
+    """Wait until all nodes respond and the cluster has formed.
+
+    `reasons` comes from `System.form_cluster`, and ends once the cluster has formed. Raises WaitTimeoutError.
 
     After a timeout, `likely_mistake` may return a cause that more time would not remove.
     """
@@ -68,7 +70,10 @@ def form_cluster(
 
 
 class LiveDeferredStart(DeferredStart):
-    """The setup of a cluster under any faults. `on_begin` must begin to repeat `advance`."""
+    """A cluster's first start, run in the background so that a test can inject faults during it.
+
+    `on_begin` must start calling `advance` periodically. `on_formed` is called when the start is over.
+    """
 
     def __init__(
         self, backend: Backend, system: System, on_begin: Callable[[], None], on_formed: Callable[[], None]
@@ -87,7 +92,10 @@ class LiveDeferredStart(DeferredStart):
         self._on_begin()
 
     def advance(self) -> None:
-        """Try the next step if all members respond. Repeat this in a thread: a step may block until a fault ends."""
+        """Run the next cluster setup step if all members respond.
+
+        Call this repeatedly from a thread, because a step may block until a fault ends.
+        """
         backend = self._backend
         if not (self._why_not_set_up and backend.lifecycle.is_open):
             return
@@ -103,7 +111,7 @@ class LiveDeferredStart(DeferredStart):
             return False
 
     def poll(self) -> None:
-        """Note the progress of the start. Call this whenever the test waits."""
+        """Call `on_formed` if the starting cluster has now formed. Call this whenever the test waits."""
         backend = self._backend
         if backend.state.is_forming and backend.lifecycle.is_open and self._has_responded:
             backend.state.lifecycle = (

@@ -39,7 +39,7 @@ class LiveState(ClusterState):
         self._stalls_lock = threading.Lock()
 
     def read_clock(self) -> tuple[float, float]:
-        """Return `now_s`, and the seconds of stalls to subtract from it."""
+        """Return the seconds since the run began, and the total seconds for which the machine has stalled the bench."""
         monotonic_s, stalled_s = stalls.CLOCK.read()
         return monotonic_s - self._recording.zero_s, stalled_s
 

@@ -44,7 +44,7 @@ class StatusLog:
         self._lock = threading.Lock()
 
     def note(self, status: Status, incarnation: object) -> None:
-        """Record the status, unless it adds nothing to the last one of this incarnation."""
+        """Record the status, unless the same process (`incarnation`) last reported the same under the same leader."""
         content = replace(status, at_s=0, since_s=0, applied_index=status.applied_index if status.digest else 0)
         with self._lock:
             last = self._last.get((status.node, status.key))
@@ -60,14 +60,14 @@ class StatusLog:
                     self.note_change()
 
     def note_client_error(self, node: str, error: str) -> None:
-        """Record the start or end of a series of client errors. `error` is "" if the query had none."""
+        """Record when status queries to `node` start or stop failing in client code. `error` is "" otherwise."""
         with self._lock:
             if self._unreadable.get(node, False) != bool(error):
                 self._unreadable[node] = bool(error)
                 self._timeline.record(StatusUnreadable(self._timeline.clock(), node, error))
 
     def note_change(self) -> None:
-        """Poll often from now on, as after a fault, and slow down while nothing changes."""
+        """Note a change such as a fault or an election, so that statuses are polled more often for a while."""
         self._changed_s = self._timeline.clock()
 
     def polling(self, backend: Backend) -> contextlib.AbstractContextManager[None]:

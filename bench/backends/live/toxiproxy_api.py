@@ -26,7 +26,7 @@ from faults.network.toxics import UserChange
 
 
 class ToxiproxyApi:
-    """The relays to a cluster's Toxiproxy servers."""
+    """The user-facing Toxiproxy API: relays that forward each request and record its changes as faults."""
 
     injector: Injector
     """Set by the cluster, which creates it after the backend."""
@@ -41,7 +41,7 @@ class ToxiproxyApi:
         self._is_closed = False
 
     def serve(self, network: ToxiproxyNetwork, source: str, port: int) -> None:
-        """Relay `port` to the API of the server for `source`, until `close`."""
+        """Until `close`, forward `port` to the API of the Toxiproxy that carries the links from `source`."""
         self.relays[source] = TcpServer(partial(self._relay, network, source), port)
 
     def close(self) -> None:
@@ -85,7 +85,7 @@ class ToxiproxyApi:
                 commands.append(Inject(added))
 
     def _heal_commands(self, link: Link, kind: type[LinkFault]) -> Iterator[Command]:
-        """Yield the commands for the end of one fault. A heal ends its whole class, so the others begin again."""
+        """Yield commands that replay the end of one fault: heal all `kind` faults on `link`, and re-inject the rest."""
         yield Heal(links=(link,), only=kind.__name__)
         for injection in self.injector.active(link):
             if isinstance(injection.fault, kind):

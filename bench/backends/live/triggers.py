@@ -18,7 +18,10 @@ MAX_EVENT_LENGTH = 300
 
 
 class Triggers:
-    """The armed watches of a cluster. Each fires at most once, in a thread of its own. Thread-safe."""
+    """Runs the callback of each armed `Watch` when a node makes a matching file syscall or logs a matching line.
+
+    Each watch fires at most once, in its own thread. Thread-safe.
+    """
 
     def __init__(self, nodes: Mapping[str, LiveNode], faults: ActiveFaults[str, NodeState], timeline: Timeline) -> None:
         self._nodes = nodes
@@ -31,7 +34,7 @@ class Triggers:
 
     @contextlib.contextmanager
     def armed(self, watch: Watch) -> Iterator[None]:
-        """Wait for the watch's event during the block. Its end waits for the thread, and re-raises its error."""
+        """Arm `watch` during the block. On exit, wait for its callback if it fired, and re-raise any error from it."""
         with self._lock:
             self._armed.append(watch)
             self._connect()
@@ -47,13 +50,16 @@ class Triggers:
             raise error
 
     def _connect(self) -> None:
-        """Look up the paths of file syscalls only while a watch needs them."""
+        """Subscribe to the nodes' file syscalls if an armed watch needs them, and unsubscribe otherwise."""
         is_needed = any(watch.trigger.call for watch in self._armed)
         for name, node in self._nodes.items():
             node.watcher.on_call = partial(self.on_event, name) if is_needed else None
 
     def on_event(self, node: str, event: FileSyscall | str) -> Breakpoint | None:
-        """Fire the first watch that waits for this call or log line, and return the breakpoint for a call."""
+        """Fire the first armed watch that matches this syscall or log line.
+
+        For a matching syscall, returns the `Breakpoint` at which the node is to stop.
+        """
         with self._lock:
             waiting = (watch for watch in self._armed if watch not in self._firing)
             watch = next((watch for watch in waiting if watch.accepts(node, event)), None)

@@ -59,7 +59,7 @@ class Footprint:
             self._paths |= self._in_release(text)
 
     def observe(self, pids: Iterable[int]) -> None:
-        """Add the programs and scripts of these processes, and all that they use of the version's folder."""
+        """Collect the executables and scripts of these processes, and the files they use in the version's folder."""
         for pid in pids:
             with contextlib.suppress(OSError, psutil.Error):
                 self._observe_process(psutil.Process(pid))
@@ -86,7 +86,7 @@ class Footprint:
         return {path for path in paths if os.path.exists(path) and not path.is_relative_to(self._folder)}  # noqa: PTH110
 
     def changes_since(self, old: Footprint) -> tuple[str, ...]:
-        """Return the names of the texts that differ, or else the first file that is new."""
+        """Return the names of the launch settings that differ from `old`, or else the first file with new content."""
         texts = tuple(name for name, text in self._texts.items() if text != old._texts.get(name))
         if texts:
             return texts

@@ -119,7 +119,10 @@ class SimulatedBackend(Backend):
         return sum(record["event"] == "snapshot_installed" for record in self.simulator.nodes[node].records)
 
     def poll_statuses(self, *, at_once: bool = False) -> None:
-        """Record each status that leads or has changed, unless the observer checks each one as it is published."""
+        """Record the status of each leader, and of each other node whose status has changed.
+
+        Without `at_once`, does nothing if the observer already checks every published status.
+        """
         if not at_once and self.simulator.observer.checks_statuses:
             return
         for node in self.nodes:
@@ -136,7 +139,7 @@ class SimulatedBackend(Backend):
         return last is None or msgspec.structs.replace(last, at_s=status.at_s, since_s=status.since_s) != status
 
     def _poll_status(self, node: str) -> Status | None:
-        """Read the fields directly: this is called often, and `status` takes five times as long."""
+        """Return the node's `Status` record, or None if it is down or paused. Five times faster than `status`."""
         simulated = self.simulator.nodes[node]
         if simulated.process is None or simulated.process.paused:
             return None

@@ -74,7 +74,7 @@ class SimulatedClientGroup:
         self._in_flight += 1
 
     def _keeping_failure(self, step: Callable[..., object], *arguments: object) -> None:
-        """Take a client's step, and keep its exception in case the scenario catches it."""
+        """Call `step(*arguments)`. Store any exception before re-raising it, since the scenario might swallow it."""
         try:
             step(*arguments)
         except BaseException as error:

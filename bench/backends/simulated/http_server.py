@@ -30,7 +30,7 @@ SQUARINGS = 4
 
 
 class SimulatedHttpServer:
-    """The HTTP handlers of one incarnation."""
+    """The simulated HTTP handlers of one node process, from its start to its exit."""
 
     __slots__ = ("_deferred", "_draw_random", "_name", "_process", "_simulator", "_unsent", "_waiting")
 

@@ -74,7 +74,7 @@ class SimulatedDisks(Disks):
 
 
 class SimulatedProcesses(Processes):
-    """The nodes of a `simulator`."""
+    """Starts, stops and process faults for the nodes of a `simulator`."""
 
     backend: Backend
     """The backend, which queries the nodes, sends their joins, and advances time during a shutdown."""
@@ -156,7 +156,10 @@ class SimulatedProcesses(Processes):
 
     @contextlib.contextmanager
     def _joining(self, join: Join, for_s: float, unreachable: frozenset[str]) -> Iterator[None]:
-        """Request the join during the block. Only then do the `unreachable` addresses lead to its node."""
+        """Request `join` from the leader for up to `for_s` during the block.
+
+        The `unreachable` addresses route to the joining node only after the block ends.
+        """
         try:
             with requesting(self.backend, "leader", join, self._state.now_s + for_s):
                 yield

@@ -96,7 +96,7 @@ class Stream:
         link.receive(item)
 
     def arrive_tracked(self, sent: InFlight) -> None:
-        """Deliver a tracked message. It stays in flight while the link is held."""
+        """Deliver a message sent over a faulty link, and free its buffer space. A `HOLD` cut keeps it in flight."""
         if not self.is_open or self.link.state.cut is Mode.HOLD:
             return
         del self.unanswered[id(sent)]
@@ -243,7 +243,7 @@ class SimulatedLink:
 
 
 class SimulatedNetwork:
-    """All links, kept in the state of their active `faults`."""
+    """All simulated links between nodes and clients, with their active `faults` applied."""
 
     def __init__(
         self,

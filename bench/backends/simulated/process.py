@@ -190,7 +190,7 @@ class SimulatedProcess:
             self._drain_inbox()
 
     def _carry_out(self, effects: Effects, now: float) -> None:
-        """Carry out the effects of a durable step, in the order of the fields of `RoundOutput`."""
+        """Once a Raft step is persisted, send its messages and responses, and start any snapshot or compaction."""
         host = self.host
         simulator = self.simulator
         output = self.server.saved(now)
@@ -226,7 +226,7 @@ class SimulatedProcess:
             self.host.send(output.messages, self.server.peers.addresses)
 
     def report_restored(self) -> None:
-        """Report the restored state, which includes entries applied after the snapshot in the same step."""
+        """Pass the observer the state after a snapshot restore, including entries applied in the same step."""
         self.simulator.observer.restored(
             self.name, self.raft.last_applied, self.server.machine.freeze(), self.simulator.engine.now
         )

@@ -41,7 +41,7 @@ LIMITS = (
 
 
 class KonsulDefinition(SystemDefinition):
-    """The bundled node, which dials its links directly."""
+    """The definition of the bundled Raft node, which connects to its proxies without syscall interception."""
 
     both_ways = False
     http_scheme = "http"

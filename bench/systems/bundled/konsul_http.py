@@ -59,7 +59,7 @@ READ_QUERIES = {
 
 
 def why_no_function(need: str) -> str | None:
-    """Return why the bundled node lacks `need`, if that does not apply to a key-value store over TCP."""
+    """Return why the capability `need` does not apply to the bundled key-value node, or None if it does."""
     if need == "eventual_consistency":
         return "the bundled node is linearizable"
     if need == "packet_loss":

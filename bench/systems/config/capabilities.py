@@ -38,7 +38,10 @@ class Requirement(NamedTuple):
 
 
 def _keys(names: str, capability: str, subject: str, change: str = "") -> Requirement:
-    """Require all of these keys, functions or status fields."""
+    """Return the rule that `capability` needs all `names`: space-separated config keys, functions or status fields.
+
+    The error message names `subject` as missing, and suggests `change`.
+    """
     keys = names.split()
     advice = f"the system config does not cover {subject}"
     return Requirement(
@@ -51,7 +54,10 @@ def _keys(names: str, capability: str, subject: str, change: str = "") -> Requir
 
 
 def _actions(names: str, capability: str, subject: str) -> Iterator[Requirement]:
-    """Require all of these actions. Each set of missing ones has a row, largest first, whose advice names only them."""
+    """Yield the rules that `capability` needs all actions in the space-separated `names`.
+
+    There is one rule per subset, largest first, so that the error about `subject` names only the missing actions.
+    """
     actions = names.split()
 
     def row_for(missing: Sequence[str]) -> Requirement:
@@ -66,7 +72,7 @@ def _actions(names: str, capability: str, subject: str) -> Iterator[Requirement]
 
 
 def _request(name: str) -> Requirement:
-    """Require the HTTP template or the client function of a request."""
+    """Return the rule that the request `name` needs an HTTP template or a client function."""
     table = f"[{name}] for HTTP, or " if hasattr(SystemConfig, name) else ""
     change = f"add {table}a function {name} in a client file"
 
@@ -209,7 +215,7 @@ REQUIREMENTS = (
 
 
 def find_obstacle(definition: CapabilitySource, *needs: str) -> MissingCapability | None:
-    """Return the obstacle to the first of these capabilities that the system config lacks, or None if it has all."""
+    """Return why the system config lacks the first unsupported capability in `needs`, or None if it has all."""
     for need in needs:
         if need in definition.config.unsupported:
             return MissingCapability(f"the system config lists {need} as unsupported")

@@ -37,7 +37,7 @@ SEPARATORS = re.compile(r"""[\s:;,="'`()]+""")
 
 
 class Definition(SystemDefinition):
-    """The keys, functions and actions that the user has defined, and their positions for error messages.
+    """A third-party system as defined by its system config and client file.
 
     `source` is a TOML file, or the working folder of a `--command`. `variants` select the `Release` and the workload.
     Raises UserError.
@@ -104,7 +104,10 @@ class Definition(SystemDefinition):
         return client
 
     def _required_functions(self, client: ClientFile) -> list[str]:
-        """Return `connect`, the functions that the closest workload lacks, and those that actions refer to."""
+        """Return the names of the functions that the client file must define.
+
+        These are `connect`, those that actions call, and those missing from the best-matching built-in workload.
+        """
         required = ["connect"]
         served = {*client.functions, *templates_of(self.config)}
         has_views = not {*client.functions, *self.config.actions}.isdisjoint(QUERIES)
@@ -118,7 +121,7 @@ class Definition(SystemDefinition):
 
     @cached_property
     def actions(self) -> Mapping[str, NodeAction]:
-        """The actions that the client file or the system config defines. A table overrides a function of its name."""
+        """The node actions (such as `join`) by name. A TOML table overrides a client function of the same name."""
         actions = {name: NodeAction(client=name) for name in ACTIONS if name in self.functions and name != "status"}
         for name, table in self.config.actions.items():
             actions[name] = table if table.sources else replace(table, client=name)
@@ -130,7 +133,7 @@ class Definition(SystemDefinition):
 
     @cached_property
     def covered(self) -> set[str]:
-        """The names of all keys that are set, functions and status fields."""
+        """The names of everything the user has defined: config keys, client functions and status fields."""
         keys = {key for key, value in asdict(self.config).items() if value}
         functions = set(self.functions) - {*NUMBERS, "role"}
         return keys.union(functions, *(action.paths for action in self.actions.values()))
@@ -297,7 +300,7 @@ class Definition(SystemDefinition):
         return UserError(self.at(key, problem))
 
     def at_action(self, name: str, problem: str) -> str:
-        """Prefix a problem with the position of the table or function, unless it has one."""
+        """Prefix `problem` with the file and line that define the action `name`, unless it already has a location."""
         if self.client and problem.startswith(self.client.file.name):
             return problem
         is_function = not getattr(self.config, name, None)
@@ -339,7 +342,7 @@ def _functions_of_closest_workload(served: set[str]) -> list[str]:
 
 
 def _put_template(config: SystemConfig) -> HttpTemplate | None:
-    """Return the template of `put`, unless such a request may also be a read."""
+    """Return the HTTP template of `put`, or None if it is missing or cannot be told apart from a read."""
     put = config.put
     get = config.get
     if put is None or put.method.upper() == "GET":

@@ -44,7 +44,7 @@ class Symptom(NamedTuple):
 
 
 class Diagnosis:
-    """The setup checks during a cluster's first start. `nodes` has the latest incarnations."""
+    """Detects system config mistakes during a cluster's first start. `nodes` has each node's latest process."""
 
     def __init__(self, definition: Definition, nodes: Mapping[str, ConfiguredNode], wait_factor: float) -> None:
         self._definition = definition
@@ -60,7 +60,7 @@ class Diagnosis:
         """The last failure of the bench's own requests."""
 
     def find_mistake(self) -> str:
-        """Return a mistake whose symptom has persisted long enough, or "". Rate-limited, so it is cheap to poll."""
+        """Describe a config mistake whose symptom has persisted, or return "". Rate-limited, so cheap to poll."""
         elapsed_s = stalls.awake_s() - self._examined_s
         if elapsed_s < INTERVAL_S:
             return ""
@@ -74,7 +74,7 @@ class Diagnosis:
         return next((symptom.message for symptom in lasting), "")
 
     def likely_mistake(self) -> str:
-        """Return the first symptom, however brief, or "". Call this after the start has timed out."""
+        """Describe the first sign of a config mistake, however brief, or return "". Call this after a start timeout."""
         messages = [symptom.message for symptom in self._symptoms(is_busy=False)]
         messages += filter(None, map(self._unexpected_tls, self._running()))
         messages += [_failed_handshakes(node) for node in self._running() if node.handshake_errors.last_line]
@@ -115,7 +115,10 @@ class Diagnosis:
                 yield Symptom((node.name, f"{name} elsewhere"), message, self._suspicion_s)
 
     def _missing_ports(self, node: ConfiguredNode, silent: Mapping[str, Address]) -> Iterator[str]:
-        """Yield the `silent` ports that the node needs. Some systems open their other ports only on the leader."""
+        """Yield the names of required ports among `silent`, the ports on which the node is not listening.
+
+        Not all ports are required, because some systems open certain ports only on the leader.
+        """
         config = node.config
         client_port = config.first_port_for("clients")
         has_clients = node.name not in config.without_clients
@@ -156,7 +159,10 @@ class Diagnosis:
             yield Symptom(subject, self._definition.at("tls", f"{where} {problem}"), PROOF_S)
 
     def _unexpected_tls(self, node: ConfiguredNode) -> str:
-        """Describe a client port with TLS if the client file seems to lack it. The probe can upset other protocols."""
+        """Return advice if the node's client port speaks TLS but the client file seems not to, or else "".
+
+        The probe sends a TLS handshake, which can disturb a server that expects another protocol.
+        """
         client = self._definition.client
         if client is None or CLIENT_USES_TLS.search(client.file.read_bytes()) or not _speaks_tls(node.plan.listen):
             return ""
@@ -164,7 +170,7 @@ class Diagnosis:
 
 
 def _get(address: Address, tls: Tls | None) -> int:
-    """Return the status of a request for the root. Raises OSError."""
+    """Return the HTTP status of ``GET /``. Raises OSError."""
     client = tls.client(address, PROBE_TIMEOUT_S) if tls else HttpClient(address, PROBE_TIMEOUT_S)
     with contextlib.closing(client):
         return client.request("GET", "/").status_code

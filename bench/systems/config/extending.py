@@ -34,7 +34,7 @@ def with_base(keys: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _refuse_ineffective(base: Mapping[str, Any], own: Mapping[str, Any]) -> None:
-    """Raise UserError for a key that an inherited one would override, and for a new option that nothing uses."""
+    """Raise UserError if a key or option in the config `own` would have no effect when merged with `base`."""
     name = own["extends"]
     for key in ("leader", "members"):
         if key in own and key in base.get("status", ()):
@@ -55,14 +55,17 @@ def _names_in(keys: Mapping[str, Any], table: str) -> set[str]:
 
 
 def _with_absolute_scripts(command: str, folder: Path) -> str:
-    """Let the command find its scripts, although it now runs in the folder of another system config."""
+    """Return `command` with absolute paths for the Python scripts in `folder`, so that it can run elsewhere."""
     for script in folder.glob("*.py"):
         command = re.sub(rf"(?<!\S){re.escape(script.name)}(?!\S)", shlex.quote(str(script)), command)
     return command
 
 
 def _merged(base: Mapping[str, Any], own: Mapping[str, Any]) -> dict[str, Any]:
-    """Merge tables key by key. Any other value replaces that of the base, and so does an action of another kind."""
+    """Return `base` overridden by `own`, merging nested tables.
+
+    An action that changes its kind (`path`, `command` or `client`) replaces the inherited table entirely.
+    """
     merged = dict(base)
     for key, value in own.items():
         inherited = base.get(key)

@@ -45,7 +45,10 @@ class CallError(Exception):
 
 
 class ClientFile:
-    """The functions of a Python file. `requires` is the advice for a missing library. Raises UserError."""
+    """The user's Python file of client functions, such as `connect` and `put`.
+
+    `requires` is the installation advice to show if an import fails. Raises UserError.
+    """
 
     def __init__(self, file: Path, requires: str = "") -> None:
         from bench.core.user_code.loading import execute_file  # Slow to import.
@@ -103,13 +106,16 @@ class ClientFile:
         return isinstance(error, PROGRAMMING_ERRORS) and raised_in in (str(self.file), __file__)
 
     def may_be_bug(self, error: BaseException) -> bool:
-        """Return whether an exception comes from Python's handling of data, and does not report a node's refusal."""
+        """Return whether the exception looks like a programming or parsing error rather than a node's refusal."""
         if type(error) is ValueError:
             return not self._raises_on_purpose(error)
         return isinstance(error, PROGRAMMING_ERRORS + DATA_ERRORS)
 
     def is_definite(self, error: BaseException) -> bool:
-        """Return whether an exception proves that the request had no effect. A listed base class covers no bug."""
+        """Return whether the exception is in `definitely_failed`, which proves that the request had no effect.
+
+        A built-in exception that may be a client bug counts only if its exact class is listed.
+        """
         if type(error) in self.definitely_failed:
             return True
         is_built_in = type(error).__module__ in ("builtins", JSONDecodeError.__module__)
@@ -126,7 +132,7 @@ class ClientFile:
 
 
 def _advice_for_module(requires: str) -> str:
-    """Return the steps of `requires` that use pip, or else all of it. The other steps install programs."""
+    """Return advice for a missing Python module: the pip commands in the install hint `requires`, or the whole hint."""
     steps = requires.removeprefix(RUN).split("; ")
     pip_steps = "; ".join(step for step in steps if "pip install" in step)
     if pip_steps and requires.startswith(RUN):
@@ -135,7 +141,10 @@ def _advice_for_module(requires: str) -> str:
 
 
 class FunctionConnection:
-    """A `bench.systems.protocol.Connection` that calls the functions. `fields` are the node's template fields."""
+    """A `Connection` that sends requests by calling the user's client functions.
+
+    `fields` are the node's template fields.
+    """
 
     def __init__(self, client: ClientFile, address: Address, fields: Mapping[str, str], timeout_s: float) -> None:
         self._client = client
@@ -179,7 +188,10 @@ class FunctionConnection:
         return in_thread(lambda: _awaited(function(*arguments, **extra)))
 
     def _result(self, function: str, call: Future[Any], outcome: Outcome) -> Any:
-        """Wait for the result. If there is none, raise a CallError with this outcome."""
+        """Return the result of a client function's `call`, or raise CallError (UserError for a bug in the function).
+
+        The CallError has `outcome`, unless the exception proves that the request failed.
+        """
         client = self._client
         try:
             error = stalls.again_after_stall(lambda: call.exception(self._timeout_s))

@@ -22,7 +22,7 @@ POLL_S = 0.02
 def running(
     commands: tuple[str, ...], folder: Path, node: NodePlan, fields: Fields, where: str
 ) -> Iterator[Callable[[], list[str]]]:
-    """Run the helpers during the block, which begins once their ports listen. Raises UserError, prefixed by `where`.
+    """Run the helper `commands` during the block, once their ports listen. Raises UserError, prefixed by `where`.
 
     The block's value is a function that describes each helper that has exited.
     """

@@ -38,7 +38,7 @@ FIELD_OF_ITEM = re.compile(r'(?P<item>.*\[\d+\])\."?\w+"?')
 
 
 def templates_of(config: SystemConfig) -> dict[str, RequestSpec]:
-    """Return the templates by the name of the client function that each replaces."""
+    """Return the config's HTTP request templates, keyed by "get", "put" and "cas"."""
     templates = {"get": config.get, "put": config.put, "cas": config.cas}
     return {function: template for function, template in templates.items() if template}
 
@@ -140,7 +140,7 @@ def _compiled(json_path: str) -> ParsedResult:
 
 
 class ConfiguredConnection(HttpConnection):
-    """A connection that passes each request to its action, or else to its HTTP template, or else to its function."""
+    """A connection that sends each request by the first means configured: action, HTTP template, client function."""
 
     def __init__(
         self,

@@ -103,7 +103,10 @@ def find_program(program: str, folder: Path, fields: Fields) -> str:
 
 
 def follow_version(file: Path, old: str, new: str) -> None:
-    """Change the lines of a file that depend on the version, and keep the program's own edits if possible."""
+    """Update a node's config file after a version change, keeping the program's own edits if possible.
+
+    `old` and `new` are the file's template as filled in for each version.
+    """
     if old == new or not file.exists():
         return
     lines = file.read_text().split("\n")
@@ -211,7 +214,9 @@ class ConfiguredNode(ProgramProcess):
     def perform(
         self, action: NodeAction, timeout_s: float | None = None, target: Fields | None = None, key: str | None = None
     ) -> Any:
-        """Return the function's result, or the output as bytes. Bypasses the links. Raises CallError and UserError.
+        """Run `action` on this node, bypassing the proxies, and return a function's result or the output as bytes.
+
+        Raises CallError and UserError.
 
         `target` has the fields of the node that joins, leaves or takes over, and `key` selects a shard.
         Omit `timeout_s` for a frequent query.
@@ -236,7 +241,7 @@ class ConfiguredNode(ProgramProcess):
         return FunctionConnection(self._client, self.plan.listen, self._fields, timeout_s)
 
     def invoke(self, function: str, arguments: Sequence[object] = (), timeout_s: float | None = None) -> Any:
-        """Call a function of the client file, as `perform` does."""
+        """Call a client function on this node, bypassing the proxies. Omit `timeout_s` for a frequent query."""
         if timeout_s is not None:
             with self._traffic.action(self.name), contextlib.closing(self._connect(timeout_s)) as connection:
                 return connection.invoke(function, *arguments)
@@ -295,7 +300,7 @@ class ConfiguredNode(ProgramProcess):
         return HttpResponse(response.status_code, response.content)
 
     def http_endpoints(self) -> Iterator[tuple[Address, Tls | None]]:
-        """Yield the node's own addresses to which the bench sends HTTP, each with its files if that is HTTPS."""
+        """Yield each address of the node that gets HTTP requests from the bench, with its TLS settings or None."""
         config = self.config
         paths = []
         if self.name not in config.without_clients:

@@ -50,7 +50,7 @@ def why_no_connection(client: ClientFile, node: NodePlan, fields: Fields, timeou
 
 
 def why_no_service(definition: Definition, connections: Iterable[Connection], workload: Workload) -> str:
-    """Return "" if some connection serves the workload, or else the reasons. Close each after its attempt."""
+    """Try the workload on each connection, then close it. Return "" at the first success, or else the errors."""
     reasons = []
     for connection in connections:
         with contextlib.closing(connection):
@@ -62,7 +62,10 @@ def why_no_service(definition: Definition, connections: Iterable[Connection], wo
 
 
 def _why_not_served(definition: Definition, client: Connection, workload: Workload) -> str:
-    """Send a write and read it back. These requests are not recorded, so they must not affect any check."""
+    """Write a probe value and read it back, and return the error or "".
+
+    These requests are not in the history, so they must not affect any check.
+    """
     if workload.write is None or workload.read is None:
         return _why_reads_fail(definition, client, workload)
     write = workload.write(PROBE_NAME, PROBE_TEXT)
@@ -80,7 +83,10 @@ def _why_not_served(definition: Definition, client: Connection, workload: Worklo
 
 
 def _why_reads_fail(definition: Definition, client: Connection, workload: Workload) -> str:
-    """Send the final reads of an empty history, for a workload that cannot read a single write back."""
+    """Probe with the workload's final reads, and return the first error or "".
+
+    This serves workloads that cannot read a single write back.
+    """
     for request in workload.unread(Evidence((), {}, ()), (), 0.0):
         response = client.call(request)
         if response.outcome is not Outcome.OK:

@@ -27,7 +27,7 @@ TIME_OF_DAY = re.compile(r"\d\d:\d\d:\d\d\.\d+")
 
 
 class Release:
-    """The programs of the system config in `folder`.
+    """The executables of one version of a system, whose config is in `folder`.
 
     Each of `variants` is a version, the program, a folder with the programs, or ``option=value``. Raises UserError.
     """
@@ -65,13 +65,13 @@ class Release:
         return [find_program(program, self._folder, self.fields) for program in programs.values()]
 
     def probe(self) -> None:
-        """Run the system config's probe, once. Raises UnavailableError."""
+        """Run the config's `probe` command, unless it has already succeeded. Raises UnavailableError."""
         if self._config.probe and not self._is_probed:
             self._run(fill_command(self._config.probe, self.fields))
             self._is_probed = True
 
     def find_version(self) -> str:
-        """Return the version in the system's name, or else the first that the `version` key gives, or ""."""
+        """Return the requested version (as in etcd@3.5.17), or else the one from the config's `version` key, or ""."""
         if self._named_version:
             return self._named_version
         source = self._config.version.strip()

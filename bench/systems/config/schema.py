@@ -75,7 +75,7 @@ Statuses = tuple[Annotated[int, msgspec.Meta(ge=100, le=599)], ...]
 class _Table(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
     @property
     def paths(self) -> dict[str, str]:
-        """The JSON paths of results that are set, by key."""
+        """This table's non-empty `JsonPath` attributes, by name."""
         paths = {}
         for kind in type(self).__mro__:
             for key, hint in get_annotations(kind).items():
@@ -457,7 +457,7 @@ class SystemConfig(_Table, frozen=True, kw_only=True):
         return [node for node, role in self.node_roles.items() if not self.roles[role].clients]
 
     def for_node(self, node: str) -> SystemConfig:
-        """Return the system config with the keys of the node's role."""
+        """Return a copy of the config with the overrides of the node's role applied."""
         role = self.roles.get(self.node_roles.get(node, ""))
         if role is None:
             return self
@@ -468,7 +468,10 @@ class SystemConfig(_Table, frozen=True, kw_only=True):
         )
 
     def with_additions(self, arguments: Iterable[str], lines: Iterable[str]) -> Self:
-        """Return the system config with `arguments` and `config`, and then these, in place. Raises UserError."""
+        """Return a copy with `arguments` added to the node command, and `lines` to the node's first config file.
+
+        The config's own `arguments` and `config` keys are added first. Raises UserError.
+        """
         words = " ".join(filter(None, (self.arguments, *arguments)))
         text = "\n".join(filter(None, (self.config, *lines)))
         roles = {
@@ -492,7 +495,7 @@ class SystemConfig(_Table, frozen=True, kw_only=True):
 
     @property
     def all_ports(self) -> dict[str, str]:
-        """The use of each port, including those of the roles."""
+        """A map from port name to its users (such as "clients" or "peers"), including the ports of roles."""
         ports: dict[str, str] = dict(self.ports)
         for role in self.roles.values():
             ports.update(role.ports)
@@ -737,7 +740,7 @@ def locate(file: Path, problem: str) -> str:
 
 
 def _patterns_of(problem: str) -> list[str]:
-    """Return a regular expression for each key of the problem's location, and one for the name that it quotes."""
+    """Return patterns that locate an error in the TOML text: each key in ``at put.path``, then any quoted name."""
     patterns = []
     if location := re.match(r"at ([\w.]+)", problem):
         for key in location[1].split("."):
@@ -784,7 +787,7 @@ def _choices(location: str, problem: str) -> str:
 
 
 def _type_at(location: str) -> inspect.Type:
-    """Return the type that the schema has at a location. Of a union, return the table if it has one."""
+    """Return the schema's type at a key path such as ``put.path``. For a union, prefer its struct member."""
     kind = inspect.type_info(SystemConfig)
     for key in re.findall(r"\[\d*|\w+", location):
         if isinstance(kind, inspect.StructType):

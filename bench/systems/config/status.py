@@ -37,7 +37,7 @@ class StatusReader:
         running: Mapping[str, ConfiguredNode],
         unqueried: Mapping[str, str],
     ) -> None:
-        """`unqueried` has the roles of the nodes that no client connects to. They count as following the leader."""
+        """Create the reader. `unqueried` maps nodes without clients to their roles; they count as followers."""
         self._unqueried = unqueried
         self._actions = actions
         self._peers = peers
@@ -111,7 +111,10 @@ class StatusReader:
         return tuple(field for field in is_inferred if is_inferred[field])
 
     def _query(self, running: ConfiguredNode, key: str | None) -> dict[str, Any]:
-        """Return the reported values by field. An action without JSON paths gives the field of its own name."""
+        """Run the node's status queries, and return the values by status field.
+
+        `key` selects a shard. The result of a query without JSON paths is stored under the query's name.
+        """
         reported = {}
         self.wrong_paths.pop(running.name, None)
         for name in QUERIES:
@@ -132,7 +135,10 @@ class StatusReader:
         return reported
 
     def _leader_in(self, reported: object, node: str) -> str | None:
-        """Return the leader's name. If nodes report only whether they lead, followers follow the newest leader."""
+        """Return the leader's name, given the leader ID, address or is-leader flag that `node` has `reported`.
+
+        For False, returns the node that most recently became leader.
+        """
         named: str | None
         if reported is True:
             named = node
@@ -183,7 +189,7 @@ def _address_or_id(result: object) -> str:
 
 
 def _role(reported: Mapping[str, Any], node: str, leader: str | None) -> str:
-    """Return the role that the node reports, or else the one that follows from its leader."""
+    """Return the Raft role in `reported`, or else infer it by comparing `node` with `leader`."""
     if reported.get("role"):
         return str(reported["role"]).capitalize()
     if leader is None:

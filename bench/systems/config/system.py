@@ -136,7 +136,7 @@ class ConfiguredSystem(System):
         return self._nodes[node.name]
 
     def _await_earlier_roles(self, node: NodePlan, timeout_s: float) -> None:
-        """Wait for the roles that the node starts `after`. Raises DidNotStartError, but only at its first start.
+        """Wait until the roles in the node's `after` key are ready. Only a first start raises DidNotStartError.
 
         Later, one node of each role is enough, because a fault may keep the others from starting.
         """
@@ -158,7 +158,7 @@ class ConfiguredSystem(System):
                     return
 
     def _starting_nodes(self, role: str, *, needs_all: bool) -> list[NodePlan]:
-        """Return the role's nodes that run but have not started. Without `needs_all`, return none once one has."""
+        """Return the role's running nodes that are not ready yet. Without `needs_all`, return [] once any is ready."""
         processes = {name: node.process for name, node in self._nodes.items() if self.definition.roles[name] == role}
         running = [self._peers[name] for name, process in processes.items() if process.alive and not process.paused]
         starting = [plan for plan in running if not self.is_ready(plan)]
@@ -186,7 +186,10 @@ class ConfiguredSystem(System):
         return NodeLaunch(version.name, self.definition.folder / fields["release"], programs, texts)
 
     def _members_with(self, node: NodePlan) -> tuple[str, ...]:
-        """Return the current members for a node that has just joined. A node that has data does not need them."""
+        """Return the member list with which a joining node starts, including the node itself.
+
+        Queries the peers only if the node has no data. Falls back to the initial members.
+        """
         if not node.data.exists():
             statuses = [self.status(peer) for peer in self._peers.values() if peer.name != node.name]
             members = members_of(status for status in statuses if status and node.name in status.members)

@@ -25,7 +25,7 @@ _driver_threads = WeakSet[threading.Thread]()
 
 
 def in_thread(function: Callable[[], object]) -> Future[Any]:
-    """Run the function in a daemon thread that has no other call."""
+    """Run the function in an idle or new daemon thread, and return its future."""
     future: Future[Any] = Future()
     try:
         inbox = _idle.pop()

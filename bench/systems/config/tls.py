@@ -73,12 +73,12 @@ class Tls(NamedTuple):
 
     @classmethod
     def of(cls, table: TlsTable, folder: Path, fields: Mapping[str, str]) -> Self:
-        """Fill in a node's `fields`. Relative paths begin at `folder`."""
+        """Build a node's TLS settings from `table` and its template `fields`. Relative paths begin at `folder`."""
         templates = (table.ca, table.cert, table.key)
         return cls(*(str(folder.absolute() / fill(path, fields)) if path else "" for path in templates))
 
     def context(self) -> ssl.SSLContext:
-        """Read the files, which a node may have created just now. Raises TlsFileError."""
+        """Build a client SSL context. Rereads the PEM files, which a node may create late. Raises TlsFileError."""
         for key, path in self._asdict().items():
             if path and not Path(path).is_file():
                 raise TlsFileError(f"tls.{key} is {path}, which is not there")
@@ -99,7 +99,7 @@ class Tls(NamedTuple):
         return context
 
     def curl_options(self, node: Address, host: str) -> list[str]:
-        """Return the options with which curl reaches, by way of `host`, the node that listens at `node`."""
+        """Return curl's TLS options for the node listening at `node`, when the URL has the IP address `host`."""
         # curl cannot verify the CA without also verifying the host name.
         options = ["--cacert", self.ca] if ("IP Address", host) in self._names_of(node) else ["--insecure"]
         if self.cert:

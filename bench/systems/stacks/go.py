@@ -88,7 +88,7 @@ def _goroutine_at(program: GoProgram, address: int) -> _Goroutine | None:
 
 
 class _Unwinder:
-    """Follows return addresses. Goroutines share most of theirs, so it looks up each only once."""
+    """A stack unwinder for goroutines, which caches the lookup of each return address."""
 
     def __init__(self, program: GoProgram) -> None:
         self._program = program

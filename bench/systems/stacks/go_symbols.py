@@ -166,7 +166,7 @@ class GoProgram:
         return call.unpack(self.read(tree + index * call.size, call.size))
 
     def _find_function_data(self) -> int:
-        """Return `gofunc`: the field of the module with which the first inlined call of each function has a name."""
+        """Return the address `moduledata.gofunc`, found by trying each field until inlined calls have valid names."""
         functions = (self._function_at(self._module[TEXT] + entry) for entry in self._entries[:SAMPLE])
         trees = [tree for tree in map(self._inline_tree, functions) if tree != ABSENT]
         for candidate in self._module[BSS:]:
@@ -210,7 +210,7 @@ def _mappings_of_program(pid: int) -> Iterator[_Mapping]:
 
 
 def _tables_in_file(pid: int) -> Iterator[tuple[Layout, int]]:
-    """Yield each place in the program's file at which the tables may begin."""
+    """Yield the layout and file offset of each possible Go symbol table (pclntab) in the process's executable."""
     with Path(f"/proc/{pid}/exe").open("rb") as file, mmap.mmap(file.fileno(), 0, prot=mmap.PROT_READ) as content:
         for beginning, layout in LAYOUTS.items():
             offset = -1

@@ -23,7 +23,7 @@ def hooks_requested() -> bool:
 
 
 def why_no_hook() -> str:
-    """Return the reason that a process lacks its hook, with advice."""
+    """Explain why the hook that dumps async stacks is not loaded, and how to enable it."""
     if hooks_requested():
         return "the hook is not active; start the program with the node's whole environment"
     return f"async stacks need a hook; run again with {SWITCH}=1"
@@ -37,7 +37,10 @@ def with_hooks(env: Mapping[str, str], folder: Path) -> dict[str, str]:
 
 
 def ask_hook(pid: int, request: Callable[[Path], None]) -> list[Thread]:
-    """Call `request` with the hook's folder, and return its response. Raises NoStacksError."""
+    """Return the stacks from the dump hook inside process `pid`.
+
+    `request` gets the hook's output folder, and must trigger the dump. Raises NoStacksError.
+    """
     folder = psutil.Process(pid).environ().get(VARIABLE)
     if folder is None:
         raise NoStacksError(why_no_hook())

@@ -63,7 +63,7 @@ def runtime_of(pid: int) -> Runtime:
 
 
 def own_processes(pids: Iterable[int]) -> list[int]:
-    """Return those of a node's processes that run its own code, parents first."""
+    """Return up to `MAX_PROCESSES` of `pids`, leaving out wrappers such as shells and the bench's launcher."""
     own = []
     for pid in pids:
         argv = proc.read(f"{pid}/cmdline").decode(errors="replace").split("\0")

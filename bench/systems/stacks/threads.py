@@ -19,7 +19,7 @@ VOLATILE = re.compile(r"0x[0-9a-f]+\??")
 
 
 class NoStacksError(Exception):
-    """A dump that has failed. Its message says why, and what to do."""
+    """A failed stack dump. The message says why, and what to do."""
 
 
 class Frame(NamedTuple):
@@ -62,7 +62,7 @@ def from_text(text: str) -> list[Thread]:
 
 
 def counted_stacks(threads: Iterable[Thread]) -> tuple[Stack, ...]:
-    """Return the distinct stacks that have frames of the program's own, the most common first."""
+    """Count identical stacks, most common first, skipping threads wholly in the runtime or standard library."""
     counts = Counter[tuple[tuple[str, ...], str]]()
     for thread in threads:
         own = [frame for frame in thread.frames if frame.is_own]

@@ -51,7 +51,10 @@ class HttpApi(NamedTuple):
 
 
 def _match(template: object, found: object, field: str = ".*") -> FieldValues | None:
-    """Match a text or a JSON value. `field` is the pattern for the value of a field."""
+    """Return the values in `found` for the template's ``{name}`` fields, or None if it does not match.
+
+    `field` is the regular expression for one value.
+    """
     if isinstance(template, str) and isinstance(found, str):
         literals = FIELD.split(template)[::2]
         matched = re.fullmatch(f"({field})".join(map(re.escape, literals)), found, re.DOTALL)

@@ -86,7 +86,7 @@ class _Pending(NamedTuple):
 
 
 class RespDecoder:
-    """Pairs commands and replies by their order."""
+    """A decoder for the Redis protocol (RESP), which pairs commands and replies by their order."""
 
     def __init__(self, report: Report) -> None:
         self._report = report

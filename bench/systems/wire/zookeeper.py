@@ -34,7 +34,7 @@ REPLY_HEADER = struct.Struct("!iqi")
 
 
 class ZooKeeperDecoder:
-    """The key of a znode is its path, with or without the first slash."""
+    """A decoder for ZooKeeper's client protocol. A znode's key is its path, with or without the leading slash."""
 
     def __init__(self, report: Report) -> None:
         self._report = report
@@ -62,7 +62,11 @@ class ZooKeeperDecoder:
                 complete(Outcome.FAILED if error else Outcome.OK)
 
     def _on_write(self, number: int, command: str, arguments: bytes) -> None:
-        """Report a write, whose first argument is the path. The last one is the mode of a creation, or a version."""
+        """Decode and report a create, setData or delete.
+
+        `number` is the request's xid. `arguments` begins with the path, and ends with the create mode or the expected
+        version.
+        """
         source = io.BytesIO(arguments)
         path = as_key(_read_bytes(source))
         digests = () if command == "delete" else (value_digest(_read_bytes(source)),)
@@ -81,7 +85,7 @@ class ZooKeeperDecoder:
 
 
 def _transaction(arguments: io.BytesIO) -> Write:
-    """Return the write of a transaction. One that creates more than persistent znodes is not understood."""
+    """Decode a ZooKeeper `multi` request. It is marked as not understood if it creates non-persistent znodes."""
     keys: list[str] = []
     effects: set[RequestEffect] = set()
     digests: list[int] = []

@@ -29,7 +29,7 @@ def faster(text: str, times: int) -> str:
 
 
 def write_configuration(folder: Path, speedup: int) -> None:
-    """Copy the files to `folder`, with their durations divided by `speedup`."""
+    """Copy Prometheus's configuration and alert rules to `folder`, with all durations divided by `speedup`."""
     folder.mkdir(parents=True, exist_ok=True)
     for file in filter(Path.is_file, FILES.iterdir()):
         (folder / file.name).write_text(faster(file.read_text(), speedup))

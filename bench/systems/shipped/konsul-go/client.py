@@ -11,7 +11,7 @@ def connect(host: str, port: int, timeout_s: float) -> HTTPConnection:
 
 
 def send(http: HTTPConnection, method: str, path: str, body: object = None) -> Any:
-    """Return the response's body, or None if the key is missing or has another index."""
+    """Send a request, and return the JSON response, or None for a missing key (404) or a CAS mismatch (409)."""
     http.request(method, path, json.dumps(body) if body else None, {"Content-Type": "application/json"})
     response = http.getresponse()
     result = json.load(response)

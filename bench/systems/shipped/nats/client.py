@@ -63,7 +63,7 @@ async def members(nats: NATS) -> list[str]:
 
 
 async def place(nats: NATS, servers: set[str]) -> None:
-    """Take a step towards a stream on exactly these servers. NATS chooses each new one, so callers must retry."""
+    """Try to move the stream's replicas to exactly `servers`. NATS picks new replicas itself, so callers must retry."""
     if len(await members(nats)) != len(servers):
         await nats.jetstream().update_stream(**STREAM, num_replicas=len(servers))
     unwanted = set(await members(nats)) - servers

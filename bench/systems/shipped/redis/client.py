@@ -61,7 +61,7 @@ def advertised_leader(db: Redis, fields: dict[str, str]) -> str:
 
 
 def members(db: Redis, fields: dict[str, str]) -> list[object]:
-    """Return this node, and the port of each Sentinel that its own has discovered."""
+    """Return this node's name, and the ports of the other Sentinels that this node's Sentinel has discovered."""
     with Redis.from_url(f"redis://{fields['sentinel']}", socket_timeout=1) as sentinel:
         return [fields["node"], *(other["port"] for other in sentinel.sentinel_sentinels("bench"))]
 

@@ -12,7 +12,7 @@ SIGNAL_OFFSET = 9
 
 
 def on_signal(*_: object) -> None:
-    """Respond if possible. An exception would surface in the program's main thread, so the bench times out instead."""
+    """Dump the asyncio tasks. Errors are suppressed, because they would surface in the program's main thread."""
     with contextlib.suppress(Exception):
         write_tasks()
 
