@@ -13,7 +13,7 @@ Callback = Callable[[], None]
 
 
 class KeepOnFailure:
-    """The cleanup policy of fault blocks.
+    """The policy that decides whether a fault is healed when an exception leaves its `with` block.
 
     `on_error` is called once per exception, before any cleanup. If it returns True, the faults stay active.
     """
@@ -28,7 +28,7 @@ class KeepOnFailure:
 
     @contextlib.contextmanager
     def guard_block(self, end: Callback) -> Iterator[None]:
-        """Call `end` after the block, unless the cleanup is deferred."""
+        """Call `end` to heal a fault after the block. Defer that if the block raises and `on_error` returns True."""
         try:
             yield
         except BaseException as error:

@@ -182,7 +182,7 @@ class LinkState:
         )
 
     def cut_of_port(self, name: str) -> LinkState:
-        """Return the effect of the `port_cuts` alone on one port of the link's target."""
+        """Return a state with only the cuts that name the port `name`, without the faults of the whole link."""
         cuts = [LinkState(cut=mode) for port, mode in self.port_cuts if port == name]
         return sum(cuts, UP)
 

@@ -25,7 +25,7 @@ MIN_STALL_S = 1.0
 
 
 class StallPeriod(NamedTuple):
-    """One stall, on the monotonic clock."""
+    """A period in which this process did not run, as after Ctrl-Z. Times are on the monotonic clock."""
 
     since_s: float
     until_s: float
@@ -34,7 +34,7 @@ class StallPeriod(NamedTuple):
 
 
 class Clock:
-    """The readings of the monotonic clock, and the gaps between them. Thread-safe."""
+    """A monotonic clock that detects stalls of this process from long gaps between readings. Thread-safe."""
 
     def __init__(self) -> None:
         self.periods: list[StallPeriod] = []
@@ -76,25 +76,25 @@ CLOCK = Clock()
 
 
 def awake_s() -> float:
-    """Return the monotonic time without the stalls so far. Every deadline is on this clock."""
+    """Return the monotonic time minus the periods in which this process did not run. Use this clock for deadlines."""
     now_s, lost_s = CLOCK.read()
     return now_s - lost_s
 
 
 def stalled_s() -> float:
-    """Return the seconds by which `awake_s` is behind the monotonic clock."""
+    """Return the total seconds for which this process was stalled, as by Ctrl-Z or a paused virtual machine."""
     _, lost_s = CLOCK.read()
     return lost_s
 
 
 def periods() -> list[StallPeriod]:
-    """Return the stalls so far, in order."""
+    """Return the periods in which this process did not run, oldest first."""
     CLOCK.read()
     return list(CLOCK.periods)
 
 
 def wait(event: threading.Event, timeout_s: float) -> bool:
-    """Wait for the event, and return whether it was set within `timeout_s` seconds without stalls."""
+    """Return whether the event is set within `timeout_s`, not counting time in which this process was suspended."""
     with CLOCK.ticking():
         deadline_s = awake_s() + timeout_s
         while (left_s := deadline_s - awake_s()) > 0:
@@ -105,7 +105,7 @@ def wait(event: threading.Event, timeout_s: float) -> bool:
 
 @contextlib.contextmanager
 def watched() -> Iterator[None]:
-    """Detect stalls until the block ends."""
+    """During the block, detect periods in which this process does not run, so that deadlines can exclude them."""
     ended = threading.Event()
     thread = threading.Thread(target=wait, args=(ended, math.inf), name="stalls", daemon=True)
     with CLOCK.ticking():
@@ -118,7 +118,7 @@ def watched() -> Iterator[None]:
 
 
 def again_after_stall(call: Callable[[], T]) -> T:
-    """Return the result of a call that only waits, such as `recv`. If it times out across a stall, repeat it once."""
+    """Run a blocking call such as `recv`. Retry once if it times out and this process was suspended meanwhile."""
     before_s = stalled_s()
     try:
         return call()

@@ -54,7 +54,7 @@ def private_import(name: str) -> Any:
 
 
 def reference_counted(change: Callable[[], Iterator[None]]) -> Callable[[], contextlib.AbstractContextManager[None]]:
-    """Like `contextmanager`, for blocks that overlap in any order: the first makes the change, the last undoes it."""
+    """Like `contextmanager`, for overlapping blocks: the first entry runs the setup, the last exit the cleanup."""
     lock = threading.Lock()
     undo = contextlib.ExitStack()
     blocks = 0
@@ -140,7 +140,7 @@ def environment(**variables: str) -> Iterator[None]:
 
 @contextlib.contextmanager
 def existing_folder() -> Iterator[None]:
-    """Spend the block in / if the working folder was deleted. `multiprocessing` cannot start a child without one."""
+    """Change to / during the block if the working folder was deleted, so that `multiprocessing` can start children."""
     with contextlib.ExitStack() as exits:
         try:
             Path.cwd()

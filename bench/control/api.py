@@ -104,7 +104,7 @@ def control_app(token: str, commands: Mapping[str, CommandHandler], *blueprints:
 
 
 def _authorize(token: str, keys: set[str]) -> None:
-    """Reject the request unless it has the token or spends one of `keys`, and comes from no other website."""
+    """Reject a cross-origin request, and a request that has neither the token nor one of the single-use `keys`."""
     offered = request.headers.get("Authorization", "").removeprefix("Bearer ")
     if offered in keys and request.path == TOKEN_PATH:
         keys.remove(offered)

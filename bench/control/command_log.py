@@ -29,7 +29,7 @@ class ExternalCommands:
         self._count = itertools.count()
 
     def record(self, node: str, request: Request, number: int) -> bool:
-        """Record a request before `node` receives it, and return whether a test will repeat it."""
+        """Record a request before `node` receives it, and return whether the generated test will repeat the request."""
         if next(self._count) >= MAX_EXTERNAL_COMMANDS or not self._is_repeatable(request):
             return False
         command: Command
@@ -54,7 +54,10 @@ class ExternalCommands:
 
 @contextlib.contextmanager
 def recording_commands(cluster: Cluster) -> Iterator[list[Command]]:
-    """Record the commands that the block adds to the list, even if it raises, with the state that preceded them."""
+    """Yield a list for the user's commands, and record them on the timeline when the block ends or raises.
+
+    The record also has the leader and followers from before the block.
+    """
     before = _state(cluster)
     commands: list[Command] = []
     try:
@@ -70,7 +73,7 @@ def record_last_state(cluster: Cluster) -> None:
 
 
 def with_fields(words: Iterable[str], plans: Mapping[str, NodePlan]) -> tuple[str, ...]:
-    """Return a command with fields such as ``{client:n1}`` for the nodes' addresses and ports, which can change."""
+    """Return the command line `words` with node addresses and ports replaced by placeholders like ``{client:n1}``."""
     fields: dict[str, set[str]] = defaultdict(set)
     for node, plan in plans.items():
         for addresses in (plan.ports, plan.proxies, plan.externals):

@@ -84,7 +84,10 @@ class Commands:
         return msgspec.defstruct(name, fields, kw_only=True, forbid_unknown_fields=True), perform
 
     def status(self, *, scan_bypasses: bool = True) -> dict[str, Any]:
-        """Return the state of endpoints, links, alerts and background activity. `scan_bypasses` makes it slower."""
+        """Return the state of nodes, applications, links, alerts and background clients.
+
+        With `scan_bypasses`, first look for traffic that avoids the proxies, which is slow.
+        """
         cluster = self._cluster
         links = self._backend.links
         since_s = cluster.now_s
@@ -131,7 +134,7 @@ class Commands:
         }
 
     def _disagreements(self) -> list[dict[str, Any]]:
-        """Return how the nodes' views differ, and since when."""
+        """Return each disagreement between the nodes' status reports, with its start time and duration."""
         found = views.with_starts(self._cluster.timeline, self._backend.membership().with_clients)
         now_s = self._cluster.now_s
         return [
@@ -183,7 +186,7 @@ class Commands:
         }
 
     def stacks(self, node: str | None = None) -> dict[str, Any]:
-        """Dump the stacks of one node or of all. Return the unusual ones as lines, and the dump files."""
+        """Dump the thread stacks of one node or of all. Return a summary of unusual stacks, and the dump files."""
         backend = self._backend
         nodes = [self._cluster.resolve(node)] if node else []
         dumps = backend.stacks.dump(DumpReason.COMMAND, nodes)
@@ -196,7 +199,7 @@ class Commands:
         }
 
     def spawn(self, name: str, waits: bool = False) -> dict[str, Any]:
-        """Start the application whose command, environment and folder the command line has handed over.
+        """Start an application. Its command, environment and folder come from a `handover` file, not the request.
 
         With `waits`, the caller follows its `output` until it exits, and so does the generated test.
         """
@@ -301,7 +304,10 @@ class Commands:
         without: str = "",
         system: str | None = None,
     ) -> dict[str, Any]:
-        """Restart nodes, and return those that are `down` afterwards, and the events that have `triggered` faults."""
+        """Restart nodes. Return the nodes that are still down, and the events that triggered faults meanwhile.
+
+        `wipe`, `older` and `without` discard data as in `Cluster.restart`. `system` names another version to run.
+        """
         cluster = self._cluster
         processes = self._backend.processes
         if system is not None and (wipe or older or without):
@@ -432,7 +438,7 @@ class Commands:
         }
 
     def _heal_steps(self, nodes: Sequence[str], links: Sequence[Link], only: str | None) -> list[steps.Heal]:
-        """Return the fewest steps that heal these nodes and links."""
+        """Return the steps by which a generated test heals these nodes and links. `only` names a fault class."""
         injector = self._cluster.injector
         if (nodes or links) and not (injector.active() or injector.waiting()):
             return [steps.Heal()]
@@ -449,14 +455,14 @@ class Commands:
         return links
 
     def down(self, by: str = "a control API client") -> dict[str, Any]:
-        """Request shutdown, and return the nodes and applications that will stop."""
+        """Request shutdown on behalf of the caller named `by`. Return the nodes and applications that will stop."""
         stopping = [name for name in self._programs() if self._backend.processes.exists(name)]
         self._on_down(by)
         return {"nodes": stopping, "folder": str(self._backend.recording.folder)}
 
 
 def _on_targets(fault: AnyFault, targets: Sequence[Target]) -> AnyFault:
-    """Return the fault with the nodes or links on which it has begun, in place of roles such as "leader"."""
+    """Return the fault with roles such as "leader" replaced by `targets`, the nodes or links that it affected."""
     if fault.on:
         return fault
     if isinstance(fault, OnLinks):

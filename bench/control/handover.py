@@ -33,7 +33,10 @@ def offered(pid: int, key: str, content: object) -> Iterator[None]:
 
 
 def take(key: str) -> Any:
-    """Return and remove what a command has offered to this process. Raises UserError unless the user has written it."""
+    """Read and delete the JSON that `offered` has stored for this process under `key`.
+
+    Raises UserError if the file is missing, or is not private to the current user.
+    """
     file = _file(os.getpid(), key)
     refusal = UserError(f"refusing {key}: it can run any code, so the token is not enough; use the command line")
     try:

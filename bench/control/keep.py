@@ -31,8 +31,9 @@ SUGGESTED_COMMANDS = ("status", "stacks", "logs", "status --open", "heal", "down
 
 
 class KeepCluster:
-    """The `OnFailure` that keeps a cluster until the user stops it. `paused` silences other output meanwhile.
+    """A failure callback that leaves the cluster running until the user stops it.
 
+    `paused` returns a context manager that silences other output meanwhile.
     Raises UserError if the state folder is not writable.
     """
 
@@ -61,7 +62,10 @@ class KeepCluster:
 def replay_until_kept(
     record: Callable[[OnFailure], Run], attempts: int, on_miss: Callable[[Run], None]
 ) -> Iterator[Run]:
-    """Yield the runs of `record` until one fails, and keep that cluster. Exit if SIGTERM or SIGHUP ends it."""
+    """Call `record` up to `attempts` times and yield each run. The first failing cluster stays up for inspection.
+
+    `on_miss` gets each run whose cluster was not kept. Exits the program if SIGTERM or SIGHUP stops the kept cluster.
+    """
     keep_cluster = KeepCluster()
     # A case in which no request was acknowledged cannot run here.
     for run in retry(
@@ -78,7 +82,7 @@ def replay_until_kept(
 
 @contextlib.contextmanager
 def kept(cluster: Cluster, failure: CheckResult, stop_requests: "StopRequests") -> Iterator[None]:
-    """End the run, and let other terminals control its cluster during the block, like one from `up`."""
+    """Stop recording a failed run, print the failure, and let other terminals control the cluster during the block."""
     from bench.control.serving import serving
 
     assert isinstance(cluster, LiveCluster)

@@ -30,7 +30,10 @@ DOWN_DEADLINE_S = 30
 
 
 def setup_problems(cluster: "LiveCluster", writer: str) -> Iterator[str]:
-    """Check that cuts drop packets, that the first write reaches another node, and that nothing bypasses the links."""
+    """Yield a warning if a new cluster cannot drop packets, does not replicate, or bypasses the proxies.
+
+    `writer` is the node that acknowledged the first write.
+    """
     yield from (record.effect for record in select(cluster.timeline, NoPacketDrops))
     others = [node for node in cluster.plan.members if node not in (writer, *cluster.backend.without_clients)]
     if others and cluster.backend.supports("put") and cluster.backend.supports("one_leader"):
@@ -51,7 +54,10 @@ def setup_problems(cluster: "LiveCluster", writer: str) -> Iterator[str]:
 
 
 def start_detached(argv: Sequence[str], name: str) -> tuple[registry.RegistryEntry | None, str]:
-    """Run `argv` in a new session. Return its cluster once that is registered, or None if it exits, and its output."""
+    """Run `argv` in the background, and wait until it registers the cluster `name`.
+
+    Returns the registry entry, or None if the process exits first, and the process's output.
+    """
     # An unlinked file needs no cleanup, however the processes end.
     with tempfile.TemporaryFile() as output:
         child = subprocess.Popen(argv, stdin=subprocess.DEVNULL, stdout=output, stderr=output, start_new_session=True)

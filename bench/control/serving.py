@@ -36,7 +36,7 @@ SIGNALS = {signal.SIGINT: "Ctrl-C", signal.SIGTERM: "SIGTERM", signal.SIGHUP: "S
 
 
 class StopRequests(queue.SimpleQueue[str]):
-    """The reasons to stop a cluster; the first one counts.
+    """A queue of requests to stop a cluster, each a reason such as "ended by Ctrl-C".
 
     Not an Event: set() in a signal handler can deadlock with the wait() that it interrupted.
     """

@@ -46,7 +46,7 @@ def walk(root: Path) -> dict[Path, os.stat_result]:
 
 
 def synced_tree(present: Tree, listings: Listings) -> Tree:
-    """Return the tree that is left of `present` if each folder returns to its listing."""
+    """Return the tree after a power loss, in which each folder has only the entries from its last sync (`listings`)."""
     listed: Tree = {}
 
     def descend(path: Path, inode: Inode) -> None:
@@ -70,7 +70,7 @@ def differences(first: Tree, second: Tree) -> list[Path]:
 
 
 def rebuild(present: Tree, wanted: Tree, files: Mapping[Inode, TrackedFile]) -> None:
-    """Turn the tree `present` into `wanted`, whose missing parts come from `files`."""
+    """Change the files on disk from the tree `present` to `wanted`, restoring missing entries from `files`."""
     for path in differences(present, wanted):
         remove(path)
     for path, inode in wanted.items():

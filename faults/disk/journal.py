@@ -44,7 +44,10 @@ def _do_nothing() -> None:
 
 @dataclass
 class PendingChange:
-    """A call that awaits a commit. It is recorded before it runs, so `undo` must allow for its failure."""
+    """A metadata change, such as a rename, that the file system's journal has not committed yet.
+
+    It is recorded before its syscall runs, so `undo` must also work if the syscall failed.
+    """
 
     keep: Callable[[], object] = _do_nothing
     """Runs when the change is committed."""
@@ -61,7 +64,10 @@ class PendingChange:
 
 
 class Journal:
-    """The uncommitted changes. `track` returns the file at a path, and `write_back` makes a file's content durable."""
+    """A model of ext4's journal: the metadata changes that a power loss can still undo.
+
+    `track` returns the tracked file at a path, and `write_back` marks a file's content as durable.
+    """
 
     def __init__(self, track: Callable[[Path], TrackedFile], write_back: Callable[[TrackedFile], None]) -> None:
         self.changes: list[PendingChange] = []
@@ -72,7 +78,7 @@ class Journal:
         """The files whose truncation to zero is committed, each with the descriptors that then led to it."""
 
     def files(self) -> set[TrackedFile]:
-        """Return the files that must stay open."""
+        """Return the files that the journal still refers to, which must therefore stay open."""
         files = set(self._rewritten)
         for change in self.changes:
             files.update(change.removed.values())
@@ -88,7 +94,7 @@ class Journal:
         self._add(self._removal(path))
 
     def record_rename(self, source: Path, target: Path, max_bytes: int) -> None:
-        """Record a rename. A copy of the file may take `max_bytes`."""
+        """Record a rename. `max_bytes` limits the memory for saving the content that the rename makes durable."""
         removal = self._removal(target)
         mode = source.lstat().st_mode
 
@@ -129,7 +135,7 @@ class Journal:
         self._add(PendingChange(keep, resized=file, before=before))
 
     def record_allocation(self, path: Path, end: int, *, grows: bool) -> None:
-        """Record an `fallocate` up to the offset `end`, which `grows` the file unless it has a mode."""
+        """Record an `fallocate` up to the offset `end`. `grows` says whether the call also extends the file's size."""
         file = self._track(path)
         file.may_be_preallocated = True
         file.allocated_bytes = max(file.allocated_bytes, end)
@@ -137,7 +143,10 @@ class Journal:
         self._add(PendingChange(lambda: file.resize_copy(max(file.size, min_size)), resized=file))
 
     def record_sync(self, file: TrackedFile, span: range, *, data_only: bool) -> None:
-        """Commit if ext4 does at this sync of the bytes `span`. Call this before the file's copy changes."""
+        """Commit the journal if ext4 would when the bytes `span` are synced. `data_only` means fdatasync or msync.
+
+        Call this before updating the file's saved content.
+        """
         if self._sync_commits(file, span, data_only=data_only):
             self.commit()
         if span is WHOLE_FILE:  # Otherwise the kill of a power loss would count as the close of a log.
@@ -155,7 +164,7 @@ class Journal:
         return file.has_new_blocks(span)
 
     def record_exit(self) -> None:
-        """Drop a truncation that a kill has prevented."""
+        """After the node's exit, discard truncations that were recorded but never ran."""
         self.changes = [change for change in self.changes if not change.is_truncation_that_never_ran()]
 
     def commit(self) -> None:
@@ -168,7 +177,10 @@ class Journal:
         self._keep(self._count_until(file_clock_ns() - COMMIT_NS))
 
     def lose_power(self, rng: random.Random | None, committed_ns: int) -> list[PendingChange]:
-        """Return the lost changes, newest first. Those up to `committed_ns` survive, and by chance some more."""
+        """Return the changes that a power loss undoes, newest first.
+
+        Changes up to the time `committed_ns`, or older than `COMMIT_NS`, survive. With `rng`, a few more may survive.
+        """
         if count := self._count_until(max(committed_ns, file_clock_ns() - COMMIT_NS)):
             self._keep(count)
         if self.changes and rng and rng.random() < LATE_COMMIT_CHANCE:
@@ -177,7 +189,7 @@ class Journal:
         return self.changes[::-1]
 
     def _notice_closes(self) -> None:
-        """Record a change for each rewritten file that has been closed. Its commit writes the file back."""
+        """Queue a write-back for each file that was truncated to zero and has since been closed (auto_da_alloc)."""
         for file, descriptors in list(self._rewritten.items()):
             if descriptors and not any(map(file.is_opened_by, descriptors)):
                 del self._rewritten[file]

@@ -51,7 +51,7 @@ LINK_LEADS_OUTSIDE = "it is a link that leads out of the data folder; keep the f
 
 
 class SyncTracker:
-    """The synced state of a node's data folder, through all its incarnations. Thread-safe; `close` it after use."""
+    """A record of what a node has synced in its data folder, across restarts. Thread-safe; `close` it after use."""
 
     def __init__(self, folder: Path, model: DiskModel = "ext4", max_bytes: int = MAX_BYTES) -> None:
         self.folder = folder
@@ -134,7 +134,10 @@ class SyncTracker:
             self._sync_each(untracked + tracked, is_budgeted=True)
 
     def record_sync(self, path: Path, span: range = WHOLE_FILE, *, data_only: bool = False) -> None:
-        """Record a sync of a folder, or of a file's bytes `span`. It may be outside the data folder, and move there."""
+        """Record a sync of a folder, or of a file's bytes `span`. `data_only` means fdatasync or msync.
+
+        Paths outside the data folder are tracked too, because the node may move them into it.
+        """
         with self._lock:
             info = path.stat()
             if stat.S_ISDIR(info.st_mode):
@@ -147,9 +150,10 @@ class SyncTracker:
                 self._write_back(file, span, is_budgeted=True)
 
     def record_failed_sync(self, path: Path, span: range = WHOLE_FILE) -> bool:
-        """Drop the unsynced data in `span`. Return False if that data is unknown until the next sync.
+        """Discard the file's unsynced data in the byte range `span`, as after a failed fsync.
 
         Linux does so once it evicts the pages. The size stays until the node exits, because the file may be mapped.
+        Returns False, and lets this sync count as successful, if the saved synced content was outdated.
         """
         with self._lock:
             if not path.is_file():
@@ -174,7 +178,10 @@ class SyncTracker:
                 self.not_followed[interface] = "such writes are never lost or torn, and have no crash points"
 
     def record_name(self, kind: str, paths: Sequence[Path]) -> None:
-        """Record a `FileSyscall` that is about to change a name. The paths are real ones, the changed name last."""
+        """Record a syscall, such as the `kind` "rename", that is about to change a directory entry.
+
+        `paths` are its resolved paths, with the destination last.
+        """
         with self._lock:
             is_inside = [path.is_relative_to(self.folder.resolve()) for path in paths]
             if is_inside == [False, True]:  # Files from elsewhere may have been synced long ago.
@@ -193,7 +200,10 @@ class SyncTracker:
                 self._journal.record_creation(paths[-1])
 
     def record_size(self, kind: str, path: Path, size: int, descriptors: Path) -> None:
-        """Record a call that is about to truncate, allocate or reserve. `descriptors` has the caller's open files."""
+        """Record a syscall that is about to resize a file or preallocate space, up to `size` bytes.
+
+        `kind` is "truncate", "allocate" or "reserve". `descriptors` is the calling process's /proc/PID/fd.
+        """
         with self._lock:
             if self.model == "ext4" and path.is_file() and path.resolve().is_relative_to(self.folder.resolve()):
                 self._note_sizes()
@@ -217,12 +227,12 @@ class SyncTracker:
     # Copies
 
     def copy_to_disk(self, folder: Path) -> None:
-        """Keep further copies in a temporary file in `folder`. That is slower than memory. Raises OSError."""
+        """From now on, save synced content in a temporary file in `folder`, not in memory. Raises OSError."""
         with self._lock:
             self._chunk_file = ChunkFile(folder)
 
     def catch_up(self) -> bool:
-        """Refresh the outdated copies of idle files, within the budget. Return whether all copies are current."""
+        """Save the synced content of idle files that the CPU budget had postponed. Return whether none is left."""
         with self._lock:
             self._journal.run_timer()
             for file in list(self._behind):
@@ -231,7 +241,7 @@ class SyncTracker:
             return not self._behind
 
     def expect_power_loss(self) -> None:
-        """Copy at every sync from now on, and wait until the running node has no outdated copy."""
+        """Lift the CPU budget for saving synced content, and wait up to `CATCH_UP_S` until all of it is saved."""
         with self._lock:
             self._budget_s = math.inf
         deadline_s = stalls.awake_s() + CATCH_UP_S
@@ -239,7 +249,7 @@ class SyncTracker:
             time.sleep(CATCH_UP_POLL_S)
 
     def _write_back(self, file: TrackedFile, span: range = WHOLE_FILE, *, is_budgeted: bool = False) -> None:
-        """Make the bytes `span` durable. Only the node's own syncs have a budget."""
+        """Save the bytes `span` as durable. With `is_budgeted`, a large copy is postponed if CPU time is used up."""
         if file.is_behind and span is not WHOLE_FILE:
             self.not_followed["msync at a high rate"] = "some calls count for the whole file, and not for their range"
         if file.is_behind or file.is_too_large:
@@ -342,7 +352,7 @@ class SyncTracker:
     # The power loss
 
     def lose_power(self, rng: random.Random | None = None) -> DataLoss:
-        """Discard the unsynced data, of which `rng` lets some survive. The node must be down. Raises OSError."""
+        """Discard the stopped node's unsynced data. With `rng`, a random part may survive. Raises OSError."""
         # A node that syncs nothing loses everything. A lost write is better evidence than a node that does not start.
         if self.model == "ext4" and not self._has_synced:
             rng = None
@@ -392,7 +402,7 @@ class SyncTracker:
         return self._read_tree()
 
     def _assumed_commit_ns(self) -> int:
-        """Return the time up to which the journal's changes must survive, because the tracker's knowledge has gaps."""
+        """Return the time up to which journal changes count as committed, because undoing them might be wrong."""
         # A write or a sync that the bench has not seen may have committed the journal.
         times_ns = [file.path.stat().st_ctime_ns for file in self._files.values() if file.bypass]
         # A truncation of unknown content cannot be undone, so the changes before it must survive too.
@@ -434,7 +444,7 @@ class SyncTracker:
             loss.torn[name] = file.torn
 
     def _why_unknown(self, file: TrackedFile) -> str:
-        """Return why the file's durable content is unknown, or "" if it is that of the copy."""
+        """Return why the file's durable content is unknown, or "" if it is known."""
         if self._why_blind:
             return f"the bench could not follow a sync ({self._why_blind})"
         if file.bypass:
@@ -450,8 +460,9 @@ class SyncTracker:
 
 
 def prefix(rng: random.Random, sectors: Sequence[int]) -> Sequence[int]:
-    """Select no sectors, or a prefix of at most half of them. More could let a node that never syncs pass.
+    """Choose which unsynced `sectors` survive a power loss: none, or a prefix of at most half of them.
 
+    Keeping more could let a node that never syncs pass.
     Scattered changes are lost as a whole: their offsets say nothing about the order in which they were written.
     """
     is_one_write = all(second - first == SECTOR_BYTES for first, second in itertools.pairwise(sectors))
@@ -462,7 +473,10 @@ def prefix(rng: random.Random, sectors: Sequence[int]) -> Sequence[int]:
 
 
 def size_without_data(rng: random.Random, synced: int, present: int) -> int:
-    """Select a size within the last synced block. ext4 commits such a size without waiting for the data."""
+    """Choose a file size between the sizes `synced` and `present`, for an append whose data was lost.
+
+    The size stays within the last synced block, where ext4 commits it without waiting for the data.
+    """
     end = min(present, round_up(synced, BLOCK_BYTES))
     sectors = rng.randint(1, BLOCK_BYTES // SECTOR_BYTES - 1)
     earlier = min(end, synced + SECTOR_BYTES * sectors)
@@ -470,7 +484,7 @@ def size_without_data(rng: random.Random, synced: int, present: int) -> int:
 
 
 def any_blocks(rng: random.Random, sectors: Sequence[int]) -> Sequence[int]:
-    """Select the sectors of some blocks, but never of all."""
+    """Choose which unsynced `sectors` survive a power loss: random whole blocks, but never all of them."""
     blocks = [list(block) for _, block in itertools.groupby(sectors, lambda offset: offset // BLOCK_BYTES)]
     count = rng.randrange(len(blocks) or 1)
     return list(itertools.chain.from_iterable(rng.sample(blocks, count)))

@@ -33,7 +33,10 @@ Tear = Callable[[Sequence[int]], Sequence[int]]
 
 
 class TrackedFile:
-    """A file or folder, held open so that it outlives its name and no other file gets its inode. Raises OSError."""
+    """A file or folder with a saved copy of its synced content. Raises OSError.
+
+    It is held open, so that it can be restored after deletion and no other file reuses its inode.
+    """
 
     def __init__(self, path: Path) -> None:
         # Without O_NONBLOCK, opening a FIFO would wait for a writer.
@@ -72,7 +75,7 @@ class TrackedFile:
         return Path(f"/proc/self/fd/{self.descriptor}")
 
     def record_sync(self, info: os.stat_result, span: range = WHOLE_FILE) -> None:
-        """Record a sync of the bytes `span` of the file, whose status is `info`. The file is behind until `copy`."""
+        """Record a sync of the bytes `span`, given the file's stat result. Call `copy` to save the content."""
         self.size = min(info.st_size, max(self.size, span.stop))
         self._modified_ns = info.st_mtime_ns
         self.is_behind = True
@@ -81,7 +84,10 @@ class TrackedFile:
             self.allocated_bytes = STAT_BLOCK_BYTES * info.st_blocks
 
     def copy(self, max_bytes: int, span: range = WHOLE_FILE, into: ChunkFile | None = None) -> None:
-        """Copy the bytes `span`, up to the synced size, to a file or to memory, unless they exceed `max_bytes`."""
+        """Save the bytes `span` as synced content, in `into` or else in memory.
+
+        If the file has more than `max_bytes` of data, set `is_too_large` instead.
+        """
         lengths = data_spans(self.descriptor, self.size)
         chunks = {} if span is WHOLE_FILE else dict(self._chunks)
         self.is_too_large = sum(lengths.values()) > max_bytes
@@ -110,7 +116,7 @@ class TrackedFile:
         return file.store(content)
 
     def take_copy_of(self, other: TrackedFile) -> None:
-        """Count the synced content of the other file as that of this one."""
+        """Replace this file's saved synced content with the content saved in `other`."""
         self.size = other.size
         self._modified_ns = other._modified_ns
         self._chunks = other._chunks
@@ -181,7 +187,7 @@ class TrackedFile:
         return bool(result == 0 and dirty > 0)
 
     def revert(self, tear: Tear | None = None, *, keep_size: bool = False) -> int:
-        """Return to the copy, except for the sectors that `tear` selects. Return the number of bytes lost."""
+        """Restore the file's synced content, but keep the sectors that `tear` selects. Return the bytes lost."""
         size = os.fstat(self.descriptor).st_size
         changed = self._changed_sectors()
         # No file system mixes the content from before a truncation with the content after it.
@@ -203,7 +209,7 @@ class TrackedFile:
         return abs(size - new_size) + overwritten
 
     def _torn_write(self, changed: Sequence[int], kept: Collection[int], size: int, new_size: int) -> TornWrite | None:
-        """Describe what has survived of the `changed` sectors, unless that is all or nothing."""
+        """Describe a partial write, in which only the `kept` of the `changed` sectors survived, or return None."""
         synced_size = self.size if self._zeros_from is None else self._zeros_from
         if not changed or len(kept) == len(changed) or not (kept or synced_size < self.size):
             return None
@@ -220,7 +226,7 @@ class TrackedFile:
         return self._chunks.get(offset - start, b"")[start : start + length].ljust(length, b"\0")
 
     def _changed_sectors(self) -> list[int]:
-        """Return the offset of each sector that differs from the copy."""
+        """Return the offset of each sector that differs from the saved synced content."""
         size = os.fstat(self.descriptor).st_size
         changed = []
         for base in sorted(self._chunks.keys() | data_spans(self.descriptor, size).keys()):
@@ -258,7 +264,7 @@ def _count_differences(first: bytes, second: bytes) -> int:
 
 
 def data_spans(file: int, size: int) -> dict[int, int]:
-    """Return the offset of each chunk that holds data, with the length after which it has only holes."""
+    """Map the offset of each non-empty `CHUNK_BYTES` chunk of a sparse file to its length without trailing holes."""
     if size <= SMALL_BYTES:
         return {0: size}
     spans = {}

@@ -109,7 +109,7 @@ def _prctl(option: int, value: int) -> None:
 
 
 def connected_ports(_pids: Collection[int]) -> list[int]:
-    """Return the local port of each open TCP connection, of at least these processes."""
+    """Return the local port of each open IPv4 TCP connection on the machine. Only the portable host needs `_pids`."""
     return [connection.local_port for connection in open_connections()]
 
 

@@ -49,7 +49,7 @@ def cores() -> float:
 
 
 class LoadAverageMeter:
-    """An estimate from the load average, which every POSIX system has."""
+    """A meter that estimates the CPU load from the load average, which every POSIX system has."""
 
     def read(self) -> CpuLoad:
         per_core = os.getloadavg()[0] / cores()
@@ -85,7 +85,7 @@ def adopt_orphans() -> None:
 
 
 def die_with_parent() -> None:
-    """Poll the parent from a thread. An exec ends that thread, so this guards only Python code."""
+    """Make this process exit when its parent dies. A thread polls for that, so it stops working after an exec."""
     parent = os.getppid()
 
     def exit_once_orphaned() -> None:
@@ -118,18 +118,18 @@ def connected_ports(pids: Collection[int]) -> list[int]:
 
 
 def open_connections(_families: Iterable[int] = (), *, local_ports: Collection[int] = ()) -> Iterator[ConnectionEnd]:
-    """Yield nothing, because there are no byte counts."""
+    """Yield nothing, because only Linux reports byte counters for connections."""
     return iter(())
 
 
 def connections(_to: Collection[Address]) -> Iterator[tuple[tuple[Address, int], int]]:
-    """Yield nothing, because there are no byte counts."""
+    """Yield nothing, because only Linux reports byte counters for connections."""
     return iter(())
 
 
 @contextlib.contextmanager
 def reserve(address: Address) -> Iterator[None]:
-    """Only lock a file. BSD lets no second socket bind to an address, so a bound one would keep out the node."""
+    """Reserve the port with a lock file during the block. On BSD, a bound socket would block the node's own bind."""
     folder = Path(tempfile.gettempdir(), f"raft-bench-ports-{os.getuid()}")
     folder.mkdir(mode=0o700, exist_ok=True)
     claim = os.open(folder / str(address.port), os.O_CREAT | os.O_NOFOLLOW, 0o600)
@@ -144,9 +144,9 @@ def reserve(address: Address) -> Iterator[None]:
 
 @contextlib.contextmanager
 def claimed_name(port: int) -> Iterator[None]:
-    """Hold the port's abstract name, if the kernel has such names. Raises OSError if another bench holds it.
+    """Lock the port number by binding an abstract Unix socket, if supported. Raises OSError if it is already locked.
 
-    The name is scoped to the network namespace, like a port. Both hosts take it, so they can run side by side.
+    The lock is scoped to the network namespace, like a port. `linux` takes it too, so both can run side by side.
     """
     with socket.socket(socket.AF_UNIX) as claim:
         try:
@@ -158,7 +158,7 @@ def claimed_name(port: int) -> Iterator[None]:
 
 
 def is_listening(address: Address) -> bool:
-    """Probe by connecting. Binding instead could make a server's simultaneous bind fail."""
+    """Return whether a connection to `address` succeeds. Probing with a bind could make a server's own bind fail."""
     with socket.socket() as probe:
         probe.settimeout(CONNECT_TIMEOUT_S)
         return probe.connect_ex(address) == 0

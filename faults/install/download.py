@@ -71,7 +71,10 @@ def find_server(progress: ReportStep) -> Path:
 
 
 def installed_server() -> Path:
-    """Return the server that is already here. Raises UnavailableError with a line for each source, or UserError."""
+    """Return the path of an installed toxiproxy-server, without downloading anything.
+
+    Raises UnavailableError with a line for each place searched, or UserError if TOXIPROXY_SERVER is invalid.
+    """
     cached = cached_server()
     configured = os.environ.get(VARIABLE)
     problem = f"no {NAME}"

@@ -38,7 +38,7 @@ NODE = "node"
 
 
 def combined_hits(each: Iterable[Hits | None]) -> Hits | None:
-    """Return the sum of one fault's hits on several targets, with the most serious reason for a miss."""
+    """Add up what one fault has affected on each target. If it missed some targets, keep the most serious reason."""
     counted = [hits for hits in each if hits is not None]
     if not counted:
         return None
@@ -47,7 +47,7 @@ def combined_hits(each: Iterable[Hits | None]) -> Hits | None:
 
 
 class Handle(NamedTuple):
-    """The functions that end an active fault and count its hits. Both take some or all of its targets."""
+    """The functions that end an active fault and count what it has affected. Both take a list of its nodes or links."""
 
     end: Callable[[Sequence[Any]], None]
     hits: Callable[[Sequence[Any]], Hits | None]
@@ -158,7 +158,7 @@ class Action(
 
     @property
     def all_needs(self) -> tuple[str, ...]:
-        """The `needs`, with the kind of a fault and the needs of its trigger."""
+        """All capabilities that the action requires: `needs`, plus a fault's `kind` and its trigger's `needs`."""
         return self.needs
 
     def named(self) -> Iterator[str]:
@@ -205,7 +205,7 @@ class Fault(Action, frozen=True, kw_only=True):
 
     @property
     def kind(self) -> str:
-        """The fault's row in `faults.kinds.KINDS`. It is a capability, and a search counts the fault under it."""
+        """The fault's key in `faults.kinds.KINDS`, such as "kill". It also names the capability the fault needs."""
         raise NotImplementedError
 
     @property
@@ -245,7 +245,7 @@ class Fault(Action, frozen=True, kw_only=True):
         raise NotImplementedError
 
     def replaces(self, earlier: "Fault") -> bool:
-        """Return whether this fault ends an earlier one on its targets, if both last until a heal."""
+        """Return whether beginning this fault ends `earlier` on shared targets. Applies to faults that await a heal."""
         return type(earlier) is type(self)
 
     def check(self, cluster: Mechanisms, targets: Sequence[Any]) -> None:

@@ -32,7 +32,7 @@ TOXIC_FLUSH_S = 5.0
 
 
 class LinkFault(Fault, frozen=True):
-    """A fault on directed links. Its hits are measured at the links, such as the packets that it has dropped."""
+    """The base class of faults on directed network links."""
 
     BEGAN: ClassVar[str]
     """The words for the fault's start in an explanation, such as "lost the links" in "n1 lost the links with n2"."""
@@ -321,7 +321,7 @@ class Toxic(OnLinks, frozen=True, kw_only=True):
         return self.type in ("latency", "slow_close", "noop")
 
     def blocks_for(self, seconds: float) -> bool:
-        """Return whether no byte on any connection passes within this time."""
+        """Return whether the toxic blocks all traffic on every connection for at least `seconds`."""
         latency_ms = self.attributes.get("latency", 0) - self.attributes.get("jitter", 0)
         return self.toxicity == 1 and (self.type in ("timeout", "reset_peer") or latency_ms / 1000 >= seconds)
 

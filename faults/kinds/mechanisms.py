@@ -43,23 +43,23 @@ class RunningProgram(Protocol):
 
     @property
     def exit_code(self) -> int | None:
-        """Its exit status, or None while it runs."""
+        """The program's exit status, or None while it runs."""
 
     def lines(self) -> Sequence[str]:
-        """Return the lines that it has printed. The sequence grows."""
+        """Return the program's output lines. The sequence grows as the program prints more."""
 
     def describe(self) -> str:
-        """Return its state and its last line, for the message of a wait that has timed out."""
+        """Return the program's state and last output line, for use in a timeout message."""
 
     def accept_exit(self) -> None:
-        """Keep `check` from raising for its exits so far."""
+        """Mark the program's exits so far as expected, so that `check` does not raise for them."""
 
     def check(self) -> None:
-        """Raise an error, once, if it has exited by itself with a status other than 0."""
+        """Raise an error, once, if the program has exited on its own with a non-zero status."""
 
 
 class Processes(abc.ABC):
-    """The processes of a cluster's `nodes` and applications, which follow their active `faults`."""
+    """The processes of a cluster's nodes and applications. Changing `faults` stops, pauses or restarts them."""
 
     def __init__(self, nodes: Iterable[str], members: Iterable[str]) -> None:
         self.faults = ActiveFaults(nodes, HEALTHY, self._enforce_all)
@@ -77,7 +77,7 @@ class Processes(abc.ABC):
         raise NotImplementedError
 
     def add_application(self, name: str, launch: Launch) -> None:
-        """Add an application with its links, for `start`. It replaces an earlier one of that name. Raises UserError."""
+        """Register an application and its links without starting it, replacing any of that name. Raises UserError."""
         raise NotImplementedError
 
     def finish_application(self, name: str) -> None:
@@ -147,18 +147,21 @@ class Processes(abc.ABC):
 
     @abc.abstractmethod
     def set_version(self, node: str, system: str | None = None) -> None:
-        """Make the node run this version from its next start on; by default, the last one that the plan names."""
+        """Make the node run the version `system` from its next start on; by default, the last configured version."""
 
     def why_clock_jump_missed(self, node: str) -> str:
         """Return why the jump of the node's wall clock does not reach its processes, or "" if it does."""
         raise NotImplementedError
 
     def moved(self, node: str, for_s: float) -> AbstractContextManager[None]:
-        """Restart the node at a new address, and send joins for `for_s`. The old one is dead until the block ends."""
+        """Restart the node at a new address, and send join requests for it for `for_s` seconds.
+
+        The old address is unreachable until the block ends.
+        """
         raise NotImplementedError
 
     def joined_at_wrong_address(self, node: str, for_s: float) -> AbstractContextManager[Callable[[], bool]]:
-        """Send joins for `for_s`, with an address that is dead until the block ends.
+        """For `for_s` seconds, send join requests for the node at an address that is unreachable during the block.
 
         The block's value is a function that returns whether a leader may have accepted one.
         """
@@ -197,11 +200,11 @@ class Disks(abc.ABC):
         return Hits(0, "unsynced byte")
 
     def hits(self, node: str) -> Mapping[str, int] | None:
-        """Return how many of the node's calls were `slow`, `failed` or met a `full` disk, or None if unknown."""
+        """Return the node's counts of affected disk calls, keyed "slow", "failed" and "full", or None if unknown."""
         return None
 
     def state(self, node: str) -> object:
-        """Return a value that changes with the node's data, or None if there is no such value."""
+        """Return a fingerprint of the node's data, for detecting changes, or None if the backend has none."""
         return None
 
     def prepare_deletion(self, node: str, kind: str) -> Callable[[], None]:
@@ -209,7 +212,7 @@ class Disks(abc.ABC):
         raise NotImplementedError
 
     def damage(self, node: str, damage: Damage, pattern: str) -> int:
-        """Damage a matching file, record that, and return the number of bytes."""
+        """Corrupt one of the node's files that matches the glob `pattern`, and return the number of damaged bytes."""
         raise NotImplementedError
 
 
@@ -230,11 +233,11 @@ class Links(abc.ABC):
         """Reset the links' open connections, discard the bytes in flight, and return the number of connections."""
 
     def strand(self, links: Collection[Link]) -> Callable[[Collection[Link]], None]:
-        """Silence the links' open connections, and return a function that releases them on given links."""
+        """Drop all packets of the links' open connections. Return a function that ends the drops on given links."""
         raise NotImplementedError
 
     def powered_off(self, node: str) -> AbstractContextManager[None]:
-        """Silence a node that is about to be killed, until the block ends."""
+        """Drop the node's packets during the block, so that peers do not see a kill close its connections."""
         return nullcontext()
 
     def startup_hint(self) -> str:
@@ -250,12 +253,12 @@ class Links(abc.ABC):
         raise NotImplementedError
 
     def ports_on(self, link: Link) -> list[str]:
-        """Return the names of the ports to which the connections between the link's ends lead."""
+        """Return the names of the ports used by connections between the link's two endpoints."""
         return []
 
     @abc.abstractmethod
     def client_routes(self, node: str, *, recorded: bool = False) -> dict[str, tuple[Address, Address]]:
-        """Return the node's own address and the `Cluster.client_address` of each port, the main one for clients first.
+        """Map each port name to the node's own address and the address for clients, with the main client port first.
 
         Raises UnsupportedError.
         """

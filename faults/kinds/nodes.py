@@ -16,7 +16,7 @@ CountHits = Callable[[], Hits]
 
 
 def _on_node(missed: str = "") -> Hits:
-    """Return the hits of a fault that either reaches its node or misses it."""
+    """Return the `Hits` for a fault on one node. `missed` says why the fault had no effect, or is empty."""
     return Hits(1, NODE, missed, by_chance=True)
 
 
@@ -34,7 +34,7 @@ class NodeFault(Fault, frozen=True):
 
     @contextmanager
     def inject(self, cluster: Mechanisms, node: str) -> Iterator[CountHits | None]:
-        """Disturb one node until the block ends. The block's value, if any, counts the fault's hits."""
+        """Apply the fault to one node during the block. Yield a function that counts what it has affected, or None."""
         starts = cluster.processes.starts
         starts_before = starts[node]
         # A fault that precedes all starts delays or accompanies the node's first one.

@@ -31,7 +31,7 @@ Stream = tuple[Route, int]
 
 @dataclass
 class _Backlog:
-    """The bytes of one stream, in all its connections."""
+    """The byte counters for one direction of a proxy, over all its connections."""
 
     undelivered: int = 0
     read: dict[int, int] = field(default_factory=dict)
@@ -41,7 +41,7 @@ class _Backlog:
 
 
 class Backlogs:
-    """The backlogs in the proxies of `servers`. Not thread-safe."""
+    """A tracker of undelivered bytes in proxies, which decides when toxics can safely change. Not thread-safe."""
 
     def __init__(self, servers: Mapping[str, ToxiproxyServer]) -> None:
         self.overdue: set[Route] = set()
@@ -53,7 +53,10 @@ class Backlogs:
         """For each stream whose change waits, the first second in which each total of read bytes was seen."""
 
     def next_steps(self, applied: Mapping[Route, Streams], wanted: Mapping[Route, Streams]) -> dict[Route, Streams]:
-        """Return the state to apply now for each route that cannot take the wanted one yet. Call this every 50 ms."""
+        """Return an interim state for each route with too many undelivered bytes to go from `applied` to `wanted`.
+
+        Call this every 50 ms.
+        """
         targets = {route: defer_while_cut(applied[route], streams) for route, streams in wanted.items()}
         changing = [
             (route, index)
@@ -71,7 +74,7 @@ class Backlogs:
         return {route: Streams(*states) for route, states in steps.items() if Streams(*states) != targets[route]}
 
     def _measure(self, streams: Collection[Stream]) -> dict[Stream, _Backlog]:
-        """Return those of the streams that have a backlog."""
+        """Return the byte counters of each stream that has at least `BACKLOG_BYTES` undelivered."""
         if not streams:
             return {}
         ends = list(host.open_connections((socket.AF_INET, socket.AF_INET6)))

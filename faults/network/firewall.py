@@ -47,7 +47,7 @@ TICK_S = 0.02
 
 @dataclass(eq=False)
 class _End:
-    """A proxy's socket of one connection."""
+    """One of Toxiproxy's two sockets for a proxied connection: to the source node, or to the target node."""
 
     socket: TcpSocket
     route: Route
@@ -79,7 +79,7 @@ class _End:
 
 
 class Firewall:
-    """The packet filter of `servers`, which are keyed by the source of their routes. Not thread-safe.
+    """A packet filter on the sockets of Toxiproxy `servers`, which are keyed by source node. Not thread-safe.
 
     Each source needs its own server, because only the process shows which link a socket to a target belongs to.
     """
@@ -134,9 +134,9 @@ class Firewall:
             self._release()
 
     def stand_in_for(self, routes: Collection[Route]) -> None:
-        """Run a deaf listener for exactly these routes, whose proxies are disabled. Raises ToxiproxyError.
+        """Drop connection attempts to exactly these disabled proxies, by listening there. Raises ToxiproxyError.
 
-        Enabling a proxy instead would let connections pass until its new listener is deaf.
+        Enabling a proxy instead would let connections pass until its new listener drops packets.
         """
         for route in self._stand_ins.keys() - routes:
             with self._stand_ins.pop(route) as listener:
@@ -151,7 +151,7 @@ class Firewall:
     # Faults of open connections
 
     def strand(self, routes: Collection[Route]) -> Callable[[Collection[Route]], None]:
-        """Drop all packets of the connections that are open now. Return the function that ends that on some routes."""
+        """Drop all packets of the routes' open connections. Return a function that ends the drops on given routes."""
         stranded = self._hold_connections(routes)
         for end in stranded:
             end.strands += 1
@@ -176,7 +176,7 @@ class Firewall:
     # Upkeep
 
     def count(self, routes: Iterable[Route]) -> None:
-        """Bring `dropped` and `leaks` up to date for these routes."""
+        """Update these routes' counts of `dropped` packets, and note in `leaks` if data has crossed a cut."""
         for source in _sources(route for route in routes if route in self.rules):
             self._scan(source)
         for route, listener in self._stand_ins.items():
@@ -185,7 +185,7 @@ class Firewall:
             self._inspect(end)
 
     def retransmitting(self, routes: Collection[Route]) -> set[Route]:
-        """Return those of the routes on which a socket is no longer deaf, but still waits to retransmit."""
+        """Return the `routes` with a socket that no longer drops packets, but still waits for a TCP retransmission."""
         found = set()
         for source in _sources(routes):
             server = self._servers[source]
@@ -197,7 +197,7 @@ class Firewall:
         return found.intersection(routes)
 
     def maintain(self) -> None:
-        """Stall the other direction of one-way cuts, and catch late connections. Call this every 50 ms."""
+        """Apply the rules to new connections, and stall the reverse direction of one-way cuts. Call every 50 ms."""
         self._release()  # A fault that failed to begin may have left sockets behind.
         now_s = time.monotonic()
         for source, due_s in list(self._next_scan_s.items()):
@@ -212,7 +212,7 @@ class Firewall:
         self._stall_other_directions()
 
     def clear(self) -> None:
-        """Close all duplicates and remove the rules. The sockets stay deaf, so the servers must stop too."""
+        """Remove all rules and close duplicated sockets. The originals still drop packets, so stop Toxiproxy too."""
         self.rules = {}
         self._since_s.clear()
         self._next_scan_s.clear()
@@ -231,7 +231,7 @@ class Firewall:
     # Socket discovery
 
     def _hold_connections(self, routes: Collection[Route]) -> list[_End]:
-        """Hold the sockets of all connections on these routes, including those that Toxiproxy is just opening."""
+        """Duplicate and return Toxiproxy's sockets for these routes, including connections that are just opening."""
         began_s = stalls.awake_s()
         quiet_scans = dict.fromkeys(_sources(routes), 0)
         while unsettled := [source for source, count in quiet_scans.items() if count < QUIET_SCANS]:
@@ -247,7 +247,7 @@ class Firewall:
         return [end for end in self._held.values() if end.route in routes and not end.is_dialling]
 
     def _scan(self, source: str, holding: Collection[Route] = ()) -> bool:
-        """Apply the rules to a server's sockets, and also hold the connections of the routes `holding`.
+        """Apply the rules to the sockets of `source`'s Toxiproxy, and keep duplicates for the routes in `holding`.
 
         Returns False if the server may be in the middle of opening a connection on one of those. Without `holding`,
         returns False if any connection waits to be accepted, since it may have inherited deafness.
@@ -284,7 +284,7 @@ class Firewall:
         return route
 
     def _block_dial(self, server: ToxiproxyServer, dialling: TcpSocket) -> Route | None:
-        """Keep a socket from reaching its target if its route is cut, and then return that route."""
+        """Stall Toxiproxy's outgoing connection attempt if its route is cut. Return the route if stalled, else None."""
         remote = dialling.dialled_address()
         route = server.routes_by_upstream.get(remote)
         if route is None or not self.rules.get(route):
@@ -330,7 +330,7 @@ class Firewall:
             self._counted[cookie] = total
 
     def _inspect(self, end: _End) -> None:
-        """Count a deaf socket's dropped packets, and note if it has received data all the same."""
+        """Count the packets that a cut socket has dropped, and record a leak if data has arrived despite the cut."""
         if end.counters_then is None:
             return
         dropped = end.socket.dropped_packets()
@@ -342,7 +342,7 @@ class Firewall:
             self.leaks.add(end.route)
 
     def _stall_other_directions(self) -> None:
-        """Deafen each socket whose node would by now miss an acknowledgement, of data or of a keepalive probe."""
+        """Under a one-way cut, also drop the reverse direction once TCP would stall for lack of acknowledgements."""
         hearing = [end for end in self._held.values() if not end.is_deaf]
         due_s = keepalives_due_s() if any(end.stalls_s is None for end in hearing) else {}
         now_s = time.monotonic()
@@ -358,7 +358,7 @@ class Firewall:
                 _deafen(end)
 
     def _release(self) -> None:
-        """Give back the sockets that no rule and no strand needs any more."""
+        """Stop dropping packets on sockets that no fault affects any more, and close their duplicates."""
         uncut = [end for end in self._held.values() if not self.rules.get(end.route)]
         released = [end for end in uncut if end.is_reset or not end.strands]
         _relay_half_open([end for end in released if not (end.is_reset or end.is_dialling)])
@@ -404,7 +404,7 @@ def _deafen(end: _End) -> None:
 
 
 def _old_acknowledgements(then: TcpInfo, now: TcpInfo) -> int:
-    """Return how many of a deaf socket's dropped packets may only acknowledge data from before the fault.
+    """Return how many packets dropped between `then` and `now` may be mere ACKs of data from before the fault.
 
     A node delays its acknowledgement by 40 ms, and repeats it for each retransmission. If these packets counted as
     hits, every cut that follows a request would hit, even on a link that is idle from then on.
@@ -417,7 +417,7 @@ def _old_acknowledgements(then: TcpInfo, now: TcpInfo) -> int:
 
 
 def _identify(server: ToxiproxyServer, borrowed: TcpSocket) -> _End | None:
-    """Return the socket's place in a route, or None if it is unconnected or serves Toxiproxy's API."""
+    """Return the route and node to which a Toxiproxy socket belongs, or None if it is not a proxied connection."""
     local = borrowed.local_address()
     remote = borrowed.remote_address()
     if not remote.port:
@@ -451,7 +451,7 @@ def _received_s(connection: TcpSocket) -> float:
 
 
 def _relay_half_open(ends: Collection[_End]) -> None:
-    """Make a half-open connection end for its node as it would without a proxy.
+    """Set socket options so that a node detects a half-open connection as it would without a proxy.
 
     The proxy's kernel acknowledges the node's keepalive probes, so the proxy must probe the peer as soon. If the peer
     then responds with an RST, Toxiproxy would pass that on as an orderly close.

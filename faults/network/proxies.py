@@ -50,7 +50,7 @@ HANDOVER_S = 0.05
 
 
 class ToxiproxyNetwork:
-    """The proxies of running `servers`, one for each source of links, in the state of the links' active `faults`.
+    """A live cluster's network, which applies link faults to Toxiproxy `servers`, one per source endpoint.
 
     Toxiproxy accepts connections to a dead node, but a real network refuses them. Links are therefore closed while
     their target does not listen (`sync_with_nodes`). `down` returns the nodes that have no process now.
@@ -103,7 +103,7 @@ class ToxiproxyNetwork:
         """False after an update that must wait, or failed for lack of descriptors. The next poll repeats it."""
 
     def add_client(self, name: str, server: ToxiproxyServer) -> None:
-        """Start the server for the routes of a new endpoint that only opens connections, and add its links."""
+        """Start the Toxiproxy `server` for the new client application `name`, and add the application's links."""
         with self.faults.lock:
             self._servers[name] = server  # First, so that `close` stops it.
             server.start()
@@ -127,7 +127,7 @@ class ToxiproxyNetwork:
             self._firewall.clear()
 
     def state(self) -> Mapping[Link, LinkState]:
-        """Return each link's desired state if its proxies are as configured, else the state of one that differs."""
+        """Return each link's fault state. Where Toxiproxy differs from what was applied, return Toxiproxy's state."""
         with self.faults.lock:
             # A restart replaces `_toxics`, so the retry must look it up again.
             deviations = self._call_with_restart(lambda: self._toxics.deviations())
@@ -154,7 +154,7 @@ class ToxiproxyNetwork:
                 self._update()
 
     def undoes(self, change: UserChange, link: Link, effect: LinkState) -> bool:
-        """Return whether the change has removed a part of this effect on a link."""
+        """Return whether the user's change to a proxy has removed any part of a fault's `effect` on `link`."""
         alone = dict.fromkeys(self.faults.states, UP) | {link: effect}
         return not change.removed.isdisjoint(settings(self._streams(change.route, alone)))
 
@@ -162,7 +162,7 @@ class ToxiproxyNetwork:
 
     @contextlib.contextmanager
     def powered_off(self, node: str, pids: Iterable[int]) -> Iterator[None]:
-        """Drop all packets of a node during the block, and hide the death of its stopped processes `pids` for good."""
+        """Drop the node's packets during the block, so that peers never see its processes `pids` close sockets."""
         if not self._drops_packets:
             yield
             return
@@ -180,7 +180,7 @@ class ToxiproxyNetwork:
                     self._update()
 
     def strand(self, links: Collection[Link]) -> Callable[[Collection[Link]], None]:
-        """Silence the links' open connections, and return the function that lets those of some links deliver again."""
+        """Drop all packets of the links' open connections. Return a function that ends the drops on given links."""
 
         def release(some: Collection[Link]) -> None:
             with self.faults.lock:
@@ -207,7 +207,7 @@ class ToxiproxyNetwork:
     # Measurements
 
     def traffic(self, links: Collection[Link], unit: str, port: str = "") -> Counter[Link]:
-        """Return a counter for each link, or for one `port` of it. Only its growth during a fault has a meaning.
+        """Return a running traffic total for each link, or for one `port`. Subtract two readings to measure a fault.
 
         The `unit` is ``packet`` for dropped packets, ``byte`` for bytes that entered a proxy, or ``connection``.
         """
@@ -237,11 +237,11 @@ class ToxiproxyNetwork:
         return Counter(route.link if route.link in links else route.link.reverse for route in routes.elements())
 
     def activity(self) -> list[Activity]:
-        """Return the use of the links since the last call, except for those of `CLIENT`. Call this from one thread."""
+        """Return each link's traffic since the last call, except for `CLIENT` links. Call this from one thread."""
         return self._meter.read([route for route in self.routes if route.link.source != CLIENT])
 
     def count_bytes(self) -> None:
-        """Count the bytes that toxics have met so far. Call this before connections close, as before a kill."""
+        """Update byte counts of proxies with toxics. Call this before a kill: closed sockets lose their counters."""
         with self.faults.lock:
             if routes := self._toxics.buffering():
                 self._bytes.count(routes)
@@ -255,7 +255,7 @@ class ToxiproxyNetwork:
         return {route.link for route in self._backlogs.overdue.copy()}
 
     def has_borrowed(self, inode: int) -> bool:
-        """Return whether this socket is Toxiproxy's, although this process has held it open."""
+        """Return whether the firewall has ever duplicated the socket with this inode from Toxiproxy."""
         with self.faults.lock:
             return inode in self._firewall.held_inodes
 
@@ -284,7 +284,7 @@ class ToxiproxyNetwork:
     # Node tracking
 
     def maintain(self) -> None:
-        """Follow the nodes, advance one-way cuts, and count traffic. Call this every 50 ms."""
+        """Run `sync_with_nodes`, the firewall's periodic work and the byte counts. Call this every 50 ms."""
         with self.faults.lock:
             self.sync_with_nodes()
             self._firewall.maintain()
@@ -307,7 +307,7 @@ class ToxiproxyNetwork:
                 self._call_with_restart(self._apply)
 
     def admits(self, port: int) -> bool:
-        """Prepare the proxy on this port for a connection. Return False if it would accept one that its target refuses.
+        """Prepare the proxy on `port` for a connection. Return False to refuse it, if the target is not listening.
 
         Running nodes open and close ports, and the next poll can come too late. In Galera, a peer connects as soon as
         a port opens. ZooKeeper listens for followers only while it leads, and they retry a refused connection but not
@@ -377,7 +377,7 @@ class ToxiproxyNetwork:
         return self._down != was_down or self._closed != was_closed
 
     def _poll_queues(self) -> bool:
-        """Drop the routes from `_crowded` whose target has room again, or is gone. Return whether there were any."""
+        """Unmark the routes whose target no longer has a full accept queue. Return whether there were any."""
         was_crowded = self._crowded
         queues = {route: accept_queue(route.upstream) for route in was_crowded}
         self._crowded = frozenset(route for route, queue in queues.items() if queue and not queue.room)
@@ -394,7 +394,7 @@ class ToxiproxyNetwork:
         return self._streams(route, self.faults.states)
 
     def _streams(self, route: Route, states: Mapping[Link, LinkState]) -> Streams:
-        """Return the proxy's two streams for these states of the links."""
+        """Return the upstream and downstream fault state of the route's proxy, given the `states` of all links."""
         link_state = states[route.link]
         returning = self._returning_state(route, states)
         if link_state.port_cuts:
@@ -410,7 +410,7 @@ class ToxiproxyNetwork:
         return self._both_ways or route.link.source in self._clients
 
     def _returning_state(self, route: Route, states: Mapping[Link, LinkState]) -> LinkState:
-        """Return the state of the bytes that the route's target sends on its connections."""
+        """Return the fault state that applies to the route's responses, from its target back to its source."""
         forward = states[route.link]
         reverse = states.get(route.link.reverse)
         if reverse is not None and route.link.source in self._clients:
@@ -472,7 +472,10 @@ class ToxiproxyNetwork:
         return not (self._backed_up or steps)
 
     def _find_backed_up(self, rules: Rules) -> frozenset[Route]:
-        """Return the routes with toxics whose drops these rules end, or that still wait for a retransmission."""
+        """Return the routes whose toxics cannot be removed yet, because TCP has not resumed after a blackhole.
+
+        `rules` are the firewall rules that are about to apply.
+        """
         healing = {route for route, senders in self._firewall.rules.items() if senders.difference(rules.get(route, ()))}
         waiting = self._firewall.retransmitting(self._backed_up)
         return frozenset(self._buffering(healing | waiting))

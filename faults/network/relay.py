@@ -58,7 +58,7 @@ class Relay(TcpServer):
 
     @property
     def inodes(self) -> set[int]:
-        """Its sockets to `upstream` that are open, or have just been closed."""
+        """The inodes of the relay's sockets to `upstream` that are open or recently closed."""
         return self._open.copy().union(self._closed.copy())
 
     @contextlib.contextmanager

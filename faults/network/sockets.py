@@ -117,7 +117,7 @@ class OpenSocket(NamedTuple):
 
 
 def protocol_of(pid: int, descriptor: int) -> str:
-    """Return the protocol of a process's socket, without its variant. Raises OSError."""
+    """Return the protocol of a process's socket, such as "TCP" (also for TCPv6 and MPTCP). Raises OSError."""
     name = os.getxattr(f"/proc/{pid}/fd/{descriptor}", "system.sockprotoname").decode()
     return name.rstrip("\0").removesuffix("v6").removesuffix("-STREAM").removeprefix("MP")
 
@@ -149,7 +149,7 @@ def is_this_machine(host: IPv4Address | IPv6Address) -> bool:
 
 
 def parse_sockaddr(protocol: str, sockaddr: bytes, pid: int) -> SocketAddress | None:
-    """Return the endpoint in a sockaddr of the process `pid`, or None if it has none that reaches another process."""
+    """Parse a raw `struct sockaddr` from the process `pid`. Return None unless it has an IP or named Unix address."""
     family = int.from_bytes(sockaddr[:2], sys.byteorder)
     path = sockaddr[2:]
     if family == socket.AF_UNIX and path:
@@ -262,7 +262,7 @@ def socket_owners(inodes: Collection[int]) -> dict[int, list[int]]:
 
 
 def _open_files(pids: Iterable[int]) -> dict[str, int]:
-    """Return the process that has each open file, whose name is as in ``socket:[1234]``."""
+    """Map each open file of these processes, named as in ``socket:[1234]``, to the pid that has it open."""
     owners = {}
     for pid in pids:
         with contextlib.suppress(OSError):  # Processes exit, and files close, meanwhile.
@@ -314,7 +314,7 @@ class ConnectionEnd(NamedTuple):
 def open_connections(
     families: Iterable[int] = (socket.AF_INET,), *, local_ports: Collection[int] = ()
 ) -> Iterator[ConnectionEnd]:
-    """Yield both ends of all open connections of this machine, or only the ends at `local_ports` if it has any."""
+    """Yield both ends of all open TCP connections on this machine, or only the ends at `local_ports` if given."""
     for message in _tcp_sockets(OPEN_STATES, WITH_TCP_INFO, families, local_ports):
         local_port = int.from_bytes(message[4:6])
         yield ConnectionEnd(_inode(message), local_port, message)

@@ -32,7 +32,7 @@ END_WITH_CONNECTIONS = ("packet_loss", "reset_peer")
 
 
 class Streams(NamedTuple):
-    """The state of each stream of a proxy."""
+    """The fault state of a proxy's two directions, upstream and downstream."""
 
     up: LinkState
     """The stream from the side that opened the connection."""
@@ -70,14 +70,17 @@ def settings(streams: Streams) -> set[str]:
 
 
 def refusing(streams: Streams) -> Streams:
-    """Return the streams of a disabled proxy. It keeps the `toxics`, so that the user can still remove them."""
+    """Return `streams` with the proxy disabled. Custom `toxics` stay, so that the user can still remove them."""
     if not (streams.up.toxics or streams.down.toxics):
         return REFUSING_STREAMS
     return Streams(LinkState(cut=Mode.REFUSE, toxics=streams.up.toxics), LinkState(toxics=streams.down.toxics))
 
 
 def place_toxics(streams: Streams, route: Route, own: LinkState) -> Streams:
-    """Move the toxics that name a stream to their place. `own` is the state of the route's link."""
+    """Return `streams` with each toxic that specifies "upstream" or "downstream" on that stream only.
+
+    Those toxics come from `own`, the state of the route's link.
+    """
     states = []
     for stream, state in zip(STREAMS, streams, strict=True):
         along_link = [toxic for toxic in state.toxics if not toxic.stream]
@@ -110,13 +113,13 @@ def has_delay(state: LinkState) -> bool:
 
 
 def adds_cut(previous: Streams, wanted: Streams) -> bool:
-    """Return whether a stream begins to hold or to refuse."""
+    """Return whether going from `previous` to `wanted` adds a HOLD or REFUSE cut in either direction."""
     changes = zip(previous, wanted, strict=True)
     return any(new.cut in (Mode.HOLD, Mode.REFUSE) and new.cut is not old.cut for old, new in changes)
 
 
 class Toxics:
-    """The toxics of `servers`, which are keyed by the source of their routes. Methods raise ToxiproxyError."""
+    """The manager of the toxics on Toxiproxy `servers`, keyed by source node. Methods raise ToxiproxyError."""
 
     def __init__(self, servers: Mapping[str, ToxiproxyServer], initial: Streams = CLEAR) -> None:
         self.applied = {route: initial for server in servers.values() for route in server.routes}
@@ -134,11 +137,11 @@ class Toxics:
         return streams != CLEAR and not is_refused(streams)
 
     def buffering(self) -> list[Route]:
-        """Return all routes that `may_buffer`."""
+        """Return the routes whose toxics may have undelivered bytes."""
         return [route for route, streams in self.applied.items() if streams != CLEAR and not is_refused(streams)]
 
     def deviations(self) -> dict[Link, LinkState]:
-        """Read the proxies back, and return the state of those to which Toxiproxy has failed to apply a change."""
+        """Query Toxiproxy, and return the actual state of each link whose proxy differs from `applied`."""
         actual: dict[Route, LinkState] = {}
         for server in self._servers.values():
             proxies = server.proxies()
@@ -148,7 +151,7 @@ class Toxics:
         return {route.link: state for route, state in actual.items() if state != self.applied[route].up}
 
     def read_user_changes(self, server: ToxiproxyServer) -> list[UserChange]:
-        """Read a server's proxies back, update `applied`, and return how they differed from it."""
+        """Return the changes that the user has made directly through this server's API, and update `applied`."""
         proxies = server.proxies()
         changes = []
         for route in server.routes:
@@ -277,7 +280,7 @@ def released_holds(previous: Streams, wanted: Streams) -> list[str]:
 
 
 def defer_while_cut(previous: Streams, wanted: Streams) -> Streams:
-    """Return what toxics must do now, deferring changes to delays and limits while a stream is cut.
+    """Return the part of `wanted` to apply now. A cut stream keeps its `previous` delay and bandwidth limit.
 
     Nothing passes anyway, and Toxiproxy is fragile then. Removing a toxic flushes it and its neighbour, which blocks
     for seconds behind a cut. If a connection closes meanwhile, Toxiproxy crashes when the next toxic is added.
@@ -316,7 +319,7 @@ def _new_cuts(proxy: Any, previous: Streams, wanted: Streams) -> list[ProxyCall]
 
 
 def remaining_calls(proxy: Any, previous: Streams, wanted: Streams) -> Iterator[ProxyCall]:
-    """Yield the calls that remain after `released_holds` and `new_cuts`.
+    """Yield the API calls that take a proxy from `previous` to `wanted`, after `released_holds` and `new_cuts`.
 
     Do not pipeline these calls: Toxiproxy hangs if a toxic is removed microseconds after the one in front of it.
     """
@@ -341,7 +344,7 @@ def remaining_calls(proxy: Any, previous: Streams, wanted: Streams) -> Iterator[
 
 
 def _obstructing_limits(previous: Streams, wanted: Streams) -> list[str]:
-    """Return the names of the limits to ease while a delay changes. Its bytes could take minutes to pass them."""
+    """Return the bandwidth toxics to relax while a delay changes. Flushing bytes through them could take minutes."""
     names = []
     for stream, old, new in zip(STREAMS, previous, wanted, strict=True):
         changes_delay = has_delay(old) and (old.latency_ms, old.jitter_ms) != (new.latency_ms, new.jitter_ms)
@@ -360,7 +363,7 @@ def _update_call(proxy: Any, name: str, toxic: Mapping[str, Any]) -> ProxyCall:
 
 
 def _cuts_of(streams: Streams) -> dict[str, dict[str, Any]]:
-    """Return the toxics of holds by name, grouped by kind, upstream first."""
+    """Return the latency toxics that implement HOLD cuts on these streams, by name, in the order to add them."""
     held = [stream for stream, state in zip(STREAMS, streams, strict=True) if state.cut is Mode.HOLD]
     by_name = {}
     for name, latency_ms in HOLD_MS.items():
@@ -410,7 +413,7 @@ def _parse_toxic(route: Route, name: str, **toxic: Any) -> Toxic:
 
 
 def _intact_part(state: LinkState, stream: str, intact: AbstractSet[str]) -> LinkState:
-    """Return the part of a stream's state whose `settings` are `intact`."""
+    """Return `state` without the faults whose toxics the user has changed. `intact` names the unchanged `settings`."""
     of_cut = {DISABLED} if state.cut is Mode.REFUSE else {f"{name}_{stream}" for name in HOLD_MS}
     if not of_cut <= intact:
         state = replace(state, cut=None)

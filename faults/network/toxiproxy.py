@@ -156,7 +156,7 @@ class ToxiproxyServer:
                 self._program.wait(ORPHAN_EXIT_S)
 
     def call(self, request: Callable[[], T]) -> T:
-        """Make one of the library's calls to this server. Raises ToxiproxyError."""
+        """Run `request`, a toxiproxy-python call, against this server. Raises ToxiproxyError."""
         if self.is_stopped:  # Its port may already belong to another cluster's Toxiproxy.
             raise ToxiproxyError(f"Toxiproxy at {self.api} was stopped")
         if self.has_crashed:
@@ -206,7 +206,7 @@ class ToxiproxyServer:
         self.populate(routes, enabled=False)
 
     def abort_dials(self, routes: Collection[Route]) -> None:
-        """Prepare these proxies for being disabled or deleted, which waits while one dials a full accept queue."""
+        """Abort these proxies' pending connection attempts, which would block disabling or deleting the proxies."""
         if not routes or why_no_packet_drops():
             return
         ports = dialled_ports()

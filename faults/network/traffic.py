@@ -71,7 +71,7 @@ class _Reading(NamedTuple):
 
 
 class ActivityMeter:
-    """The use of all links, from the connections that their proxies have accepted. Only one thread may `read`."""
+    """A meter of the bytes and connections on each link. Only one thread may `read`."""
 
     def __init__(self) -> None:
         self._attempts: list[Link] = []

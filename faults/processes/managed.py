@@ -150,7 +150,7 @@ def was_launched(pid: int) -> bool:
 
 
 class ManagedProcess:
-    """One incarnation of a program with all its descendants. It is alive until the last of them has exited."""
+    """One run of a program, with all its descendants. It is alive until the last of them has exited."""
 
     def __init__(self, process: Any, control: socket.socket, interceptor: SyscallInterceptor | None = None) -> None:
         self.interceptor = interceptor
@@ -220,7 +220,7 @@ class ManagedProcess:
             self.wait(supervisor.KILL_POLL_S)
 
     def follow_signal(self) -> None:
-        """Kill a shell that outlives a child which this process has ended with a signal. Call this periodically.
+        """Kill the program's wrapper shell if a signal from this process has ended its child. Call this periodically.
 
         After ``a & b & wait``, nothing would start that child again. Any other parent handles the loss by itself.
         """
@@ -258,7 +258,7 @@ class ManagedProcess:
         return self.interceptor.own_signals if self.interceptor else {signal.SIGTERM}
 
     def pausing_signal(self) -> signal.Signals | None:
-        """Return SIGSTOP or SIGCONT if some process's state differs from the one in which the bench has left it."""
+        """Return SIGSTOP or SIGCONT if the program was paused or resumed from outside the bench, otherwise None."""
         if self._is_paused_by_user:
             has_resumed = not self._has_stopped_process() and not self.is_exiting
             return signal.SIGCONT if has_resumed else None
@@ -488,7 +488,7 @@ def redirect_output(output: Path) -> None:
 
 
 def _wait_for(readable: socket.socket | int, timeout_s: float | None) -> None:
-    """Wait until there is something to read, or for `timeout_s` seconds without stalls."""
+    """Wait until `readable` has data, or for `timeout_s`, not counting time in which this process was suspended."""
     began_s = stalls.awake_s()
     left_s = timeout_s
     while not wait([readable], left_s) and timeout_s is not None:

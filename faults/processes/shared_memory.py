@@ -38,7 +38,7 @@ class SharedMemory:
         self._examined: tuple[set[int], set[int]] = (set(), set())
 
     def claim(self, list_pids: Callable[[], Collection[int]], *, again: bool = False) -> None:
-        """Note the new objects that belong to these processes.
+        """Mark for `remove` the new segments and /dev/shm files of the processes that `list_pids` returns.
 
         Reading a process's mappings is slow, so this happens only when the objects have changed, or with `again`.
         """
@@ -67,7 +67,7 @@ class SharedMemory:
         self._own_segments |= created - self._old_segments
 
     def remove(self) -> None:
-        """Remove the claimed objects that no process uses. Call this after the program's processes are gone."""
+        """Delete the program's shared memory, unless another process uses it. Call this after the program exits."""
         for number, segment in _segments().items():
             if number in self._own_segments and not segment.attachments:
                 ctypes.CDLL(None).shmctl(number, IPC_RMID, None)

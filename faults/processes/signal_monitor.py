@@ -53,7 +53,7 @@ class SignalMonitor:
         self._oom_kills = proc.oom_kills()
 
     def sent_from_here(self, root: int) -> SentSignal | None:
-        """Return the last of the `ENDING_SIGNALS` that this process, such as a test, has sent to a process tree."""
+        """Return the last terminating signal that this process has sent to the pid `root` or a descendant, if any."""
         sent = _sent.get(root)
         return sent if sent and sent.at_s > self._since_s else None
 

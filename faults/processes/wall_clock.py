@@ -138,7 +138,7 @@ def _is_within_jump(position: int, jumps: Mapping[int, bytes]) -> bool:
 
 @cache
 def why_unavailable() -> str | None:
-    """Try a jump on a child, and return why it does not work, or None."""
+    """Return why clock jumps do not work on this machine, or None if they do. Probes once, with a real process."""
     if reason := host.LACKS.get("clock_jump"):
         return reason
     if platform.machine() not in PROCESSORS:
@@ -159,7 +159,7 @@ def why_unavailable() -> str | None:
 
 @cache
 def _patch() -> tuple[dict[int, bytes], int, bytes]:
-    """Return the jumps by position in the vDSO, the position of the offset, and the code that follows the offset."""
+    """Build the vDSO patch: jump instructions by position, the clock offset's position, and the replacement code."""
     processor = PROCESSORS[platform.machine()]
     vdso = proc.vdso(os.getpid())
     with Path("/proc/self/mem").open("rb", buffering=0) as memory:

@@ -37,7 +37,7 @@ HANGUP_DEADLINE_S = 1.0
 
 
 class AioErrors:
-    """The redirected requests of one incarnation."""
+    """An injector of errors into a program's Linux AIO requests, which it redirects to files whose writes fail."""
 
     def __init__(self) -> None:
         self._files: dict[int, tuple[int, os.stat_result]] = {}
@@ -55,7 +55,7 @@ class AioErrors:
         self._redirected[request.address] = (call.thread, original, replacement)
 
     def restore(self, call: Syscall) -> None:
-        """Undo each redirection that this call proves the kernel to have read."""
+        """Undo `inject`'s edits to requests that the kernel has consumed: those of `call`'s thread, or resubmitted."""
         for address, (thread, original, replacement) in list(self._redirected.items()):
             with contextlib.suppress(*UNREADABLE):
                 if thread == call.thread or any(request.address == address for request in aio_requests(call)):

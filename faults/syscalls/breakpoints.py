@@ -28,7 +28,10 @@ POLL_S = 0.002
 
 
 class Breakpoint:
-    """The stop of a process at one call. `after` needs `seccomp.can_stop_after_call`."""
+    """A request to suspend a process just before one syscall, or just `after` it.
+
+    With `holds`, the syscall first waits for `HOLD_S`. `after` needs `seccomp.can_stop_after_call`.
+    """
 
     def __init__(self, *, after: bool, holds: bool = True) -> None:
         self.after = after
@@ -40,7 +43,7 @@ class Breakpoint:
         self._lock = threading.Lock()
 
     def stop(self, listener: int, call: Syscall) -> bool:
-        """Make the caller stop, unless `wait` has given up. Return whether the call should run now."""
+        """Send SIGSTOP to the syscall's thread, unless `wait` has timed out. Return whether to run the syscall now."""
         with self._lock:
             if self._is_decided.is_set():
                 return True
@@ -65,7 +68,7 @@ class Breakpoint:
 
 
 class FileWatcher:
-    """The observer of the file syscalls within `data`, through all incarnations of a node."""
+    """An observer of a node's file syscalls in the folder `data`, across restarts."""
 
     def __init__(self, data: Path) -> None:
         self.on_call: Callable[[FileSyscall], Breakpoint | None] | None = None
@@ -88,5 +91,5 @@ class FileWatcher:
 
 @lru_cache(maxsize=1024)
 def _relative(path: str, folder: str) -> str:
-    """Return `path` relative to `folder`. Most calls are syncs of the same few files, and this is slow."""
+    """Return `os.path.relpath`, cached because it is slow and the same few files recur."""
     return os.path.relpath(path, folder)

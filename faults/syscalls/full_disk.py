@@ -58,7 +58,7 @@ FIEMAP_EXTENT = struct.Struct("=Q8xQ32x")
 
 
 class DiskSpace:
-    """The free space in the folder `data`. Files that match a wildcard in `logs` always have space."""
+    """An emulated disk for the folder `data` that can become full. Files matching a glob in `logs` are exempt."""
 
     def __init__(self, data: Path, logs: Sequence[Path] = ()) -> None:
         self.is_full = False
@@ -96,7 +96,7 @@ class DiskSpace:
             return 0
 
     def _fitting_bytes(self, call: Syscall) -> int:
-        """Return the length to which a refused write is cut."""
+        """Return how many bytes of a write still succeed on the full disk, as a short write."""
         file = descriptor_path(call, call.arguments[0])
         offset, length = _place(call, file)
         size = file.stat().st_size
@@ -233,6 +233,6 @@ def _is_allocated(file: Path, offset: int, length: int) -> bool:
 
 
 def _path(call: Syscall, position: int) -> Path:
-    """Return the real path of the name that is the call's argument at `position`."""
+    """Return the resolved path in the syscall's argument number `position`."""
     folder = call.arguments[position - 1] if call.name in CREATING_AT else AT_FDCWD
     return Path(os.path.realpath(named_path(call, folder, call.arguments[position])))

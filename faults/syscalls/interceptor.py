@@ -109,7 +109,7 @@ def _install(bench: socket.socket, *, allocations: bool, datagrams: bool) -> Non
 
 
 class SyscallInterceptor:
-    """The syscall interceptor of one incarnation.
+    """A handler of a program's syscalls, from start to exit, that redirects connections and injects disk faults.
 
     `dial` maps each peer's address to the address of its link's proxy. `synced` and `watcher` follow the node's data
     folder. `faults.processes.managed` installs and closes the interceptor. Disk faults may be changed at any time.
@@ -297,7 +297,7 @@ class SyscallInterceptor:
             seccomp.skip(listener, call, descriptor)
 
     def _open_if_synchronous(self, listener: int, call: Syscall) -> int | None:
-        """Return the result of an open that the bench has performed for the caller, or None. Raises OSError."""
+        """Perform an O_SYNC or O_DSYNC open for the program. Return the descriptor, or None. Raises OSError."""
         if not self._synced or not self._data or not synchronous.is_synchronous_open(call, self._data):
             return None
         descriptor = synchronous.open_for_caller(listener, call)
@@ -347,7 +347,10 @@ class SyscallInterceptor:
         return 0
 
     def _route(self, call: Syscall, memory: int, pointer: int, sockaddr: bytes) -> None:
-        """Redirect a connection to a peer to its link, and note the destination. Raises OSError."""
+        """Record the destination `sockaddr`. For a `connect` to a peer, first replace it with the proxy's address.
+
+        `memory` is the caller's open /proc/PID/mem, and `pointer` is the sockaddr's position in it. Raises OSError.
+        """
         protocol = protocol_of(call.thread, call.arguments[0])
         if call.name == "connect":
             redirected = self._redirected(call, protocol, sockaddr)
@@ -477,7 +480,7 @@ def _datagram(call: Syscall) -> tuple[bytes, int]:
 
 
 def redirect_sockaddr(sockaddr: bytes, dial: Mapping[Address, Address]) -> bytes:
-    """Return the sockaddr of the link if `sockaddr` is a peer's, else return it unchanged.
+    """Return the proxy's sockaddr if `dial` maps this peer address to a proxy, otherwise `sockaddr` unchanged.
 
     Any address of this machine matches a peer on 127.0.0.1, because that peer may listen on all of them.
     """

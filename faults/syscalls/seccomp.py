@@ -84,7 +84,7 @@ SYNCHRONOUS_DESCRIPTORS = range(896, 1024)
 
 
 class Architecture(NamedTuple):
-    """The numbers that differ between processors."""
+    """The syscall numbers and seccomp constants of one CPU architecture."""
 
     audit_arch: int
     """The AUDIT_ARCH value, by which a filter recognizes its calls."""
@@ -238,7 +238,7 @@ def _decision(name: str, *, allocations: bool, datagrams: bool) -> list[Instruct
 
 
 def _notify_if_within(argument: int, values: range) -> list[Instruction]:
-    """Return instructions that fall through for any other value."""
+    """Return BPF code that intercepts a syscall whose argument at this index is in `values`, and else falls through."""
     tests = [(JUMP_IF_AT_LEAST, 0, 2, values.start), (JUMP_IF_AT_LEAST, 1, 0, values.stop)]
     return [_load_argument(argument), *tests, RETURN_NOTIFY]
 
@@ -257,7 +257,7 @@ def _architecture() -> Architecture:
 
 
 def is_always_intercepted(call: Syscall) -> bool:
-    """Return whether a filter without `ALLOCATING_CALLS` would also have stopped this call, on any descriptor."""
+    """Return whether the basic filter intercepts this syscall, without the rules for full disks and O_SYNC writes."""
     if call.name in FLAG_CONDITIONS:
         argument, flags = FLAG_CONDITIONS[call.name]
         return bool(call.arguments[argument] & flags)
@@ -284,7 +284,7 @@ def install(*, allocations: bool = False, datagrams: bool = False) -> int:
 
 
 def can_stop_after_call() -> bool:
-    """Return whether the kernel has `WAIT_KILLABLE`. Without it, a signal makes the caller give up its call."""
+    """Return whether an intercepted syscall can complete despite a SIGSTOP, which needs Linux 5.19."""
     libc = ctypes.CDLL(None, use_errno=True)
     libc.syscall(_architecture().seccomp, SECCOMP_SET_MODE_FILTER, NEW_LISTENER | WAIT_KILLABLE, None)
     return ctypes.get_errno() == errno.EFAULT  # The kernel checks the flags before it reads the filter.
@@ -332,7 +332,10 @@ def respond(listener: int, call: Syscall, error: int = 0) -> bool:
 
 
 def add_descriptor(listener: int, call: Syscall, file: int, flags: int, number: int | None = None) -> int:
-    """Duplicate `file` into the caller, and return its number there. Only O_CLOEXEC counts. Raises OSError."""
+    """Duplicate the descriptor `file` into the intercepted process, as `number` if given, and return its number there.
+
+    Of the `flags`, only O_CLOEXEC applies. Raises OSError.
+    """
     request = struct.pack("=QIIII", call.id, number is not None, file, number or 0, flags & os.O_CLOEXEC)
     return int(fcntl.ioctl(listener, ADD_DESCRIPTOR, bytearray(request)))
 

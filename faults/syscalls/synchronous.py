@@ -25,7 +25,7 @@ from faults.syscalls.syscall_files import (
 
 
 def is_synchronous_write(call: Syscall, data: Path) -> bool:
-    """Return whether the call is a write that waits for a file in the real path `data`. Raises OSError."""
+    """Return whether the syscall is a synchronous write, as with O_DSYNC, to a file under `data`. Raises OSError."""
     flags = call.arguments[5] if call.name == "pwritev2" else 0
     return call.name in seccomp.WRITE_CALLS and _waits(descriptor_path(call, call.arguments[0]), flags, O_DSYNC, data)
 
@@ -64,7 +64,10 @@ def is_synchronous_open(call: Syscall, data: Path) -> bool:
 
 
 def open_for_caller(listener: int, call: Syscall) -> int | None:
-    """Perform an open, and return the caller's descriptor, or None if only the caller can do it. Raises OSError."""
+    """Open a file on behalf of the intercepted process, and return the new descriptor's number in that process.
+
+    Returns None if the process must run the syscall itself. Raises OSError.
+    """
     folder = descriptors_folder(call)
     used = {int(path.name) for path in folder.iterdir()}
     free = set(SYNCHRONOUS_DESCRIPTORS) - used

@@ -96,7 +96,7 @@ class _Opening(NamedTuple):
 
 
 class SyncRecorder:
-    """A recorder that reports each syscall of one incarnation to a tracker, before the call runs."""
+    """A recorder that reports a program's file syscalls to a `SyncTracker`, each before it runs."""
 
     def __init__(self, tracker: SyncTracker) -> None:
         self._tracker = tracker
@@ -105,7 +105,7 @@ class SyncRecorder:
         tracker.record_start()
 
     def close(self) -> None:
-        """Record the exit of the incarnation."""
+        """Record that the program has exited."""
         self._resolve_opens()
         while self._opening:
             _, opening = self._opening.popitem()
@@ -202,7 +202,7 @@ class SyncRecorder:
         self._resolve_opens()
 
     def _resolve_opens(self) -> None:
-        """Record the files that have come to exist since their open."""
+        """Report to the tracker the files opened with O_SYNC or O_DIRECT that exist by now."""
         for thread, (folder, name, is_durable) in list(self._opening.items()):
             with self._following():
                 path = Path(f"/proc/self/fd/{folder}/{name}")
@@ -212,7 +212,7 @@ class SyncRecorder:
 
     @contextlib.contextmanager
     def _following(self) -> Iterator[None]:
-        """Report errors in following a call to the tracker, unless the file or the process does not exist."""
+        """Catch errors from inspecting a syscall, and report them to the tracker unless the file or process is gone."""
         try:
             yield
         except (FileNotFoundError, NotADirectoryError, ProcessLookupError):
@@ -222,7 +222,7 @@ class SyncRecorder:
 
 
 def _bypasses_sync(call: Syscall) -> bool:
-    """Return whether one of the `BYPASSES` can put data on the disk. One that fails or serves only reads cannot."""
+    """Return whether this syscall, one of `BYPASSES`, lets written data reach the disk without an fsync."""
     descriptor, second, third, fourth, *_ = call.arguments
     if call.name == "sync_file_range":
         return not fourth & INT_MASK & ~SYNC_FILE_RANGE_FLAGS and second + third < 1 << 63
@@ -252,7 +252,6 @@ def kind_and_paths(call: Syscall) -> tuple[str, list[Path]]:
 
 
 def _kind_and_named_paths(call: Syscall) -> tuple[str, list[Path]]:
-    """Return `kind_and_paths` for one of the calls in `BY_NAME`."""
     kind = BY_NAME[call.name]
     is_symlink = call.name.startswith("symlink")
     has_folders = call.name.endswith(("at", "at2")) and call.name != "creat"

@@ -63,7 +63,7 @@ class _Trace:
         self._records: list[TraceRecord] = []
 
     def since(self, at_s: float) -> tuple[TraceRecord, ...]:
-        """Return the records since `at_s`, after the last earlier one of each of `STATE_EVENTS`."""
+        """Return the records since `at_s`, preceded by the latest older record of each type in `STATE_EVENTS`."""
         for line in self._new_lines():
             with contextlib.suppress(msgspec.MsgspecError):  # A kill can truncate a line.
                 record = _decode(line)
