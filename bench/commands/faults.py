@@ -447,7 +447,7 @@ def _names(group: str) -> list[str]:
 
 
 def _with_named_followers(cluster: str, groups: Sequence[str]) -> list[list[str]]:
-    """Return the names in each group. Each "follower" becomes a node that is not named elsewhere."""
+    """Split groups such as "n1,n2" into names, replacing each "follower" with a node not named elsewhere."""
     words = [name for group in groups for name in _names(group)]
     names = iter(send_command(cluster, "name-followers", names=words)["names"] if "follower" in words else words)
     return [[next(names) for _ in _names(group)] for group in groups]
@@ -467,7 +467,10 @@ def _resolved(cluster: str, groups: Sequence[str]) -> list[str]:
 
 
 def _victims(cluster: str, groups: Sequence[str]) -> tuple[str, ...]:
-    """Return the names for a process fault. `ALL` means the nodes that are up, and the bench resolves roles."""
+    """Expand arguments such as "n1,n2" and "all" into the targets of a process fault.
+
+    "all" normally means the running nodes. Roles such as "leader" are left for the cluster to resolve.
+    """
     names = [name for group in groups for name in _names(group)]
     if ALL not in names:
         return tuple(names)
@@ -479,7 +482,7 @@ def _victims(cluster: str, groups: Sequence[str]) -> tuple[str, ...]:
 
 
 def _sides(cluster: str, sides: Sequence[str], *, both_ways: bool = True) -> dict[str, Any]:
-    """Return the fields of a fault on the links between two sides, or between one side and all other nodes."""
+    """Return `LinkFault` arguments for the links between two node groups, or between one and all other nodes."""
     if len(sides) > 1:
         return {"links": _links_between(cluster, sides, both_ways=both_ways)}
     names = _names(sides[0])
@@ -489,7 +492,7 @@ def _sides(cluster: str, sides: Sequence[str], *, both_ways: bool = True) -> dic
 
 
 def _from_all_endpoints(cluster: str, group: str) -> dict[str, Any]:
-    """Return the fields of a fault on the links between a group and all other nodes, applications and clients."""
+    """Return `LinkFault` arguments for the links between `group` and all other nodes, applications and clients."""
     near = _resolved(cluster, [group])
     names = send_command(cluster, "nodes")
     far = [endpoint for endpoint in (*names["all"], *names["applications"], CLIENT) if endpoint not in near]

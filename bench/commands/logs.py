@@ -64,7 +64,7 @@ def _running(name: str) -> store.StoredRun:
 
 
 def _logged(log: Iterable[str], node: str | None) -> Iterator[TimedLine]:
-    """Yield the lines of a node, or all. A line without a time continues the one before."""
+    """Yield (time, line) for the log lines of `node`, or of all if None. Untimed lines inherit the last time."""
     at_s = 0.0
     source = ""
     for text in log:
@@ -75,7 +75,7 @@ def _logged(log: Iterable[str], node: str | None) -> Iterator[TimedLine]:
 
 
 def _own_lines(evidence: Evidence, node: str | None, *, with_calls: bool) -> list[TimedLine]:
-    """Return the faults of all nodes, and the calls to one or all, in the columns of the log."""
+    """Format the faults as log lines. `with_calls` adds the client requests to `node`, or to all nodes if None."""
     lines = [(event.at_s, "FAULT", str(event)) for event in of_faults(evidence.timeline)]
     if with_calls:
         operations = (op for op in evidence.history if node in (None, op.node))

@@ -109,7 +109,7 @@ def replay_command(options: CaseOptions, source: str, wants_json: bool, **choice
 
 @dataclass
 class _Replay:
-    """The command's options, which select the kind of replay, and its output."""
+    """One invocation of `replay`: holds the options, runs the attempts and prints the result."""
 
     out: Console
     source: str

@@ -68,7 +68,7 @@ MAX_AUTO_REPORT_BYTES = 64 * 1024 * 1024
 
 
 class UpOptions(NamedTuple):
-    """The options of `up` that are not part of the plan."""
+    """The options of `up` that control how the cluster is served and monitored, rather than its nodes."""
 
     name: str
     detached: bool
@@ -251,7 +251,10 @@ def _print_result(run: store.StoredRun) -> None:
 
 
 def _serve(cluster: LiveCluster, options: UpOptions, stop_requests: StopRequests, out: Console, fetch_s: float) -> str:
-    """Show the cluster until shutdown, and return the reason. The startup duration shown excludes `fetch_s`."""
+    """Serve the control API and display the cluster's status until shutdown. Return the reason for the shutdown.
+
+    `fetch_s`, the time spent installing programs, is subtracted from the startup time shown.
+    """
     from bench.control.serving import serving
 
     leader = cluster.put(FIRST_WRITE_KEY, "write") if cluster.supports("put") else cluster.nodes[0]
@@ -299,7 +302,7 @@ def _print_instructions(cluster: LiveCluster, name: str, leader: str, seconds: f
 
 
 def _print_configuration(run_folder: Path, address: str, out: Console) -> None:
-    """Print the timeouts of the bundled node or of the environment, and where the node at `address` has its metrics."""
+    """Print the nodes' Raft timeouts, if known, and the metrics URL of the node at `address`, if it has one."""
     manifest = store.read(run_folder).manifest
     if not manifest.system.is_third_party or not manifest.profile:
         node = manifest.plan.settings.node

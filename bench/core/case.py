@@ -261,7 +261,7 @@ class PlannedRound(msgspec.Struct, frozen=True, forbid_unknown_fields=True, omit
 
 
 class LoadSize(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
-    """The size of the background workload: its writers (at least one per node) and their larger values."""
+    """The size of the background workload: the writer count (at least one per node) and the bytes per large value."""
 
     writers: Annotated[int, msgspec.Meta(ge=1, le=64)] = 6
     value_bytes: Annotated[int, msgspec.Meta(ge=0, le=100_000)] = 600

@@ -76,7 +76,10 @@ def case_options(function: Callable[..., None]) -> Callable[..., None]:
 
 
 def find_case(source: str, options: CaseOptions, round_file: str | None) -> tuple[Case, str, CaseOptions]:
-    """Return the case with the options applied, its name, and the options with its defaults. Raises UserError."""
+    """Load the case that `source` (a file or a run) names, and apply `options` to it. Raises UserError.
+
+    Returns the case, its name, and `options` with the system and visibility filled in from the source.
+    """
     page = FINDINGS / source / "README.md"
     if page.exists() and not Path(source).exists():
         advice = f"its page says how to reproduce it: {page}"
@@ -103,7 +106,7 @@ def prepare_runner(options: CaseOptions, name: str, round_file: str | None = Non
 
 
 def print_run(out: Console, run: Run, replay: str = "", only: CheckResult | None = None) -> None:
-    """Print a run's check results, or `only` one, on one screen, with the command `replay` if there is one."""
+    """Print a one-screen summary of a run. `only` limits it to one result; `replay` is a command to suggest."""
     if not run.stored.report.exists():
         write_report(run.folder)
     view = view_of(run.stored)

@@ -38,7 +38,11 @@ mode_option = click.option(
 def cluster_command(
     example: str, *options: Callable[[Any], Any], cls: type[click.Command] = click.Command, **settings: Any
 ) -> Callable[[Callable[..., None]], click.Command]:
-    """Declare the command that `example` begins with. `options` and --name follow the command's own parameters."""
+    """Return a decorator that declares a click command with a --name option, which selects the cluster.
+
+    `example`, such as "kill leader", appears in the help, and its first word names the command. `options` are further
+    click options, added after the command's own.
+    """
 
     def declare(function: Callable[..., None]) -> click.Command:
         name = example.split()[0]
@@ -61,7 +65,10 @@ profile_option = click.option(
 
 
 def system_option(command: F) -> F:
-    """Add --system, and the options that become a part of the system's name."""
+    """Add --system to a command, with --workload, --node-arguments and --node-config.
+
+    The command receives all four as one `SystemSpec`, or None without --system.
+    """
 
     def parse(context: click.Context, _option: click.Parameter, name: str | None) -> SystemSpec | None:
         system = (SystemSpec.parse(name) if name else DEFAULT_SYSTEM).with_workload(context.meta.get("workload"))
@@ -109,7 +116,7 @@ timeout_scale_option = click.option(
 
 
 def refuse(why: str, *options: str) -> None:
-    """Raise UserError if the user has given one of these options, which would have no effect."""
+    """Raise UserError with the message "OPTION `why`" if any of `options` was given on the command line."""
     context = click.get_current_context()
     for parameter in context.command.params:
         option = parameter.opts[0]
@@ -118,7 +125,7 @@ def refuse(why: str, *options: str) -> None:
 
 
 class GoDuration(click.ParamType[int]):
-    """A Go duration, as whole milliseconds."""
+    """A click parameter type that parses a duration such as "200ms" or "1.5s" into whole milliseconds."""
 
     name = "duration"
 

@@ -76,7 +76,7 @@ def doctor_command(system: SystemSpec | None, no_start: bool, timeout_scale: flo
 
 
 def _rows(system: SystemSpec | None) -> tuple[list[Prerequisite], list[Prerequisite]]:
-    """Return the rows that must be ok for a cluster to start, and the others."""
+    """Check the prerequisites for running `system`, and return the results as (required, optional)."""
     required = _environment()
     required.append(_probe("toxiproxy-server", _toxiproxy))
     optional = []
@@ -99,7 +99,7 @@ def _cells(row: Prerequisite, missing_colour: str) -> tuple[str, str, str]:
 
 
 def _probe(item: str, find: Callable[[], object]) -> Prerequisite:
-    """Return the item's row, with the result of `find` or its error as the detail."""
+    """Check the prerequisite named `item` by calling `find`, which raises UserError if it is missing."""
     try:
         return Prerequisite(item, True, str(find()))
     except UserError as error:
@@ -119,7 +119,7 @@ def _toxiproxy() -> object:
 
 
 def _kernel_features() -> Iterator[Prerequisite]:
-    """Probe what some faults need. Programs whose peer addresses are not configurable also need the interceptor."""
+    """Check for the OS features that some faults need: packet drops, syscall interception and clock jumps."""
     no_drops = why_no_packet_drops()
     for item, problem, benefit in (
         ("real partitions", no_drops and NoPacketDrops(0, no_drops).effect, "cuts and power losses drop packets"),

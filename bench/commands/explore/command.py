@@ -234,13 +234,13 @@ def _describe_progress(search: Search) -> str:
 
 
 def _print_case(out: Console, search: Search, result: CaseResult, *, verbose: bool) -> None:
-    """Print every case if `verbose`. Otherwise print only the first without a verdict: the setup may be wrong."""
+    """Print the case's result if `verbose`, or if it is the first without a verdict, which may mean a bad setup."""
     if verbose or (not result.is_decided and result.run is search.totals.runs(decided=False)[0]):
         print_case_result(out, result)
 
 
 def _announcement(search: Search, kind: str, after_s: float) -> str:
-    """Name a new kind of violation, whose case may still be running."""
+    """Return the progress line for a new kind of violation, found `after_s` seconds into the search."""
     if failure := search.result.failures.get(kind):
         verdict = failure.result.verdict
         seed = failure.case.seed
@@ -292,7 +292,7 @@ def _as_json(search: Search) -> dict[str, object]:
 
 
 def _junit_cases(search: Search) -> Iterator[JunitCase]:
-    """Yield a case for each kind of violation, or else one for the whole search."""
+    """Yield a JUnit test case for each kind of violation or, if there is none, one for the whole search."""
     result = search.result
     for kind in sorted(result.kinds):
         failure = result.failures[kind]

@@ -93,7 +93,7 @@ def _describe_earlier_result(search: Search) -> str:
 
 
 def write_summary_page(search: Search, seconds: float) -> Path:
-    """Write the page into the folder of the search's runs, and return its path. Raises OSError."""
+    """Write the search's HTML summary next to its runs, and return the file's path. Raises OSError."""
     folder = search.runner.runs / search.runner.name
     violations = []
     for kind in search.result.kinds:
@@ -171,7 +171,7 @@ def _violation_as_json(search: Search, kind: str) -> dict[str, object]:
 
 
 def _describe_violation(search: Search, kind: str, rows: float) -> list[str]:
-    """Return the violation with evidence for `rows`. With 0, or without a run, return only its notes and commands."""
+    """Describe one kind of violation in about `rows` screen rows. Omits evidence if `rows` is 0 or no run exists."""
     run = search.result.failures[kind].run
     replay = _replay_command(search, kind)
     commands = [offer_test(search.result.failures[kind])] if run else []
@@ -189,7 +189,7 @@ def _describe_violation(search: Search, kind: str, rows: float) -> list[str]:
 
 
 def _with_occurrences(search: Search, kind: str, *, names_round: bool = True) -> CheckResult:
-    """Return the check result with a note on how often and where it occurred. The totals list the waivers."""
+    """Return the check result for this kind of violation, noting how many cases hit it and in which round."""
     failure = search.result.failures[kind]
     cases = count(search.result.failing_seeds[kind])
     where = where_it_reproduced(failure) if names_round else ""
@@ -211,7 +211,7 @@ def _replay_command(search: Search, kind: str) -> str:
 
 
 def _report_of(failure: CaseResult) -> str:
-    """Return the path of the failure's report, or "" if this command has no run of it."""
+    """Return the path of the failure's HTML report, or "" if no run is attached, as after --resume."""
     return str(failure.run.stored.report) if failure.run else ""
 
 
@@ -273,7 +273,10 @@ def _covered(search: Search) -> str:
 
 
 def _cases_and_rounds(search: Search, seconds: float) -> str:
-    """Count the cases without the words for verdicts, since the search's own verdict may precede this line."""
+    """Return a line that counts the search's cases by outcome, and the rounds that met their precondition.
+
+    It says "passed" and "failed" rather than naming verdicts, since the search's own verdict may precede it.
+    """
     failed = [executed for executed in search.totals.executed if executed.violation]
     ignored = sum(all(found.kind in search.result.ignored for found in executed.by_kind()) for executed in failed)
     by_result = {
@@ -358,7 +361,10 @@ def overview_as_json(result: SearchResult) -> dict[str, object]:
 
 
 def replay_command(result: SearchResult, kind: str, round_file: Path | None) -> str:
-    """Return the command that replays the smallest case of this kind. `round_file` has the user's own rounds."""
+    """Return the command that replays the smallest case with this kind of violation.
+
+    `round_file` is the file with the user's own rounds, if any.
+    """
     space = result.space
     file = result.case_file(runs_path(), kind)
     return terminal.replay_command(file, "live", space.system, space.visibility, round_file)

@@ -151,7 +151,7 @@ def _lose_leader(cluster: LiveCluster, fault: InjectOnLeader) -> list[float]:
 
 
 def _leader_writes(cluster: LiveCluster, clients: int) -> Generator[Operation, None, None]:
-    """Yield the writes of clients that never pause, after a warm-up."""
+    """Run `clients` writers against the leader at full speed, and yield each write after a warm-up."""
     with _writing(cluster, [cluster.wait_for_leader()], clients, Rate(0)) as done:
         for number in itertools.count(WARM_UP_WRITES):
             while len(done) <= number:

@@ -73,7 +73,7 @@ class Exchange(NamedTuple):
 
 
 class KeyProbe:
-    """Writes and reads one key. Each public method returns a summary, or raises StepError.
+    """Tests a key-value store by writing and reading one key. A failed test raises StepError.
 
     `on_wait` is called with the reason each time that a request must be repeated. `executed` gets the requests that
     a case needs to repeat a lost write.
@@ -101,14 +101,17 @@ class KeyProbe:
     # Steps
 
     def write(self, value: str = SMALL_VALUE, on: Sequence[str] = (), advice: str = "") -> str:
-        """Set the key on the first node that acknowledges, of all nodes or of those named by `on`."""
+        """Write `value` to the test key, trying the nodes in `on` (by default all) until one acknowledges.
+
+        Returns a summary. If no node acknowledges, raises StepError with `advice`.
+        """
         problem = f"{listed(on)} did not acknowledge a write" if on else "no node acknowledged a write"
         *_, write = self._until_served(Put(self.key, value), problem, advice, nodes=on)
         self._note_written(write.node, value)
         return f"{write.node} acknowledged {self.key} = {short(value)}"
 
     def try_reads(self) -> str:
-        """Read the key on every node, then a missing key, and then a large value that has replaced the first."""
+        """Test reading the key on every node, reading a missing key, and reading back a large value."""
         readers = self._expect(self.value, self._misread)
         self._read_missing_key()
         self._write_large_value()
@@ -144,7 +147,10 @@ class KeyProbe:
         return "the current version is accepted, and an outdated one is refused"
 
     def expect_after_kill(self, advice_without_value: str) -> None:
-        """Raise StepError unless the restarted nodes return the newest value."""
+        """Raise StepError unless the restarted nodes return the newest value.
+
+        The error carries `advice_without_value` if the key is missing altogether.
+        """
         if self._cluster.supports("strong_consistency"):  # Otherwise only the recovery phase's reads prove a loss.
             self._note_run(self._nodes[0], self._read(self.key))
 
@@ -155,7 +161,10 @@ class KeyProbe:
         self._expect(self.value, partial(self._wrong_after_kill, advice_without_value))
 
     def expect_after_rollback(self, value: str, advice_for_newest: str) -> None:
-        """Raise StepError unless the nodes return this older value."""
+        """Raise StepError unless the nodes, restored from a backup, return the older `value`.
+
+        The error carries `advice_for_newest` if a node still returns the newest value.
+        """
 
         def not_rolled_back(problem: str, wrong: Exchange) -> StepError:
             return _failure(problem, advice_for_newest if wrong.response.result == self.value else "", [wrong])
@@ -177,7 +186,7 @@ class KeyProbe:
                 raise _failure(problem, self._at("get", advice), [read])
 
     def _write_large_value(self) -> None:
-        """Write the largest value of a search. If that fails, raise a StepError with the largest size that works."""
+        """Write a value as large as any that `explore` writes. On failure, raise StepError with the size limit."""
         size = min(LARGE_VALUE_BYTES, self._definition.max_value_bytes or LARGE_VALUE_BYTES)
         write = self._try_size(size)
         if write.ok:
@@ -188,7 +197,7 @@ class KeyProbe:
         raise _failure(problem, _limit_advice(limit), [write])
 
     def _try_size(self, size: int) -> Exchange:
-        """Write a value on a node that has just accepted a small one. A second attempt rules out an election."""
+        """Write `size` bytes to a node that has just accepted a small write. Retries once, in case of an election."""
         problem = f"no node acknowledges even a small write, in the test of values of {size} bytes"
         for _ in range(2):
             small = self._until_served(Put(self.key, SMALL_VALUE), problem)[-1]
@@ -212,9 +221,9 @@ class KeyProbe:
         return Get(key, Freshness.LINEARIZABLE if is_strong else Freshness.STALE)
 
     def _expect(self, value: str, explain: Callable[[str, Exchange], StepError]) -> list[str]:
-        """Read the key on every node until some serve it, and return those. Each of them must return `value`.
+        """Read the key on all nodes until one responds, and return those that did. All of them must return `value`.
 
-        If no node has that value, `explain` gives the error for the problem and a wrong read.
+        If no node has that value, raises the error that `explain` builds from a message and the wrong read.
         """
         read = self._read(self.key)
 
@@ -240,7 +249,7 @@ class KeyProbe:
         return [exchange.node for exchange in exchanges if exchange.ok]
 
     def _look_again(self, nodes: Sequence[str], value: str) -> Exchange:
-        """Read the key for a moment. Return a read that has the value, or else preferably one that was served."""
+        """Poll the key on `nodes` for up to `LOOK_AGAIN_S`. Return a read of `value`, or else prefer any OK read."""
 
         def has_value(exchange: Exchange) -> bool:
             return bool(exchange.response.result == value)
@@ -256,7 +265,10 @@ class KeyProbe:
         timeout_s: float | None = None,
         nodes: Sequence[str] = (),
     ) -> list[Exchange]:
-        """Return the responses of the first attempt in which a node accepts the request or refuses it permanently."""
+        """Retry the request until a node accepts or definitively rejects it, and return the last responses.
+
+        On timeout, raises StepError with `problem` and `advice`.
+        """
 
         def is_served(exchanges: Sequence[Exchange]) -> bool:
             return any(_is_final(request, exchange) for exchange in exchanges)
@@ -273,7 +285,7 @@ class KeyProbe:
         until: Callable[[Sequence[Exchange]], bool],
         timeout_s: float | None,
     ) -> list[Exchange]:
-        """Send the request to the nodes in turn until the condition or the timeout. Return the last attempt."""
+        """Send the request to `nodes` in repeated passes until `until` holds or time is up. Return the last pass."""
         exchanges: list[Exchange] = []
 
         def attempt() -> bool:
@@ -398,7 +410,7 @@ def _shown(value: object) -> str:
 
 
 def _failure(problem: str, advice: str, exchanges: Sequence[Exchange]) -> StepError:
-    """Return the error with these exchanges as its evidence. Of equal responses, it shows only the first."""
+    """Return a StepError that quotes these requests and responses, omitting duplicate responses."""
     distinct: dict[Response, Exchange] = {}
     for exchange in exchanges:
         distinct.setdefault(exchange.response, exchange)
@@ -407,7 +419,7 @@ def _failure(problem: str, advice: str, exchanges: Sequence[Exchange]) -> StepEr
 
 
 def _keys_that_find(value: str, body: bytes) -> str:
-    """Return the keys of [get] that would find the value in this body, as TOML, or "" if it is not there."""
+    """Return the settings for the config's [get] table that would extract `value` from this HTTP body, or ""."""
     encoded = b64encode(value.encode()).decode()
     texts = {"": body.decode(errors="replace")}
     with suppress(msgspec.DecodeError):
@@ -419,7 +431,7 @@ def _keys_that_find(value: str, body: bytes) -> str:
 
 
 def _strings_in(document: object, path: str) -> Iterator[tuple[str, str]]:
-    """Yield each string in a JSON document, with its plain path."""
+    """Yield (dotted path, string) for each string in a JSON document. `path` is the prefix of all paths."""
     if isinstance(document, str):
         yield path, document
     elif isinstance(document, dict | list):

@@ -21,7 +21,7 @@ class StepResult(NamedTuple):
 
 
 class StepError(UserError):
-    """A step has failed. `node` is the one whose log is most likely to say why, if that is known."""
+    """The failure of a `doctor` step. `node` names the node whose log most likely explains it, if known."""
 
     def __init__(
         self,

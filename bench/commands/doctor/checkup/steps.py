@@ -102,7 +102,10 @@ def check_up(
 
 
 def _reproduce(case: Case, found: CheckResult, runs: Path) -> Replay:
-    """Run the case until it reproduces the violation `found`, and store it with that violation and its rate."""
+    """Rerun the case until the violation `found` recurs, at most `REPLAY_ATTEMPTS` times.
+
+    Stores the case in the last attempt's folder, with the violation and its reproduction rate.
+    """
     wanted = stored_violation(found, Coverage())
     run_once = partial(run_case, case, runs=runs, backend="live", name=REQUIRED.name, recovery=RecoveryMode.QUICK)
     attempts = list(retry(run_once, REPLAY_ATTEMPTS, until=lambda run: find_in(run, wanted)))
@@ -124,7 +127,7 @@ def _view(status: NodeStatus) -> str:
 
 
 class _Steps:
-    """The steps on one open cluster. Each returns its summary, and raises UserError if it fails."""
+    """The steps with which `doctor` tests a system config. Each returns a summary, or raises UserError on failure."""
 
     def __init__(self, cluster: LiveCluster, checks: Sequence[AnyCheck], on_progress: Callable[[str], None]) -> None:
         system = cluster.backend.system
@@ -146,7 +149,7 @@ class _Steps:
         cluster.timeline.listeners.append(self._on_record)
 
     def results(self) -> Iterator[StepResult]:
-        """Perform one step for each result. Each step assumes that the earlier ones have not failed."""
+        """Run the steps lazily, in order, and yield each result. The caller must stop at the first failure."""
         yield self._perform("starts", self._start)
         definition = self._system.definition
         if definition.why_unsupported("workload") and not definition.why_nothing_to_check():
@@ -197,7 +200,7 @@ class _Steps:
             self._on_wait(record.words)
 
     def _log_of(self, node: str = "") -> list[str]:
-        """Return the last lines of a node's log; by default, of one that has not started."""
+        """Return the last log lines of `node`. The default is the first node that is not ready, or else the first."""
         processes = self._backend.processes
         nodes = self._cluster.nodes
         if not all(map(processes.exists, nodes)):
@@ -245,7 +248,7 @@ class _Steps:
         return f"{listed(backend.nodes)} are running"
 
     def _await_service(self) -> str:
-        """Wait for the probe that every run sends to a new cluster."""
+        """Wait until some node of the new cluster serves a client's probe request."""
         if reason := self._system.definition.why_nothing_to_check():
             raise StepError("the system config has no writes and reads, so nothing can be checked", reason)
         self._await_stage("service")
@@ -288,13 +291,13 @@ class _Steps:
         return [status for status in self._backend.statuses(self._keys.key).values() if status]
 
     def _without_leader(self) -> list[str]:
-        """Return the nodes that name no leader, although all should. A node need not report other shards."""
+        """Return the nodes that report no leader. Empty unless the system has a single leader for all keys."""
         if not self._cluster.supports("one_leader"):
             return []
         return [status.name for status in self._statuses() if not status.leader]
 
     def _not_joined(self) -> StepError | None:
-        """Return the error for the nodes that the leader does not list, and that do not follow it, if there are any."""
+        """Return an error naming the nodes that are neither listed by the leader nor follow it, or None."""
         statuses = self._statuses()
         leader = leader_among(statuses)
         if leader is None or leader.name not in leader.members or not self._cluster.supports("one_leader"):
@@ -337,7 +340,7 @@ class _Steps:
             ) from None
 
     def _load(self) -> str:
-        """Run the workload that has the most kinds of requests, among those that the run's checks understand."""
+        """Run the most varied workload that the run's checks support, until `LOAD_WRITES` writes are acknowledged."""
         self._backend.await_started()  # Its probe is not recorded, and could later take a message from a queue.
         checks = default_workload(self._system.definition).checks
         workload = [other for other in supported_workloads(self._system.definition) if other.checks == checks][-1]
@@ -386,7 +389,7 @@ class _Steps:
         return [self._backend.disks.state(node) for node in self._cluster.nodes]
 
     def _locate_data(self) -> str:
-        """Verify that disk faults affect the data. Otherwise a power loss would never lose anything."""
+        """Verify that the nodes store their data in their {data} folder, the only one that disk faults affect."""
         self._backend.require("restart")
         if self._copied_value is not None:
             return self._roll_back(self._copied_value)
@@ -421,7 +424,10 @@ class _Steps:
         return f"no violation in {counted(len(requests), 'request')}"
 
     def _roll_back(self, copied_value: str) -> str:
-        """Give every node the older copy of its {data}. Only data outside that folder can still have a later write."""
+        """Restore each node's {data} folder from its backup, and verify that the key reads `copied_value` again.
+
+        A newer value means that the system keeps data outside that folder.
+        """
         cluster = self._cluster
         self._backend.stop_recording()  # The checks would blame the system for this loss.
         self._keys.write("newer than the copy")
