@@ -109,7 +109,7 @@ class Request(
         return self
 
     def validate(self) -> None:
-        """Raise UserError for arguments that some systems would reject or misread."""
+        """Raise UserError unless the request can be encoded as UTF-8 JSON of at most `MAX_REQUEST_BYTES`."""
         try:
             size = len(msgspec.json.encode(self))
         except UnicodeEncodeError as error:

@@ -141,7 +141,10 @@ class Toxics:
         return [route for route, streams in self.applied.items() if streams != CLEAR and not is_refused(streams)]
 
     def deviations(self) -> dict[Link, LinkState]:
-        """Query Toxiproxy, and return the actual state of each link whose proxy differs from `applied`."""
+        """Query Toxiproxy, and return the actual state of each link that differs from the state last applied.
+
+        Reads the cut, delay and bandwidth of the upstream direction. `LinkState.toxics` is not compared.
+        """
         actual: dict[Route, LinkState] = {}
         for server in self._servers.values():
             proxies = server.proxies()

@@ -57,7 +57,10 @@ class Observer:
         """Handle a local snapshot becoming durable."""
 
     def compacted(self, name: str, first_kept: int, trailing_logs: int, at_s: float) -> None:
-        """Handle the deletion of entries before `first_kept`. `trailing_logs` is the node's retention setting."""
+        """Handle a log compaction, just before the node deletes the entries below index `first_kept` from its disk.
+
+        `trailing_logs` is the number of entries that the node is configured to keep behind a snapshot.
+        """
 
     def traced(self, name: str, record: TraceRecord, at_s: float) -> None:
         """Handle a new trace record."""

@@ -118,7 +118,8 @@ def many_writes(_cluster: RoundCluster, context: RoundContext) -> Iterator[None]
 def then_restart(cluster: RoundCluster, context: RoundContext) -> Iterator[None]:
     """The followers restart as soon as they have caught up, before a compaction can repair their files.
 
-    They include each node that has just voted, repaired its log or installed a snapshot.
+    The restart comes after the round. It tests whether a follower can recover the state that it persisted during the
+    round, such as a vote, a repaired log or an installed snapshot.
     """
     yield
     with context.load.slowed():
