@@ -307,7 +307,7 @@ def test_a_case_that_never_meets_its_precondition_is_skipped(
     pytester: pytest.Pytester, monkeypatch: pytest.MonkeyPatch, options: list[str]
 ) -> None:
     violation = StoredViolation(
-        verdict="CRASH", signature=FailureSignature("kill"), round="hopeless", reproduced=6, attempts=6
+        verdict="CRASH", signature=FailureSignature("crash"), round="hopeless", reproduced=6, attempts=6
     )
     write_rounds(pytester.path)
     (pytester.path / "found.case.json").write_bytes(case_of("hopeless").with_violation(violation).to_json())
@@ -318,7 +318,7 @@ def test_a_case_that_never_meets_its_precondition_is_skipped(
     )
     result = pytester.runpytest(*PLUGIN, *options)
     result.assert_outcomes(skipped=1)
-    result.stdout.fnmatch_lines(["SKIPPED *inconclusive: kill*"])
+    result.stdout.fnmatch_lines(["SKIPPED *inconclusive: crash*"])
 
 
 def test_rounds_are_run_by_name_and_prove_nothing_unless_they_complete(

@@ -59,7 +59,7 @@ def test_the_workload_of_the_marker_replaces_that_of_the_command_line(pytester: 
     "settings", [Settings(), Settings(timeout_scale=3, client_timeout_s=2, node=NodeSettings(heartbeat_timeout_s=0.3))]
 )
 def test_a_generated_test_has_the_settings_of_its_case(pytester: pytest.Pytester, settings: Settings) -> None:
-    violation = StoredViolation(verdict="CRASH", signature=FailureSignature("kill"), reproduced=6, attempts=6)
+    violation = StoredViolation(verdict="CRASH", signature=FailureSignature("crash"), reproduced=6, attempts=6)
     case = Case(seed=7, settings=settings, violation=violation, body=Rounds(rounds=(PlannedRound(ROUND),)))
     found = run_case(case, runs=pytester.path / "found", backend="simulated")
     (manifest,) = manifests_of(pytester, as_test(found.stored).source)

@@ -22,7 +22,7 @@ from faults.kinds import Pause
 STUCK = CheckResult("check", Verdict.OUTAGE, "", 0.5, signature=FailureSignature("no writes", faults=("pause", "cut")))
 STUCK_EARLIER = replace(STUCK, signature=FailureSignature("no writes", faults=("cut",)))
 LOST = CheckResult("check", Verdict.INVALID, "", signature=FailureSignature("lost write"))
-CRASHED = CheckResult("check", Verdict.CRASH, "", signature=FailureSignature("kill"))
+CRASHED = CheckResult("check", Verdict.CRASH, "", signature=FailureSignature("crash"))
 KEPT_LOSS = StoredViolation(
     verdict="INVALID", signature=FailureSignature("lost write", faults=("pause",)), reproduced=6, attempts=6
 )
@@ -50,7 +50,7 @@ def replayed(runs: Iterable[Run], kept: StoredViolation = KEPT, *ignored: str) -
     ("shown", "attempts", "needed"), [(6, 6, 2), (3, 6, 6), (1, 6, 23), (0, 6, None), (0, 0, None)]
 )
 def test_a_rarer_violation_needs_more_attempts(shown: int, attempts: int, needed: int | None) -> None:
-    kept = StoredViolation(verdict="CRASH", signature=FailureSignature("kill"), reproduced=shown, attempts=attempts)
+    kept = StoredViolation(verdict="CRASH", signature=FailureSignature("crash"), reproduced=shown, attempts=attempts)
     assert kept.attempts_needed == needed
 
 
