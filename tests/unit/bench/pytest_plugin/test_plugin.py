@@ -318,7 +318,7 @@ def test_a_case_that_never_meets_its_precondition_is_skipped(
     )
     result = pytester.runpytest(*PLUGIN, *options)
     result.assert_outcomes(skipped=1)
-    result.stdout.fnmatch_lines(["SKIPPED *inconclusive: crash*"])
+    result.stdout.fnmatch_lines(["SKIPPED *inconclusive: 'crash' did not reproduce*"])
 
 
 def test_rounds_are_run_by_name_and_prove_nothing_unless_they_complete(
