@@ -88,7 +88,7 @@ def test_a_dequeued_message_must_have_been_enqueued(enqueue: Operation, verdict:
         ({"delivery": "exactly-once"}, got(3, "a", "n3"), "INVALID", "2 times (by n3 at 3.1000, by n2 at 4.1000)"),
         ({"delivery": "exactly-once"}, unknown(3), "VALID", "none twice"),
         ({"delivery": "at-least-once"}, got(3, "a"), "SKIPPED", "1 message delivered again"),
-        ({"delivery": "at-most-once"}, got(3.95, "a"), "INVALID", "promises at-most-once"),
+        ({"delivery": "at-most-once"}, got(3.95, "a"), "INVALID", "claims at-most-once"),
         ({}, got(3, "a"), "SKIPPED", "1 message delivered again"),
     ],
 )
