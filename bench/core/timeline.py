@@ -488,7 +488,7 @@ class Logged(NodeRecord, frozen=True):
 
 
 class RequestEffect(StrEnum):
-    """What a request from a client outside the bench does to the keys it names, or to a node."""
+    """The effect of an external client's request on the keys it names, or on a node."""
 
     UNKNOWN = auto()
     """The effect is unknown, as for a script. The keys may still be known."""

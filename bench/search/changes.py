@@ -1,4 +1,4 @@
-"""What a search skipped, and the changes that would let it test more, ranked by added coverage.
+"""The skipped parts of a search, and the changes that would let it test more, ranked by added coverage.
 
 A round adds its weight to a change only if that change alone makes it runnable.
 """

@@ -43,14 +43,14 @@ from faults.kinds import Kill
 from faults.phrases import listed
 
 LAST_COMPARISON = 12
-"""How many times more keys are compared between replicas after the last round than after the others."""
+"""The factor by which the last round increases the number of keys compared between replicas."""
 WARM_UP_WRITES = 3
 """The writes per node before the first round. They give the latency, and show whether followers serve."""
 VIEWS_MARGIN_S = 1.0
 """A margin, because a wait rounds the recovery time of nodes and links, and the checker does not."""
 STOPPED_AT_VIOLATION = "the run stopped at its violation"
 SHORT_SETTLING_ELECTIONS = 3
-"""How many elections a healed cluster gets to resume service, if a longer wait would prove nothing new."""
+"""The time for a healed cluster to resume service, in elections, if a longer wait would prove nothing new."""
 
 
 class RoundFunction(NamedTuple):
