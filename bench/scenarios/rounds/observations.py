@@ -5,6 +5,7 @@ A fact that the system does not report, such as the term, counts as not observed
 
 import re
 from collections.abc import Collection
+from pathlib import PurePath
 
 from bench.api import Access, Cluster, FileSyscall, NodeStatus, Operation, Outcome, RoundContext
 
@@ -13,8 +14,8 @@ SLOW_WRITE_S = 0.75
 COMPACTION_DELAY_S = 0.7
 """Many systems check only periodically whether a compaction is due."""
 GETS_SNAPSHOT = "the lagging node gets a snapshot"
-INDEX_IN_NAME = re.compile(r"(?<![\da-z])0*([1-9a-f][\da-f]{2,6})(?![\da-z])")
-"""A decimal or hexadecimal log index. A term is usually shorter, and a timestamp longer."""
+TERM_AND_INDEX = re.compile(r"(?<![\da-z])([\da-f]+[-_][\da-f]+)(?![\da-z])")
+"""The two decimal or hexadecimal numbers in a snapshot's file name. A timestamp may follow them."""
 
 
 def status_of(cluster: Cluster, node: str) -> NodeStatus:
@@ -83,26 +84,26 @@ class Lag:
         self._node = node
         self._ended_s = cluster.now_s
         self._reported = context.received_snapshots(node)
-        self._newest_indexes: set[str] = set()
-        for other in cluster.others(node):
-            if snapshots := self._snapshot_indexes(other, since_s):
-                self._newest_indexes |= snapshots[-1] - snapshots[0]
+        of_peers = [self._snapshots(other, since_s) for other in cluster.others(node)]
+        # A node that replays the log may repeat a peer's first snapshot.
+        self._newest = {snapshots[-1] for snapshots in of_peers if len(set(snapshots)) > 1}
 
     def got_snapshot(self) -> bool:
         """Return whether the node has installed a snapshot from a peer.
 
-        Either the node reports that, or its first new snapshot file has the index of a peer's newest. A node that
-        replays the log takes its own snapshot at another index.
+        Either the node reports that, or its first new snapshot file has the term and index of a peer's newest. A
+        node that replays the log takes its own snapshot at another index.
         """
-        snapshots = self._snapshot_indexes(self._node, self._ended_s)
-        has_copy = bool(snapshots and snapshots[0] & self._newest_indexes)
+        snapshots = self._snapshots(self._node, self._ended_s)
+        has_copy = bool(snapshots) and snapshots[0] in self._newest
         return has_copy or self._context.received_snapshots(self._node) > self._reported
 
     def observe_snapshot(self) -> None:
         self._context.observe(GETS_SNAPSHOT, self.got_snapshot())
 
-    def _snapshot_indexes(self, node: str, since_s: float) -> list[set[str]]:
-        """Return, for each snapshot file completed since `since_s`, the numbers in its name that may be log indexes."""
+    def _snapshots(self, node: str, since_s: float) -> list[str]:
+        """Return the term and index, such as "2-300", of each snapshot file completed since `since_s`."""
         calls = file_syscalls(self._context, [node], since_s)
-        names = [call.paths[-1].lower() for call in calls if call.kind == "rename"]
-        return [set(INDEX_IN_NAME.findall(name)) for name in names if "snap" in name]
+        paths = [PurePath(call.paths[-1].lower()) for call in calls if call.kind == "rename"]
+        matches = [TERM_AND_INDEX.search(path.name) for path in paths if "snap" in str(path)]
+        return [match[1] for match in matches if match]

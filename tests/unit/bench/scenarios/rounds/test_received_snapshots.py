@@ -32,15 +32,25 @@ def test_only_the_log_line_of_a_receiver_counts(line: str, *, is_received: bool)
     assert reports_received_snapshot(line) == is_received
 
 
-@pytest.mark.parametrize(("indexes", "is_received"), [([300, 400], True), ([303], False), ([100, 200, 300], False)])
-def test_a_silent_node_must_skip_to_the_snapshot_of_a_peer(indexes: list[int], *, is_received: bool) -> None:
-    def snapshot(index: int) -> FileSyscall:
-        return FileSyscall("rename", ("tmp", f"snapshot-2-{index}-1798776559000"))
+@pytest.mark.parametrize(
+    ("on_peer", "on_node", "is_received"),
+    [
+        (["2-100", "2-200", "2-300"], ["2-300", "2-400"], True),
+        (["2-100", "2-200", "2-300"], ["2-303"], False),
+        (["2-100", "2-200", "2-300"], ["2-100", "2-200", "2-300"], False),
+        (["2-300"], ["2-300"], False),
+        (["120-100", "121-200"], ["121-203"], False),
+    ],
+    ids=["copy", "own index", "replayed log", "single compaction", "same long term"],
+)
+def test_a_silent_node_must_skip_to_the_snapshot_of_a_peer(
+    on_peer: list[str], on_node: list[str], *, is_received: bool
+) -> None:
+    def snapshot(term_and_index: str, at_s: int) -> FileSyscall:
+        return FileSyscall("rename", ("tmp", f"snapshot-{term_and_index}-{1798776559000 + at_s}"))
 
     cluster = Mock(now_s=2, others=lambda _: ["n1"])
-    context = Mock(
-        received_snapshots=lambda _: 0, file_syscalls=[(1, "n1", snapshot(index)) for index in (100, 200, 300)]
-    )
+    context = Mock(received_snapshots=lambda _: 0, file_syscalls=[(1, "n1", snapshot(name, 1)) for name in on_peer])
     lag = Lag(cluster, context, "n2", since_s=0)
-    context.file_syscalls += [(3, "n2", snapshot(index)) for index in indexes]
+    context.file_syscalls += [(3, "n2", snapshot(name, 3)) for name in on_node]
     assert lag.got_snapshot() == is_received
