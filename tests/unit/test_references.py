@@ -1,8 +1,10 @@
 """The generated reference pages are current, and docstrings become Markdown."""
 
+import click
 import pytest
 
-from tools.references import FOLDER, PAGES, generate, markdown
+from bench.commands.main import GROUPS, cli
+from tools.references import FOLDER, PAGES, commands, generate, markdown
 
 DOCSTRING = """Wait for ``n1``:
 
@@ -30,8 +32,6 @@ Arguments:
 - `node`: A name, or a role.
 - `wait`: Whether to wait.
 
-Example:
-
 ```python
 with cluster.inject(Pause("n1")): ...
 ```"""
@@ -40,6 +40,17 @@ with cluster.inject(Pause("n1")): ...
 @pytest.mark.parametrize("name", PAGES)
 def test_a_generated_page_is_current(name: str) -> None:
     assert (FOLDER / name).read_text() == generate(name), "run: python -m tools.references"
+
+
+@pytest.mark.parametrize("name", GROUPS[commands.FAULTS])
+def test_the_page_of_faults_has_each_fault_command_and_its_options(name: str) -> None:
+    page = (FOLDER / "faults.md").read_text()
+    command = cli.get_command(click.Context(cli), name)
+    assert command is not None
+    flags = [option.opts[-1] for option in command.params if isinstance(option, click.Option) and not option.hidden]
+
+    assert f"| `{name} " in page
+    assert [flag for flag in flags if flag not in page and flag != commands.CLUSTER_NAME] == []
 
 
 def test_a_docstring_keeps_its_examples_and_sections() -> None:

@@ -1,6 +1,6 @@
 """The page of `bench.api`, from its signatures and docstrings.
 
-Types, defaults and the docstrings of fields are read from the source, because Python keeps only their values.
+Defaults and the docstrings of fields are read from the source, because Python keeps only their values.
 """
 
 import ast
@@ -25,18 +25,10 @@ from tools.references import markdown
 
 INTRODUCTION = """# Python API
 
-```python
-from raft_bench.api import SlowDisk
-
-
-def test_a_slow_leader_still_commits(cluster):
-    with cluster.inject(SlowDisk("leader", latency_ms=100)):
-        cluster.put("price", "12")
-```
-
 Import everything from `raft_bench.api`. Other modules may change without notice. A pytest test often needs no import,
-because the fixture `cluster` is a [`Cluster`](#cluster). [The guide to pytest](../guides/pytest.md) has more
-examples."""
+because the fixture `cluster` is a [`Cluster`](#cluster). [The guide to pytest](../guides/pytest.md) has examples.
+
+Names that few tests need have only their summary here. `help()` and your editor show the rest, and all types."""
 
 UNEXPORTED = {"Client": Client, "Fault": Fault, "Freshness": Freshness, "Network": Network}
 """Classes that users meet without importing them."""
@@ -70,9 +62,85 @@ SECTIONS = {
 GIVEN = {"Cluster", "Network", "Client", "Process", "RoundContext", "Load", "Fault", *SECTIONS["Errors"]}
 GIVEN |= {"NodeStatus", "Sides", "FileSyscall", "Operation", "Evidence"}
 """Classes whose instances come from the bench, so their constructors are left out."""
-FOR_THE_BENCH = {"Link.renamed", "Rate.wait_s"}
-"""Public methods that only the bench calls."""
-LINE_WIDTH = 80
+SUMMARIZED = {
+    *SECTIONS["Errors"],
+    *_subclasses(Request),
+    "Load",
+    "cuts",
+    "PlannedRound",
+    "Precondition",
+    "FileSyscall",
+    "Rate",
+    "Toxic",
+    "linearizable_as",
+    "Cluster.watch_files",
+    "Cluster.new_write",
+    "Cluster.wait_under_load",
+    "Cluster.wait_past_deadline",
+    "Cluster.writes_condition",
+    "Cluster.wait_until_deposed",
+    "Cluster.read_back",
+    "Cluster.recover",
+    "Cluster.resolve",
+    "Cluster.send",
+    "Cluster.wait_until_converged",
+    "Cluster.clock_offset",
+    "Cluster.process",
+    "Cluster.record",
+    "Cluster.run_clients",
+    "Cluster.share_keys",
+    "Cluster.wait_until_dropped",
+    "Network.proxies",
+    "RoundContext.choose_leader",
+    "RoundContext.continue_without",
+    "RoundContext.divide",
+    "RoundContext.wait_for_service",
+    "RoundContext.run_schedule",
+    "RoundContext.wait_until_given_up",
+    "RoundContext.let_lead",
+}
+"""Names that few tests need, or that a guide explains. They and their methods get only a signature and a summary."""
+EXPLAINED_ELSEWHERE = {
+    "Verdict": "results.md",
+    "Outcome": "contract.md#every-workload",
+    "Mode": "faults.md#links",
+    "Damage": "faults.md#disks",
+}
+"""For each enum whose members another page explains, that page."""
+FOR_THE_BENCH = {
+    "Link.renamed",
+    "Rate.wait_s",
+    "Trigger.matches",
+    "Settings.deadline_s",
+    "Settings.wait_factor",
+    "Settings.with_disk",
+    "Settings.with_timeout_scale",
+    "NodeSettings.timings",
+    "Evidence.derive",
+    "Evidence.until",
+    "Evidence.expected",
+    "Evidence.restart_s",
+    "CheckResult.named",
+    "NodeStatus.inferred",
+    "NodeStatus.unknown_leader",
+    "NodeStatus.has_log",
+    "Operation.merged_attempts",
+    "Operation.is_final",
+}
+"""Public methods and fields that only the bench uses."""
+MAIN_FIELDS = {
+    "CheckResult": ("check", "verdict", "reason", "at_s", "details"),
+    "NodeSettings": ("heartbeat_timeout_s", "election_timeout_s", "snapshot_threshold", "trailing_logs"),
+}
+"""For a class with many fields, those that tests usually set."""
+LINK_FIELDS = ("sources", "targets", "both_ways", "links")
+"""The fields that all link faults have. Only the signature of `Cut` lists them."""
+SHORT_FAULTS = set(_subclasses(Fault)) - {"Cut"}
+"""The faults that get only a summary and their own fields, because docs/reference/faults.md has their details."""
+SECTION_INTRODUCTIONS = {
+    "Faults": "[Faults](faults.md) has the details. In a link fault, `...` stands for the arguments that choose the "
+    "links of a [`Cut`](#cut)."
+}
 
 
 class Field(NamedTuple):
@@ -86,10 +154,10 @@ class Field(NamedTuple):
 def page() -> str:
     missing = set(OBJECTS).difference(*SECTIONS.values())
     assert not missing, f"add {missing} to SECTIONS"
-    rows = [(title, ", ".join(map(_link, names))) for title, names in SECTIONS.items()]
-    blocks = [INTRODUCTION, markdown.table(("purpose", "names"), rows)]
+    blocks = [INTRODUCTION]
     for title, names in SECTIONS.items():
         blocks.append(f"## {title}")
+        blocks.append(markdown.wrap(SECTION_INTRODUCTIONS.get(title, "")))
         for name in names:
             blocks.append(f"### {_heading(name)}")
             blocks.extend(_describe(name, OBJECTS[name]))
@@ -99,36 +167,58 @@ def page() -> str:
 def _describe(name: str, member: Any) -> Iterator[str]:
     if name in CONSTANTS:
         yield _text(_fields_in(_parse(CONSTANTS[name]))[name].docstring, name)
-    elif inspect.isclass(member):
-        yield from _class(name, member)
     elif inspect.ismodule(member):
         yield _text(inspect.getdoc(member) or "", name)
         yield from _functions(name, _public_functions(_parse(member)))
+    elif not inspect.isclass(member):
+        function = _definitions(_parse(inspect.getmodule(member)))[name]
+        assert isinstance(function, ast.FunctionDef)
+        yield _entry(_signature(function), _text(ast.get_docstring(function) or "", name))
+    elif issubclass(member, enum.Enum):
+        yield from _enum(name, member)
     else:
-        module = inspect.getmodule(member)
-        yield from _function(_definitions(_parse(module))[name], name)
+        yield from _class(name, member)
+
+
+def _enum(name: str, kind: type[enum.Enum]) -> Iterator[str]:
+    docstring = inspect.getdoc(kind) or ""
+    if name in EXPLAINED_ELSEWHERE:
+        names = ", ".join(f"`{member.name}`" for member in kind)
+        summary = _text(docstring.partition("\n\n")[0], name)
+        yield markdown.wrap(f"{summary} Its [members]({EXPLAINED_ELSEWHERE[name]}) are {names}.")
+        return
+    members = _fields_in(_class_definition(kind))
+    yield _text(docstring, name)
+    yield markdown.bullets(_field(member.name, members[member.name].docstring, name) for member in kind)
 
 
 def _class(name: str, kind: type) -> Iterator[str]:
-    docstring = _text(inspect.getdoc(kind) or "", name)
-    if issubclass(kind, enum.Enum):
-        members = _fields_in(_class_definition(kind))
-        yield docstring
-        yield markdown.bullets(_field(f"{name}.{member.name}", members[member.name], name) for member in kind)
-        return
+    docstring = inspect.getdoc(kind) or ""
+    if name in SHORT_FAULTS:
+        docstring = docstring.partition("\n\n")[0]
     fields = _public_fields(kind)
-    if name not in GIVEN:
-        yield markdown.code(_constructor(kind, fields), "python")
-    yield docstring
-    listed = [_field(key, field, name) for key, field in fields.items() if field.docstring or name in GIVEN]
-    if issubclass(kind, Fault | Request):  # Their methods are for the bench.
-        yield markdown.bullets(listed)
-        return
+    text = _text(docstring, name)
+    yield text if name in GIVEN else _entry(_constructor(kind, fields), text)
+
+    attributes = {key: field.docstring for key, field in fields.items() if field.docstring or name in GIVEN}
+    methods = []
+    for function in _public_methods(kind):
+        if _is_decorated(function, "property"):
+            attributes[function.name] = ast.get_docstring(function) or ""
+        else:
+            methods.append(function)
+    if name not in SUMMARIZED:
+        for_users = [key for key in attributes if f"{name}.{key}" not in FOR_THE_BENCH]
+        yield markdown.bullets(_field(key, attributes[key], name) for key in for_users)
+    yield from _functions(name, methods)
+
+
+def _public_methods(kind: type) -> list[ast.FunctionDef]:
+    """Return the methods and properties, inherited ones included. Those of faults and requests are for the bench."""
+    if issubclass(kind, Fault | Request):
+        return []
     inherited = [method for base in _own_bases(kind) for method in _public_functions(_class_definition(base))]
-    methods = {method.name: method for method in inherited}.values()  # An override replaces the method of its base.
-    properties = [_property(method, name) for method in methods if _is_decorated(method, "property")]
-    yield markdown.bullets([*listed, *properties])
-    yield from _functions(name, [method for method in methods if not _is_decorated(method, "property")])
+    return list({method.name: method for method in inherited}.values())  # An override replaces the method of its base.
 
 
 def _own_bases(kind: type) -> list[type]:
@@ -145,13 +235,11 @@ def _public_fields(kind: type) -> dict[str, Field]:
         for name, field in _fields_in(_class_definition(base)).items():
             if field.type and "ClassVar" not in field.type and not name.startswith("_"):
                 fields[name] = field
-    return fields
+    return {name: fields[name] for name in MAIN_FIELDS.get(kind.__name__, fields)}
 
 
-def _field(name: str, field: Field, owner: str) -> str:
-    kind = f" (`{field.type}`)" if field.type else ""
-    text = f": {_text(field.docstring, owner)}" if field.docstring else ""
-    return f"`{name}`{kind}{text}"
+def _field(name: str, docstring: str, owner: str) -> str:
+    return f"`{name}`: {_text(docstring, owner)}" if docstring else f"`{name}`"
 
 
 def _public_functions(parent: ast.ClassDef | ast.Module) -> list[ast.FunctionDef]:
@@ -163,44 +251,37 @@ def _is_decorated(function: ast.FunctionDef, suffix: str) -> bool:
     return any(_source(decorator).endswith(suffix) for decorator in function.decorator_list)
 
 
-def _property(function: ast.FunctionDef, owner: str) -> str:
-    field = Field(_source(function.returns), "", ast.get_docstring(function) or "")
-    return _field(function.name, field, owner)
-
-
 def _functions(owner: str, functions: list[ast.FunctionDef]) -> Iterator[str]:
-    """Yield a section for each method or function, after an index if there are many."""
-    functions = [function for function in functions if f"{owner}.{function.name}" not in FOR_THE_BENCH]
-    if len(functions) > 5:
-        names = sorted(function.name for function in functions)
-        yield markdown.wrap("Index: " + ", ".join(_link(f"{owner}.{name}", name) for name in names))
     for function in functions:
-        yield f"#### {owner}.{function.name}"
-        yield from _function(function, owner)
+        name = f"{owner}.{function.name}"
+        if name not in FOR_THE_BENCH:
+            yield _entry(f"{owner}.{_signature(function)}", _text(ast.get_docstring(function) or "", name))
 
 
-def _function(function: ast.FunctionDef | ast.ClassDef, owner: str) -> Iterator[str]:
-    assert isinstance(function, ast.FunctionDef)
+def _entry(signature: str, text: str) -> str:
+    """Return the text with the signature in front of its first paragraph."""
+    summary, _, rest = text.partition("\n\n")
+    return markdown.join([markdown.wrap(f"**`{signature}`**: {summary}"), rest])
+
+
+def _signature(function: ast.FunctionDef) -> str:
     arguments = function.args
     missing = [None] * (len(arguments.args) - len(arguments.defaults))
     positional = zip(arguments.args, [*missing, *arguments.defaults], strict=True)
     parameters = [_argument(argument, default) for argument, default in positional if argument.arg != "self"]
     if arguments.vararg:
-        parameters.append(f"*{_argument(arguments.vararg, None)}")
+        parameters.append(f"*{arguments.vararg.arg}")
     elif arguments.kwonlyargs:
         parameters.append("*")
     parameters.extend(map(_argument, arguments.kwonlyargs, arguments.kw_defaults))
     if arguments.kwarg:
-        parameters.append(f"**{_argument(arguments.kwarg, None)}")
-    returns = _source(function.returns)
-    if _is_decorated(function, "contextmanager"):
-        returns = returns.replace("Iterator", "ContextManager")
-    yield markdown.code(f"def {_call(function.name, parameters, f' -> {returns}')}", "python")
-    yield _text(ast.get_docstring(function) or "", owner)
+        parameters.append(f"**{arguments.kwarg.arg}")
+    return f"{function.name}({', '.join(parameters)})"
 
 
 def _constructor(kind: type, fields: Mapping[str, Field]) -> str:
     parameters: list[str] = []
+    hidden = LINK_FIELDS if kind.__name__ in SHORT_FAULTS else ()
     for name, parameter in inspect.signature(kind).parameters.items():
         if name not in fields:
             continue
@@ -209,43 +290,39 @@ def _constructor(kind: type, fields: Mapping[str, Field]) -> str:
         default = fields[name].default
         if default.startswith("field("):
             default = _source(ast.Constant(parameter.default))
-        parameters.append(_parameter(name, fields[name].type, default))
-    return f"class {_call(kind.__name__, parameters)}"
+        if name not in hidden:
+            parameters.append(_parameter(name, default))
+        elif "..." not in parameters:
+            parameters.append("...")
+    if kind.__name__ in MAIN_FIELDS:
+        parameters.append("...")
+    return f"{kind.__name__}({', '.join(parameters)})"
 
 
 def _argument(argument: ast.arg, default: ast.expr | None) -> str:
-    return _parameter(argument.arg, _source(argument.annotation), _source(default))
+    return _parameter(argument.arg, _source(default))
 
 
-def _parameter(name: str, kind: str, default: str) -> str:
-    return f"{name}: {kind} = {default}" if default else f"{name}: {kind}"
+def _parameter(name: str, default: str) -> str:
+    return f"{name}={default}" if default else name
 
 
-def _call(name: str, parameters: list[str], suffix: str = "") -> str:
-    line = f"{name}({', '.join(parameters)}){suffix}"
-    if len(line) <= LINE_WIDTH:
-        return line
-    return "\n".join([f"{name}(", *(f"    {parameter}," for parameter in parameters), f"){suffix}"])
+def _text(docstring: str, name: str) -> str:
+    """Return the docstring of `name` as Markdown, with links to the classes of this page and to the documents."""
+    owner = name.partition(".")[0]
 
+    def link_class(match: re.Match[str]) -> str:
+        target = match[1].partition(".")[0]
+        if target not in OBJECTS or target == owner:
+            return match[0]
+        return f"[{match[0]}](#{markdown.anchor(_heading(target))})"
 
-def _text(docstring: str, owner: str) -> str:
-    """Return a docstring as Markdown, with links to the other names of this page and to the documents."""
-
-    def link_name(match: re.Match[str]) -> str:
-        name = match[1]
-        first, _, method = name.partition(".")
-        is_listed = first in OBJECTS and (not method or inspect.isfunction(getattr(OBJECTS[first], method, None)))
-        return _link(name) if is_listed and name != owner else match[0]
-
-    parts = markdown.from_docstring(docstring).split("```")
+    convert = markdown.summary if {name, owner} & SUMMARIZED else markdown.from_docstring
+    parts = convert(docstring).split("```")
     for number in range(0, len(parts), 2):
-        linked = re.sub(r"`([A-Z][\w.]*)`", link_name, parts[number])
+        linked = re.sub(r"`([A-Z][\w.]*)`", link_class, parts[number])
         parts[number] = re.sub(r"docs/([\w/-]+/([\w-]+)\.md)", r"[\2](../\1)", linked)
     return "```".join(parts)
-
-
-def _link(name: str, label: str = "") -> str:
-    return f"[`{label or name}`](#{markdown.anchor(_heading(name))})"
 
 
 def _heading(name: str) -> str:
@@ -254,11 +331,7 @@ def _heading(name: str) -> str:
 
 
 def _source(node: ast.expr | None) -> str:
-    """Return a type or a value as text, without the constraints of `Annotated`."""
-    if node is None:
-        return ""
-    text = ast.unparse(node).replace("'", '"').replace("AbstractContextManager", "ContextManager")
-    return re.sub(r"Annotated\[(.*?), msgspec\.Meta\([^)]*\)\]", r"\1", text)
+    return "" if node is None else ast.unparse(node).replace("'", '"')
 
 
 @functools.cache

@@ -59,6 +59,11 @@ def from_docstring(docstring: str) -> str:
     return join(map(_convert_block, blocks))
 
 
+def summary(docstring: str) -> str:
+    """Return the first paragraph of a docstring as Markdown."""
+    return from_docstring(docstring.partition("\n\n")[0])
+
+
 def _convert_block(block: str) -> str:
     text, _, example = block.partition("\n\n")
     heading, _, entries = text.partition("\n")
@@ -70,7 +75,9 @@ def _convert_block(block: str) -> str:
         return bullets(map(_inline, text.removeprefix("* ").split("\n* ")))
     if statement := re.fullmatch(r"Example: ``(.*)``", text):
         body = " ..." if statement[1].endswith(":") else ""
-        return join(["Example:", code(statement[1] + body, "python")])
+        return code(statement[1] + body, "python")
+    if text.rstrip(":") == "Example":
+        return code(textwrap.dedent(example), "python")
     paragraph = wrap(_inline(text).replace("::", ":") if example else _inline(text))
     if not example:
         return paragraph

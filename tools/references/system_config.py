@@ -3,53 +3,27 @@
 import json
 from collections.abc import Iterator, Mapping
 
-from bench.core.capabilities import CAPABILITIES
-from bench.systems.config.capabilities import COMPACTIONS, REQUIREMENTS
 from bench.systems.config.json_schema import WITH_FIELD, Schema, json_schema
 from bench.systems.config.schema import SystemConfig
-from bench.workloads import FUNCTIONS
 from tools.references import markdown
 
 INTRODUCTION = """# The keys of a system config
 
 A *system config* is a TOML file that tells the bench how to run a system. [The guide](../guides/your-database.md) shows
-how to write one. This one is complete:
-
-```toml
-command = "./mydb --id {node} --listen {peer} --http {client} --peers {peers} --data {data}"
-
-[put]
-path = "/kv/{key}"
-body = "{value}"
-
-[get]
-path = "/kv/{key}"
-```
-
-Only `command` is required, unless the system config `extends` another.
-Top-level keys must come before the first `[table]`, as TOML demands. Three terms recur:
+how to write one. Only `command` is required, unless the system config `extends` another.
+Top-level keys must come before the first `[table]`. A value is a string unless this page names another type.
+Three terms recur:
 
 - A *field* is a name in braces, such as `{data}`, which the bench replaces. [Fields](#fields) lists them all.
 - A *JSON path* locates a value in a JSON response. It is either plain, such as `kvs.0.value`, or a
   [JMESPath](https://jmespath.org) expression.
-- An *action* is something that the bench does to one node as its operator, such as asking for the leader.
-
-An editor with TOML support can complete these keys and show their text. `init` sets that up. For an existing
-system config, copy the `system-config.schema.json` that `init` writes into its folder, and make this its first line:
-
-```toml
-#:schema ./system-config.schema.json
-```"""
+- An *action* is something that the bench does to one node as its operator, such as asking for the leader."""
 SECTIONS = {
     "extends": ("Starting a node", ""),
     "nodes": ("The shape of the cluster", "[A guide](../guides/clusters.md) has an example for each of these."),
     "put": ("Clients", ""),
     "init": ("Actions", "In place of a table, the client file may have a function of the same name."),
-    "consistency": (
-        "Claims",
-        "[The contract](contract.md#claims) has the rule for each claim. A claim may name an option, as in "
-        '`isolation = "{level}"`.',
-    ),
+    "consistency": ("Claims", "With these keys, a system promises more or less than [the contract](contract.md)."),
     "compacts_after": ("Files and logs", ""),
     "requires": ("Installation and versions", ""),
 }
@@ -104,14 +78,13 @@ Requests have only these fields:
 
 To write the text `{name}` itself, double the braces: `{{name}}`. Braces around anything but a name need no doubling, so
 JSON can stay as it is."""  # noqa: E501
-ENABLES = """## What each key enables
-
-A *capability* is something that a round or a scenario needs of a system, such as `leader`. Without it, a search leaves
-the round out, and the scenario is SKIPPED. `doctor --system` names the addition that would enable most.
-
-A name on the left is a top-level key, a key of `[status]`, or a function of the client file. A capability that appears
-in several rows needs all of them. `unsupported` switches any capability off."""
-SEARCHES = {COMPACTIONS: "a search that reaches compactions"}
+SHARED_KEYS = {
+    "GetRequest": "PutRequest",
+    "CasRequest": "PutRequest",
+    "LeaderAction": "NodeAction",
+    "StatusAction": "LeaderAction",
+}
+"""For each table that repeats keys of an earlier one, that earlier table."""
 
 
 def page() -> str:
@@ -119,12 +92,24 @@ def page() -> str:
     schema["properties"]["ports"]["default"] = SystemConfig(command="mydb").ports  # The schema omits a factory's value.
     blocks = [INTRODUCTION, *_top_level(schema["properties"]), "## Tables"]
     for name in sorted(schema["definitions"], key=list(TABLES).index):
-        table = schema["definitions"][name]
-        blocks.append(f"### {TABLES[name]}")
-        blocks.append(markdown.wrap(table["description"]))
-        blocks.append(_table_of_keys(table["properties"], table["required"]))
-    blocks += [FIELDS, ENABLES, _table_of_capabilities()]
+        blocks.extend(_table(name, schema["definitions"]))
+    blocks.append(FIELDS)
     return markdown.join(blocks)
+
+
+def _table(name: str, tables: Mapping[str, Schema]) -> Iterator[str]:
+    table = tables[name]
+    keys = table["properties"]
+    text = table["description"]
+    if name in SHARED_KEYS:
+        earlier = SHARED_KEYS[name]
+        shared = [key for key in keys if keys[key] == tables[earlier]["properties"].get(key)]
+        keys = {key: keys[key] for key in keys if key not in shared}
+        names = ", ".join(f"`{key}`" for key in shared)
+        text += f" These keys are as in the {_link(earlier)}: {names}."
+    yield f"### {TABLES[name]}"
+    yield markdown.wrap(text)
+    yield _list_of_keys(keys, table["required"])
 
 
 def _top_level(keys: Mapping[str, Schema]) -> Iterator[str]:
@@ -136,19 +121,21 @@ def _top_level(keys: Mapping[str, Schema]) -> Iterator[str]:
     for (title, introduction), group in zip(SECTIONS.values(), groups, strict=True):
         yield f"## {title}"
         yield markdown.wrap(introduction)
-        yield _table_of_keys(group, required=[])
+        yield _list_of_keys(group, required=[])
 
 
-def _table_of_keys(keys: Mapping[str, Schema], required: list[str]) -> str:
-    rows = []
+def _list_of_keys(keys: Mapping[str, Schema], required: list[str]) -> str:
+    items = []
     for name, key in keys.items():
         meaning = key["description"]
         if name in required:
             meaning = f"Required. {meaning}"
         if "default" in key:
             meaning += f" The default is `{_as_toml(key['default'])}`."
-        rows.append((f"`{name}`", _type_of(key), meaning))
-    return markdown.table(("key", "value", "meaning"), rows)
+        kind = _type_of(key)
+        title = f"**`{name}`**" if kind == "string" else f"**`{name}`** ({kind})"
+        items.append(f"{title}: {meaning}")
+    return markdown.bullets(items)
 
 
 def _as_toml(value: object) -> str:
@@ -163,8 +150,7 @@ def _type_of(key: Schema) -> str:
         case {"anyOf": choices} | {"allOf": choices}:
             return ", or ".join(_type_of(choice) for choice in choices if choice != WITH_FIELD)
         case {"$ref": reference}:
-            title = TABLES[reference.rpartition("/")[2]]
-            return f"[{title.lower()}](#{markdown.anchor(title)})"
+            return _link(reference.rpartition("/")[2])
         case {"enum": values}:
             return ", ".join(f'`"{value}"`' for value in values)
         case {"type": "array", "items": items}:
@@ -184,13 +170,5 @@ def _plural(item: Schema) -> str:
     return words if "enum" in item else f"{words}s"
 
 
-def _table_of_capabilities() -> str:
-    rows = []
-    for row in REQUIREMENTS:
-        if not row.has or set(row.enables) & set(FUNCTIONS):
-            continue
-        enables = ", ".join(f"`{name}`" for name in row.enables) or SEARCHES[row]
-        if len(row.enables) == 1:
-            enables += f": {CAPABILITIES[row.enables[0]]}"
-        rows.append((row.has, enables))
-    return markdown.table(("the system config has", "which enables"), rows)
+def _link(table: str) -> str:
+    return f"[{TABLES[table].lower()}](#{markdown.anchor(TABLES[table])})"
