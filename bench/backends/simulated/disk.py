@@ -1,6 +1,6 @@
 """A simulated disk.
 
-As in `node.disk`, each write is atomic. After a crash during fsync, the write may or may not be durable. Faults can
+As in `node.disk`, each write is atomic. After a kill during fsync, the write may or may not be durable. Faults can
 make the disk slow or full, or allow torn writes.
 """
 
@@ -113,8 +113,8 @@ class SimulatedDisk:
     def compact(self, first_kept: int) -> None:
         self._synced.compact(first_kept)
 
-    def crash(self, *, torn: bool = False) -> DiskWrite | None:
-        """Crash and return the part of the pending write that became durable, if any.
+    def kill(self, *, torn: bool = False) -> DiskWrite | None:
+        """Interrupt the pending write as a kill does, and return the part that became durable, if any.
 
         Without `torn`, the whole write survives with probability 1/2.
         """

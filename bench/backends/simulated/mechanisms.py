@@ -122,27 +122,27 @@ class SimulatedProcesses(Processes):
     def killed_during_fsync(self, node: str) -> Iterator[Callable[[], bool]]:
         simulated = self._nodes[node]
         pending = ExitStack()
-        crashed = ExitStack()
+        down = ExitStack()
         killed = False
 
-        def crash_torn() -> None:
+        def kill_torn() -> None:
             nonlocal killed
             killed = True
             pending.close()
-            simulated.crash(torn=True)
+            simulated.kill(torn=True)
             self._state.timeline.record(Killed(self._state.now_s, node, during_fsync=True))
-            crashed.enter_context(self.faults.applied([node], DOWN))
+            down.enter_context(self.faults.applied([node], DOWN))
 
         simulated.disk.transactional = False
-        with crashed, pending:
-            pending.enter_context(self.faults.applied([node], NodeState(fsync_callbacks=(crash_torn,))))
+        with down, pending:
+            pending.enter_context(self.faults.applied([node], NodeState(fsync_callbacks=(kill_torn,))))
             yield lambda: killed
 
     @contextlib.contextmanager
     def moved(self, node: str, for_s: float) -> Iterator[None]:
         simulated = self._nodes[node]
         previous = self._simulator.addresses[node]
-        self._crash(node)
+        self._kill(node)
         simulated.move(self._new_address(node))
         self.start(node)
         with self._joining(Join(node), for_s, unreachable=previous):
@@ -181,7 +181,7 @@ class SimulatedProcesses(Processes):
             simulated.set_clock_rate(self._base_rates[node] if state.clock_rate is None else state.clock_rate)
             self._check_drift()
         if state.down:
-            self._crash(node)
+            self._kill(node)
         if state.paused != previous.paused:
             # A resumed node processes its inbox immediately.
             with self.running_nodes():
@@ -198,10 +198,10 @@ class SimulatedProcesses(Processes):
         if not drift_is_bounded([node.clock.rate for node in self._nodes.values()]):
             self._simulator.observer.clocks_differ()
 
-    def _crash(self, node: str) -> None:
+    def _kill(self, node: str) -> None:
         if self.exists(node):
             self._booting.pop(node, None)
-            self._nodes[node].crash()
+            self._nodes[node].kill()
             self._state.timeline.record(Killed(self._state.now_s, node))
 
     def stop_gracefully(self, nodes: Sequence[str]) -> None:
@@ -267,5 +267,5 @@ class SimulatedProcesses(Processes):
         node = owners[0].raft.id if isinstance(owners[0], SimulatedProcess) else owners[0].name
         printed = f"{type(error).__name__} in {where.name}, line {where.lineno}: {error}".removesuffix(": ")
         self._state.timeline.record(Exited(self._state.now_s, node, printed=printed))
-        self._nodes[node].crash()
+        self._nodes[node].kill()
         return True

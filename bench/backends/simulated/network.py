@@ -295,7 +295,7 @@ class SimulatedNetwork:
         self._on_change([link.target for link in uncut if link.source == CLIENT])
 
     def end_connections_to(self, node: str) -> None:
-        """Reset the peers' connections to a node that has crashed."""
+        """Reset the peers' connections to a node whose process has ended."""
         for source, links in self.from_node.items():
             if source not in (CLIENT, node):
                 links[node].reset(peer_down=True)

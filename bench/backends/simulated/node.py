@@ -1,4 +1,4 @@
-"""A simulated node. Its disk, clock and address survive a crash; its process does not."""
+"""A simulated node. Its disk, clock and address survive a kill; its process does not."""
 
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any
@@ -127,7 +127,7 @@ class SimulatedNode:
         )
         return parts.server(raft, machine, policy=policy, process=self._incarnations, now=now, pending=parts.pending)
 
-    def crash(self, *, torn: bool = False) -> None:
+    def kill(self, *, torn: bool = False) -> None:
         """Kill the process. Unsynced data is lost, and a pending write may be `torn`."""
         process, self.process = self.process, None
         if process is None:
@@ -135,9 +135,9 @@ class SimulatedNode:
         simulator = self._simulator
         self._http = None
         process.dead = True
-        survived = self.disk.crash(torn=torn)
-        # Report the crash first, so that the observer does not check the surviving write as a completed step.
-        simulator.observer.crashed(self.name, simulator.engine.now)
+        survived = self.disk.kill(torn=torn)
+        # Report the kill first, so that the observer does not check the surviving write as a completed step.
+        simulator.observer.killed(self.name, simulator.engine.now)
         if survived is not None:
             simulator.observer.saved(self.name, survived, simulator.engine.now)
         simulator.reset_connections(self.name)
@@ -255,4 +255,4 @@ class SimulatedNode:
             self._simulator.log_line(self.name, reason)
         elif self._http is not None:
             self._http.finish()
-        self.crash()
+        self.kill()

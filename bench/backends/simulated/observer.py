@@ -26,7 +26,7 @@ PeerItem = Message | PeerUnreachable
 class Observer:
     """A base class whose hooks do nothing. `at_s` is virtual time in seconds.
 
-    `raft` and `clock` are the node's own objects. They are read-only here and stay current until the node crashes.
+    `raft` and `clock` are the node's own objects. They are read-only here and stay current until the process ends.
     """
 
     checks_statuses = False
@@ -35,8 +35,8 @@ class Observer:
     def started(self, name: str, raft: Raft, clock: DriftingClock, at_s: float) -> None:
         """Handle a node's start or restart."""
 
-    def crashed(self, name: str, at_s: float) -> None:
-        """Handle a crash, which loses all unsynced state."""
+    def killed(self, name: str, at_s: float) -> None:
+        """Handle a kill, which loses all unsynced state. A crash or a graceful shutdown also ends with this call."""
 
     def disk_replaced(self, name: str, content: Content) -> None:
         """Handle the loss of a stopped node's disk. `content` is empty, or comes from a backup."""

@@ -3,7 +3,7 @@
     inbox -> step -> send a leader's entries, write -> (fsync) -> trace, publish, send, respond
 
 During an fsync or a pause, input waits in the inbox, as it does while the live driver's thread is blocked. If fsyncs
-are slow, `Server.during_fsync` also gets peer messages at once. A crash can happen at any point. This module decides
+are slow, `Server.during_fsync` also gets peer messages at once. A kill can happen at any point. This module decides
 only the timing; all protocol logic is in the server.
 """
 

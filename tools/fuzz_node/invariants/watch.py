@@ -76,7 +76,7 @@ class Invariants(Observer):
         logs.restart_recovers_synced_state(self.ledger, name, raft)
         self.ledger.note_start(name, raft, clock)
 
-    def crashed(self, name: str, at_s: float) -> None:
+    def killed(self, name: str, at_s: float) -> None:
         self._pending.pop(name, None)
         self.ledger.servers.pop(name, None)
 

@@ -41,7 +41,7 @@ def test_digest_is_independent_of_process_and_hash_seed(tmp_path: Path) -> None:
 
 @pytest.mark.long
 def test_exploration_is_reproducible_across_processes(tmp_path: Path) -> None:
-    """The digest covers crashes, cuts, membership changes and client requests."""
+    """The digest covers kills, cuts, membership changes and client requests."""
     arguments = "--seeds 99 --jobs 1 --seeded-bug no_prev_check --no-shrink"
     command = [sys.executable, "-m", "tools.fuzz_node", *arguments.split()]
     digests = []

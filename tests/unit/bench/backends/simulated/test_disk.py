@@ -30,7 +30,7 @@ def snapshot(index: int) -> Snapshot:
 def test_synced_writes_survive_and_replace_the_log_tail() -> None:
     disk = SimulatedDisk(random.Random(1))
     persist(disk, DiskWrite(HardState(1, "a"), entries(1, 5)), DiskWrite(HardState(2, None), entries(3, 4, term=2)))
-    disk.crash()
+    disk.kill()
     content = disk.load()
     assert content.hard_state == HardState(2, None)
     assert [(entry.index, entry.term) for entry in content.entries] == [(1, 1), (2, 1), (3, 2), (4, 2)]
@@ -42,7 +42,7 @@ def test_interrupted_write_is_atomic() -> None:
         disk = SimulatedDisk(random.Random(seed))
         persist(disk, DiskWrite(HardState(1, "a"), entries(1, 2)))
         disk.begin(DiskWrite(HardState(2, "b"), entries(3, 9, term=2)))
-        disk.crash()
+        disk.kill()
         left.add((disk.load().hard_state, len(disk.load().entries)))
     assert left == {(HardState(1, "a"), 2), (HardState(2, "b"), 9)}
 
@@ -59,7 +59,7 @@ def test_transaction_rolls_back_a_torn_write() -> None:
     for seed in SEEDS:
         disk = SimulatedDisk(random.Random(seed))
         disk.begin(DiskWrite(HardState(2, "b"), entries(1, 9)))
-        assert disk.crash(torn=True) is None
+        assert disk.kill(torn=True) is None
         assert disk.load().hard_state == HardState()
         assert disk.load().entries == []
 
@@ -70,7 +70,7 @@ def test_torn_write_without_a_transaction_leaves_a_prefix() -> None:
         disk = SimulatedDisk(random.Random(seed))
         disk.transactional = False
         disk.begin(DiskWrite(HardState(2, "b"), entries(1, 9)))
-        disk.crash(torn=True)
+        disk.kill(torn=True)
         assert disk.load().hard_state == HardState()
         parts.add(len(disk.load().entries))
     assert parts == set(range(10)), "from nothing to everything but the hard state"
@@ -82,7 +82,7 @@ def test_torn_snapshot_is_always_discarded() -> None:
         disk.transactional = False
         persist(disk, DiskWrite(HardState(1, "a"), entries(1, 3)))
         disk.begin(DiskWrite(None, entries(8, 9), snapshot(7)))
-        assert disk.crash(torn=True) is None
+        assert disk.kill(torn=True) is None
         assert [entry.index for entry in disk.load().entries] == [1, 2, 3]
 
 

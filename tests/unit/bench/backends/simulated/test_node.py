@@ -1,4 +1,4 @@
-"""Simulated nodes under crashes, pauses, clock drift and disk faults."""
+"""Simulated nodes under kills, pauses, clock drift and disk faults."""
 
 from __future__ import annotations
 
@@ -87,7 +87,7 @@ def test_retry_returns_the_first_result_until_superseded() -> None:
     assert late.reason == "superseded"
 
 
-class CrashAfterSaving(Observer):
+class KillAfterFsync(Observer):
     """An observer that kills `victim` right after it has synced entries, before it can send a message."""
 
     def __init__(self) -> None:
@@ -97,11 +97,11 @@ class CrashAfterSaving(Observer):
     def saved(self, name: str, write: DiskWrite, at_s: float) -> None:
         if self.simulator is not None and name == self.victim and write.entries:
             node = self.simulator.nodes[name]
-            self.simulator.engine.after(0.0, lambda _: node.crash())
+            self.simulator.engine.after(0.0, lambda _: node.kill())
 
 
-def test_leader_crash_after_fsync_keeps_the_unacknowledged_entry() -> None:
-    observer = CrashAfterSaving()
+def test_leader_killed_after_fsync_keeps_the_unacknowledged_entry() -> None:
+    observer = KillAfterFsync()
     simulator = start_cluster(observer=observer)
     observer.simulator, observer.victim = simulator, leader_of(simulator)
     others = followers_of(simulator)
@@ -112,14 +112,14 @@ def test_leader_crash_after_fsync_keeps_the_unacknowledged_entry() -> None:
     assert [last_synced(simulator, name) for name in others] == [3, 3], "they were sent the entry while it was saved"
 
 
-def test_leader_that_crashes_before_fsync_catches_up() -> None:
+def test_leader_killed_before_fsync_catches_up() -> None:
     """Only the followers have the entry, so one of them must win the election."""
     simulator = start_cluster()
     leader, others = leader_of(simulator), followers_of(simulator)
     simulator.nodes[leader].disk.extra_s = 1.0
     simulator.call(0, leader, Put("x", "1"), lambda _: None)
     pass_time(simulator, 0.1)
-    simulator.nodes[leader].crash(torn=True)
+    simulator.nodes[leader].kill(torn=True)
     assert [last_synced(simulator, name) for name in (leader, *others)] == [2, 3, 3]
     simulator.nodes[leader].disk.extra_s = 0.0
     simulator.nodes[leader].start()
@@ -128,12 +128,12 @@ def test_leader_that_crashes_before_fsync_catches_up() -> None:
     assert len({tuple(node.disk.load().entries) for node in simulator.nodes.values()}) == 1
 
 
-def test_node_that_crashes_during_fsync_restarts_from_its_disk() -> None:
+def test_node_killed_during_fsync_restarts_from_its_disk() -> None:
     simulator = start_cluster()
     follower = followers_of(simulator)[0]
     simulator.nodes[follower].disk.extra_s = 1.0
     put(simulator, leader_of(simulator), seconds=0.5)
-    simulator.nodes[follower].crash(torn=True)
+    simulator.nodes[follower].kill(torn=True)
     assert last_synced(simulator, follower) == 2
     simulator.nodes[follower].start()
     pass_time(simulator, 5.0)
@@ -194,10 +194,10 @@ def test_request_to_a_paused_node_times_out() -> None:
     assert written.completed_s - written.invoked_s == pytest.approx(8.0)
 
 
-def test_request_to_a_crashed_node_gets_an_immediate_connection_error() -> None:
+def test_request_to_a_killed_node_gets_an_immediate_connection_error() -> None:
     simulator = start_cluster()
     follower = followers_of(simulator)[0]
-    simulator.nodes[follower].crash()
+    simulator.nodes[follower].kill()
     written = put(simulator, follower)
     assert written.outcome == Outcome.UNKNOWN
     assert written.reason == "ConnectionError"
@@ -232,7 +232,7 @@ def test_node_converges_after_a_torn_write() -> None:
         simulator = start_cluster(seed=seed)
         follower = simulator.nodes[followers_of(simulator)[0]]
         follower.disk.transactional = False
-        follower.at_next_fsync = partial(follower.crash, torn=True)
+        follower.at_next_fsync = partial(follower.kill, torn=True)
         put(simulator, leader_of(simulator), seconds=0.5)
         assert follower.process is None
         kept.add(last_synced(simulator, follower.name))
@@ -245,7 +245,7 @@ def test_node_converges_after_a_torn_write() -> None:
 def test_cancelled_fsync_callback_does_not_run() -> None:
     simulator = start_cluster()
     follower = simulator.nodes[followers_of(simulator)[0]]
-    follower.disk.extra_s, follower.at_next_fsync = 1.0, follower.crash
+    follower.disk.extra_s, follower.at_next_fsync = 1.0, follower.kill
     put(simulator, leader_of(simulator), seconds=0.01)
     follower.at_next_fsync = None
     pass_time(simulator, 2.0)
@@ -263,10 +263,10 @@ def test_follower_catches_up_immediately_after_healing() -> None:
         assert last_synced(simulator, follower) == last_synced(simulator, leader)
 
 
-def test_peers_detect_a_crash() -> None:
+def test_peers_detect_a_kill() -> None:
     simulator = start_cluster()
     leader, (follower, other) = leader_of(simulator), followers_of(simulator)
-    simulator.nodes[follower].crash()
+    simulator.nodes[follower].kill()
     pass_time(simulator, 0.001)
     notified = {event.who[0] for event in simulator.log if event.text == f"lost a connection to {follower}"}
     assert notified == {leader, other}
@@ -282,12 +282,12 @@ def test_cluster_works_with_clock_offset_and_drift() -> None:
 def test_faster_clock_times_out_earlier() -> None:
     def elected_after(rate: float) -> float:
         simulator = start_cluster(settings=Settings(node=NodeSettings(clock_spread=0.0)))
-        simulator.nodes[leader_of(simulator)].crash()
-        crashed_s = simulator.engine.now
+        simulator.nodes[leader_of(simulator)].kill()
+        killed_s = simulator.engine.now
         for node in simulator.nodes.values():
             node.set_clock_rate(rate)
         pass_time(simulator, 30.0)
-        return events(simulator, leader_of(simulator), RoleChanged)[-1][0] - crashed_s
+        return events(simulator, leader_of(simulator), RoleChanged)[-1][0] - killed_s
 
     assert elected_after(1.9) < elected_after(1.0) < elected_after(0.6)
 
@@ -295,7 +295,7 @@ def test_faster_clock_times_out_earlier() -> None:
 def test_a_follower_that_is_far_behind_is_sent_a_snapshot() -> None:
     simulator = start_cluster(settings=SMALL_SNAPSHOTS)
     follower = followers_of(simulator)[0]
-    simulator.nodes[follower].crash()
+    simulator.nodes[follower].kill()
     for count in range(60):
         put(simulator, leader_of(simulator), f"k{count}", seconds=0.1)
     simulator.nodes[follower].start()
@@ -303,7 +303,7 @@ def test_a_follower_that_is_far_behind_is_sent_a_snapshot() -> None:
     assert events(simulator, follower, SnapshotInstalled)
     digests = {node.process.server.machine.digest for node in simulator.nodes.values() if node.process}
     assert len(digests) == 1
-    simulator.nodes[follower].crash()
+    simulator.nodes[follower].kill()
     simulator.nodes[follower].start()
     pass_time(simulator, 5.0)
     assert call(simulator, follower, Get("k0")).value == "1", "the snapshot is on its disk"
@@ -327,7 +327,7 @@ def test_join_transfer_and_leave_succeed() -> None:
 
 def move(simulator: Simulator, name: str, address: str) -> None:
     node = simulator.nodes[name]
-    node.crash()
+    node.kill()
     node.move(address)
     node.start()
 
@@ -360,7 +360,7 @@ def test_joiner_responds_to_the_advertised_address_of_an_unknown_leader() -> Non
     simulator = Simulator(1, ["n1", "n2"])
     move(simulator, "n1", "elsewhere:1")
     for node, first in zip(simulator.nodes.values(), (Configuration.first([("n1", "elsewhere:1")]), None), strict=True):
-        node.crash()
+        node.kill()
         node.start(first)
     pass_time(simulator, 3.0)
     assert call(simulator, "n1", Join("n2", initial_address("n2"))).outcome is Outcome.OK
@@ -385,7 +385,7 @@ def test_later_join_with_another_address_wins() -> None:
     for node in simulator.nodes.values():
         node.start(simulator.initial_configuration(["n1"]) if node.name == "n1" else None)
     pass_time(simulator, 3.0)
-    simulator.nodes["n2"].crash()
+    simulator.nodes["n2"].kill()
     for address in ("nowhere:1", initial_address("n2")):
         simulator.call(0, "n1", Join("n2", address), lambda _: None)
     pass_time(simulator, 2.0)

@@ -125,7 +125,7 @@ def test_writes_during_an_fsync_are_batched(leader: Harness) -> None:
 def test_process_killed_during_fsync_does_nothing_more(leader: Harness) -> None:
     leader.process.deliver(IncomingRequest(PUT, "w"))
     leader.process.dead = True
-    leader.disk.crash()
+    leader.disk.kill()
     leader.host.calls.clear()
     leader.run(5.0)
     assert leader.host.calls == []

@@ -51,7 +51,7 @@ def run_faults(*faults: AnyAction, length_s: float = 4.0) -> tuple[Simulator, Sa
     return cluster.backend.simulator, sampler
 
 
-def test_crash_and_pause_last_for_their_duration() -> None:
+def test_kill_and_pause_last_for_their_duration() -> None:
     _, sampler = run_faults(Kill(at_s=1, for_s=1, node="n2"), Pause(at_s=2.5, for_s=1, node="n3"))
     assert [sampler.at(at_s)[0] for at_s in (0.9, 1.5, 2.2, 3.0, 3.6)] == [
         {"n1", "n2", "n3"},
@@ -62,7 +62,7 @@ def test_crash_and_pause_last_for_their_duration() -> None:
     ]
 
 
-def test_torn_crash_happens_only_during_an_fsync() -> None:
+def test_torn_kill_happens_only_during_an_fsync() -> None:
     _, sampler = run_faults(Kill(at_s=1, for_s=1, node="n2", during_fsync=True), Clients(at_s=1.5, for_s=2, number=4))
     assert ["n2" in sampler.at(at_s)[0] for at_s in (1.4, 1.9, 2.1)] == [True, False, True]
     _, sampler = run_faults(Kill(at_s=1, for_s=1, node="n2", during_fsync=True), Clients(at_s=2, for_s=2, number=4))
@@ -75,7 +75,7 @@ def test_node_down_at_time_zero_starts_late() -> None:
 
 
 @pytest.mark.parametrize("torn", [True, False])
-def test_bootstrap_survives_early_crash_of_first_node(torn: bool) -> None:
+def test_bootstrap_survives_early_kill_of_first_node(torn: bool) -> None:
     simulator, sampler = run_faults(Kill(at_s=0.0 if torn else 0.0001, for_s=1, node="n1", during_fsync=torn))
     assert sampler.at(0.5)[0] == {"n2", "n3"}
     assert addresses(simulator) == ["n1:7000", "n2:7000", "n3:7000"]
@@ -161,8 +161,8 @@ def test_leave_removes_the_voter() -> None:
 
 
 def test_every_kind_of_write_is_retried_until_decided() -> None:
-    crashes = [Kill(at_s=at_s, for_s=0.5, node="leader") for at_s in range(2, 40, 4)]
-    simulator, _ = run_faults(Clients(at_s=0, for_s=40, number=5), *crashes, length_s=40)
+    kills = [Kill(at_s=at_s, for_s=0.5, node="leader") for at_s in range(2, 40, 4)]
+    simulator, _ = run_faults(Clients(at_s=0, for_s=40, number=5), *kills, length_s=40)
     retried = {type(write.request) for write in simulator.history if write.merged_attempts and write.is_final}
     assert retried >= {Put, Cas, Delete, SetAll}
     writes = [

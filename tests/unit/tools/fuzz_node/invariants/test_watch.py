@@ -13,13 +13,13 @@ from tools.fuzz_node.invariants import Invariants
 
 
 def test_step_is_checked_only_once_it_is_durable() -> None:
-    """A crash before the fsync undoes the step."""
+    """A kill before the fsync undoes the step."""
     observer, core = Invariants(), raft("a")
     observer.started("a", core, CLOCK, 0.0)
     core.bootstrap(Configuration.first([("a", "a:1")]), 1.0)
     observer.stepped("a", core, core.take_effects(), 1.0)
     assert observer.ledger.committed == [0]
-    observer.crashed("a", 1.1)
+    observer.killed("a", 1.1)
     assert observer.ledger.committed == [0]
 
     again = raft("a")
