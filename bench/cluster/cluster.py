@@ -247,7 +247,7 @@ class Cluster:
 
     def monitor(self, speedup: int = 1) -> Monitor:
         """Run Prometheus until the cluster stops, with the durations in its alert rules divided by `speedup`."""
-        self.backend.require("prometheus")
+        self.backend.state.require("prometheus")
         return self.backend.monitor(speedup)
 
     def annotate(self, words: str) -> None:
@@ -381,7 +381,7 @@ class Cluster:
             processes.start(name)
         if wait and set(names).intersection(self.nodes):
             if is_restart:
-                self.backend.require("restart")
+                self.backend.state.require("restart")
             await_restarted(self.backend, names)
         return _in_form_of(nodes, names)
 
@@ -395,7 +395,7 @@ class Cluster:
             raise ValueError("wipe, older and without are mutually exclusive; choose one")
         names = self._resolve_programs(nodes)
         if set(names).intersection(self.nodes):
-            self.backend.require("restart")
+            self.backend.state.require("restart")
         if wipe or older or without:
             self.begin(DiskLoss(names, older, without))
         elif alive := tuple(filter(self.backend.processes.exists, names)):
@@ -417,7 +417,7 @@ class Cluster:
 
     def copy_disk(self, node: str) -> None:
         """Copy the data of `node`, for ``restart(older=True)``. Raises ValueError unless the node is down."""
-        self.backend.require("older_disk")
+        self.backend.state.require("older_disk")
         node = self.resolve(node)
         if self.backend.processes.exists(node):
             raise ValueError(f"{node} is running and may be writing; kill it before copying its disk")
@@ -429,7 +429,7 @@ class Cluster:
         `system` is that version, such as ``"etcd@3.6.14"``. The default is the last version that ``--system`` names.
         """
         if system is None:
-            self.backend.require("upgrades")
+            self.backend.state.require("upgrades")
         self.backend.processes.set_version(self.resolve(node), system)
 
     def _resolve_program(self, name: str) -> str:
@@ -513,7 +513,7 @@ class Cluster:
         self, send: Callable[[Client], Operation], what: str, among: Sequence[str] | None = None, key: str = ""
     ) -> Operation:
         """Retry `send` on the current leader until the response is definitive, and return that operation."""
-        any_node = itertools.cycle(self.backend.with_clients(self._resolve_among(among, key)))
+        any_node = itertools.cycle(self.backend.state.with_clients(self._resolve_among(among, key)))
 
         def attempt() -> Operation | None:
             node = self.wait_for_leader(among=among, key=key) if self.supports("leader") else next(any_node)
@@ -570,7 +570,7 @@ class Cluster:
             operation = yield request
             completed.append(operation)
 
-        self.backend.require(request.function)
+        self.backend.state.require(request.function)
         self.backend.client_group([send_once()], [self.resolve(node)]).start(at_once=True)
         return lambda: completed[0] if completed else None
 
@@ -579,7 +579,7 @@ class Cluster:
 
         Use each `name` once. Raises UnsupportedError if the workload has no single writes.
         """
-        self.backend.require("single_writes")
+        self.backend.state.require("single_writes")
         write = default_workload(self.backend).write
         assert write is not None
         return write(name, text)
@@ -635,7 +635,7 @@ class Cluster:
     def _generators_of(self, name: str, clients: int, *, retries: bool) -> list[OpGenerator]:
         workload = find_workload(name, self.backend)
         retries = retries and self.backend.supports("deduplication")
-        self.backend.require(*needs_of(workload, retries=retries))
+        self.backend.state.require(*needs_of(workload, retries=retries))
         generators = []
         for number in itertools.islice(self._generator_numbers, clients):
             rng = random.Random(f"{self.plan.seed}/workload/{number}")
@@ -679,7 +679,7 @@ class Cluster:
         the cuts that `CLIENT` has, so that it cannot reach an unplugged node. It is not a member, and the recovery
         phase kills it. Raises UserError if the name is in use, or the program does not exist.
         """
-        self.backend.require("applications")
+        self.backend.state.require("applications")
         check_name(name, self.backend)
         if not command:
             raise UserError(f"cannot spawn {name}: the command is empty; give the program and its arguments")
@@ -697,7 +697,7 @@ class Cluster:
 
         Each call returns the same object, which remembers the last line that it has returned.
         """
-        self.backend.require("log_lines")
+        self.backend.state.require("log_lines")
         name = name if name in self._processes else self.resolve(name)
         return self._processes.setdefault(name, Process(name, self.backend, self))
 
@@ -808,7 +808,7 @@ class Cluster:
         Some systems elect a leader only on demand. If no client has sent anything by half of `timeout_s`, each node
         gets one write of a new key.
         """
-        self.backend.require("leader")
+        self.backend.state.require("leader")
         if other_than is not None:
             other_than = self.resolve(other_than, key)
         candidates = self._resolve_among(among, key)
@@ -879,7 +879,7 @@ class Cluster:
         self._wait_for_lists(node, by, timeout_s, is_listed=True)
 
     def _wait_for_lists(self, node: str, by: Sequence[str] | None, timeout_s: float | None, *, is_listed: bool) -> None:
-        self.backend.require("members")
+        self.backend.state.require("members")
         node = self.resolve(node)
         running = filter(self.is_running, self.backend.membership().with_clients)
         named = [self.resolve(other) for other in self.injector.name_followers(by or ())]
@@ -936,7 +936,7 @@ class Cluster:
         `run_clients`, or the load of a round. Raises UserError if there are none.
         """
         if not self.backend.client_groups:
-            self.backend.require("workload")
+            self.backend.state.require("workload")
             raise UserError("cannot wait for writes: no clients run; wait inside `with cluster.run_clients():`")
         self.wait_until(self.writes_condition(count, on), f"clients make {counted(count, 'more write')}", timeout_s)
 

@@ -103,7 +103,7 @@ class Nemesis:
                 return self._running_clients(action)
             case Admin(node=node, request=request):
                 if node != "leader":  # The leader may change between retries, so each resolves it.
-                    node = self._resolve(node, self._backend.with_clients(self._backend.nodes))
+                    node = self._resolve(node, self._backend.state.with_clients(self._backend.nodes))
                 until_s = self._began_s + action.at_s + action.for_s
                 return requesting(self._backend, node, request.renamed(self._resolve), until_s)
             case DamagedFile(on=None):

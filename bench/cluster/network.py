@@ -129,7 +129,7 @@ class Network:
         A change that you make to one through its server is a fault, which lasts until you undo or heal it.
         A link to `CLIENT` or an application has no proxy: it is the downstream of the opposite link.
         """
-        self._backend.require("toxic")
+        self._backend.state.require("toxic")
         proxies = self._backend.links.link_proxies()
         if links is None:
             return proxies

@@ -364,7 +364,7 @@ class Commands:
         }
         request = requests[action]
         target = node if action == "snapshot" else "leader"
-        self._backend.require(request.function)
+        self._backend.state.require(request.function)
         with recording_commands(self._cluster) as commands:
             operation = self._cluster.client(target).call(request)
             commands.append(steps.Administer(operation.node, request, operation.ok))
@@ -386,7 +386,7 @@ class Commands:
     def _first_node(self, name: str | None, key: str) -> str:
         """Return the node that gets a request first: the named one, or else the key's leader, or else any that runs."""
         cluster = self._cluster
-        running = [node for node in self._backend.with_clients(cluster.nodes) if cluster.is_running(node)]
+        running = [node for node in self._backend.state.with_clients(cluster.nodes) if cluster.is_running(node)]
         if name is not None:
             node = cluster.resolve(name, key)
         elif running:

@@ -190,7 +190,7 @@ class ClusterRun:
             self._marker_of(item)
             for marker in item.iter_markers("cluster"):
                 needs = _as_list(marker.kwargs.get("needs", ()))
-                self.cluster.backend.require(*(require_known("capability", need, CAPABILITIES) for need in needs))
+                self.cluster.backend.state.require(*(require_known("capability", need, CAPABILITIES) for need in needs))
         instance = getattr(item, "instance", None)
         if self._is_shared and instance is not None:
             instance.shared_cluster = self.cluster

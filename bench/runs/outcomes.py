@@ -81,7 +81,7 @@ def classify(error: BaseException, phase: Phase, cluster: Cluster, manifest: Man
             return _failed(cluster, error)
         case DidNotStartError() if any(select(cluster.timeline, PortTaken)):  # That is not the system's fault.
             return _error(cluster, error)
-        case WaitTimeoutError() | NodeCrashedError() if is_test and cluster.backend.lifecycle.has_been_ready:
+        case WaitTimeoutError() | NodeCrashedError() if is_test and cluster.backend.state.lifecycle.has_been_ready:
             return _failed_wait(cluster, error, manifest)
     result = _error(cluster, error)
     if phase in (Phase.RECOVERY, Phase.STOP):
@@ -131,7 +131,7 @@ def _error(cluster: Cluster, error: BaseException) -> CheckResult:
 
 def _violation(cluster: Cluster, error: ViolationError) -> CheckResult:
     """Return a result for the first violation, citing related operations. Later violations usually follow from it."""
-    result = (cluster.backend.violation or error).result
+    result = (cluster.backend.state.violation or error).result
     acknowledged = [op for op in cluster.history if op.outcome is Outcome.OK and op.modify_index in result.indexes]
     pending = [op for op in cluster.history if math.isinf(op.completed_s)][-MAX_PENDING_SHOWN:]
     details = (

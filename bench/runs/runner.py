@@ -300,7 +300,7 @@ class Session:
             self._watch()
 
     def _report_slow_start(self, record: Record) -> None:
-        is_starting = not (self._backend.lifecycle.has_been_ready or self._backend.state.is_forming)
+        is_starting = not (self._backend.state.lifecycle.has_been_ready or self._backend.state.is_forming)
         if self._spec.on_slow_start and isinstance(record, Remark) and is_starting:
             self._spec.on_slow_start(record.words)
 
@@ -386,8 +386,8 @@ class Session:
 
     def _confirm_success(self) -> None:
         """Record the test as VALID, or raise a violation or background error that the test swallowed or missed."""
-        if self._backend.violation:
-            raise self._backend.violation
+        if self._backend.state.violation:
+            raise self._backend.state.violation
         self._backend.check_clients()
         self._cluster.injector.check_blocks()
         self._outcomes.append(CheckResult(OUTCOME, Verdict.VALID, "no step raised an error"))
@@ -426,16 +426,16 @@ class Session:
     def _can_run_recovery(self) -> bool:
         backend = self._backend
         outcome = self._outcomes[-1]
-        was_cut_short = backend.violation is not None or outcome.rule in (TIME_LIMIT, NEVER_SERVED, STOPPED)
+        was_cut_short = backend.state.violation is not None or outcome.rule in (TIME_LIMIT, NEVER_SERVED, STOPPED)
         if was_cut_short or _is_ignored(backend.timeline):
             return False
         if not outcome.verdict.exit_status:
             return (
-                backend.lifecycle.has_been_ready or backend.state.is_forming
+                backend.state.lifecycle.has_been_ready or backend.state.is_forming
             )  # The recovery phase completes the start.
         if self._keeps_faults:  # The user inspects the cluster as it has failed.
             return False
-        return backend.lifecycle.has_been_ready and bool(backend.membership())
+        return backend.state.lifecycle.has_been_ready and bool(backend.membership())
 
     def mark_end(self) -> None:
         """Record the run's end time, and how often each fault that is still active has taken effect."""

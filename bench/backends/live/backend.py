@@ -33,7 +33,7 @@ from bench.backends.live.node import LiveNode
 from bench.backends.live.ports import Ports
 from bench.backends.live.processes import LiveProcesses
 from bench.backends.live.stacks import LiveStacks
-from bench.backends.live.startup import LiveDeferredStart, await_healthy_nodes, form_cluster
+from bench.backends.live.startup import LiveDeferredStart, await_formed, await_healthy_nodes
 from bench.backends.live.state import LiveState
 from bench.backends.live.statuses import StatusLog
 from bench.backends.live.versions import first_versions
@@ -211,14 +211,20 @@ class LiveBackend(Backend):
             try:
                 yield
             finally:
-                self.state.lifecycle = Lifecycle.STOPPED if self.lifecycle.has_been_ready else Lifecycle.ABORTED
+                self.state.lifecycle = Lifecycle.STOPPED if self.state.lifecycle.has_been_ready else Lifecycle.ABORTED
 
     def _create_nodes(self, plans: Mapping[str, NodePlan]) -> None:
         for name in self.nodes:
             plan = replace(plans[name], disk_can_fill="full_disk" in self.state.needs)
             on_hang = partial(self.stacks.dump_node, DumpReason.STOP, name)
             self._nodes[name] = LiveNode(
-                plan, self.plan, self.system, self.timeline, self.processes.faults, lambda: self.lifecycle, on_hang
+                plan,
+                self.plan,
+                self.system,
+                self.timeline,
+                self.processes.faults,
+                lambda: self.state.lifecycle,
+                on_hang,
             )
         for name, version in first_versions(self._spec, self.nodes):
             self.processes.set_version(name, version)
@@ -267,7 +273,7 @@ class LiveBackend(Backend):
         """
         if self.prometheus is not None:
             raise ValueError(f"Prometheus is already monitoring the nodes: {self.prometheus}")
-        if not self.lifecycle.is_open:
+        if not self.state.lifecycle.is_open:
             raise ClusterStoppedError("cannot start Prometheus: the cluster is not open")
         exits = self._monitoring
         files = self.recording
@@ -365,12 +371,11 @@ class LiveBackend(Backend):
     # Clients
 
     def call(self, client: int, node: str, request: Request) -> Operation:
-        self.lifecycle.require_open()
+        self.state.lifecycle.require_open()
         node = self.resolve(node)
         number = self.history.invoked(client, node, request, self.now_s)
-        if self.state.is_forming and not self.processes.exists(
-            node
-        ):  # An adapter can connect only after a first start.
+        # An adapter can connect only after a node's first start.
+        if self.state.is_forming and not self.processes.exists(node):
             return self.history.completed(number, Response(Outcome.FAILED, f"{node} is not running"), self.now_s)
         response = self._joins.call(self, request, lambda step: self._connections.call(client, node, step))
         if isinstance(request, Join) and request.node in self._nodes:
@@ -425,9 +430,8 @@ class LiveBackend(Backend):
             self.fail_fast.raise_if_wanted()
             self.deferred_start.poll()
             result = self.processes.poll(condition, what)
-            is_plain_start = not (
-                self.lifecycle.has_been_ready or self.state.is_forming
-            )  # A fault resembles a mistake.
+            # During a deferred start, the test's faults would look like mistakes in the system config.
+            is_plain_start = not (self.state.lifecycle.has_been_ready or self.state.is_forming)
             if not result and is_plain_start and (mistake := self.system.why_misconfigured()):
                 raise DidNotStartError(mistake)
             return result
@@ -462,7 +466,7 @@ class LiveBackend(Backend):
 
         Many systems leave these files to the kernel's writeback.
         """
-        if self.lifecycle.has_been_ready and not self.state.is_forming:
+        if self.state.lifecycle.has_been_ready and not self.state.is_forming:
             return
         self.state.is_forming = False
         for node in self._nodes.values():
@@ -482,18 +486,8 @@ class LiveBackend(Backend):
         self._restart_s = ready.restart_s
 
     def _form_cluster(self) -> None:
-        if not self.lifecycle.has_been_ready and not self.supports("bootstrap_faults"):
-            self.await_formed(self.system.form_cluster())
-
-    def await_formed(self, reasons: Iterator[str]) -> None:
-        """Wait until all nodes respond and the cluster has formed.
-
-        `reasons` comes from `System.form_cluster`, and ends once the cluster has formed. Raises WaitTimeoutError.
-        """
-        system = self.system
-        plans = self.processes.plans
-        mistake = partial(system.why_misconfigured, has_timed_out=True)
-        form_cluster(self, reasons, lambda node: system.why_not_ready(plans[node]), self.recording.log, mistake)
+        if not self.state.lifecycle.has_been_ready and not self.supports("bootstrap_faults"):
+            await_formed(self, self.system, self.system.form_cluster(), self.processes.plans, self.recording.log)
 
 
 class LiveCluster(Cluster):

@@ -1,7 +1,7 @@
 """The waits at the first start of a live cluster."""
 
 import contextlib
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Mapping
 from pathlib import Path
 
 from bench.checkers.liveness import recovery_deadline_s
@@ -12,7 +12,7 @@ from bench.core.case import UP_DEADLINE_S
 from bench.core.errors import DidNotStartError, WaitTimeoutError
 from bench.core.status import elected_leader
 from bench.core.timeline import Remark
-from bench.systems.protocol import System
+from bench.systems.protocol import NodePlan, System
 from faults.nodes import HEALTHY
 
 REMARK_EVERY_S = 5.0
@@ -24,18 +24,12 @@ In some systems, requests reset the election timer and prevent an election.
 """
 
 
-def form_cluster(
-    backend: Backend,
-    reasons: Iterator[str],
-    why_not_ready: Callable[[str], str],
-    log: Path,
-    likely_mistake: Callable[[], str] | None = None,
+def await_formed(
+    backend: Backend, system: System, reasons: Iterator[str], plans: Mapping[str, NodePlan], log: Path
 ) -> None:
     """Wait until all nodes respond and the cluster has formed.
 
     `reasons` comes from `System.form_cluster`, and ends once the cluster has formed. Raises WaitTimeoutError.
-
-    After a timeout, `likely_mistake` may return a cause that more time would not remove.
     """
     why = "its nodes were slow to start"
     remark_s = backend.now_s + REMARK_EVERY_S
@@ -60,9 +54,9 @@ def form_cluster(
     except WaitTimeoutError:
         silent = next((node for node in backend.nodes if not backend.processes.responds(node)), None)
         if silent:
-            why = f"{silent} has not started: {why_not_ready(silent)}"
+            why = f"{silent} has not started: {system.why_not_ready(plans[silent])}"
         problem = f"the cluster was not ready after {UP_DEADLINE_S * backend.plan.settings.wait_factor:g} s: {why}"
-        if likely_mistake and (mistake := likely_mistake()):
+        if mistake := system.why_misconfigured(has_timed_out=True):
             raise WaitTimeoutError(f"{problem}; {mistake}") from None
         if hint := backend.links.startup_hint():
             problem += f"; {hint}"
@@ -97,7 +91,7 @@ class LiveDeferredStart(DeferredStart):
         Call this repeatedly from a thread, because a step may block until a fault ends.
         """
         backend = self._backend
-        if not (self._why_not_set_up and backend.lifecycle.is_open):
+        if not (self._why_not_set_up and backend.state.lifecycle.is_open):
             return
         silent = [node for node in backend.plan.members if not self._responds(node)]
         self._has_responded |= len(silent) < len(backend.plan.members)
@@ -113,10 +107,9 @@ class LiveDeferredStart(DeferredStart):
     def poll(self) -> None:
         """Call `on_formed` if the starting cluster has now formed. Call this whenever the test waits."""
         backend = self._backend
-        if backend.state.is_forming and backend.lifecycle.is_open and self._has_responded:
-            backend.state.lifecycle = (
-                Lifecycle.READY
-            )  # From now on, an exit is a crash and no mistake in the system config.
+        if backend.state.is_forming and backend.state.lifecycle.is_open and self._has_responded:
+            # From now on, an exit is a crash and not a mistake in the system config.
+            backend.state.lifecycle = Lifecycle.READY
             if self._has_formed():
                 self._on_formed()
 

@@ -79,7 +79,7 @@ class StatusLog:
         began_s = backend.now_s
         quiet_s = began_s - self._changed_s
         pause_s = min(max(PAUSE_SHARE * quiet_s, PAUSE_FACTOR * self._took_s), MAX_PAUSE_S)
-        if not backend.lifecycle.has_been_ready or began_s < self._polled_s + pause_s:
+        if not backend.state.lifecycle.has_been_ready or began_s < self._polled_s + pause_s:
             return
         # A query could hide a client that bypasses a faulty link: `bench.systems.direct_traffic`.
         states = backend.links.faults.states

@@ -278,7 +278,7 @@ class Injector:
             return node
 
         self.keep_on_failure.run_deferred()
-        backend.require(*fault.all_needs)
+        backend.state.require(*fault.all_needs)
         if fault.kind in backend.left_out:  # Shrinking runs a round without a fault that it needs.
             return Injection(next(self._numbers), fault, (), Handle(lambda _: None, lambda _: None))
         if resolve == self.resolve:  # A schedule chooses its followers by itself.

@@ -14,10 +14,12 @@ from functools import cached_property
 from typing import Protocol, TypeVar, runtime_checkable
 
 from bench.cluster.backend.fail_fast import FailFastMonitor
-from bench.cluster.backend.state import ClusterState, Lifecycle
+from bench.cluster.backend.state import ClusterState
 from bench.cluster.backend.view_log import ViewLog
+from bench.core.analysis.membership import Membership
 from bench.core.case import UP_DEADLINE_S
-from bench.core.errors import NoSuchNodeError, UnknownNodeError, UnsupportedError, ViolationError
+from bench.core.errors import NoSuchNodeError, UnknownNodeError, UnsupportedError
+from bench.core.evidence import Evidence
 from bench.core.history import History, HistoryRecord
 from bench.core.operations import Access, Operation, Request
 from bench.core.status import UNKNOWN_ROLE, NodeStatus, leader_among
@@ -215,11 +217,6 @@ class Backend(abc.ABC):
         self.expected = state.expected
         self.without_clients = state.without_clients
         self.left_out = state.left_out
-        self.supports = state.supports
-        self.require = state.require
-        self.evidence = state.evidence
-        self.membership = state.membership
-        self.with_clients = state.with_clients
         self.clock = clock or DeadlineClock(lambda: (state.now_s, 0.0))
         self.fail_fast = FailFastMonitor(state.timeline, state.evidence)
         self.views = ViewLog(state)
@@ -236,13 +233,14 @@ class Backend(abc.ABC):
         """Return how often the node has reported a snapshot from a peer, in its log or in its trace."""
         return 0
 
-    @property
-    def lifecycle(self) -> Lifecycle:
-        return self.state.lifecycle
+    def evidence(self) -> Evidence:
+        return self.state.evidence()
 
-    @property
-    def violation(self) -> ViolationError | None:
-        return self.state.violation
+    def membership(self) -> Membership:
+        return self.state.membership()
+
+    def supports(self, need: str) -> bool:
+        return self.state.supports(need)
 
     def why_unsupported(self, need: str) -> str | None:
         return self.state.why_unsupported(need)
@@ -383,7 +381,7 @@ class Backend(abc.ABC):
         by_number = {next(self.client_numbers): generator for generator in generators}
         if timeout_s:
             self.client_timeouts_s |= dict.fromkeys(by_number, timeout_s)
-        targets = self.with_clients(nodes) or nodes
+        targets = self.state.with_clients(nodes) or nodes
         clients = [ClientState(number, by_number[number], targets, first) for first, number in enumerate(by_number)]
         group = self._create_client_group(clients, rate)
         self.client_groups.append(group)

@@ -17,7 +17,7 @@ def find_shards(backend: Backend) -> None:
     """Record one key for each node that leads a shard. Call it before any fault can give one node two shards."""
     if backend.supports("one_leader") or not backend.supports("leader"):
         return
-    first_node, *_ = backend.with_clients(backend.nodes)
+    first_node, *_ = backend.state.with_clients(backend.nodes)
     first_keys: dict[str | None, str] = {}
 
     def have_leaders() -> bool:

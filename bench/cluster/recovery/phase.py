@@ -216,7 +216,7 @@ class RecoveryPhase:
         if not all(map(backend.supports, workload.needs)):
             return False
         deadline_s = backend.deadline_s(recovery_deadline_s(backend.plan.settings))
-        targets = backend.with_clients(nodes or backend.nodes)
+        targets = backend.state.with_clients(nodes or backend.nodes)
         writers = [backend.client_group([new_writer(backend, workload)], [node], WRITE_RATE) for node in targets]
         for writer in writers:
             writer.start(at_once=True)

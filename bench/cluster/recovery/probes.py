@@ -62,7 +62,7 @@ class Probes:
         self.postpone()
         if self._workload is None:
             return
-        nodes = backend.with_clients(nodes) or backend.nodes
+        nodes = backend.state.with_clients(nodes) or backend.nodes
         for key in shard_keys(backend.timeline, self._workload) or [""]:
             for node in probe_targets(backend, nodes, key):
                 if (node, key) not in self._last or self._last[node, key].idle:
@@ -89,7 +89,7 @@ def probe_targets(backend: Backend, nodes: Iterable[str], key: str = "") -> list
     there would fail a test that avoids such writes.
     """
     running = [node for node in backend.nodes if backend.processes.is_running(node)]
-    targets = [node for node in backend.with_clients(nodes) if node in running and not _is_cut_off(backend, node)]
+    targets = [node for node in backend.state.with_clients(nodes) if node in running and not _is_cut_off(backend, node)]
     if not targets or not backend.supports("leader"):
         return targets
     statuses = {node: status for node in running if (status := backend.read_status(node, key))}

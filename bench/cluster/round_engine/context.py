@@ -204,7 +204,7 @@ class RoundContext:
         summary then says so, and counts no public bug as tested.
         """
         cluster = self._cluster
-        nodes = cluster.backend.with_clients(map(cluster.resolve, among or cluster.nodes))
+        nodes = cluster.backend.state.with_clients(map(cluster.resolve, among or cluster.nodes))
         if not cluster.supports("leader"):
             self.has_stand_in = True
             return self.rng.choice(nodes)
@@ -250,7 +250,7 @@ class RoundContext:
         if cluster.supports("workload"):
             cluster.wait_for_writes(writes, on)
             return
-        nodes = cluster.backend.with_clients(map(cluster.resolve, on or cluster.nodes))
+        nodes = cluster.backend.state.with_clients(map(cluster.resolve, on or cluster.nodes))
 
         def agree() -> bool:
             running = list(filter(cluster.is_running, nodes))

@@ -212,7 +212,7 @@ class BackgroundClients:
         self._to_review: dict[str, Iterator[str]] = {}
         self._running: dict[_Group, ClientGroup] = {}
         self.mix = Mix()
-        self.nodes = backend.with_clients(backend.nodes)
+        self.nodes = backend.state.with_clients(backend.nodes)
         self.timeout_s = backend.plan.settings.client_timeout_s
         self.all_serve = False
 
@@ -332,7 +332,7 @@ class BackgroundClients:
 
     def read_newest(self, nodes: Iterable[str]) -> None:
         """Read the newest write on each of these nodes that is running."""
-        for node in self._backend.with_clients(filter(self._backend.processes.is_running, nodes)):
+        for node in self._backend.state.with_clients(filter(self._backend.processes.is_running, nodes)):
             if self._workload.read and self._backend.supports("workload"):
                 self._backend.call(self._reader, node, self._workload.read(self._keys.newest))
 

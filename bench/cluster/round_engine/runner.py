@@ -299,7 +299,7 @@ class RoundRunner:
         timeout_s = SHORT_SETTLING_ELECTIONS * self._election_s if is_short else None
         try:
             has_written = self._cluster.writes_condition(1)
-            self._wait_until_back(backend.with_clients(members), timeout_s)
+            self._wait_until_back(backend.state.with_clients(members), timeout_s)
             if backend.supports("workload"):
                 self._cluster.wait_until(has_written, "the healed cluster serves", timeout_s)
             self._wait_until_views_agree()

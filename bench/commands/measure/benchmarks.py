@@ -167,7 +167,7 @@ def _writing(
     cluster: LiveCluster, nodes: Sequence[str], clients: int, rate: Rate, timeout_s: float = 0
 ) -> Iterator[list[Operation]]:
     """Run writers during the block, and yield the growing list of their operations."""
-    cluster.backend.require("single_writes")
+    cluster.backend.state.require("single_writes")
     numbers = itertools.count()
     done: list[Operation] = []
 

@@ -72,7 +72,7 @@ class ProxiedNetwork(Network):
             mechanisms=SimpleNamespace(links=links),
             links=links,
             timeline=SimpleNamespace(record=self.timeline.append),
-            require=lambda *needs: None,
+            state=SimpleNamespace(require=lambda *needs: None),
             left_out=(),
             resolve=str,
         )

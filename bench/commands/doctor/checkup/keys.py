@@ -89,7 +89,7 @@ class KeyProbe:
         self._executed = executed
         self._served_functions: set[str] = set()
         self._values: list[str] = []
-        self._nodes = cluster.backend.with_clients(cluster.nodes)
+        self._nodes = cluster.backend.state.with_clients(cluster.nodes)
         self.key = f"doctor-{secrets.token_hex(2)}"
         """Random, so that it is unused even in a store whose data outlives its cluster."""
 

@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from bench.backends.live.backend import LiveCluster
 from bench.backends.live.log import LAST_LINES
+from bench.backends.live.startup import await_formed
 from bench.cluster.recovery.phase import RecoveryMode, RecoveryPhase
 from bench.commands.doctor.checkup.keys import KeyProbe
 from bench.commands.doctor.checkup.results import StepError, StepResult
@@ -240,7 +241,8 @@ class _Steps:
         for node in backend.nodes:
             backend.processes.start(node)
         try:
-            backend.await_formed(system.form_cluster(["actions"]))
+            reasons = system.form_cluster(["actions"])
+            await_formed(backend, system, reasons, backend.processes.plans, backend.recording.log)
         except DidNotStartError as error:
             if all(map(backend.processes.exists, backend.nodes)):
                 raise  # It names a mistake, and what to change.
@@ -255,7 +257,7 @@ class _Steps:
         return "a node serves the client"
 
     def _find_leader(self) -> str:
-        self._backend.require("leader")
+        self._backend.state.require("leader")
         try:
             self._await_stage("leader")
             leader = self._cluster.wait_for_leader(key=self._keys.key)
@@ -274,13 +276,13 @@ class _Steps:
         return f"{leader} leads, according to {listed(reporting or [leader])}"
 
     def _list_members(self) -> str:
-        self._backend.require("members")
+        self._backend.state.require("members")
         try:
             self._await_stage("members")
         except StepError as error:
             leader = leader_among(self._statuses())
             advice = ""
-            if leader and set(leader.members).issuperset(self._backend.with_clients(self._cluster.nodes)):
+            if leader and set(leader.members).issuperset(self._backend.state.with_clients(self._cluster.nodes)):
                 advice = 'the leader lists all nodes; if followers keep no list by design, add member_lists = "leader"'
             elif not any(status.members for status in self._statuses()):
                 advice = "no list has a node's name or address; make `members` give those"
@@ -390,7 +392,7 @@ class _Steps:
 
     def _locate_data(self) -> str:
         """Verify that the nodes store their data in their {data} folder, the only one that disk faults affect."""
-        self._backend.require("restart")
+        self._backend.state.require("restart")
         if self._copied_value is not None:
             return self._roll_back(self._copied_value)
         if not self._has_load_changed_files:
@@ -405,7 +407,7 @@ class _Steps:
         return summary
 
     def _restart_with_keys(self) -> str:
-        self._backend.require("restart")
+        self._backend.state.require("restart")
         can_copy = self._cluster.supports("older_disk")
         advice = "the nodes have files in {data}; unless a setting turns on persistence, this is the store's bug"
         if not any(self._files()):
@@ -447,7 +449,7 @@ class _Steps:
     # The step of a cluster without data
 
     def _restart_without_data(self) -> str:
-        self._backend.require("restart")
+        self._backend.state.require("restart")
         self._restart_all()
         self._check()
         return "the views agree again after all nodes were killed"
@@ -455,7 +457,7 @@ class _Steps:
     # The steps of any other workload
 
     def _restart_and_check(self) -> str:
-        self._backend.require("restart")
+        self._backend.state.require("restart")
         self._load()  # The last reads may have emptied a queue.
         self._restart_all()
         self._check()

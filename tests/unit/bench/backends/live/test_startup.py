@@ -6,17 +6,22 @@ from unittest.mock import Mock
 
 import pytest
 
-from bench.backends.live.startup import LiveDeferredStart, form_cluster
+from bench.backends.live.startup import LiveDeferredStart, await_formed
 from bench.backends.simulated.backend import SimulatedCluster
 from bench.core.errors import WaitTimeoutError
 from tests.plans import plan
 
 
+def form_cluster(cluster: SimulatedCluster, reasons: Iterator[str]) -> None:
+    system = Mock(why_misconfigured=Mock(return_value=""))
+    await_formed(cluster.backend, system, reasons, {}, Path("log"))
+
+
 def test_a_cluster_that_never_forms_gives_its_last_reason() -> None:
     with SimulatedCluster(plan(1)) as cluster:
-        form_cluster(cluster.backend, iter(["no leader yet"]), str, Path("log"))
+        form_cluster(cluster, iter(["no leader yet"]))
         with pytest.raises(WaitTimeoutError, match="not ready after 60 s: no leader; see log"):
-            form_cluster(cluster.backend, iter(lambda: "no leader", ""), str, Path("log"))
+            form_cluster(cluster, iter(lambda: "no leader", ""))
 
 
 def test_a_deferred_start_whose_setup_keeps_failing_gives_the_reason() -> None:
@@ -38,4 +43,4 @@ def test_a_cluster_whose_requests_postpone_its_election_gets_the_time_for_one() 
                 requested_s = cluster.now_s
                 yield "no leader"
 
-        form_cluster(cluster.backend, reasons(), str, Path("log"))
+        form_cluster(cluster, reasons())
