@@ -37,7 +37,7 @@ class SimulatedLinks(Links):
         return self._network.faults
 
     def count_hits(self, links: Sequence[Link], effect: LinkState) -> Callable[[Sequence[Link]], Hits]:
-        simulated = self._network.links | {link.link: link for link in self._network.responses.values()}
+        simulated = self._network.links
         before = {link: simulated[link].attempted for link in links if link.source != CLIENT}
 
         def hits(some: Sequence[Link]) -> Hits:

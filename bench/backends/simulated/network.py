@@ -258,27 +258,28 @@ class SimulatedNetwork:
         """
         names = tuple(nodes)
         self._on_change = on_change
-        links = (*client_links(names), *peer_links(names))
-        self.faults = ActiveFaults((*links, *(Link(name, CLIENT) for name in names)), UP, self._enforce)
-
-        def connect(link: Link) -> SimulatedLink:
-            draw = engine.random(f"network/{link}").random
-            return SimulatedLink(engine, link, draw, None if CLIENT in link else bounds)
-
-        self.links = {link: connect(link) for link in links}
-        self.responses = {name: connect(Link(name, CLIENT)) for name in names}
+        links = (*client_links(names), *peer_links(names), *(Link(name, CLIENT) for name in names))
+        self.faults = ActiveFaults(links, UP, self._enforce)
+        self.links = {
+            link: SimulatedLink(
+                engine, link, engine.random(f"network/{link}").random, None if CLIENT in link else bounds
+            )
+            for link in links
+        }
+        self.responses = {name: self.links[Link(name, CLIENT)] for name in names}
         """Links from each node back to its clients."""
         self.from_node: dict[str, dict[str, SimulatedLink]] = {name: {} for name in (*names, CLIENT)}
-        """source -> target -> link."""
+        """The links to nodes, by source and target."""
         for link, simulated in self.links.items():
-            self.from_node[link.source][link.target] = simulated
+            if link.target != CLIENT:
+                self.from_node[link.source][link.target] = simulated
 
     def deliver_to(self, receivers: Mapping[str, Receive]) -> None:
         """Register the callbacks for messages. A node's callback also gets the loss of a connection to a peer."""
-        for link in (*self.links.values(), *self.responses.values()):
-            link.receive = receivers[link.link.target]
-            if CLIENT not in link.link:
-                link.notify_sender = receivers[link.link.source]
+        for link, simulated in self.links.items():
+            simulated.receive = receivers[link.target]
+            if CLIENT not in link:
+                simulated.notify_sender = receivers[link.source]
 
     def disconnect(self, node: str) -> None:
         """Reset every connection to `node`, dropping the messages in flight."""
@@ -302,7 +303,7 @@ class SimulatedNetwork:
 
     def settled_s(self) -> float:
         """Return when the last message now in flight between nodes arrives."""
-        arrivals_s = [simulated.stream.last_s for link, simulated in self.links.items() if link.source != CLIENT]
+        arrivals_s = [simulated.stream.last_s for link, simulated in self.links.items() if CLIENT not in link]
         return max(arrivals_s, default=0.0)
 
     def _enforce(self, previous: Mapping[Link, LinkState]) -> None:
@@ -310,15 +311,10 @@ class SimulatedNetwork:
         for link, former in previous.items():
             wanted = self.faults.states[link]
             if link.source == CLIENT:
-                self.links[link].set_state(replace(wanted, loss=0.0, reordering=0.0))
-                if _closes_connections(former.cut, wanted.cut):
-                    broken.append(link.target)
-            elif link.target == CLIENT:
-                self.responses[link.source].set_state(wanted)
-                if _closes_connections(former.cut, wanted.cut):
-                    broken.append(link.source)
-            else:
-                self.links[link].set_state(wanted)
+                wanted = replace(wanted, loss=0.0, reordering=0.0)
+            self.links[link].set_state(wanted)
+            if CLIENT in link and _closes_connections(former.cut, wanted.cut):
+                broken.append(link.target if link.source == CLIENT else link.source)
         self._on_change(broken)
 
 
