@@ -29,7 +29,6 @@ from faults.disk.data_loss import DiskModel
 from faults.disk.power_loss import SyncTracker
 from faults.install.go_build import ReportStep
 from faults.links import Address
-from faults.processes import managed
 from faults.processes.managed import ManagedProcess
 from faults.syscalls.breakpoints import FileWatcher
 from faults.syscalls.full_disk import DiskSpace
@@ -275,10 +274,6 @@ class System(abc.ABC):
         """The connections that bypass the client links."""
 
     # Processes
-
-    def prepare(self) -> None:
-        """Start the forkserver. Call this before starting any other process."""
-        managed.preload([])
 
     @abc.abstractmethod
     def start(

@@ -67,6 +67,7 @@ from bench.core.timeline import (
     select,
 )
 from bench.core.workload import ClientState, Rate
+from bench.systems import forkserver
 from bench.systems.protocol import Connection, NodePlan
 from bench.systems.spec import SystemSpec
 from faults import stalls
@@ -180,7 +181,7 @@ class LiveBackend(Backend):
         self._log.addFilter(self._on_log_line)
         self.disks.restart = self._intercept_writes
         self._connections = Connections(self._connect)
-        system.prepare()
+        forkserver.preload(node=not self._spec.is_third_party)  # Before any other process starts.
         with _process_settings(), closing(self._log), closing(self._ports) as ports, contextlib.ExitStack() as exits:
             exits.enter_context(stalls.watched())
             files.log.touch()

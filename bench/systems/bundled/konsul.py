@@ -8,7 +8,6 @@ from bench.core.capabilities import NEVER_DROPS_PEERS
 from bench.core.case import Plan
 from bench.core.operations import Request, Response
 from bench.core.status import DEFAULT_KEY, NodeStatus
-from bench.systems import forkserver
 from bench.systems.bundled import konsul_http
 from bench.systems.bundled.konsul_http import (
     HTTP_API,
@@ -69,9 +68,6 @@ class KonsulSystem(System):
         self._session = ThreadLocalSession()
 
     # Processes
-
-    def prepare(self) -> None:
-        forkserver.preload()
 
     def start(
         self, node: NodePlan, cluster: Plan, *, peers: Mapping[str, NodePlan], bootstrap: bool, stream: logging.Handler
