@@ -7,13 +7,12 @@ reads those from the source.
 import ast
 import inspect
 import itertools
-from collections.abc import Iterator
 from functools import cache
 from typing import Any
 
 import msgspec
-import msgspec.inspect
 
+from bench.systems.config import schema
 from bench.systems.config.schema import GUARANTEES, SystemConfig
 
 DIALECT = "http://json-schema.org/draft-07/schema#"
@@ -30,8 +29,8 @@ def json_schema() -> Schema:
     It checks the names and types of keys. Only loading a system config checks its fields and its consistency.
     """
     _, tables = msgspec.json.schema_components([SystemConfig], ref_template="#/definitions/{name}")
-    for kind in set(_table_types(msgspec.inspect.type_info(SystemConfig))):
-        table = tables[kind.__name__]
+    for name, table in tables.items():
+        kind = getattr(schema, name)
         table["description"] = _unwrapped(table["description"])
         for field in msgspec.structs.fields(kind):
             key = _for_toml(table["properties"][field.encode_name])
@@ -42,23 +41,6 @@ def json_schema() -> Schema:
         del key["type"]
         key["anyOf"] = [{"enum": list(values)}, WITH_FIELD]
     return {"$schema": DIALECT, **top, "definitions": dict(sorted(tables.items()))}
-
-
-def _table_types(kind: msgspec.inspect.Type) -> Iterator[type[msgspec.Struct]]:
-    """Yield the structs in a type, at any depth."""
-    inner: list[msgspec.inspect.Type] = []
-    match kind:
-        case msgspec.inspect.StructType():
-            yield kind.cls
-            inner = [field.type for field in kind.fields]
-        case msgspec.inspect.UnionType():
-            inner = list(kind.types)
-        case msgspec.inspect.DictType():
-            inner = [kind.value_type]
-        case msgspec.inspect.VarTupleType():
-            inner = [kind.item_type]
-    for part in inner:
-        yield from _table_types(part)
 
 
 def _for_toml(key: Schema) -> Schema:
