@@ -374,7 +374,7 @@ def fetch(config: pytest.Config, system: SystemSpec, backend: str) -> None:
         raise UnsupportedError(system.why_not_simulated)
     if backend == "live":
         forkserver.preload(node=not system.is_third_party)
-        reason = why_unavailable() if system.needs_interceptor else None
+        reason = why_unavailable() if system.is_third_party else None
         if reason:
             raise UnsupportedError(f"third-party systems need the syscall interceptor: {reason}")
         with _uncaptured(config):  # A first build takes a minute.

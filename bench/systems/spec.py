@@ -103,11 +103,6 @@ class SystemSpec:
         return self.source != BUNDLED
 
     @property
-    def needs_interceptor(self) -> bool:
-        """Whether the nodes reach their links only through the syscall interceptor."""
-        return self.is_third_party
-
-    @property
     def why_not_simulated(self) -> str | None:
         """Why the simulator cannot run the system, or None if it can."""
         return f"cannot simulate {self}: only the bundled node can be simulated" if self.is_third_party else None

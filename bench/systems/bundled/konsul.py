@@ -8,15 +8,14 @@ from bench.core.capabilities import NEVER_DROPS_PEERS
 from bench.core.case import Plan
 from bench.core.operations import Request, Response
 from bench.core.status import DEFAULT_KEY, NodeStatus
-from bench.systems.bundled import konsul_http
 from bench.systems.bundled.konsul_http import (
     HTTP_API,
     STATUS,
     UNREADABLE,
-    StatusBody,
     build_request,
     parse_response,
     redirect_target,
+    why_no_function,
 )
 from bench.systems.bundled.module import NodeProcess
 from bench.systems.protocol import MissingCapability, NodePlan, System, SystemDefinition
@@ -56,7 +55,7 @@ class KonsulDefinition(SystemDefinition):
     }
 
     def obstacle(self, need: str) -> MissingCapability | None:
-        reason = NEVER_DROPS_PEERS if need == "drops_peers" else konsul_http.why_no_function(need)
+        reason = NEVER_DROPS_PEERS if need == "drops_peers" else why_no_function(need)
         return MissingCapability(reason) if reason else None
 
 
@@ -102,8 +101,10 @@ class KonsulSystem(System):
     # Node status
 
     def status(self, node: NodePlan, key: str = DEFAULT_KEY) -> NodeStatus | None:
-        body = self._read_status(node)
-        if body is None:
+        try:
+            response = self._session.client(node.listen, STATUS_TIMEOUT_S).request("GET", "/cluster/status")
+            body = STATUS.decode(response.content)
+        except (OSError, *UNREADABLE):
             return None
         return NodeStatus(
             name=node.name,
@@ -118,13 +119,6 @@ class KonsulSystem(System):
             learners=tuple(peer.id for peer in body.peers if peer.state != "Voter"),
             snapshot_index=body.stats.last_snapshot_index,
         )
-
-    def _read_status(self, node: NodePlan) -> StatusBody | None:
-        try:
-            response = self._session.client(node.listen, STATUS_TIMEOUT_S).request("GET", "/cluster/status")
-            return STATUS.decode(response.content)
-        except (OSError, *UNREADABLE):
-            return None
 
     # Data files
 

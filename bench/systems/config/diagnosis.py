@@ -171,8 +171,7 @@ class Diagnosis:
 
 def _get(address: Address, tls: Tls | None) -> int:
     """Return the HTTP status of ``GET /``. Raises OSError."""
-    client = tls.client(address, PROBE_TIMEOUT_S) if tls else HttpClient(address, PROBE_TIMEOUT_S)
-    with contextlib.closing(client):
+    with contextlib.closing(HttpClient(address, PROBE_TIMEOUT_S, tls.context if tls else None)) as client:
         return client.request("GET", "/").status_code
 
 

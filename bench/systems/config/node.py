@@ -204,7 +204,7 @@ class ConfiguredNode(ProgramProcess):
     def _prepare(self, timeout_s: float) -> None:
         for command in as_list(self.config.prepare):
             try:
-                self._run(NodeAction(command=command), self._fields, timeout_s)
+                self._run(command, self._fields, timeout_s)
             except (CallError, UserError) as error:
                 wipe(self.plan.data, self.plan.folder)  # The next start must not take it for prepared.
                 raise PrepareError(f"`prepare` failed on {self.plan.name}: {error}") from error
@@ -230,7 +230,7 @@ class ConfiguredNode(ProgramProcess):
         if key is not None:
             fields["key"] = key
         if action.command:
-            return self._run(action, fields, timeout_s or QUERY_TIMEOUT_S)
+            return self._run(action.command, fields, timeout_s or QUERY_TIMEOUT_S)
         if timeout_s is None:
             return self._queries.run(action.path, lambda: self._request(action, fields, QUERY_TIMEOUT_S))
         return self._request(action, fields, timeout_s or QUERY_TIMEOUT_S)
@@ -258,8 +258,8 @@ class ConfiguredNode(ProgramProcess):
         finally:
             self._idle.put(connection)
 
-    def _run(self, action: NodeAction, fields: Fields, timeout_s: float) -> bytes:
-        argv = self._argv(action.command, fields)
+    def _run(self, command: str, fields: Fields, timeout_s: float) -> bytes:
+        argv = self._argv(command, fields)
         try:
             done = run_program(argv, env=self._env, folder=self._folder, timeout_s=timeout_s)
         except OSError as error:

@@ -6,10 +6,11 @@ editors show it (`json_schema`), and docs/reference/system-config.md is generate
 
 from __future__ import annotations
 
+import contextlib
 import itertools
 import re
 import shlex
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 from difflib import get_close_matches
 from inspect import get_annotations
 from operator import attrgetter
@@ -32,7 +33,6 @@ from bench.workloads.transactions.workload import RUN_LEVELS
 from faults.errors import UserError
 from faults.kinds.base import ANY, ROLES
 
-D = TypeVar("D", bound="SystemConfig")
 T = TypeVar("T", bound="SystemConfig | Role")
 
 MAX_FILE_BYTES = 1024 * 1024
@@ -564,11 +564,9 @@ class SystemConfig(_Table, frozen=True, kw_only=True):
 
     def _placeholders(self) -> Iterator[tuple[str, str]]:
         texts = {"command": self.commands[0]}
-        for name, request in (("put", self.put), ("get", self.get)):
-            if request is not None:
-                texts[f"{name}.path"] = request.path
-        if self.members is not None:
-            texts["members.path"] = self.members.path
+        for name, table in (("put", self.put), ("get", self.get), ("members", self.members)):
+            if table is not None:
+                texts[f"{name}.path"] = table.path
         for location, text in texts.items():
             if text.startswith(PLACEHOLDER):
                 yield location, f"this is still a TODO; replace it with {text.removeprefix(PLACEHOLDER)}"
@@ -708,18 +706,15 @@ def read(file: Path) -> SystemConfig:
             content = stream.read(MAX_FILE_BYTES + 1)
         if len(content) > MAX_FILE_BYTES:
             raise UserError(f"more than {MAX_FILE_BYTES} bytes, too many for a system config")
-        return _decode(lambda: _from_toml(content), "TOML")
+        with _decoding("TOML"):
+            keys = msgspec.toml.decode(encodings.decode(content))
+            return msgspec.convert(with_base(keys), SystemConfig)
     except OSError as error:
         raise UserError(f"{file} cannot be read: {error.strerror}") from error
     except UserError as error:
         # The parser's own message has the line of a syntax error.
         position = file if "invalid TOML" in str(error) else locate(file, str(error))
         raise UserError(f"{position}: {error}") from error
-
-
-def _from_toml(content: bytes) -> SystemConfig:
-    keys = msgspec.toml.decode(encodings.decode(content))
-    return msgspec.convert(with_base(keys), SystemConfig)
 
 
 def locate(file: Path, problem: str) -> str:
@@ -757,12 +752,15 @@ def _patterns_of(problem: str) -> list[str]:
 
 def decode_inline(text: str) -> InlineSystemConfig:
     """Decode a command-line system config from JSON. Raises UserError."""
-    return _decode(lambda: msgspec.json.decode(text, type=InlineSystemConfig), "JSON")
+    with _decoding("JSON"):
+        return msgspec.json.decode(text, type=InlineSystemConfig)
 
 
-def _decode(decode: Callable[[], D], form: str) -> D:
+@contextlib.contextmanager
+def _decoding(form: str) -> Iterator[None]:
+    """Turn a syntax or validation error in the block into a UserError that names the key."""
     try:
-        return decode()
+        yield
     except msgspec.ValidationError as error:
         problem, _, location = str(error).partition(" - at `$.")
         location = location.rstrip("`")

@@ -276,12 +276,11 @@ class ConfiguredSystem(System):
             has_written = bool(workloads) and workloads[0].write is not None
             yield from self._wait_for_leader(members, has_written)
         if "members" in stages and not self.definition.why_unsupported("members"):
-            while why := self._why_not_listed(members):
+            while why := probes.why_not_listed(self.definition, self._statuses_of(members), self._nodes):
                 yield why
 
-    def _why_not_listed(self, members: Sequence[str]) -> str:
-        statuses = {node: self.status(self._peers[node]) for node in members}
-        return probes.why_not_listed(self.definition, statuses, self._nodes)
+    def _statuses_of(self, nodes: Sequence[str]) -> dict[str, NodeStatus | None]:
+        return {node: self.status(self._peers[node]) for node in nodes}
 
     def _wait_for_action(self, name: str, node: str, timeout_s: float) -> Iterator[str]:
         """Repeat an action until it succeeds. Like the other `_wait_for` methods, yield why each attempt failed."""
@@ -303,16 +302,13 @@ class ConfiguredSystem(System):
             for plan in plans:
                 while why := probes.why_no_connection(client, plan, self._fields(plan), timeout_s):
                     yield why
-        while True:
-            connections = (self.connect(plan, self._peers, timeout_s) for plan in plans)
-            why = probes.why_no_service(self.definition, connections, workload)
-            if not why:
-                return
+        connect = partial(self.connect, peers=self._peers, timeout_s=timeout_s)
+        while why := probes.why_no_service(self.definition, map(connect, plans), workload):
             yield why
 
     def _wait_for_leader(self, members: Sequence[str], has_written: bool) -> Iterator[str]:
         while True:
-            statuses = {node: self.status(self._peers[node]) for node in self._plan.members}
+            statuses = self._statuses_of(self._plan.members)
             wrong_paths = self._statuses.wrong_paths.copy()
             # A node may omit its leader before an election, but not all nodes after an acknowledged write.
             if has_written and all(node in wrong_paths for node in members):

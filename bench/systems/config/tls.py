@@ -121,9 +121,6 @@ class Tls(NamedTuple):
         with socket.create_connection(address, HANDSHAKE_TIMEOUT_S) as connection:
             return context.wrap_socket(connection)
 
-    def client(self, address: Address, timeout_s: float) -> HttpClient:
-        return HttpClient(address, timeout_s, self.context)
-
 
 def request_url(tls: Tls, method: str, url: str, body: object, timeout_s: float) -> HttpResponse:
     """Send `body` as JSON unless it is None, and follow redirects. Raises OSError.
@@ -138,8 +135,7 @@ def request_url(tls: Tls, method: str, url: str, body: object, timeout_s: float)
             credentials = unquote(f"{parts.username}:{parts.password or ''}")
             login["Authorization"] = f"Basic {b64encode(credentials.encode()).decode()}"
         headers, content = HttpRequest(method, path, body, login).encode()
-        address = address_of(url)
-        client = tls.client(address, timeout_s) if parts.scheme == "https" else HttpClient(address, timeout_s)
+        client = HttpClient(address_of(url), timeout_s, tls.context if parts.scheme == "https" else None)
         with contextlib.closing(client):
             response = client.request(method, path, content, headers)
         if "location" not in response.headers or response.status_code not in REDIRECTS:
