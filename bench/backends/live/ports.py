@@ -5,18 +5,16 @@ import contextlib
 import psutil
 
 from bench import PROGRAM
-from faults import stalls
+from bench.backends.live.waiting import wait_until
+from bench.core.errors import WaitTimeoutError
 from faults.errors import UserError
 from faults.host import host
-from faults.links import Address
-from faults.unpatched import time
+from faults.links import LOCALHOST, Address
 
-HOST = "127.0.0.1"
 SPAN = 1400
 """Number of ports tried from a base. All bases are below the ephemeral range, which starts at 32768."""
 CLOSING_S = 2.0
 """Time allowed for a killed process to release its ports. Large processes exit slowly."""
-POLL_S = 0.01
 
 
 class Ports:
@@ -30,11 +28,11 @@ class Ports:
         reason: str | None = None
         for port in range(base, base + SPAN):
             try:
-                self._held.enter_context(host.reserve(Address(HOST, port)))
+                self._held.enter_context(host.reserve(Address(LOCALHOST, port)))
             except OSError as error:
                 reason = error.strerror
             else:
-                return Address(HOST, port)
+                return Address(LOCALHOST, port)
         raise UserError(
             f"no port from {base} to {base + SPAN - 1} is free: {reason}; stop other clusters ({PROGRAM} down)"
         )
@@ -45,11 +43,10 @@ class Ports:
 
 def listening_program(address: Address) -> str | None:
     """Wait up to `CLOSING_S` for a reserved port to become free. Return the program that still listens, or None."""
-    deadline_s = stalls.awake_s() + CLOSING_S
-    while host.is_listening(address):
-        if stalls.awake_s() > deadline_s:
-            return _name_of_listener(address.port)
-        time.sleep(POLL_S)
+    try:
+        wait_until(lambda: not host.is_listening(address), f"{address} is free", CLOSING_S)
+    except WaitTimeoutError:
+        return _name_of_listener(address.port)
     return None
 
 

@@ -14,6 +14,7 @@ import pytest
 from bench.backends.live import ports
 from bench.backends.live.ports import Ports, listening_program
 from faults.errors import UserError
+from faults.links import LOCALHOST
 
 BASE = 25000
 
@@ -40,7 +41,7 @@ def test_close_releases_ports(bench: Ports) -> None:
 
 
 def test_port_in_use_is_skipped(bench: Ports) -> None:
-    with socket.create_server((ports.HOST, 0)) as program:
+    with socket.create_server((LOCALHOST, 0)) as program:
         taken = program.getsockname()[1]
         assert bench.first_free(taken).port != taken
 
