@@ -537,7 +537,7 @@ def _collect(cluster: SimulatedCluster, recording: Recording) -> str:
         recording.trace(node, trace)
     lines = event_listing.log(evidence, cluster.backend.simulator.log)
     recording.log.write_text("".join(f"{line}\n" for line in lines))
-    return cluster.backend.simulator.run_digest.digest()
+    return cluster.backend.simulator.run_digest.hexdigest()
 
 
 def _why_missed(spec: RunSpec, evidence: Evidence) -> str:

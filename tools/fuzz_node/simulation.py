@@ -70,7 +70,7 @@ def simulate(case: Case) -> Simulation:
     return Simulation(
         case,
         by_precedence(session.results)[0],
-        digest=cluster.backend.simulator.run_digest.digest(),
+        digest=cluster.backend.simulator.run_digest.hexdigest(),
         virtual_s=cluster.now_s,
         cpu_s=time.process_time() - began_s,
     )

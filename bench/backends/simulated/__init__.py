@@ -17,10 +17,10 @@ Modules
 * `engine`, `clock`: the event queue and the nodes' drifting clocks.
 * `network`, `disk`: the live faults, plus message loss, duplication, reordering and torn writes.
 * `process`: the counterpart of `node.driver`. `requests`, `http_server`: HTTP without sockets.
-* `node`, `environment`: one node, and the state that nodes share.
+* `node`, `environment`: one node, and the state that nodes share, including the run's digest.
 * `simulator`: the whole simulation.
 * `backend`, `clients`: the `Backend` and the workload clients that scenarios use.
 * `mechanisms`: its processes, disks and links, as faults see them.
 * `observer`: hooks for every event, which the invariants in tools/fuzz_node use.
-* `digest`: the hash of a run. `seeded_bugs`: the seeded bugs.
+* `seeded_bugs`: the descriptions of the seeded bugs.
 """

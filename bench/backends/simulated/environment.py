@@ -1,9 +1,11 @@
 """The part of a simulation that its nodes share."""
 
+import hashlib
 from collections.abc import Collection, Iterable
 
+import msgspec
+
 from bench.backends.simulated import requests
-from bench.backends.simulated.digest import RunDigest
 from bench.backends.simulated.engine import Engine
 from bench.backends.simulated.network import BufferLimits, SimulatedNetwork
 from bench.backends.simulated.observer import Observer
@@ -23,7 +25,9 @@ class Environment:
         self.parts = parts
         """The classes that nodes are built from."""
         self.observer = observer
-        self.run_digest = RunDigest()
+        self.run_digest = hashlib.blake2b(digest_size=16)
+        """A running hash over the events of the run. Two runs with the same digest behaved identically."""
+        self._encode = msgspec.msgpack.Encoder().encode
         self.log: list[Event] = []
         self.changed = False
         """Set on state changes, so that waiting callers check their conditions again."""
@@ -36,6 +40,10 @@ class Environment:
         bounds = BufferLimits(settings.node.unanswered_bytes, settings.node.waiting_messages)
         self.network = SimulatedNetwork(self.engine, names, self._on_fault, bounds)
         self._outstanding: dict[int, ClientCall] = {}
+
+    def add_to_digest(self, at_s: float, node: str, event: object) -> None:
+        """Hash a message or record. It must contain no prose, so that rewording an error leaves digests unchanged."""
+        self.run_digest.update(self._encode((at_s, node, event)))
 
     def log_line(self, node: str, line: str) -> None:
         self.log.append(Event(self.engine.now, (node,), line))

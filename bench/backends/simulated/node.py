@@ -194,10 +194,10 @@ class SimulatedNode:
         simulator = self._simulator
         if type(item) is Envelope:
             if process is not None:
-                simulator.run_digest.note((simulator.engine.now, self.name, item.messages[0]))
+                simulator.add_to_digest(simulator.engine.now, self.name, item.messages[0])
                 process.deliver(item)
         elif type(item) is ClientCall:
-            simulator.run_digest.note((simulator.engine.now, self.name, item.request))
+            simulator.add_to_digest(simulator.engine.now, self.name, item.request)
             if self._http is None:
                 simulator.network.responses[self.name].send((item, requests.CONNECTION_LOST))
             else:
@@ -226,7 +226,7 @@ class SimulatedNode:
             line = msgspec.to_builtins(record)
             line["at_s"] = when(record.at_s)
             if type(record) not in NOT_DIGESTED:
-                simulator.run_digest.note((line["at_s"], self.name, record))
+                simulator.add_to_digest(line["at_s"], self.name, record)
             elif type(record) is Leased:
                 simulator.observer.leased(self.name, record, simulator.engine.now)
                 if record.until_s is not None:

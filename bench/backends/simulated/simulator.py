@@ -63,7 +63,7 @@ class Simulator(Environment):
 
         def settled(response: Response) -> None:
             now_s = self.engine.now
-            self.run_digest.note((now_s, "client", (client, response.outcome, response.result, response.modify_index)))
+            self.add_to_digest(now_s, "client", (client, response.outcome, response.result, response.modify_index))
             done(self.history.completed(number, response, now_s))
 
         if isinstance(request, Join) and not request.address:

@@ -22,7 +22,7 @@ def digest(seed: int) -> str:
     with SimulatedCluster(plan(3, seed=seed, profile="low-latency")) as cluster:
         test_basics.test_kill_leader(cluster)
         cluster.recover()
-    return cluster.backend.simulator.run_digest.digest()
+    return cluster.backend.simulator.run_digest.hexdigest()
 
 
 def test_seed_determines_the_digest() -> None:
