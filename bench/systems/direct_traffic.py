@@ -36,7 +36,7 @@ MAX_COMMAND_CHARS = 60
 
 class TcpConnection(NamedTuple):
     address: Address
-    """The node address that it connects to."""
+    """The node's address."""
     inode: int
 
 
@@ -139,7 +139,7 @@ class DirectTraffic:
             is_relay = self._is_relay(connection.inode)  # A relay does not report a closed socket for long.
             client = "" if is_relay else _describe_client(owners[connection.inode])
             self._clients[connection] = client
-            if client != THIS_PROCESS:  # What it has carried during actions was not theirs.
+            if client != THIS_PROCESS:  # Another process's traffic is never part of an action.
                 self._excess[connection] = max(self._excess[connection], 1)
 
 

@@ -1,4 +1,4 @@
-"""The files that a system config, a script or a file of rounds consists of."""
+"""Discovery and hashing of the files that a system config, script or rounds file depends on."""
 
 import hashlib
 import os
@@ -11,7 +11,7 @@ SOURCES = (".toml", ".py", ".sh")
 
 
 def with_mentioned(first: Path) -> list[Path]:
-    """Return the file, the files below its folder that it mentions, and those that they mention. Raises OSError."""
+    """Return `first` and, recursively, the files below its folder that it mentions. Raises OSError."""
     folder = first.parent
     files = [first]
     for source in files:  # The list grows during the loop.

@@ -102,7 +102,7 @@ class ProgramProcess:
             self._log(f"wrote no log file {pattern}; check log.files in the system config", logging.WARNING)
 
     def _forward_available(self) -> int:
-        """Copy what the pipe has to the node's file and the cluster log, and return the number of bytes."""
+        """Copy the pending output to the node's file and the cluster log, and return the number of bytes."""
         with self._pipe_lock:
             if self._pipe.closed:
                 return 0
@@ -120,7 +120,7 @@ class ProgramProcess:
     def _forward(self, source: int, data: bytes) -> None:
         self._tail = (self._tail + data)[-TAIL_BYTES:]
         *lines, partial = (self._partial_lines.get(source, b"") + data).split(b"\n")
-        if len(partial) > PIPE_BYTES:  # The parts of an endless line overlap, so that no error is cut in two.
+        if len(partial) > PIPE_BYTES:  # Split a very long line with overlap, so that no error is cut in two.
             lines.append(partial)
             partial = partial[-MAX_LINE_CHARS:]
         self._partial_lines[source] = partial

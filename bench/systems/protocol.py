@@ -60,7 +60,7 @@ class NodePlan:
     externals: Mapping[str, Address] = field(default_factory=dict)
     """`proxy` and `external` for each client port, by port name."""
     helper_ports: Mapping[str, Address] = field(default_factory=dict)
-    """The ports of the cluster's helper programs, which no link leads to."""
+    """The ports of the cluster's helper programs. They have no link, so faults do not affect them."""
     role: str = ""
     version: SystemDefinition | None = None
     """In a cluster of mixed versions, the version whose program the node runs."""
@@ -92,7 +92,7 @@ class NodePlan:
 
 
 class NodeLaunch(NamedTuple):
-    """Everything about the start of a node that can depend on its version."""
+    """The launch settings of a node that can depend on its version."""
 
     version: str
     release: Path
@@ -103,11 +103,9 @@ class NodeLaunch(NamedTuple):
 
 
 class MissingCapability(NamedTuple):
-    """The reason why a capability is missing."""
-
     reason: str
     change: str = ""
-    """The instruction that removes the obstacle, or "" if it concerns the system's design."""
+    """The change to the system config that adds the capability, or "" if the system's design rules it out."""
 
 
 class RunningNode(Protocol):
@@ -185,7 +183,7 @@ class SystemDefinition(abc.ABC):
         return ()
 
     def follows(self, setting: str) -> bool:
-        """Return whether this field of `NodeSettings` affects the nodes. The three `Timings` count as one."""
+        """Return whether the nodes use this field of `NodeSettings`. The three `Timings` count as one."""
         return True
 
     def effective_settings(
@@ -312,7 +310,7 @@ class System(abc.ABC):
     def why_misconfigured(self, *, has_timed_out: bool = False) -> str:
         """Return a mistake in the setup that will keep the cluster from starting, or "". Poll this at its first start.
 
-        With `has_timed_out`, a suspicion is enough.
+        With `has_timed_out`, it also reports a symptom that has not persisted.
         """
         return ""
 

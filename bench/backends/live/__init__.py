@@ -4,21 +4,21 @@ Toxiproxy carries the N*(N-1) directed links between a cluster's nodes, and one 
 addresses of the client links, so ``cut client n1`` also affects their own curl. The bench reads node status from the
 real ports, which no network fault affects.
 
-Read from the top. `backend` connects the parts, and none imports it.
+The modules are listed from the lowest layer up. `backend` connects the others, and none of them imports it.
 
 * `layout`, `ports`, `files`: the addresses and folders of a cluster. `capabilities`: the faults that it supports.
-* `state`: the evidence and the clock, with the stalls of the machine.
+* `state`: the evidence, the clock and the machine's stalls.
 * `node`, `application`: one node, and one user program. Both are a `program`, a process with its faults.
-  `versions`: upgrades and downgrades. `node_output`: a node's lines for a test.
+  `versions`: upgrades and downgrades. `node_output`: a node's log as a test reads it.
 * `links`: Toxiproxy and datagrams, with `bypasses`. `disks`: the data folders.
 * `toxiproxy_api`: the user's own changes to Toxiproxy.
 * `application_factory`: a new application and its links.
 * `joins`: adding members. `triggers`: faults at a file syscall or a log line.
 * `processes`: the starts, stops and exits of all nodes.
-* `connections`, `clients`: the bench's clients. `external_clients`: all others. `waiting`, `startup`: waits.
+* `connections`, `clients`: the bench's clients. `external_clients`: other clients, such as curl.
+* `waiting`: polling for a condition. `startup`: the waits during the cluster's first start.
 * `statuses`, `log`, `stacks`, `watchdog`: the observers of statuses, output, threads and the bench itself.
-* `monitoring`: Prometheus.
-* `memory`: the limit on what a long run keeps in memory.
+* `monitoring`: Prometheus. `memory`: the limit on what a long run keeps in memory.
 * `backend`: `LiveBackend` and `LiveCluster`.
 
 This package reaches nodes only through `bench.systems.protocol`.

@@ -32,7 +32,7 @@ from faults.syscalls.interceptor import SyscallInterceptor
 ADDRESS_FIELD = re.compile(r"\{(\w+)(\.host|\.port)?:(n\d+|all)\}")
 """``{client:n1}``, ``{client.port:n1}``, or ``{client:all}`` for all nodes. Other braces stay, as JSON's must."""
 FIELD_LIKE = re.compile(r"\{(\w+)[.:][\w.:]+\}")
-"""A mistyped field if it begins with the name of a port, as ``{client:leader}`` does."""
+"""Text that resembles a field. It is reported as a typo if it begins with a port name, as ``{client:leader}`` does."""
 
 
 class LiveApplication(LiveProgram):
@@ -60,9 +60,9 @@ class LiveApplication(LiveProgram):
         self._lines: list[str] = []
         self._exit_code: int | None = None
         self._failure = ""
-        """The message for an unrequested exit with an error, until the test has seen it."""
+        """The error message for an unexpected non-zero exit, until `check` raises it."""
         self.is_finished = False
-        """Whether it must not start again, because its test is over."""
+        """Whether the test is over, so that the application must not start again."""
         self._has_stopped_at_exec = False
 
     def lines(self) -> Sequence[str]:
@@ -145,7 +145,7 @@ class LiveApplication(LiveProgram):
             self._record_stop(by_itself=has_exited or incarnation.process.exit_code != -signal.SIGKILL)
 
     def stop_gracefully(self) -> None:
-        """Shut down the application and record the stop. Takes no lock: another thread may hold it for this call."""
+        """Shut down the application and record the stop. Some thread must hold `faults.lock` meanwhile."""
         if incarnation := self.incarnation:
             incarnation.process.stop(STOP_DEADLINE_S, lambda: False)
             self._record_stop(by_itself=False)

@@ -32,7 +32,7 @@ class ApplicationFactory:
     external: ExternalClients
     toxiproxy_binary: Path
     _dials: dict[str, Mapping[Address, Address]] = field(default_factory=dict, init=False)
-    """`NodePlan.dial` for each name that an application has had."""
+    """Each application's map from node address to proxy address. A later application of the same name reuses it."""
 
     def create(
         self, name: str, launch: Launch, plans: Mapping[str, NodePlan], faults: ActiveFaults[str, NodeState]

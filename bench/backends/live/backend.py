@@ -133,11 +133,11 @@ class LiveBackend(Backend):
         self._monitoring = contextlib.ExitStack()
         """Stops Prometheus with the cluster."""
         self._setup = contextlib.ExitStack()
-        """Ends the thread of a `DeferredStart`. The nodes stop first, which ends an action that blocks."""
+        """Stops the `DeferredStart` thread. The nodes stop first, which unblocks a pending setup action."""
         self._restart_s = 0.0
-        """The grace period of a restarted node, before any deadline applies."""
+        """The time that a restarted node gets to come up, before any deadline applies."""
         self._starting_until_s = 0.0
-        """The `awake_s` at which the latest grace period ends."""
+        """The `awake_s` by which the last restarted node should be up."""
         self._backoff_until_s = 0.0
         """The time until which TCP may stay silent after the last heal."""
         self._load_noted_s = -LOAD_INTERVAL_S  # The meter's first reading only begins its measurement.
@@ -292,7 +292,7 @@ class LiveBackend(Backend):
         return {node: self._nodes[node].plan.listen for node in self.nodes if node in members}
 
     def watching(self, watch: Watch, needs: Collection[str]) -> contextlib.AbstractContextManager[None]:
-        for node in self.nodes:  # A process that is stopped at a call cannot be prepared.
+        for node in self.nodes:  # Prepare now: the trigger stops a process in the middle of a syscall.
             if "full_disk" in needs:
                 self.disks.prepare_full_disk(node)
             if "power_loss" in needs:
@@ -380,7 +380,7 @@ class LiveBackend(Backend):
             return self.history.completed(number, Response(Outcome.FAILED, f"{node} is not running"), self.now_s)
         response = self._joins.call(self, request, lambda step: self._connections.call(client, node, step))
         if isinstance(request, Join) and request.node in self._nodes:
-            self._nodes[request.node].watch()  # An exit that is noticed after the join would count as a member's.
+            self._nodes[request.node].watch()  # An exit noticed only after the join would count as a member's crash.
         return self.history.completed(number, response, self.now_s)
 
     def _create_client_group(self, clients: Sequence[ClientState], rate: Rate) -> ClientGroup:
@@ -473,7 +473,7 @@ class LiveBackend(Backend):
         for node in self._nodes.values():
             node.assume_synced()
             if incarnation := node.incarnation:
-                incarnation.printed()  # Reads the lines of the start, which a fault could otherwise overtake.
+                incarnation.printed()  # Flushes the startup log, so that it is recorded before any fault.
         began_s = next((start.at_s for start in select(self.timeline, Started)), self.now_s)
         self.state.record_stalls()
         self._record_ready(awake_between(self.timeline, began_s, self.now_s))

@@ -1,6 +1,6 @@
 """Detection of traffic between nodes that bypasses their link, and so escapes its faults.
 
-The evidence is a destination of one node at which another node receives. An open socket alone proves nothing.
+A bypass is reported when one node sends to an address at which another node listens. An open socket is not enough.
 """
 
 import threading
@@ -13,7 +13,7 @@ from faults.links import CLIENT, LOCALHOST, Link, Route
 from faults.network.sockets import FIRST_EPHEMERAL_PORT, SocketAddress
 
 FIXED_PORT = "; if its number cannot change, add it to fixed_ports"
-GOSSIPED_PROXY = "make the nodes pass on only the addresses that they are configured with, not those of connections"
+GOSSIPED_PROXY = "make the nodes gossip their configured addresses, not the remote addresses of their connections"
 
 
 class Bypass(NamedTuple):
@@ -35,7 +35,7 @@ class Bypasses:
         """The name of each port at which a node listens."""
         self._known_ports: set[int] = set()
         self._intercepted: set[str] = set()
-        """The nodes whose connections show in their destinations. Those of a 32-bit program do not."""
+        """The nodes whose connections the interceptor sees. It misses those of a 32-bit program."""
         self._seen: set[tuple[Link, str]] = set()
         self._lock = threading.Lock()
         self.add_routes(routes)

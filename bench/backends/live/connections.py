@@ -7,7 +7,7 @@ from bench.core.operations import Request, Response
 from bench.systems.protocol import Connection
 
 MAX_IDLE = 128
-"""A scenario may create a client for every request, and nodes limit their connections."""
+"""The idle connection limit. A scenario may create a client for every request, and nodes limit their connections."""
 
 
 class Connections:

@@ -18,7 +18,7 @@ from faults.nodes import Damage
 from faults.processes import managed
 
 COPY = "data-copy"
-"""The name of the copy of a data folder, which is kept beside it."""
+"""The folder for a backup of the data folder, next to the original."""
 MAX_KEPT_BYTES = 16 << 20
 """The size limit for the copy of a file after a power loss. Copying more would delay the node's start."""
 
@@ -43,7 +43,7 @@ class LiveDisks(Disks):
     """Disk faults on the data folders of `nodes`. `on_wipe` gets the node's name after each wipe."""
 
     restart: Callable[[str], None]
-    """Restarts a node whose present process cannot get a full disk. It is set when the cluster opens."""
+    """Restarts a node so that its writes are intercepted, which a full disk needs. Set when the cluster opens."""
 
     def __init__(
         self, state: ClusterState, nodes: Mapping[str, LiveNode], system: System, on_wipe: Callable[[str], None]

@@ -36,10 +36,7 @@ class ExternalClients:
         self.messages = Counter[Link]()
         """The chunks that have passed each link. Unlike the kernel's counters, they outlast a close."""
         self.record_command: Callable[[str, Request, int], bool] | None = None
-        """A callback for fully decoded requests.
-
-        It takes the node, the request and its number, and returns whether it stores them.
-        """
+        """Called with the node, a fully decoded request and its number. Returns whether it has stored the request."""
         self._history = history
         self._timeline = timeline
         self._numbers = itertools.count()

@@ -76,7 +76,7 @@ class JoinManager:
         backend.processes.start(node)
         timeout_s = backend.plan.settings.client_timeout_s * backend.plan.settings.wait_factor
         try:
-            wait_until(lambda: self._votes(backend, node), "it votes", timeout_s)
+            wait_until(lambda: self._votes(backend, node), f"{node} reports a leader and is a member", timeout_s)
         except WaitTimeoutError as error:
             return Response(Outcome.UNKNOWN, f"{node} was added, but {error}")
         self._unconfirmed.discard(node)

@@ -43,7 +43,7 @@ def lay_out(
     for node in nodes:
         for name, listen in public[node].items():
             routes.append(Route(Link(CLIENT, node), listen, own[node][name], name))
-            if name in peer_ports[node]:  # A node that dials the address that it advertises is no client.
+            if name in peer_ports[node]:  # A node that dials its own advertised address is not a client.
                 dial[node][listen] = own[node][name]
     for link in peer_links(nodes):
         for name in peer_ports[link.target]:
@@ -51,7 +51,7 @@ def lay_out(
             upstream = own[link.target][name]
             routes.append(Route(link, listen, upstream, name))
             dial[link.source][upstream] = listen
-            if name in public[link.target]:  # A follower may forward requests to the address that its leader has.
+            if name in public[link.target]:  # A follower may forward requests to its leader's client address.
                 dial[link.source][public[link.target][name]] = listen
     # A node sees its link's proxy as the address of its peer, and may gossip that address to the others.
     for route in routes:

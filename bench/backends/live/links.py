@@ -1,4 +1,4 @@
-"""The links of a live cluster: Toxiproxy for TCP, filters and a relay for UDP, and the traffic over and past them."""
+"""The links of a live cluster: Toxiproxy for TCP, filters and a relay for UDP, traffic counters and bypass scans."""
 
 import contextlib
 import random
@@ -35,11 +35,11 @@ from faults.network.proxies import ToxiproxyNetwork
 from faults.network.toxiproxy import ToxiproxyServer
 from faults.syscalls.interceptor import DatagramFilters, SyscallInterceptor
 
-STAY_BEHIND = (
+CLIENT_BYPASS_ADVICE = (
     "start it with cluster.spawn, give its library cluster.network.address_map(), "
     "or make each node advertise its proxy, whose address is {public} in the system's config"
 )
-AS_A_ROLE = "no link leads to an application's own ports, so describe a program that accepts connections as a role"
+AS_A_ROLE = "faults do not reach an application's own ports; define the program as a role in the system config"
 UNSEEN_REFUSALS = "only Linux counts refused connections; cut while a connection is open, or choose another mode"
 ACTIVITY_INTERVAL_S = 0.25
 """The time between two records of the links' activity."""
@@ -163,8 +163,8 @@ class LiveLinks(Links):
         for link in sorted(self.proxies.leaks()):
             yield f"bytes crossed a cut on a connection {link}; if a node sends with a TTL of 255, cut with mode hold"
         for link in sorted(self.proxies.overdue()):
-            problem = f"connections {link} kept an old delay or limit, because the receiver of one of them hardly reads"
-            yield f"{problem}; change that fault while it reads, or reset the link first"
+            problem = f"connections {link} kept an old delay or limit, because a receiver has stopped reading"
+            yield f"{problem}; change the fault while the receiver reads, or reset the link first"
         servers = self.proxies.servers
         awake_s = stalls.awake_s()
         is_due = awake_s >= self._forwarded_s + SUSPENSION_POLL_S
@@ -328,7 +328,7 @@ class LiveLinks(Links):
                 watched |= dict.fromkeys(node.plan.ports.values(), name)
         for address, client in sorted(self._system.traffic.watch(watched, self._is_relay).items()):
             target = next(name for name, node in self._nodes.items() if address in node.plan.ports.values())
-            detail = f"TCP {address} by {client}; {STAY_BEHIND}"
+            detail = f"TCP {address} by {client}; {CLIENT_BYPASS_ADVICE}"
             self._timeline.record(Bypassed(self._timeline.clock(), Link(CLIENT, target), detail))
 
     def _is_relay(self, inode: int) -> bool:

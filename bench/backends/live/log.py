@@ -16,7 +16,7 @@ MERGED_LINE = re.compile(r"(\S+) +(-?\d+\.\d{4}) \w+ +\S+: ?(.*)")
 LAST_LINES = 5
 """The lines of a node's output that an error message quotes."""
 EXIT_LINES = 20
-"""The lines that the record of an exit keeps. A crash is named after the innermost exception in them."""
+"""The lines of output that an `Exited` record keeps. A crash is named after the innermost exception in them."""
 REPEAT_S = 0.1
 """A message that repeats within this time is recorded once."""
 MAX_MESSAGES = 10
@@ -34,7 +34,7 @@ NOT_RECEIVED = re.compile(
 
 
 class ErrorScanner:
-    """Records in the timeline the log lines that report an error, or that `expected` names."""
+    """A log scanner that records error lines, and the lines listed in `expected`, in the timeline."""
 
     def __init__(self, patterns: LogPatterns, expected: Iterable[Expected], timeline: Timeline) -> None:
         self._patterns = patterns

@@ -30,8 +30,8 @@ DAEMON_HINT = ": it exited with status 0, as a daemon does; run it in the foregr
 class LiveNode(LiveProgram):
     """One node's process and disk, across restarts. Hold `faults.lock` to start or stop it.
 
-    `lifecycle` returns that of the cluster, for the record of an exit. `on_hang` is called before the node is killed
-    because it has ignored a graceful stop.
+    `lifecycle` returns the cluster's current stage. `on_hang` runs before the bench kills a node that has ignored a
+    graceful shutdown.
     """
 
     def __init__(
@@ -59,7 +59,7 @@ class LiveNode(LiveProgram):
         self._is_port_taken = False
         self._footprint: Footprint | None = None
         self._old_footprint: Footprint | None = None
-        """The footprint of the previous version, until the node is ready with the present one."""
+        """The previous version's footprint, kept until the node is ready with the new version."""
         self._exited_s: float | None = None
         self._ending_signal: signal.Signals | None = None
         """The external signal that ended the process, once `_exited_s` is set."""
@@ -139,18 +139,18 @@ class LiveNode(LiveProgram):
                 )
 
     def describe_unresponsive(self) -> str:
-        """Say why the node may not respond."""
+        """Describe a node that does not respond, for a timeout message."""
         incarnation = self.incarnation
         if incarnation is None or self.state != "running":
             return f"{self.state}, no response"
         why = self._system.why_not_ready(self.plan)
         printed = incarnation.printed()
-        config = "running, no response"
+        description = "running, no response"
         if why:
-            config += f": {why}"
+            description += f": {why}"
         if printed:
-            config += f"; last output: {last_lines(printed)}"
-        return config
+            description += f"; last output: {last_lines(printed)}"
+        return description
 
     # Starting and stopping
 
@@ -185,7 +185,7 @@ class LiveNode(LiveProgram):
                 self._is_port_taken = True
 
     def stop_gracefully(self) -> None:
-        """Shut down the node and record the stop. Takes no lock: another thread may hold it for this call."""
+        """Shut down the node and record the stop. Some thread must hold `faults.lock` meanwhile."""
         incarnation = self.incarnation
         assert incarnation is not None
         since_s = self._timeline.clock()

@@ -47,7 +47,8 @@ MAX_RESTARTS = 2
 class LiveProcesses(Processes):
     """The processes of `nodes` and `applications`, whose output goes to `log`.
 
-    A node is restarted after a waived exit. A crash ends one wait, except while `supervised` or `unsupervised`.
+    A node is restarted after an expected exit. A crash raises NodeCrashedError in the current wait, except inside
+    `supervised` or `unsupervised`.
     """
 
     injector: Injector
@@ -405,7 +406,7 @@ class LiveProcesses(Processes):
                     self._restarts[node] = restarts + 1
 
     def announcements(self) -> Iterator[str]:
-        """Describe each signal from outside, and each exit that the bench did not cause, since the last call."""
+        """Describe the external signals and the unrequested exits since the last call."""
         with self.faults.lock:  # The bench holds it from its own kill until it has reaped the node.
             for name in [name for name, node in self._nodes.items() if node.has_exited]:
                 self._adopt_signal(name)

@@ -35,7 +35,7 @@ class LiveProgram:
         return incarnation.process.pid if incarnation is not None and incarnation.process.alive else None
 
     def pids(self) -> list[int]:
-        """Return all processes of the program."""
+        """Return the IDs of the program's processes, including its children."""
         incarnation = self.incarnation
         return incarnation.process.pids() if incarnation else []
 

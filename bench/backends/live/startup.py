@@ -66,7 +66,7 @@ def await_formed(
 class LiveDeferredStart(DeferredStart):
     """A cluster's first start, run in the background so that a test can inject faults during it.
 
-    `on_begin` must start calling `advance` periodically. `on_formed` is called when the start is over.
+    `on_begin` must start calling `advance` periodically. `on_formed` is called once the cluster has formed.
     """
 
     def __init__(

@@ -24,7 +24,7 @@ PAUSE_FACTOR = 10
 
 
 class StatusLog:
-    """The recorder of a cluster's statuses. `digest` returns a node's digest at an index, if it can. Thread-safe."""
+    """A thread-safe recorder of node statuses. `digest` returns a node's state digest at a log index, or None."""
 
     def __init__(self, timeline: Timeline, digest: Callable[[str, int], str | None]) -> None:
         self._timeline = timeline
@@ -44,11 +44,11 @@ class StatusLog:
         self._lock = threading.Lock()
 
     def note(self, status: Status, incarnation: object) -> None:
-        """Record the status, unless the same process (`incarnation`) last reported the same under the same leader."""
+        """Record the status, unless it repeats the last one of this `incarnation` and the leader is unchanged."""
         content = replace(status, at_s=0, since_s=0, applied_index=status.applied_index if status.digest else 0)
         with self._lock:
             last = self._last.get((status.node, status.key))
-            # Two nodes that alternate in reporting the role prove that both lead at once.
+            # Keep repeats from two alternating leaders: they prove that both lead at once.
             leader = status.node if status.role == "Leader" and status.term else self._leader
             if last != (content, incarnation) or leader != self._leader:
                 self._last[status.node, status.key] = (content, incarnation)

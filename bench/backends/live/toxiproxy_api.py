@@ -1,4 +1,4 @@
-"""Toxiproxy's API for the user, whose changes become faults.
+"""User access to Toxiproxy's API. Each change made through it is recorded as a fault.
 
 Users reach each server through a relay. Before a response passes it, the bench reads the server's proxies back. So even
 the shortest change is in the timeline when the user's call returns, and an idle cluster polls nothing.
@@ -35,7 +35,7 @@ class ToxiproxyApi:
         self.relays: dict[str, TcpServer] = {}
         """The relay to the server of each source of links."""
         self.recording: Callable[[], AbstractContextManager[list[Command]]] = lambda: nullcontext([])
-        """The block that collects the commands for a change. An interactive run stores them for its test."""
+        """Returns a context manager that collects a change's commands. An interactive run stores them for replay."""
         self._timeline = timeline
         self._lock = threading.Lock()
         self._is_closed = False

@@ -1,4 +1,4 @@
-"""The events at which faults can begin: the nodes' file syscalls, and the lines in their logs."""
+"""Fault triggers on the nodes' file syscalls and log lines."""
 
 import contextlib
 import threading

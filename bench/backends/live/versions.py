@@ -1,7 +1,7 @@
 """The versions that nodes run, and the evidence that an upgrade changed anything.
 
 The system config alone cannot show that: a wrapper script may find the new program on PATH, or start the old one. So
-the files that the node's processes use are compared too, by content, because a copy or a link is no new version.
+the files that the node's processes use are compared too, by content, because a copy or link is not a new version.
 """
 
 from __future__ import annotations

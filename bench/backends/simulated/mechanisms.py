@@ -74,7 +74,7 @@ class SimulatedDisks(Disks):
 
 
 class SimulatedProcesses(Processes):
-    """Starts, stops and process faults for the nodes of a `simulator`."""
+    """The processes of a `simulator`'s nodes."""
 
     backend: Backend
     """The backend, which queries the nodes, sends their joins, and advances time during a shutdown."""
@@ -207,7 +207,7 @@ class SimulatedProcesses(Processes):
     def stop_gracefully(self, nodes: Sequence[str]) -> None:
         for node in nodes:
             self._nodes[node].stop()
-        what = f"{', '.join(nodes)} has handed over and stopped"
+        what = f"the shutdown of {', '.join(nodes)} has finished"
         self.backend.wait_until(lambda: not any(map(self.exists, nodes)), what)
 
     def exists(self, node: str) -> bool:

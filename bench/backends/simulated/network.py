@@ -275,7 +275,7 @@ class SimulatedNetwork:
                 self.from_node[link.source][link.target] = simulated
 
     def deliver_to(self, receivers: Mapping[str, Receive]) -> None:
-        """Register the callbacks for messages. A node's callback also gets the loss of a connection to a peer."""
+        """Register the callbacks for messages. A node's callback also receives its connection events."""
         for link, simulated in self.links.items():
             simulated.receive = receivers[link.target]
             if CLIENT not in link:

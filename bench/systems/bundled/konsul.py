@@ -60,8 +60,6 @@ class KonsulDefinition(SystemDefinition):
 
 
 class KonsulSystem(System):
-    """The adapter for bundled nodes."""
-
     def __init__(self, definition: SystemDefinition) -> None:
         super().__init__(definition)
         self._session = ThreadLocalSession()
@@ -126,9 +124,6 @@ class KonsulSystem(System):
         """Return the data files by kind. The log is the database and its journal."""
         paths_by_kind = {"log": node.data.glob("*"), "snapshots": (node.data / "snapshots").rglob("*")}
         return {kind: [path for path in paths if path.is_file()] for kind, paths in paths_by_kind.items()}
-
-
-# Environment
 
 
 def environment(node: NodePlan, cluster: Plan, initial_members: Sequence[NodePlan]) -> dict[str, str]:

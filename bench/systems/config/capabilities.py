@@ -34,7 +34,7 @@ class Requirement(NamedTuple):
     """The message if the requirement is not met."""
     is_met: Callable[[CapabilitySource], object] = lambda _: False
     change: str = ""
-    """The instruction that meets the requirement. Empty if it concerns the system's design."""
+    """The change to the system config that meets the requirement. Empty if that depends on the system's design."""
 
 
 def _keys(names: str, capability: str, subject: str, change: str = "") -> Requirement:

@@ -31,7 +31,7 @@ from faults.install.go_build import ReportStep, UnavailableError
 from faults.processes.syscall_probe import why_unavailable
 
 LAUNCHER = re.compile(r"(ba|da|z)?sh|env|python[\d.]*|java|node|ruby|perl|erl|dotnet")
-"""Programs whose presence says nothing about the system that they run."""
+"""Shells and interpreters. Finding one does not prove that the system is installed."""
 SEPARATORS = re.compile(r"""[\s:;,="'`()]+""")
 """The characters that may surround a path in an argument or a shell script, as in ``-cp a.jar:b.jar``."""
 

@@ -57,7 +57,7 @@ class Diagnosis:
         self._working: set[tuple[Address, Tls | None]] = set()
         """The HTTP endpoints that have responded, and get no further probe."""
         self.last_reason = ""
-        """The last failure of the bench's own requests."""
+        """The latest error of the bench's own startup requests."""
 
     def find_mistake(self) -> str:
         """Describe a config mistake whose symptom has persisted, or return "". Rate-limited, so cheap to poll."""
@@ -166,7 +166,7 @@ class Diagnosis:
         client = self._definition.client
         if client is None or CLIENT_USES_TLS.search(client.file.read_bytes()) or not _speaks_tls(node.plan.listen):
             return ""
-        return f"{node.name} at {node.plan.listen} speaks TLS; switch that on in `connect` of {client.file.name}"
+        return f"{node.name} at {node.plan.listen} speaks TLS; enable TLS in `connect` of {client.file.name}"
 
 
 def _get(address: Address, tls: Tls | None) -> int:

@@ -17,7 +17,7 @@ MAPPINGS = ("ports", "fixed_ports", "options", "env", "files", "data_files", "ro
 
 
 def with_base(keys: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the keys of a system config together with those of the one that it `extends`. Raises UserError."""
+    """Return a system config's keys, merged with the shipped config that it `extends`. Raises UserError."""
     name = keys.get("extends")
     if not name or not isinstance(name, str):
         return dict(keys)
@@ -43,11 +43,11 @@ def _refuse_ineffective(base: Mapping[str, Any], own: Mapping[str, Any]) -> None
         is_shadowed = "command" in own and "command" in table
         if is_shadowed or _names_in(own, "files") & _names_in(table, "files"):
             key = "command" if is_shadowed else "files"
-            raise UserError(f"at {key}: the role {role} of {name} has its own; set roles.{role}.{key} instead")
+            raise UserError(f"at {key}: the role {role} of {name} overrides this key; set roles.{role}.{key} instead")
     for option in sorted(_names_in(own, "options") - _names_in(base, "options")):
         if f"{{{option}}}" not in str(own) and "client" not in own:
             known = ", ".join(base.get("options", ())) or "none"
-            raise UserError(f"at options: nothing uses the option `{option}`; those of {name} are {known}")
+            raise UserError(f"at options: nothing uses the option `{option}`; the options of {name} are {known}")
 
 
 def _names_in(keys: Mapping[str, Any], table: str) -> set[str]:

@@ -206,7 +206,7 @@ class ConfiguredNode(ProgramProcess):
             try:
                 self._run(command, self._fields, timeout_s)
             except (CallError, UserError) as error:
-                wipe(self.plan.data, self.plan.folder)  # The next start must not take it for prepared.
+                wipe(self.plan.data, self.plan.folder)  # The next start must run `prepare` again.
                 raise PrepareError(f"`prepare` failed on {self.plan.name}: {error}") from error
 
     # Actions
@@ -317,7 +317,7 @@ class ConfiguredNode(ProgramProcess):
 
     def _scan_line(self, line: str) -> None:
         if self.is_forming:
-            self.handshake_errors.scan(line[:MAX_LINE_CHARS])  # Searching endless lines would block the program.
+            self.handshake_errors.scan(line[:MAX_LINE_CHARS])  # Scanning a very long line would block the node.
         if self.started_sign in line and not self._is_polled:
             self._has_started = True
 

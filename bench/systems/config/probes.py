@@ -23,9 +23,8 @@ from bench.systems.protocol import Connection, NodePlan
 from faults.errors import UserError
 
 PROBE_NAME = "bench-ready"
-"""The key of the write that tests a new cluster."""
+"""The key that the first write to a new cluster sets to `PROBE_TEXT`."""
 PROBE_TEXT = "yes"
-"""The value of that write."""
 
 
 def why_action_fails(definition: Definition, name: str, node: ConfiguredNode, timeout_s: float) -> str:
@@ -83,10 +82,7 @@ def _why_not_served(definition: Definition, client: Connection, workload: Worklo
 
 
 def _why_reads_fail(definition: Definition, client: Connection, workload: Workload) -> str:
-    """Probe with the workload's final reads, and return the first error or "".
-
-    This serves workloads that cannot read a single write back.
-    """
+    """Probe a workload that cannot read a single write back with its final reads. Return the first error or ""."""
     for request in workload.unread(Evidence((), {}, ()), (), 0.0):
         response = client.call(request)
         if response.outcome is not Outcome.OK:

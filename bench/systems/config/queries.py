@@ -1,6 +1,6 @@
 """Frequent queries to a node that may hang.
 
-Waiting for every timeout would stretch a schedule to several times its length.
+Waiting for every query to time out would make a run several times longer.
 """
 
 from collections.abc import Callable, Hashable

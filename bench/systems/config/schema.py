@@ -657,13 +657,13 @@ class SystemConfig(_Table, frozen=True, kw_only=True):
         for name in self.fixed_ports.keys() - node_ports:
             yield "fixed_ports", f"no node has a port `{name}`; add it to [ports]"
         for name in self.roles.keys() & {*ROLES, ANY}:
-            yield f"roles.{name}", f"the bench has its own meaning for {name}; choose another name"
+            yield f"roles.{name}", f"the name {name} is reserved; choose another name"
         for name in self.operations.keys() & {*ACTIONS, *FUNCTIONS, "connect", "close"}:
-            yield f"operations.{name}", f"the bench has its own {name}; choose another name"
+            yield f"operations.{name}", f"the name {name} is reserved; choose another name"
         if self.join_arguments is not None and not (self.client or (self.join and self.leave)):
-            yield "join_arguments", "such a node needs [join] and [leave]; add them, or the functions join and leave"
+            yield "join_arguments", "this key needs [join] and [leave]; add them, or the functions join and leave"
         if self.join_arguments is not None and self.removed_nodes not in ("", "may-exit"):
-            yield "removed_nodes", "a node with join_arguments cannot run while it is no member; remove one of the keys"
+            yield "removed_nodes", "a node with join_arguments cannot run outside the cluster; remove one of the keys"
 
 
 class InlineSystemConfig(SystemConfig, frozen=True, kw_only=True):

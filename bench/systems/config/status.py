@@ -20,7 +20,7 @@ from faults.unpatched import time
 QUERIES = ("leader", "members", "status")
 """The actions that make up a status, in the order in which they run."""
 MAY_BE_OMITTED = ("learners", "snapshot_index")
-"""The fields whose absence from a response is no sign of a wrong JSON path."""
+"""The fields that a response may omit although their JSON path is correct."""
 NUMBERS = ("term", "last_index", "commit_index", "applied_index", "snapshot_index")
 """The fields of `NodeStatus` that are integers."""
 ADDRESS_OR_ID = re.compile(r"(?=.*[1-9])\w[\w.:/@-]{0,79}")
@@ -49,7 +49,7 @@ class StatusReader:
         self._leader_since_s: dict[str, float] = {}
         """When each node first reported itself leader. A restart or pause must not make an old primary the newest."""
         self.wrong_paths: dict[str, tuple[str, str]] = {}
-        """The action and the problem, for each node whose last response lacked the key of a plain JSON path."""
+        """(action, error message) for each node whose last response did not match a plain JSON path."""
 
     def read(self, node: str, default_members: tuple[str, ...], key: str | None = None) -> NodeStatus | None:
         """Return the node's status, or None if a query fails. Raises UserError for a bug in the system config.

@@ -242,7 +242,7 @@ class ConfiguredSystem(System):
     def form_cluster(self, stages: Collection[Stage] = ()) -> Iterator[str]:
         """Run these `stages` of a first start, and yield the reason for each wait. A later call may repeat a stage.
 
-        By default, a store has formed once it serves, and a cluster without data once its nodes list each other.
+        By default, a cluster has formed once it serves requests or, without a workload, once its nodes list each other.
         """
         if not stages:
             has_workload = not self.definition.why_unsupported("workload")
@@ -310,7 +310,7 @@ class ConfiguredSystem(System):
         while True:
             statuses = self._statuses_of(self._plan.members)
             wrong_paths = self._statuses.wrong_paths.copy()
-            # A node may omit its leader before an election, but not all nodes after an acknowledged write.
+            # After an acknowledged write there is a leader, so a path that matches on no node is wrong.
             if has_written and all(node in wrong_paths for node in members):
                 action, problem = wrong_paths[members[0]]
                 raise self.definition.error_at(action, problem)

@@ -62,9 +62,9 @@ def _run(function: Callable[[], object], future: Future[Any]) -> None:
 
 @reference_counted
 def mute_drivers() -> Iterator[None]:
-    """During the block, keep the logs of the client file's libraries out of the root logger's present handlers.
+    """During the block, hide the log records of the client file's libraries from the root logger's handlers.
 
-    A user's test may use the same library, whose logs must stay. So the thread decides, and not the logger's name.
+    A user's test may use the same library, whose logs must stay. So this filters by thread, not by logger name.
     Python does not record which thread has started another, so this wraps `Thread.start`, as tracing libraries do.
     """
     start = threading.Thread.start

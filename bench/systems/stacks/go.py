@@ -14,7 +14,7 @@ from bench.systems.stacks.threads import MAX_DEPTH, Frame, NoStacksError, Thread
 from faults.processes.registers import Registers, stopped
 
 MARK = b"\xff Go buildinf:"
-"""Every Go program has this at the beginning of its data."""
+"""The marker at the start of every Go program's data."""
 GOROUTINE = struct.Struct("<QQ40xQQQ")
 """The beginning of `runtime.g`, which has had the fields of `_Goroutine` since Go 1.5."""
 MAX_GOROUTINES = 1 << 22
@@ -76,7 +76,7 @@ def _all_goroutines(program: GoProgram) -> Sequence[int]:
     words = program.words(program.bss.start, len(program.bss) // WORD.size)
     for address, length, capacity in zip(words, words[1:], words[2:], strict=False):
         if address > MAX_GOROUTINES and 1 < length <= capacity < MAX_GOROUTINES:
-            with contextlib.suppress(OSError, OverflowError, struct.error):  # It is no pointer.
+            with contextlib.suppress(OSError, OverflowError, struct.error):  # Not a pointer.
                 if _goroutine_at(program, *program.words(address, 1)):
                     return program.words(address, length)
     raise NoStacksError(UNKNOWN_VERSION)

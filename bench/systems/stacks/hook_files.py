@@ -25,7 +25,7 @@ def hooks_requested() -> bool:
 def why_no_hook() -> str:
     """Explain why the hook that dumps async stacks is not loaded, and how to enable it."""
     if hooks_requested():
-        return "the hook is not active; start the program with the node's whole environment"
+        return "the stack hook is not loaded; pass all of the node's environment variables on to the program"
     return f"async stacks need a hook; run again with {SWITCH}=1"
 
 

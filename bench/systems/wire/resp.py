@@ -63,9 +63,9 @@ CONDITIONAL = re.compile(r"COPY|DEL|GETDEL|GETEX|M?SETNX|PERSIST|P?EXPIRE(AT)?|R
 """The commands that have changed nothing if their reply is one of `NOTHING`, unless SET has the option GET."""
 NOTHING = (b":0", b"$-1", b"*-1", b"_")
 SUBSCRIPTION = re.compile(r"[PS]?(UN)?SUBSCRIBE")
-"""The replies to these are pushed, and do not pair with commands."""
+"""The commands whose replies are pushed, and so cannot be paired with them."""
 SCRIPTS = ("EVAL", "EVALSHA", "FCALL")
-"""These declare their keys, but can write others too."""
+"""The commands that run a script. A script declares its keys, but can write others too."""
 SCRIPT_CALL = re.compile(rb"""\.p?call\b(?:\(\s*["'](\w+))?""")
 """A call in a script, with its command if that is a constant."""
 REFUSAL = re.compile(
@@ -220,5 +220,5 @@ def _take_reply(stream: Incoming) -> Parser[bytes]:
         for _ in range(values_per_element * int(head[1:])):
             yield from _take_reply(stream)
     elif kind not in "+-:_#,($":
-        raise ValueError(f"{head[:20]!r} is no reply")
+        raise ValueError(f"{head[:20]!r} is not a RESP reply")
     return head

@@ -42,7 +42,7 @@ def find_prometheus() -> Path:
     binary = shutil.which(configured or "prometheus")
     if binary is None:
         missing = (
-            f"{BINARY_VARIABLE} is {configured}, which is not executable" if configured else "there is no Prometheus"
+            f"{BINARY_VARIABLE} is {configured}, which is not executable" if configured else "Prometheus was not found"
         )
         raise UserError(f"{missing}; {INSTALL_HINT}")
     return Path(binary).absolute()

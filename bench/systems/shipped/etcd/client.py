@@ -187,7 +187,7 @@ def status(http: HttpClient, fields: Fields) -> dict[str, object]:
     members = send_to(fields["peer"], "/members")
     # A removed member runs on for a second, and a status request makes etcd 3.4 panic then.
     if not any(f"http://{fields['peer']}" in member["peerURLs"] for member in members):
-        raise RejectedError("it is no member")
+        raise RejectedError("the node is not a member")
     reported = send(http, "/v3/maintenance/status")
     leader, term = leader_and_term(reported)
     role = "Follower"

@@ -39,7 +39,7 @@ def leader(db: Redis, key: str) -> list[int]:
 
 def transfer(db: Redis, target: dict[str, str], key: str) -> None:
     if int(target["public.port"]) not in leader(db, key):
-        raise ResponseError(f"{target['node']} is no replica of the key {key}")
+        raise ResponseError(f"{target['node']} is not a replica of the key {key}")
     with connect(target["client.host"], int(target["client.port"]), FAILOVER_S) as replica:
         failover(replica)
         deadline_s = time.monotonic() + FAILOVER_S

@@ -176,7 +176,7 @@ def test_a_config_claims_only_what_it_states(tmp_path: Path) -> None:
     bundled = "".join(f'{key} = "{value}"\n' for key, value in KonsulDefinition.guarantees.items())
     assert claims_of("bundled", bundled) == KonsulDefinition.guarantees
     assert bundled in PAGES["docs/reference/contract.md"]
-    with pytest.raises(UserError, match="cannot run while it is no member"):
+    with pytest.raises(UserError, match="cannot run outside the cluster"):
         claims_of("both", 'client = "client.py"\njoin_arguments = ""\nremoved_nodes = "keep-running"')
     with pytest.raises(UserError, match="there are none, stale, all"):
         claims_of("wrong", 'monotonic_reads = "yes"')
