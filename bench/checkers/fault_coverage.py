@@ -42,7 +42,7 @@ GAPS_PER_ROUND = 3
 """The search for the longest outage looks only at the longest gaps, because a run has a gap for every write."""
 REAL_PARTITIONS = "real partitions"
 """The `check` of the result for a run whose cuts dropped no packets."""
-PRECONDITION_NOT_MET = "not reached"
+PRECONDITION_NOT_MET = "precondition not met"
 """The `rule` of the result for a round that never met its precondition."""
 UNCOUNTED_REFUSALS = "; the bench cannot count what it refuses to your own driver, so connect before the cut"
 
@@ -101,7 +101,7 @@ def _first_miss(faults: Sequence[tuple[Fault, Hits | None]], *, allows_chance: b
     return ""
 
 
-def unreached_rounds(evidence: Evidence) -> list[CheckResult]:
+def rounds_with_unmet_precondition(evidence: Evidence) -> list[CheckResult]:
     """Return a SKIPPED result for each round that ran but never met its precondition."""
     reasons = unmet_preconditions(round_results(evidence))
     return [

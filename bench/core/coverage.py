@@ -58,7 +58,7 @@ class Coverage:
     """The number of `writes` whose loss the checks would have detected."""
 
     @property
-    def reached(self) -> list[PlannedRound]:
+    def preconditions_met(self) -> list[PlannedRound]:
         """The rounds that met their precondition."""
         return [result.ended.round for result in self.results if not result.unmet_precondition]
 
@@ -81,6 +81,6 @@ class Coverage:
 
 def unmet_preconditions(results: Sequence[RoundResult]) -> dict[str, str]:
     """Return the name of each round that never met its precondition, with the reason of its last attempt."""
-    reached = {result.ended.round.name for result in results if not result.unmet_precondition}
+    met = {result.ended.round.name for result in results if not result.unmet_precondition}
     reasons = {result.ended.round.name: result.unmet_precondition for result in results}
-    return {name: reason for name, reason in reasons.items() if name not in reached}
+    return {name: reason for name, reason in reasons.items() if name not in met}

@@ -58,7 +58,7 @@ def table(of_workload: Iterable[Check], of_test: Iterable[Check]) -> list[CheckR
         CheckRow(fault_coverage.without_packet_drops, CheckScope.LISTS_SKIPPED),
         CheckRow(fault_coverage.half_closes, CheckScope.LISTS_SKIPPED),
         CheckRow(liveness.stalls_of_the_bench, CheckScope.LISTS_SKIPPED),
-        CheckRow(fault_coverage.unreached_rounds, CheckScope.LISTS_SKIPPED),
+        CheckRow(fault_coverage.rounds_with_unmet_precondition, CheckScope.LISTS_SKIPPED),
     ]
 
 

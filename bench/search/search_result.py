@@ -119,9 +119,9 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         if missing:
             return f"too little was tested: no {listed(missing, 'or')} took effect; {self.how_to_go_on}"
         enough = min(MIN_ROUNDS, (len(rounds) + 1) // 2)
-        reached = sum(spec.name in self.preconditions_met for spec in rounds)
-        if reached < enough:
-            problem = f"only {counted(reached, 'different round')} met the precondition, and {enough} are needed"
+        met = sum(spec.name in self.preconditions_met for spec in rounds)
+        if met < enough:
+            problem = f"only {counted(met, 'different round')} met the precondition, and {enough} are needed"
             return f"too little was tested: {problem}; {self.how_to_go_on}"
         return ""
 
@@ -186,7 +186,7 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         if result.run:
             coverage = result.run.coverage
             self.faults_hit |= set(coverage.hit)
-            self.preconditions_met |= {planned.name for planned in coverage.reached}
+            self.preconditions_met |= {planned.name for planned in coverage.preconditions_met}
             for ended in coverage.rounds:
                 executions, seconds = self.rounds_run.get(ended.round.name, (0, 0.0))
                 self.rounds_run[ended.round.name] = (executions + 1, seconds + ended.at_s - ended.since_s)

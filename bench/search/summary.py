@@ -44,7 +44,7 @@ class RoundRow(NamedTuple):
     executed: int
     completed: int
     """The number of runs in which no wait timed out."""
-    reached: int
+    preconditions_met: int
     """The number of completed runs that also met the round's precondition."""
     seconds: float
     longest_gap_s: float
@@ -62,7 +62,7 @@ class RoundRow(NamedTuple):
         """The row's note: the known third-party bugs that the round covers, and whether the leader was unknown."""
         parts = [STAND_IN] if self.has_stand_in else []
         if self.shows:
-            is_tested = self.reached and not self.has_stand_in
+            is_tested = self.preconditions_met and not self.has_stand_in
             parts.append(f"{'tested' if is_tested else 'skipped'}: {', '.join(self.shows)}")
         if self.sources:
             parts.append(f"modelled on {self.sources}")
@@ -77,7 +77,8 @@ def total_coverage(search: Search) -> Coverage:
 
 def crash_points(search: Search) -> tuple[int, int]:
     """Return how many distinct (round, crash point) pairs the search has tried, and how many it has discovered."""
-    tried = {(planned.name, planned.point) for planned in _decided_coverage(search).reached if planned.point}
+    met = _decided_coverage(search).preconditions_met
+    tried = {(planned.name, planned.point) for planned in met if planned.point}
     seen = {(ended.round.name, point) for ended in total_coverage(search).rounds for point in ended.points}
     return len(tried), len(seen)
 
@@ -85,7 +86,7 @@ def crash_points(search: Search) -> tuple[int, int]:
 def round_rows(search: Search) -> list[RoundRow]:
     """Return a row for each round that this command has run."""
     coverage = total_coverage(search)
-    reached = [planned.name for planned in coverage.reached]
+    met = [planned.name for planned in coverage.preconditions_met]
     failures = (*search.totals.failed, *search.result.failures.values())
     found = {(_only_round(failure), failure.result.verdict) for failure in failures}
     rows = []
@@ -97,7 +98,7 @@ def round_rows(search: Search) -> list[RoundRow]:
             round=name,
             executed=len(executed),
             completed=sum(not ended.missed for ended in executed),
-            reached=reached.count(name),
+            preconditions_met=met.count(name),
             seconds=round(sum(ended.at_s - ended.since_s for ended in executed), 1),
             longest_gap_s=coverage.write_gaps_ms[name] / 1000,
             found=tuple(verdict for verdict in Verdict if (name, verdict) in found),
@@ -180,7 +181,7 @@ def _only_round(failure: CaseResult) -> str:
     return names.pop() if len(names) == 1 else ""
 
 
-def _not_reached(search: Search, name: str, kind: str, weight: int = 1) -> Skipped:
+def _not_covered(search: Search, name: str, kind: str, weight: int = 1) -> Skipped:
     change = "continue past violations with --resume --keep-going" if search.has_stopped else search.result.how_to_go_on
     return Skipped(name, f"not covered by any case with a verdict; {change}", change, kind, weight)
 
@@ -199,7 +200,7 @@ def _skipped_faults(search: Search) -> Iterator[Skipped]:
         elif fault in misses:
             yield Skipped(fault, misses[fault], kind="fault")
         elif fault in chosen:
-            yield _not_reached(search, fault, "fault")
+            yield _not_covered(search, fault, "fault")
         else:
             yield Skipped(fault, NOT_CHOSEN, kind="fault")
 
@@ -222,7 +223,7 @@ def _skipped_rounds(search: Search) -> Iterator[Skipped]:
         if name in missed:
             yield Skipped(name, missed[name], kind="round")
         elif name in chosen:
-            yield _not_reached(search, name, "round", chosen[name].weight)
+            yield _not_covered(search, name, "round", chosen[name].weight)
         elif skip := impossible_round(space.system, known, space.left_out):
             yield skip
         else:

@@ -43,4 +43,4 @@ def test_a_round_without_writes_meets_its_precondition(name: str, tmp_path: Path
     run = run_round(name, tmp_path, system=str(SYSTEM))
 
     assert run.verdict is Verdict.VALID, explain(run.stored)
-    assert run.coverage.reached
+    assert run.coverage.preconditions_met

@@ -292,8 +292,8 @@ def _cases_and_rounds(search: Search, seconds: float) -> str:
         cases += f" ({', '.join(results)})"
     rows = round_rows(search)
     executed = sum(row.executed for row in rows)
-    reached = sum(row.reached for row in rows)
-    line = f"{cases} in {seconds:.0f} s; rounds that met their precondition: {reached} of {executed}"
+    met = sum(row.preconditions_met for row in rows)
+    line = f"{cases} in {seconds:.0f} s; rounds that met their precondition: {met} of {executed}"
     if search.totals.interrupted:
         line += "; the rounds and operations of interrupted cases are not counted"
     return line
@@ -302,10 +302,11 @@ def _cases_and_rounds(search: Search, seconds: float) -> str:
 def _table_of_rounds(search: Search) -> Iterator[str]:
     rows = round_rows(search)
     if rows:
-        yield f"{'round':36}  runs completed reached  time write gap  {'found':8} public bugs"
+        yield f"{'round':36}  runs completed precondition met  time write gap  {'found':8} public bugs"
     for row in rows:
-        counts = f"{row.executed:6}{row.completed:10}{row.reached:8}{row.seconds:4.0f} s{row.longest_gap_s:8.1f} s"
-        yield f"{row.round:36}{counts}  {' '.join(row.found):8} {row.remark}".rstrip()
+        counts = f"{row.executed:6}{row.completed:10}{row.preconditions_met:17}"
+        times = f"{row.seconds:4.0f} s{row.longest_gap_s:8.1f} s"
+        yield f"{row.round:36}{counts}{times}  {' '.join(row.found):8} {row.remark}".rstrip()
 
 
 def _footer(coverage: Coverage) -> Iterator[str]:

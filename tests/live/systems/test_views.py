@@ -50,7 +50,7 @@ def test_a_round_without_writes_meets_its_precondition(name: str, tmp_path: Path
     done = run_round(name, tmp_path, system=str(SYSTEM))
 
     assert done.verdict is Verdict.VALID, explain(done.stored)
-    assert done.coverage.reached
+    assert done.coverage.preconditions_met
 
 
 @pytest.mark.long

@@ -142,4 +142,4 @@ def test_a_documented_round_is_valid_and_meets_its_precondition(file: str, tmp_p
     case = Case(body=Rounds(rounds=(PlannedRound(name),)))
     run = run_case(case, runs=tmp_path / "runs", backend="simulated", round_file=tmp_path / file)
     assert run.verdict is Verdict.VALID
-    assert run.coverage.reached
+    assert run.coverage.preconditions_met

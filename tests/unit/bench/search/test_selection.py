@@ -30,7 +30,7 @@ command = "true {client} {peer} {peers} {data}"
 put = { path = "/{key}", body = "{value}" }
 get = { path = "/{key}" }
 """
-REACHED = tuple(ROUNDS)
+MET = tuple(ROUNDS)
 DEFAULT = {name for name, it in ROUNDS.items() if it.family not in ("empty_voter", "damaged_file")}
 
 
@@ -206,7 +206,7 @@ def test_an_old_kernel_keeps_its_crash_points(monkeypatch: pytest.MonkeyPatch) -
     assert names_in(space_of()) >= {name for name in ROUNDS if name.startswith("kill_while")}
 
 
-def result_of(space: SearchSpace, hit: Iterable[str], reached: Iterable[str], unknown: int = 0) -> SearchResult:
+def result_of(space: SearchSpace, hit: Iterable[str], met: Iterable[str], unknown: int = 0) -> SearchResult:
     """Return the result of twelve VALID cases, and some without a verdict."""
     seeds = ranges_of(range(12 + unknown))
     return SearchResult(
@@ -217,29 +217,29 @@ def result_of(space: SearchSpace, hit: Iterable[str], reached: Iterable[str], un
         done=ranges_of(range(12)),
         unknown=ranges_of(range(12, 12 + unknown)),
         faults_hit=frozenset(hit),
-        preconditions_met=frozenset(reached),
+        preconditions_met=frozenset(met),
     )
 
 
 @pytest.mark.parametrize(
-    ("hit", "reached", "unknown", "words"),
+    ("hit", "met", "unknown", "words"),
     [
-        (("kill", "power_loss", "cut"), REACHED, 0, "no pause took effect"),
-        (BASIC_FAULTS, REACHED[:9], 0, "only 9 different rounds"),
-        (BASIC_FAULTS, REACHED, 5, "have no verdict"),
+        (("kill", "power_loss", "cut"), MET, 0, "no pause took effect"),
+        (BASIC_FAULTS, MET[:9], 0, "only 9 different rounds"),
+        (BASIC_FAULTS, MET, 5, "have no verdict"),
     ],
 )
 def test_a_search_says_why_it_has_tested_too_little(
-    hit: tuple[str, ...], reached: tuple[str, ...], unknown: int, words: str
+    hit: tuple[str, ...], met: tuple[str, ...], unknown: int, words: str
 ) -> None:
-    result = result_of(space_of(), hit, reached, unknown)
+    result = result_of(space_of(), hit, met, unknown)
     assert words in result.reason
     assert result.verdict is Verdict.UNKNOWN
 
 
 def test_a_fault_that_the_system_cannot_have_is_not_required(tmp_path: Path) -> None:
     space = described(tmp_path, 'unsupported = ["power_loss"]')
-    assert result_of(space, ("kill", "pause", "cut"), REACHED).verdict is Verdict.VALID
+    assert result_of(space, ("kill", "pause", "cut"), MET).verdict is Verdict.VALID
 
 
 @pytest.mark.parametrize(("share_per_cluster", "expected"), [(0.01, 8), (0.18, 4), (0.4, 2), (0.6, 2), (2.0, 1)])

@@ -80,7 +80,8 @@ def test_a_fault_that_never_hit_is_listed_as_skipped(search: Search) -> None:
 
 def test_a_crash_point_is_tried_only_if_its_round_met_its_precondition(search: Search) -> None:
     assert "1 of 2 crash points tried" in run_once(search, [[PASSED]])
-    assert [(row.round, row.executed, row.reached, row.seconds) for row in round_rows(search)] == [(ROUND, 2, 1, 5)]
+    (row,) = round_rows(search)
+    assert (row.round, row.executed, row.preconditions_met, row.seconds) == (ROUND, 2, 1, 5)
 
 
 @pytest.mark.parametrize(

@@ -149,7 +149,7 @@ def test_a_transfer_that_never_succeeds_in_an_idle_cluster_is_an_outage(
 
 def test_a_follower_may_refuse_an_operators_request_for_ever(tmp_path: Path) -> None:
     run = run_case(case_of("refused"), runs=tmp_path, backend="simulated", round_file=write_rounds(tmp_path))
-    assert run.coverage.reached
+    assert run.coverage.preconditions_met
     assert run.verdict is Verdict.VALID
     skipped = [result.reason for result in run.results if result.verdict is Verdict.SKIPPED]
     assert "the requests to leave went only to followers, which may refuse them" in skipped

@@ -43,7 +43,7 @@ def test_the_correct_node_passes(pair: str, tmp_path: Path) -> None:
     assert [ended.round.pair for ended in run.coverage.rounds] == [pair]
     if pair in SAMPLE:  # This round needs every node in turn.
         assert run.verdict == Verdict.VALID
-        assert len(run.coverage.reached) == 1
+        assert len(run.coverage.preconditions_met) == 1
 
 
 @pytest.mark.parametrize(("nodes", "stays_away"), [(3, False), (5, True)])
@@ -65,7 +65,7 @@ def test_a_node_stays_away_only_while_the_others_have_a_majority(
     assert isinstance(pause.fault, Pause)
     assert (pause.until_s - cut.since_s < COMPACTING.node.heartbeat_timeout_s) != stays_away  # In virtual time.
     assert bool(writes) == stays_away
-    assert len(run.coverage.reached) == 1
+    assert len(run.coverage.preconditions_met) == 1
 
 
 @pytest.mark.parametrize("pair", ["idle + after_restart", "idle + then_restart"])

@@ -122,7 +122,7 @@ def test_a_case_in_which_no_round_with_a_fault_meets_its_precondition_is_unknown
 def test_a_round_meets_its_precondition_only_if_that_is_observed_and_its_own_fault_hits(tmp_path: Path) -> None:
     run = simulate(case_of("harmless", "unseen", "blind", "too_late"), tmp_path)
     assert run.verdict is Verdict.VALID
-    assert [turn.name for turn in run.coverage.reached] == ["harmless"]
+    assert [turn.name for turn in run.coverage.preconditions_met] == ["harmless"]
     skipped = explain(run.stored).partition("skipped")[2]
     assert "unseen: completed, but it was not observed that all nodes lead" in skipped
     assert "blind: completed, but the round states no observation" in skipped

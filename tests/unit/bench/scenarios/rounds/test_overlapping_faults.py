@@ -24,7 +24,7 @@ def burst(*left_out: str, nodes: int = 3, seeded_bug: str | None = None, seed: i
 
 
 @pytest.mark.parametrize(
-    ("second", "is_reached"),
+    ("second", "is_met"),
     [
         (Pause("n3", at_s=0.5, for_s=0.2), True),
         (Pause("n3", at_s=1.5, for_s=0.2), False),
@@ -34,17 +34,17 @@ def burst(*left_out: str, nodes: int = 3, seeded_bug: str | None = None, seed: i
     ids=["overlap", "in turn", "node is down", "link is idle"],
 )
 def test_only_faults_that_overlap_and_hit_count(
-    second: Fault, is_reached: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    second: Fault, is_met: bool, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     monkeypatch.setattr("bench.scenarios.rounds.random_faults.draw_schedule", lambda *_: [Kill("n2", for_s=1), second])
-    assert bool(simulate(burst("slow_disk"), tmp_path).coverage.reached) == is_reached
+    assert bool(simulate(burst("slow_disk"), tmp_path).coverage.preconditions_met) == is_met
 
 
 @pytest.mark.parametrize("case", [burst(nodes=2), burst("cut")], ids=["two nodes", "no cuts"])
 def test_the_round_needs_no_minority_to_cut_off(case: Case, tmp_path: Path) -> None:
     run = simulate(case, tmp_path)
     assert run.verdict is Verdict.VALID
-    assert run.coverage.reached
+    assert run.coverage.preconditions_met
 
 
 def test_leaving_out_a_kind_keeps_the_other_faults(tmp_path: Path) -> None:

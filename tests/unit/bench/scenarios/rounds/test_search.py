@@ -36,7 +36,7 @@ def test_the_summary_has_a_row_for_each_chosen_round_and_names_the_others(tmp_pa
     faults = "-cut,-kill,-delay,-snapshot,-strand"  # The simulator cannot strand connections for a modifier.
     result = bench(tmp_path, f"{EXPLORE} --seeds 1 --rounds rounds.py,h*less,longer_log --faults {faults} -v")
     summary = json.loads(result.stdout)["summary"]
-    rows = {row["round"]: (row["reached"] > 0, row["sources"]) for row in summary["rounds"]}
+    rows = {row["round"]: (row["preconditions_met"] > 0, row["sources"]) for row in summary["rounds"]}
     assert result.exit_code == 0, result.output
     assert rows == {"harmless": (True, "mydb#1"), "hopeless": (False, "")}
     assert [row["fault"] for row in summary["faults"]] == ["pause"]
@@ -53,7 +53,7 @@ def test_rounds_that_only_complete_earn_no_valid(tmp_path: Path) -> None:
     result = bench(tmp_path, f"{EXPLORE} --seeds 1 --rounds rounds.py,unseen --for 1ms --verbose")
     summary = json.loads(result.stdout)["summary"]
     assert summary["verdict"] == "UNKNOWN"
-    assert [(row["completed"], row["reached"]) for row in summary["rounds"]] == [(1, 0)]
+    assert [(row["completed"], row["preconditions_met"]) for row in summary["rounds"]] == [(1, 0)]
     for shown in (result.stderr, next(tmp_path.rglob("summary-*.html")).read_text()):
         assert "modelled on mydb#2" in shown
         assert f"{summary['rounds'][0]['longest_gap_s']:.1f} s" in shown
