@@ -321,5 +321,4 @@ def _run_rounds(
 ) -> None:
     make_runner = search.round_runner if search else RoundRunner
     runner = make_runner(cluster, workload, body.load)
-    bodies = {name: known_round.function for name, known_round in known.items()}
-    runner.run_case(body, bodies)
+    runner.run_case(body, known)

@@ -7,8 +7,9 @@ from typing import NamedTuple
 
 from bench.cluster.cluster import Cluster
 from bench.cluster.recovery.phase import RecoveryPhase
+from bench.cluster.round_engine.fault_round import Round
 from bench.cluster.round_engine.load import Mix
-from bench.cluster.round_engine.runner import RoundFunction, RoundRunner
+from bench.cluster.round_engine.runner import RoundRunner
 from bench.core.case import LoadSize, PlannedRound, Rounds
 from bench.core.errors import WaitTimeoutError
 from bench.core.evidence import Evidence
@@ -145,10 +146,10 @@ class SearchRoundRunner(RoundRunner):
         """The time that the cluster took to start."""
         super().__init__(cluster, workload, size)
 
-    def run(self, planned: PlannedRound, function: RoundFunction) -> str:
+    def run(self, planned: PlannedRound, round_: Round) -> str:
         self._report(planned.name, pair=planned.pair if planned.modifier else "")
         since_s = self._cluster.now_s
-        missed = super().run(planned, function)
+        missed = super().run(planned, round_)
         # A finding already incurs a time penalty. Adding the outage's duration would starve the round.
         has_stalled = bool(missed) and self._verdict is Verdict.OUTAGE
         self._report(planned.name, 0.0 if has_stalled else self._cluster.now_s - since_s)

@@ -1,17 +1,15 @@
 """The `@fault_round` decorator."""
 
 import inspect
-import itertools
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Collection, Mapping, Sequence
 from functools import partial
+from itertools import chain, product
 from types import ModuleType
 from typing import Any, TypeVar, overload
 
 from bench.cluster.cluster import Cluster
 from bench.cluster.round_engine.context import RoundContext
 from bench.cluster.round_engine.modifiers import Place
-from bench.cluster.round_engine.runner import RoundFunction
 from bench.core.body import ClusterSize
 from bench.core.capabilities import STOPS
 from bench.core.timeline import FaultArmed, FaultBegan
@@ -27,22 +25,49 @@ ROUNDS_ATTRIBUTE = "rounds"
 LAZY_KINDS = (inspect.iscoroutinefunction, inspect.isgeneratorfunction, inspect.isasyncgenfunction)
 
 
-@dataclass(frozen=True, kw_only=True)
 class Round:
-    """A fault scenario declared with `@fault_round`, for one combination of the values in `each`."""
+    """A fault scenario declared with `@fault_round`. `arguments` is one combination of the values in `each`."""
 
-    name: str
-    family: str
-    """The function's name, which all of its variants share."""
-    description: str
-    function: RoundFunction
-    needs: tuple[str, ...]
-    """The capabilities that it declares, and those that its load and the next round need."""
-    minimum: int
-    """The smallest supported cluster size."""
-    sources: str
-    weight: int
-    place: Place
+    def __init__(
+        self,
+        function: Callable[..., None],
+        arguments: Mapping[str, Any],
+        needs: Sequence[str] | Callable[..., Sequence[str]],
+        sources: str | Callable[..., str],
+        weight: int | Callable[..., int],
+        nodes: int,
+        place: Place,
+        needs_writes: bool,
+    ) -> None:
+        self._function = partial(function, **arguments)
+        self.family = function.__name__
+        """The function's name, which all of its variants share."""
+        labels = [str(getattr(value, "__name__", value)) for value in arguments.values()]
+        self.name = f"{self.family}[{'-'.join(labels)}]" if arguments else self.family
+        self.declared_needs = convert(_value_for(needs, arguments), Sequence[str], "needs", self.family)
+        check_needs(self.family, self.declared_needs)
+        self.needs: tuple[str, ...] = self.declared_needs
+        if place != "last" and set(STOPS).intersection(self.needs):
+            self.needs += ("restart",)  # The next round needs the nodes that this one has stopped.
+        if needs_writes:
+            self.needs += ("workload",)
+        self.description = _description_of(function)
+        self.minimum: int = convert(nodes, ClusterSize, "nodes", self.family)
+        """The smallest supported cluster size."""
+        self.sources: str = _value_for(sources, arguments)
+        self.weight: int = _value_for(weight, arguments)
+        self.place = place
+
+    def run(self, cluster: Cluster, context: RoundContext) -> None:
+        if "context" in inspect.signature(self._function).parameters:
+            self._function(cluster, context=context)
+            return
+        # A plain test declares no precondition, so require that it completes and that all its faults hit.
+        first_record = len(cluster.timeline)
+        self._function(cluster)
+        records = cluster.timeline[first_record:]
+        context.needs.update(record.fault.kind for record in records if isinstance(record, FaultBegan | FaultArmed))
+        context.observe("its waits and assertions succeed")
 
 
 @overload
@@ -102,33 +127,16 @@ def fault_round(
             name that begins with ``test_`` can replace.
     """
 
-    def declare(function: Callable[..., None], arguments: Mapping[str, Any]) -> Round:
-        family = function.__name__
-        labels = "-".join(map(_label, arguments.values()))
-        own_needs = convert(_value_for(needs, arguments), Sequence[str], "needs", family)
-        check_needs(family, own_needs)
-        return Round(
-            name=f"{family}[{labels}]" if arguments else family,
-            family=family,
-            description=_description_of(function),
-            function=RoundFunction(partial(_call, partial(function, **arguments)), own_needs),
-            needs=_with_implied_needs(own_needs, place, needs_writes=needs_writes),
-            minimum=convert(nodes, ClusterSize, "nodes", family),
-            sources=_value_for(sources, arguments),
-            weight=_value_for(weight, arguments),
-            place=place,
-        )
-
-    def mark(function: Body) -> Body:
+    def declare(function: Body) -> Body:
         parameters = each or {}
-        _check_declarable(function)
-        _check_parameters(function, parameters)
-        combinations = itertools.product(*parameters.values())
-        variants = [declare(function, dict(zip(parameters, values, strict=True))) for values in combinations]
-        vars(function)[ROUNDS_ATTRIBUTE] = tuple(variants)
+        _check_declarable(function, parameters)
+        combinations = (dict(zip(parameters, values, strict=True)) for values in product(*parameters.values()))
+        vars(function)[ROUNDS_ATTRIBUTE] = tuple(
+            Round(function, arguments, needs, sources, weight, nodes, place, needs_writes) for arguments in combinations
+        )
         return function
 
-    return mark(function) if function else mark
+    return declare(function) if function else declare
 
 
 def gather(module: ModuleType) -> dict[str, Round]:
@@ -136,7 +144,7 @@ def gather(module: ModuleType) -> dict[str, Round]:
     functions = [value for value in vars(module).values() if inspect.isfunction(value)]
     own = dict.fromkeys(function for function in functions if function.__module__ == module.__name__)
     rounds: dict[str, Round] = {}
-    for variant in itertools.chain.from_iterable(map(_variants_of, own)):
+    for variant in chain.from_iterable(map(_variants_of, own)):
         if variant.name in rounds:
             raise UserError(f"two rounds are called {variant.name}; rename one of them")
         rounds[variant.name] = variant
@@ -147,17 +155,13 @@ def _variants_of(function: object) -> tuple[Round, ...]:
     return getattr(function, ROUNDS_ATTRIBUTE, ())
 
 
-def _check_declarable(function: Callable[..., None]) -> None:
-    """Raise UserError if `function` is async, is a generator, or has the name of another round in its module."""
+def _check_declarable(function: Callable[..., None], each: Collection[str]) -> None:
+    """Raise UserError unless `function` is a plain function with a unique name and the parameters of a round."""
     if any(is_lazy(function) for is_lazy in LAZY_KINDS):
         problem = "a call of an async function or a generator runs none of its body"
         raise UserError(f"cannot declare {function.__name__}: {problem}; use a plain `def`, with asyncio.run in it")
     if _variants_of(function.__globals__.get(function.__name__)) or _variants_of(function):
         raise UserError(f"two rounds are called {function.__name__}; rename one of them")
-
-
-def _check_parameters(function: Callable[..., None], each: Mapping[str, object]) -> None:
-    """Raise UserError unless `function` takes a cluster, and otherwise requires only `context` or names in `each`."""
     parameters = list(inspect.signature(function).parameters.values())
     required = [parameter.name for parameter in parameters[1:] if parameter.default is parameter.empty]
     unknown = [name for name in required if name != "context" and name not in each]
@@ -172,10 +176,6 @@ def _value_for(option: T | Callable[..., T], arguments: Mapping[str, Any]) -> T:
     return option(**arguments) if callable(option) else option
 
 
-def _label(value: object) -> str:
-    return str(getattr(value, "__name__", value))
-
-
 def _description_of(function: Callable[..., None]) -> str:
     """Return the first line of the docstring, or the words of a pytest test's name. Raises UserError."""
     name = function.__name__
@@ -184,24 +184,3 @@ def _description_of(function: Callable[..., None]) -> str:
     if name.startswith("test_"):
         return name.removeprefix("test_").replace("_", " ")
     raise UserError(f"{name} has no docstring; add one that states the property under test")
-
-
-def _with_implied_needs(declared: Sequence[str], place: Place, *, needs_writes: bool) -> tuple[str, ...]:
-    needs = list(declared)
-    if place != "last" and set(STOPS).intersection(needs):
-        needs.append("restart")  # The next round needs the nodes that this one has stopped.
-    if needs_writes:
-        needs.append("workload")
-    return tuple(needs)
-
-
-def _call(body: Callable[..., None], cluster: Cluster, context: RoundContext) -> None:
-    if "context" in inspect.signature(body).parameters:
-        body(cluster, context=context)
-        return
-    # A plain test declares no precondition, so require that it completes and that all its faults hit.
-    first_record = len(cluster.timeline)
-    body(cluster)
-    faults = [record.fault for record in cluster.timeline[first_record:] if isinstance(record, FaultBegan | FaultArmed)]
-    context.needs.update(fault.kind for fault in faults)
-    context.observe("its waits and assertions succeed")

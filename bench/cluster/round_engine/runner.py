@@ -8,9 +8,8 @@ The checks also run meanwhile (`bench.cluster.backend.fail_fast`).
 
 import contextlib
 from collections import Counter
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
-from typing import NamedTuple
 
 from msgspec.structs import replace
 
@@ -21,6 +20,7 @@ from bench.cluster.recovery.convergence import differing_views
 from bench.cluster.recovery.phase import RecoveryPhase
 from bench.cluster.round_engine.cluster import RoundCluster
 from bench.cluster.round_engine.context import RoundContext, RoundStats, usual_election_s
+from bench.cluster.round_engine.fault_round import Round
 from bench.cluster.round_engine.load import BackgroundClients, Load, Mix
 from bench.cluster.round_engine.modifiers import with_modifier
 from bench.core.case import LoadSize, PlannedRound, Rounds
@@ -51,13 +51,6 @@ VIEWS_MARGIN_S = 1.0
 STOPPED_AT_VIOLATION = "the run stopped at its violation"
 SHORT_SETTLING_ELECTIONS = 3
 """The time for a healed cluster to resume service, in elections, if a longer wait would prove nothing new."""
-
-
-class RoundFunction(NamedTuple):
-    """The code of a round, and the capabilities that it declares."""
-
-    call: Callable[[Cluster, RoundContext], None]
-    needs: Sequence[str]
 
 
 class NeverServedError(UserError):
@@ -122,7 +115,7 @@ class RoundRunner:
 
     # A case
 
-    def run_case(self, body: Rounds, rounds: Mapping[str, RoundFunction]) -> None:
+    def run_case(self, body: Rounds, rounds: Mapping[str, Round]) -> None:
         """Run the case's rounds and its recovery phase."""
         why_stop = ""
         why_skipped = ""
@@ -197,19 +190,19 @@ class RoundRunner:
 
     # One round
 
-    def run(self, planned: PlannedRound, function: RoundFunction) -> str:
+    def run(self, planned: PlannedRound, round_: Round) -> str:
         """Run one round and heal its faults. Return why it did not complete, or "".
 
         Any error of the round ends the case, unless it only means that the round's precondition was not met.
         """
         cluster = self._cluster
-        context = RoundContext(cluster, Load(cluster, self._clients), planned, function.needs, self._stats)
+        context = RoundContext(cluster, Load(cluster, self._clients), planned, round_.declared_needs, self._stats)
         cluster.annotate(f"the round {planned.pair} begins")
         missed = STOPPED_AT_VIOLATION
         self._fail_fast.open_round = lambda: self._end_of(planned, context, missed)
         try:
             with self._backend.processes.supervised():
-                missed = self._call(planned, function, context)
+                missed = self._call(planned, round_, context)
                 if missed:  # A wait that has timed out may have proven an outage.
                     self._fail_fast.look()
                 self._settle(planned.name, context.began_s, is_short=self._settles_briefly(missed))
@@ -227,11 +220,11 @@ class RoundRunner:
             self._warm_up()
         return missed
 
-    def _call(self, planned: PlannedRound, function: RoundFunction, context: RoundContext) -> str:
+    def _call(self, planned: PlannedRound, round_: Round, context: RoundContext) -> str:
         """Call the round's function, and return why it did not complete, or ""."""
         try:
             with self._collecting_file_syscalls(context), with_modifier(planned.modifier, self._cluster, context):
-                function.call(self._cluster, context)
+                round_.run(self._cluster, context)
         except BaseException as raised:
             error = without_pytest(raised)
             if isinstance(error, ViolationError) or not isinstance(error, Exception):

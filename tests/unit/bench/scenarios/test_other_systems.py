@@ -24,7 +24,7 @@ pytestmark = pytest.mark.usefixtures("light_load")
 def completes(cluster: Cluster, name: str) -> bool:
     """Run a round and the recovery phase, and return whether the round has completed."""
     runner = RoundRunner(cluster, default_workload(cluster.backend), LoadSize())
-    missed = runner.run(PlannedRound(name, seed=3), ROUNDS[name].function)
+    missed = runner.run(PlannedRound(name, seed=3), ROUNDS[name])
     runner.end()
     return not missed
 
