@@ -3,7 +3,7 @@
 import itertools
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
-from typing import NamedTuple, TypeVar
+from typing import TypeVar
 
 from bench.cluster.client import Client
 from bench.cluster.cluster import Cluster
@@ -25,12 +25,6 @@ LONG_WAIT_S = 3.0
 """How long a wait lasts before checks run during it. Checks during shorter waits could hide a race."""
 
 
-class _Absence(NamedTuple):
-    node: str
-    end: Callable[[], None]
-    longest_wait_s: float
-
-
 @converts_method_arguments
 class RoundCluster(Cluster):
     """The `Cluster` that a round receives, with `clients` as its background workload.
@@ -47,7 +41,10 @@ class RoundCluster(Cluster):
         self._clients = clients
         expected = self.backend.expected
         self._outage_logs = {entry.log for entry in expected if entry.outage == "any" and not entry.fault}
-        self._absence: _Absence | None = None
+        self.absent_node = ""
+        """The node that an open `absence` block keeps unavailable, or ""."""
+        self._absence_fault = ExitStack()
+        self._longest_wait_s = 0.0
         self.on_long_wait: Callable[[], None] | None = None
         """Called after every `LONG_WAIT_S` of a `wait_until`."""
 
@@ -83,7 +80,7 @@ class RoundCluster(Cluster):
         targets: list[Target] = [*self.nodes, *self.backend.links.faults.states]
         self.injector.heal(targets, lambda fault: not isinstance(fault, DamagedFile))
 
-    def has_majority(self, without: str = "") -> bool:
+    def has_majority(self, without: str) -> bool:
         """Return whether a majority, excluding the node `without`, runs with no node or link fault among its nodes."""
         injections = (injection for injection in self.injector.active() if not isinstance(injection.fault, ClockJump))
         faulty = {target for injection in injections for target in injection.targets}
@@ -100,26 +97,20 @@ class RoundCluster(Cluster):
         The round needs it when the other nodes lack a majority, when a request or a fault targets the node, or when a
         wait takes longer than `longest_wait_s`.
         """
-        with ExitStack() as injected:
-            injected.enter_context(self.inject(fault))
-            self._absence = _Absence(node, injected.close, longest_wait_s)
+        with self._absence_fault:
+            self._absence_fault.enter_context(self.inject(fault))
+            self._longest_wait_s = longest_wait_s
+            self.absent_node = node
             try:
                 yield
             finally:
-                self._absence = None
-
-    @property
-    def absent_node(self) -> str:
-        """The node that an open `absence` block keeps unavailable, or ""."""
-        return self._absence.node if self._absence else ""
+                self.absent_node = ""
 
     def _end_absence_if_needed(self, *addressed: str, waited_s: float = 0.0) -> None:
-        absence = self._absence
-        if absence is None:
-            return
-        if absence.node in addressed or waited_s > absence.longest_wait_s or not self.has_majority(absence.node):
-            self._absence = None
-            absence.end()
+        node = self.absent_node
+        if node and (node in addressed or waited_s > self._longest_wait_s or not self.has_majority(node)):
+            self.absent_node = ""
+            self._absence_fault.close()
 
     def wait(self, seconds: float, until: Callable[[], T | None] | None = None) -> T | None:
         self._end_absence_if_needed()
