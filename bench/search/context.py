@@ -165,9 +165,9 @@ class SearchRoundRunner(RoundRunner):
         self._cluster.on_long_wait = self._on_long_wait
         self._backend.timeline.record(RoundsPlanned(self._cluster.now_s, 1))
         for name, point in search.points:
-            self._stats.crash_points[name][point] += 1
+            self._tried_points[name][point] += 1
         # The recovery phase kills all nodes, and waits for their start, their election and the final reads.
-        recovery_s = 1 + self._start_s + 2 * self._election_s + self._clients.final_reads_s
+        recovery_s = 1 + self._start_s + 2 * self._cluster.election_s + self._clients.final_reads_s
         worthwhile_s = (self._start_s + recovery_s) / OVERHEAD_SHARE
         executed = 0
 

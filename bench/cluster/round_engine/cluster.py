@@ -1,6 +1,7 @@
 """The `Cluster` that rounds get."""
 
 import itertools
+import statistics
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, ExitStack, contextmanager
 from typing import TypeVar
@@ -47,6 +48,12 @@ class RoundCluster(Cluster):
         self._longest_wait_s = 0.0
         self.on_long_wait: Callable[[], None] | None = None
         """Called after every `LONG_WAIT_S` of a `wait_until`."""
+        self.failovers_s = [2 * settings.node.heartbeat_timeout_s * settings.wait_factor]
+        """An estimate of the failover time from the settings, followed by the measurements of all rounds so far."""
+
+    @property
+    def election_s(self) -> float:
+        return statistics.median_low(self.failovers_s)
 
     def recover(self) -> None:
         super().recover()

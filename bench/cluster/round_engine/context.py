@@ -1,8 +1,7 @@
 """`RoundContext`: the helpers and per-round state that a round gets in addition to the `Cluster`."""
 
 import random
-import statistics
-from collections import Counter, defaultdict
+from collections import Counter
 from collections.abc import Collection, Sequence
 from dataclasses import dataclass, field
 from typing import NamedTuple
@@ -69,15 +68,6 @@ class CrashPoints:
     """The crash points observed during this round."""
 
 
-@dataclass
-class RoundStats:
-    """Measurements from earlier rounds."""
-
-    failovers_s: list[float] = field(default_factory=list)
-    crash_points: defaultdict[str, Counter[str]] = field(default_factory=lambda: defaultdict(Counter))
-    """`CrashPoints.tried`, by the name of the round."""
-
-
 @converts_method_arguments
 class RoundContext:
     """A round's helper object: background load, seeded randomness, partitions and precondition tracking.
@@ -107,11 +97,10 @@ class RoundContext:
     """
 
     def __init__(
-        self, cluster: RoundCluster, load: Load, planned: PlannedRound, needs: Collection[str], stats: RoundStats
+        self, cluster: RoundCluster, load: Load, planned: PlannedRound, needs: Collection[str], tried: Counter[str]
     ) -> None:
         self._cluster = cluster
         self._seed = planned.seed
-        self._stats = stats
         self.load = load
         self.began_s = cluster.now_s
         self.rng = random.Random(planned.seed)
@@ -121,12 +110,12 @@ class RoundContext:
         self.has_stand_in = False
         self.failovers_s: list[float] = []
         self.file_syscalls: list[tuple[float, str, FileSyscall]] = []
-        self.crash_points = CrashPoints(planned.point, stats.crash_points[planned.name])
+        self.crash_points = CrashPoints(planned.point, tried)
 
     @property
     def election_s(self) -> float:
         """The usual time from the loss of a leader to the next write: measured, or else guessed from the settings."""
-        return usual_election_s(self._cluster, self._stats.failovers_s)
+        return self._cluster.election_s
 
     def observe(self, what: str, seen: bool = True) -> None:
         """Record whether `what`, one part of the round's precondition, was `seen`.
@@ -258,7 +247,7 @@ class RoundContext:
             views = tuple(view for view in polled.views if view.node in running)
             return len(views) == len(running) and not disagreements(replace(polled, views=views), running)
 
-        cluster.wait(usual_election_s(cluster, ()))
+        cluster.wait(cluster.failovers_s[0])  # The estimate, because each measurement would include this wait.
         cluster.wait_until(agree, f"the views of {', '.join(nodes)} agree")
 
     def wait_until_given_up(self, away: Collection[str], longer_s: float = 0) -> None:
@@ -294,7 +283,7 @@ class RoundContext:
         self.wait_for_service(others, writes=1)
         took_s = self._cluster.backend.clock.awake_s - since_s
         self.failovers_s.append(took_s)
-        self._stats.failovers_s.append(max(took_s, self.load.timeout_s))
+        self._cluster.failovers_s.append(max(took_s, self.load.timeout_s))
         return self.choose_leader(others)
 
     def continue_without(self, nodes: Collection[str]) -> None:
@@ -331,12 +320,6 @@ def _has_hit(period: Period) -> bool:
     if period.hits is None or period.hits.missed:
         return False
     return period.hits.amount > 0 or isinstance(period.fault, PowerLoss)  # It kills even if all data is synced.
-
-
-def usual_election_s(cluster: Cluster, failovers_s: Sequence[float]) -> float:
-    """Return the median failover time. As an initial estimate, twice the heartbeat timeout counts as one sample."""
-    settings = cluster.plan.settings
-    return statistics.median_low([2 * settings.node.heartbeat_timeout_s * settings.wait_factor, *failovers_s])
 
 
 def has_won(cluster: Cluster, node: str) -> bool:

@@ -7,7 +7,7 @@ The checks also run meanwhile (`bench.cluster.backend.fail_fast`).
 """
 
 import contextlib
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from functools import partial
 
@@ -19,7 +19,7 @@ from bench.cluster.recovery.checklist import RESTART_OF_ALL
 from bench.cluster.recovery.convergence import differing_views
 from bench.cluster.recovery.phase import RecoveryPhase
 from bench.cluster.round_engine.cluster import RoundCluster
-from bench.cluster.round_engine.context import RoundContext, RoundStats, usual_election_s
+from bench.cluster.round_engine.context import RoundContext
 from bench.cluster.round_engine.fault_round import Round
 from bench.cluster.round_engine.load import BackgroundClients, Load, Mix
 from bench.cluster.round_engine.modifiers import with_modifier
@@ -66,7 +66,8 @@ class RoundRunner:
         self._workload = workload
         self._clients = BackgroundClients(cluster, workload, size)
         self._cluster = RoundCluster(cluster, self._clients)
-        self._stats = RoundStats()
+        self._tried_points = defaultdict[str, Counter[str]](Counter)
+        """`CrashPoints.tried`, by the name of the round."""
         self.why_not_serving = ""
         """Why the cluster can run no further round, or ""."""
         self._starts_nodes = self._backend.state.is_forming
@@ -108,10 +109,6 @@ class RoundRunner:
         if hint := self._backend.links.startup_hint():
             facts.append(hint)
         return "; ".join(facts)
-
-    @property
-    def _election_s(self) -> float:
-        return usual_election_s(self._cluster, self._stats.failovers_s)
 
     # A case
 
@@ -196,7 +193,8 @@ class RoundRunner:
         Any error of the round ends the case, unless it only means that the round's precondition was not met.
         """
         cluster = self._cluster
-        context = RoundContext(cluster, Load(cluster, self._clients), planned, round_.declared_needs, self._stats)
+        load = Load(cluster, self._clients)
+        context = RoundContext(cluster, load, planned, round_.declared_needs, self._tried_points[planned.name])
         cluster.annotate(f"the round {planned.pair} begins")
         missed = STOPPED_AT_VIOLATION
         self._fail_fast.open_round = lambda: self._end_of(planned, context, missed)
@@ -289,7 +287,7 @@ class RoundRunner:
         backend.deferred_start.finish()
         membership = backend.membership()
         members = [node for node in membership.members if not membership.was_asked_to_leave(node, backend.now_s)]
-        timeout_s = SHORT_SETTLING_ELECTIONS * self._election_s if is_short else None
+        timeout_s = SHORT_SETTLING_ELECTIONS * self._cluster.election_s if is_short else None
         try:
             has_written = self._cluster.writes_condition(1)
             self._wait_until_back(backend.state.with_clients(members), timeout_s)
@@ -330,7 +328,7 @@ class RoundRunner:
         for node in nodes:
             cluster.wait_until(partial(is_back, node), f"{node} is back", timeout_s)
         if not self._clients.all_serve:  # A follower names its leader before it has caught up.
-            cluster.wait(self._election_s / 2, until=cluster.writes_condition(10))
+            cluster.wait(cluster.election_s / 2, until=cluster.writes_condition(10))
 
 
 def _assertion_before(error: BaseException) -> AssertionError | None:
