@@ -6,14 +6,12 @@ from dataclasses import dataclass, field
 from typing import NamedTuple
 
 from bench.cluster.cluster import Cluster
-from bench.cluster.recovery.phase import RecoveryPhase
 from bench.cluster.round_engine.fault_round import Round
-from bench.cluster.round_engine.load import Mix
 from bench.cluster.round_engine.runner import RoundRunner
 from bench.core.case import LoadSize, PlannedRound, Rounds
 from bench.core.errors import WaitTimeoutError
 from bench.core.evidence import Evidence
-from bench.core.timeline import Overloaded, RoundEnded, RoundsPlanned, RoundsStopped, StopCause, select
+from bench.core.timeline import Overloaded, RoundEnded, RoundsPlanned, StopCause, select
 from bench.core.verdict import Anomaly, CheckResult, Verdict
 from bench.core.workload import Workload
 from faults.unpatched import time
@@ -189,28 +187,27 @@ class SearchRoundRunner(RoundRunner):
         """Ease the workload for `REST_S` after a CPU overload, which could cause false outages in parallel cases."""
         since_s = self._cluster.now_s - REST_S
         if any(overload.at_s > since_s for overload in select(self._backend.timeline, Overloaded)):
-            with self._backend.processes.supervised(), self._clients.mixed(Mix(fast=False)):
+            with self._backend.processes.supervised(), self._clients.mixed(fast=False):
                 self._cluster.wait(REST_S)
 
-    def _is_decided(self, missed: str, /) -> bool:
+    def _is_decided(self, is_incomplete: bool, /) -> bool:
         # An outage that made this round time out would do the same to the next ones.
-        is_blocked = bool(missed) and self._verdict is Verdict.OUTAGE
-        return super()._is_decided(missed) or is_blocked or self._is_ignored
+        is_blocked = is_incomplete and self._verdict is Verdict.OUTAGE
+        return super()._is_decided(is_incomplete) or is_blocked or self._is_ignored
 
-    def _settles_briefly(self, missed: str) -> bool:
+    def _settles_briefly(self, is_incomplete: bool) -> bool:
         # If the round has already waited in vain without any fault, the recovery phase proves that outage sooner.
-        is_stuck = bool(missed) and not self._cluster.injector.active()
-        return super()._settles_briefly(missed) or is_stuck or self._is_ignored
+        is_stuck = is_incomplete and not self._cluster.injector.active()
+        return super()._settles_briefly(is_incomplete) or is_stuck or self._is_ignored
 
     def _end_case(self, why_skipped: str) -> None:
         self._report(RECOVERY)
         if self._verdict is Verdict.INVALID or not self._is_ignored:
             super()._end_case(why_skipped)
             return
-        why = f"the run was already {self._verdict}"
-        self._backend.timeline.record(RoundsStopped(self._cluster.now_s, why, StopCause.IGNORED))
+        self._record_stop(f"the run was already {self._verdict}", StopCause.IGNORED)
         if not self.why_not_serving:
-            RecoveryPhase(self._backend, self._cluster.injector, self._workload).run()
+            self._recovery.run()
 
     @property
     def _is_ignored(self) -> bool:

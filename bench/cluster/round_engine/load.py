@@ -10,7 +10,7 @@ import random
 import statistics
 from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager
-from typing import NamedTuple
+from typing import Any, NamedTuple
 
 from bench.cluster.backend.protocol import ClientGroup
 from bench.cluster.cluster import Cluster
@@ -161,11 +161,11 @@ class Load:
 
     def slowed(self) -> AbstractContextManager[None]:
         """Reduce the load during the block to the slow clients, which each send about one request a second."""
-        return self._clients.mixed(self._clients.mix._replace(fast=False))
+        return self._clients.mixed(fast=False)
 
     def paused(self) -> AbstractContextManager[None]:
         """Send no new request during the block. Requests in flight still complete."""
-        return self._clients.mixed(self._clients.mix._replace(fast=False, slow=False))
+        return self._clients.mixed(fast=False, slow=False)
 
     def only_reading(self, nodes: Collection[str] = ()) -> AbstractContextManager[None]:
         """Send no new write to these nodes (default: all) during the block, if the workload can read a key.
@@ -173,10 +173,10 @@ class Load:
         A write that cannot commit blocks the reads of some nodes, and so hides their stale results.
         """
         read_only = frozenset(map(self._cluster.resolve, nodes or self.nodes))
-        return self._clients.mixed(self._clients.mix._replace(read_only=read_only))
+        return self._clients.mixed(read_only=read_only)
 
 
-class Mix(NamedTuple):
+class _Mix(NamedTuple):
     """The kinds of background clients that run."""
 
     slow: bool = True
@@ -211,7 +211,7 @@ class BackgroundClients:
         """Whether the latency is known, which the fast clients need."""
         self._to_review: dict[str, Iterator[str]] = {}
         self._running: dict[_Group, ClientGroup] = {}
-        self.mix = Mix()
+        self._mix = _Mix()
         self.nodes = backend.state.with_clients(backend.nodes)
         self.timeout_s = backend.plan.settings.client_timeout_s
         self.all_serve = False
@@ -237,15 +237,15 @@ class BackgroundClients:
         self._follow_mix()
 
     @contextlib.contextmanager
-    def mixed(self, mix: Mix) -> Iterator[None]:
-        """Run only the kinds of clients that `mix` enables, until the block ends."""
-        previous = self.mix
-        self.mix = mix
+    def mixed(self, **changes: Any) -> Iterator[None]:
+        """Change these fields of the `_Mix` of clients until the block ends."""
+        previous = self._mix
+        self._mix = previous._replace(**changes)
         self._follow_mix()
         try:
             yield
         finally:
-            self.mix = previous
+            self._mix = previous
             self._follow_mix()
 
     def follow_latency(self) -> None:
@@ -267,10 +267,6 @@ class BackgroundClients:
         self._backend.client_timeouts_s[self._reader] = 2 * timeout_s
         self._follow_mix()
 
-    def note_serving_nodes(self) -> None:
-        """Set `all_serve` to whether every node has acknowledged a write so far."""
-        self.all_serve = {write.node for write in self._backend.history.writes} == set(self.nodes)
-
     def _stop(self, selects: Callable[[_Group], bool]) -> None:
         for group in list(filter(selects, self._running)):
             self._running.pop(group).stop()
@@ -287,9 +283,9 @@ class BackgroundClients:
         if not self._backend.supports("workload"):
             return
         can_read = self._workload.read is not None
-        writable = tuple(node for node in self.nodes if node not in self.mix.read_only or not can_read)
-        has_fast = self.mix.fast and self._is_measured
-        for is_fast, runs in ((False, self.mix.slow), (True, has_fast)):
+        writable = tuple(node for node in self.nodes if node not in self._mix.read_only or not can_read)
+        has_fast = self._mix.fast and self._is_measured
+        for is_fast, runs in ((False, self._mix.slow), (True, has_fast)):
             if not runs:
                 continue
             yield from (_Group(is_fast, writes=True, nodes=(node,)) for node in writable)

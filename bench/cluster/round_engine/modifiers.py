@@ -8,7 +8,6 @@ Each function yields once, and the round runs there. None takes away a majority 
 
 from collections import Counter
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, contextmanager, nullcontext
 from typing import Literal, NamedTuple
 
 from bench.cluster.round_engine.cluster import RoundCluster
@@ -19,8 +18,6 @@ from faults.links import Link
 
 ELECTIONS_UNTIL_NEEDED = 3
 """After a wait of this many elections, assume that the round needs the unavailable node."""
-SPARES_A_NODE = ("identical_nodes", "one_leader")
-"""With roles or shards, a majority of all nodes does not show that the others can serve."""
 
 Place = Literal["start", "first", "any", "last"]
 """Where in a case a round runs."""
@@ -59,11 +56,6 @@ def modifier(
     return declare
 
 
-def with_modifier(name: str, cluster: RoundCluster, context: RoundContext) -> AbstractContextManager[None]:
-    """Return a context manager that applies the modifier `name` around a round. For "", it does nothing."""
-    return contextmanager(MODIFIERS[name].function)(cluster, context) if name else nullcontext()
-
-
 # Before the round
 
 
@@ -91,7 +83,8 @@ def late_link(cluster: RoundCluster, context: RoundContext) -> Iterator[None]:
         yield
 
 
-@modifier("strand", *SPARES_A_NODE)
+# With roles or shards, a majority of all nodes does not show that the others can serve.
+@modifier("strand", "identical_nodes", "one_leader")
 def late_connection(cluster: RoundCluster, context: RoundContext) -> Iterator[None]:
     """A follower's open connections are silent until the round needs it. Then they deliver, after newer ones."""
     node = context.divide().followers[0]

@@ -6,9 +6,9 @@
 The checks also run meanwhile (`bench.cluster.backend.fail_fast`).
 """
 
-import contextlib
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Mapping, Sequence
+from contextlib import ExitStack, contextmanager
 from functools import partial
 
 from msgspec.structs import replace
@@ -21,8 +21,8 @@ from bench.cluster.recovery.phase import RecoveryPhase
 from bench.cluster.round_engine.cluster import RoundCluster
 from bench.cluster.round_engine.context import RoundContext
 from bench.cluster.round_engine.fault_round import Round
-from bench.cluster.round_engine.load import BackgroundClients, Load, Mix
-from bench.cluster.round_engine.modifiers import with_modifier
+from bench.cluster.round_engine.load import BackgroundClients, Load
+from bench.cluster.round_engine.modifiers import MODIFIERS
 from bench.core.case import LoadSize, PlannedRound, Rounds
 from bench.core.errors import (
     FailFastError,
@@ -63,17 +63,14 @@ class RoundRunner:
     def __init__(self, cluster: Cluster, workload: Workload, size: LoadSize) -> None:
         self._backend = cluster.backend
         self._fail_fast = cluster.backend.fail_fast
-        self._workload = workload
         self._clients = BackgroundClients(cluster, workload, size)
         self._cluster = RoundCluster(cluster, self._clients)
+        self._recovery = RecoveryPhase(self._backend, cluster.injector, workload)
         self._tried_points = defaultdict[str, Counter[str]](Counter)
         """`CrashPoints.tried`, by the name of the round."""
         self.why_not_serving = ""
         """Why the cluster can run no further round, or ""."""
-        self._starts_nodes = self._backend.state.is_forming
-        """Whether the next round is one that starts the nodes."""
-
-        if self._starts_nodes:
+        if self._backend.state.is_forming:  # The first round starts the nodes.
             self._clients.restart()
         else:
             self._warm_up()
@@ -98,7 +95,7 @@ class RoundRunner:
             if writes:
                 raise UserError(problem) from None
             raise NeverServedError(f"the cluster never started: {problem}") from None
-        clients.note_serving_nodes()
+        clients.all_serve = {write.node for write in writes} == set(clients.nodes)
 
     def _describe_start(self) -> str:
         """Return the most common error of the writes so far, and each node's status."""
@@ -126,11 +123,11 @@ class RoundRunner:
             else:
                 self._fail_fast.look_if_due()
             why_stop = self.why_not_serving
-            if self._verdict and (self._is_decided(missed) or body.repeat > 1):
+            if self._verdict and (self._is_decided(bool(missed)) or body.repeat > 1):
                 why_stop = f"the run was already {self._verdict}"
         if not why_stop:
             # The recovery phase reads a node's own copy only if statuses show that the node has caught up.
-            with self._clients.mixed(Mix(fast=False)):  # These many reads would each queue behind the fast clients.
+            with self._clients.mixed(fast=False):  # These many reads would each queue behind the fast clients.
                 self._clients.compare_replicas(0.0, LAST_COMPARISON)
         self._fail_fast.look()
         self._end_case(why_skipped)
@@ -145,45 +142,41 @@ class RoundRunner:
     def _plan_rounds(self, body: Rounds) -> Iterable[PlannedRound]:
         """Record how many rounds must run, and return the rounds."""
         self._backend.timeline.record(RoundsPlanned(self._cluster.now_s, len(body.rounds)))
-        repeatable = body.rounds[1:] if self._starts_nodes else body.rounds
+        repeatable = body.rounds[1:] if self._backend.state.is_forming else body.rounds
         return body.rounds + repeatable * (body.repeat - 1)
 
-    def _is_decided(self, _missed: str, /) -> bool:
+    def _is_decided(self, _is_incomplete: bool, /) -> bool:
         """Return whether the violations so far make further rounds useless."""
         return self._verdict is Verdict.INVALID
 
-    def _settles_briefly(self, missed: str) -> bool:
-        """Return whether to shorten the wait for recovery after a round, because the run has already failed.
-
-        `missed` is the reason why the round did not complete, or "".
-        """
-        return bool(missed) and self._fail_fast.has_failed and self._verdict is not Verdict.CRASH
+    def _settles_briefly(self, is_incomplete: bool) -> bool:
+        """Return whether to shorten the wait for recovery after a round, because the run has already failed."""
+        return is_incomplete and self._fail_fast.has_failed and self._verdict is not Verdict.CRASH
 
     def _end_case(self, why_skipped: str) -> None:
         """Run the whole recovery phase, or only its reads if the run is already INVALID."""
-        timeline = self._backend.timeline
         if self._verdict is Verdict.INVALID:
-            timeline.record(
-                RoundsStopped(self._cluster.now_s, f"the run was already {self._verdict}", StopCause.INVALID)
-            )
+            self._record_stop(f"the run was already {self._verdict}", StopCause.INVALID)
             # The reads tell a stale read from a lost write. A diverged cluster would stall every further step.
-            RecoveryPhase(self._backend, self._cluster.injector, self._workload).run()
+            self._recovery.run()
             return
         if why_skipped:
-            timeline.record(RoundsStopped(self._cluster.now_s, why_skipped))
+            self._record_stop(why_skipped)
         self.end()
+
+    def _record_stop(self, why: str, cause: StopCause | None = None) -> None:
+        self._backend.timeline.record(RoundsStopped(self._cluster.now_s, why, cause))
 
     def end(self) -> None:
         """Run the recovery phase, restart all nodes, and run it again to expose damage on disk."""
-        recovery = RecoveryPhase(self._backend, self._cluster.injector, self._workload)
         is_allowed = set(RESTART_OF_ALL).isdisjoint(self._backend.left_out)
         can_restart = is_allowed and all(map(self._backend.supports, RESTART_OF_ALL))
-        is_in_service = recovery.run(precedes_restart=can_restart)
+        is_in_service = self._recovery.run(precedes_restart=can_restart)
         if is_in_service and can_restart:
             self._fail_fast.look()
             self._cluster.annotate("restarting all nodes, to read again what is on their disks")
             self._cluster.begin(Kill(tuple(self._backend.membership().members)))
-            recovery.run()
+            self._recovery.run()
 
     # One round
 
@@ -193,6 +186,7 @@ class RoundRunner:
         Any error of the round ends the case, unless it only means that the round's precondition was not met.
         """
         cluster = self._cluster
+        starts_nodes = self._backend.state.is_forming
         load = Load(cluster, self._clients)
         context = RoundContext(cluster, load, planned, round_.declared_needs, self._tried_points[planned.name])
         cluster.annotate(f"the round {planned.pair} begins")
@@ -203,7 +197,7 @@ class RoundRunner:
                 missed = self._call(planned, round_, context)
                 if missed:  # A wait that has timed out may have proven an outage.
                     self._fail_fast.look()
-                self._settle(planned.name, context.began_s, is_short=self._settles_briefly(missed))
+                self._settle(planned.name, context.began_s, is_short=self._settles_briefly(bool(missed)))
         except FailFastError:
             self._backend.timeline.record(self._end_of(planned, context, missed))
             raise
@@ -213,16 +207,26 @@ class RoundRunner:
         finally:
             self._fail_fast.open_round = None
         self._backend.timeline.record(self._end_of(planned, context, missed))
-        if self._starts_nodes and not self.why_not_serving:
-            self._starts_nodes = False
+        if starts_nodes and not self.why_not_serving:
             self._warm_up()
         return missed
 
     def _call(self, planned: PlannedRound, round_: Round, context: RoundContext) -> str:
         """Call the round's function, and return why it did not complete, or ""."""
+        cluster = self._cluster
+
+        def collect(node: str, call: FileSyscall) -> bool:
+            context.file_syscalls.append((cluster.now_s, node, call))
+            return False
+
         try:
-            with self._collecting_file_syscalls(context), with_modifier(planned.modifier, self._cluster, context):
-                round_.run(self._cluster, context)
+            with ExitStack() as around:
+                if cluster.supports("file_syscalls"):
+                    around.enter_context(cluster.watch_files(collect))
+                if planned.modifier:
+                    modifier = contextmanager(MODIFIERS[planned.modifier].function)
+                    around.enter_context(modifier(cluster, context))
+                round_.run(cluster, context)
         except BaseException as raised:
             error = without_pytest(raised)
             if isinstance(error, ViolationError) or not isinstance(error, Exception):
@@ -230,34 +234,16 @@ class RoundRunner:
             if failed := _assertion_before(raised):
                 self._record_failure(planned, context, failed)
                 raise failed from None
-            if missed := self._why_missed(error):
+            if missed := _why_missed(error):
                 return missed
             self._record_failure(planned, context, error)
             raise
         return ""
 
-    def _why_missed(self, error: Exception) -> str:
-        """Return why the precondition was not met, or "" if the error is a test failure or a bug in the round."""
-        if isinstance(error, WaitTimeoutError):
-            return error.problem
-        if isinstance(error, UnsupportedError):
-            return str(error)
-        is_absent = isinstance(error, NoSuchNodeError) and not isinstance(error, UnknownNodeError)
-        return str(error) if is_absent else ""
-
     def _record_failure(self, planned: PlannedRound, context: RoundContext, error: Exception) -> None:
         why = "its assertion failed" if isinstance(error, AssertionError) else f"it raised {type(error).__name__}"
         self._backend.timeline.record(self._end_of(planned, context, why))
-        self._backend.timeline.record(RoundsStopped(self._cluster.now_s, f"in {planned.name}, {why}", StopCause.ERROR))
-
-    def _collecting_file_syscalls(self, context: RoundContext) -> contextlib.AbstractContextManager[None]:
-        def collect(node: str, call: FileSyscall) -> bool:
-            context.file_syscalls.append((self._cluster.now_s, node, call))
-            return False
-
-        if not self._cluster.supports("file_syscalls"):
-            return contextlib.nullcontext()
-        return self._cluster.watch_files(collect)
+        self._record_stop(f"in {planned.name}, {why}", StopCause.ERROR)
 
     def _end_of(self, planned: PlannedRound, context: RoundContext, missed: str) -> RoundEnded:
         return RoundEnded(
@@ -329,6 +315,14 @@ class RoundRunner:
             cluster.wait_until(partial(is_back, node), f"{node} is back", timeout_s)
         if not self._clients.all_serve:  # A follower names its leader before it has caught up.
             cluster.wait(cluster.election_s / 2, until=cluster.writes_condition(10))
+
+
+def _why_missed(error: Exception) -> str:
+    """Return why the precondition was not met, or "" if the error is a test failure or a bug in the round."""
+    if isinstance(error, WaitTimeoutError):
+        return error.problem
+    is_absent = isinstance(error, UnsupportedError | NoSuchNodeError) and not isinstance(error, UnknownNodeError)
+    return str(error) if is_absent else ""
 
 
 def _assertion_before(error: BaseException) -> AssertionError | None:
