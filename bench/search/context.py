@@ -41,7 +41,7 @@ class CaseEvent(NamedTuple):
     seconds: float | None = None
     """The duration of a finished round, or None if this event marks the start of the activity."""
     pair: str = ""
-    """The round with its modifier, if it has one."""
+    """The round with its modifier, if it has one. Only the event of its start has this."""
     violation: CheckResult | None = None
     """A violation that the case has just proven."""
     rounds: tuple[RoundEnded, ...] = ()
@@ -67,12 +67,9 @@ def with_events(earlier: Executions, events: Iterable[CaseEvent]) -> Executions:
     """Return the `earlier` run counts and durations plus `events`. A round counts as soon as it starts."""
     executions = dict(earlier)
     for event in events:
-        number, seconds = executions.get(event.activity, (0, 0.0))
-        executions[event.activity] = (
-            (number + 1, seconds) if event.seconds is None else (number, seconds + event.seconds)
-        )
-        if event.pair and event.seconds is None:
-            executions[event.pair] = (executions.get(event.pair, (0, 0.0))[0] + 1, 0.0)
+        for name in filter(None, (event.activity, event.pair)):
+            number, seconds = executions.get(name, (0, 0.0))
+            executions[name] = (number + 1, seconds) if event.seconds is None else (number, seconds + event.seconds)
     return executions
 
 
@@ -85,10 +82,7 @@ It receives the body, the seed, a predicate for whether another round fits, and 
 
 @dataclass(frozen=True)
 class SearchContext:
-    """A search's deadline, its order of rounds, and what its other cases have run.
-
-    A case runs rounds until its start and recovery phase take only a fifth of its time.
-    """
+    """A search's deadline, its order of rounds, and what its other cases have run."""
 
     order: RoundOrder
     ends_at: float = math.inf

@@ -424,12 +424,16 @@ def with_same_role(backend: Backend, node: str, among: Iterable[str]) -> list[st
 
 
 @contextlib.contextmanager
-def requesting(backend: Backend, target: str, request: Request, until_s: float) -> Iterator[None]:
-    """Send a request now, and retry until it succeeds, the block ends, or `awake_s` is near `until_s`."""
-    generator = until_done(request, lambda: backend.clock.awake_s + RETRY_RATE.pause_s < until_s)
-    group = backend.client_group([generator], [target], RETRY_RATE)
+def running(group: ClientGroup) -> Iterator[ClientGroup]:
+    """Start the clients at once, and stop them when the block ends."""
     group.start(at_once=True)
     try:
-        yield
+        yield group
     finally:
         group.stop()
+
+
+def requesting(backend: Backend, target: str, request: Request, until_s: float) -> AbstractContextManager[object]:
+    """Send a request now, and retry until it succeeds, the block ends, or `awake_s` is near `until_s`."""
+    generator = until_done(request, lambda: backend.clock.awake_s + RETRY_RATE.pause_s < until_s)
+    return running(backend.client_group([generator], [target], RETRY_RATE))

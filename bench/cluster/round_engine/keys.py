@@ -52,7 +52,8 @@ class Keys:
         """One pool for all nodes. With shards there is one for each, because another node may refuse its keys."""
         self._newest_by_node: dict[str, str] = {}
         self._written_s: dict[str, float] = {}
-        self._can_compare = self._supports(self._rewrite("key", "text", None))
+        example = self._rewrite("key", "text", None)
+        self._can_compare = example is not None and backend.supports(example.function)
         self.retired_s: dict[str, float] = {}
         """The time at which each key was retired."""
         self.newest = "key-0"
@@ -64,7 +65,9 @@ class Keys:
         while True:
             key: _Key | None = yield from self._create(value_bytes)
             while key:
-                self._note(key)
+                self.newest = key.name
+                self._newest_by_node[key.last.node] = key.name
+                self._written_s[key.name] = key.last.invoked_s
                 pool = self._pool_of(key)
                 pool.append(key)
                 key = self._take(pool)
@@ -74,7 +77,7 @@ class Keys:
     def overwrite(self, name: str) -> Request:
         """Stop the background writers from using the key `name`, and return a request that overwrites it."""
         assert self._workload.write is not None
-        self._retire(name)
+        self.retired_s[name] = self._backend.now_s
         return self._workload.write(name, self._text(0))
 
     @contextlib.contextmanager
@@ -140,12 +143,12 @@ class Keys:
         if request is None:
             yield from self._read(key.name)
             request = self._workload.write(key.name, text)
-        if deletion and self._supports(deletion):
+        if deletion and self._backend.supports(deletion.function):
             request = deletion
         key.last = yield request
         if key.last.ok and request is not deletion:
             return key
-        self._retire(key.name)
+        self.retired_s[key.name] = self._backend.now_s
         if key.last.is_final and not key.last.ok:  # The read tells a lost write from one that was executed twice.
             yield from self._read(key.name)
         return None
@@ -156,17 +159,6 @@ class Keys:
 
     def _rewrite(self, name: str, text: str | None, last: Operation | None) -> Request | None:
         return self._workload.rewrite(name, text, last) if self._workload.rewrite else None
-
-    def _supports(self, request: Request | None) -> bool:
-        return request is not None and self._backend.supports(request.function)
-
-    def _note(self, key: _Key) -> None:
-        self.newest = key.name
-        self._newest_by_node[key.last.node] = key.name
-        self._written_s[key.name] = key.last.invoked_s
-
-    def _retire(self, name: str) -> None:
-        self.retired_s[name] = self._backend.now_s
 
     def _retire_at_fault(self, record: Record) -> None:
         if isinstance(record, FaultBegan | FaultEnded):

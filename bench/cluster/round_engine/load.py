@@ -12,7 +12,7 @@ from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from contextlib import AbstractContextManager
 from typing import Any, NamedTuple
 
-from bench.cluster.backend.protocol import ClientGroup
+from bench.cluster.backend.protocol import ClientGroup, running
 from bench.cluster.cluster import Cluster
 from bench.cluster.round_engine.keys import Keys
 from bench.core.case import LoadSize
@@ -144,20 +144,16 @@ class Load:
     def flooded(self, writers: int, value_bytes: int = 0, on: Collection[str] = ()) -> Iterator[None]:
         """Add full-speed writers during the block, `on` these nodes (default: the one that served the last write)."""
         nodes = list(map(self._cluster.resolve, on)) or [self._cluster.history.writes[-1].node]
-        group = self._clients.start([self._clients.writer(value_bytes) for _ in range(writers)], nodes, FLOOD_RATE)
-        try:
+        generators = [self._clients.writer(value_bytes) for _ in range(writers)]
+        with running(self._cluster.backend.client_group(generators, nodes, FLOOD_RATE)):
             yield
-        finally:
-            group.stop()
 
     @contextlib.contextmanager
     def contended(self, clients: int) -> Iterator[ClientGroup]:
         """Run more clients of the workload, which race for the same keys, at full speed during the block."""
-        group = self._clients.start([self._clients.workload_client() for _ in range(clients)], self.nodes, FULL_SPEED)
-        try:
+        generators = [self._clients.workload_client() for _ in range(clients)]
+        with running(self._cluster.backend.client_group(generators, self.nodes, FULL_SPEED)) as group:
             yield group
-        finally:
-            group.stop()
 
     def slowed(self) -> AbstractContextManager[None]:
         """Reduce the load during the block to the slow clients, which each send about one request a second."""

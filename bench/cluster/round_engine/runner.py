@@ -212,7 +212,7 @@ class RoundRunner:
         return missed
 
     def _call(self, planned: PlannedRound, round_: Round, context: RoundContext) -> str:
-        """Call the round's function, and return why it did not complete, or ""."""
+        """Call the round's function under its modifier, and return why it did not complete, or ""."""
         cluster = self._cluster
 
         def collect(node: str, call: FileSyscall) -> bool:
@@ -258,12 +258,8 @@ class RoundRunner:
             failovers_s=tuple(context.failovers_s),
         )
 
-    def _settle(self, name: str, since_s: float, *, is_short: bool) -> None:
-        """Clean up after the round `name`: heal all faults, wait until every node has recovered, and read.
-
-        `since_s` is the round's start, and `is_short` shortens the wait. If the cluster does not recover, the case
-        ends.
-        """
+    def _settle(self, name: str, began_s: float, *, is_short: bool) -> None:
+        """Heal all faults after the round `name`, wait until every node serves, and read. Sets `why_not_serving`."""
         backend = self._backend
         backend.check_clients()
         self._cluster.injector.finish_applications()
@@ -284,11 +280,11 @@ class RoundRunner:
             self.why_not_serving = f"after {name}, the bench {error.problem}"
             return
         self._clients.follow_latency()
-        self._clients.review(since_s)
+        self._clients.review(began_s)
         if missing := sorted({*backend.processes.reap(), *self._cluster.others(*members)}):
             self.why_not_serving = f"after {name}, the cluster may lack {listed(missing)}"
             return
-        self._clients.compare_replicas(since_s)
+        self._clients.compare_replicas(began_s)
 
     def _wait_until_views_agree(self) -> None:
         """Wait until the nodes agree on the members and the leader, or until their disagreement counts as an outage."""
