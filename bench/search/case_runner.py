@@ -74,7 +74,7 @@ class CaseRunner:
     def _announce(self, seed: int, folder: Path, evidence: Evidence, found: CheckResult) -> None:
         text = early_brief(folder, evidence, found)
         if self.search:
-            self.search.report(CaseEvent(seed, CHECKS, seconds=0.0, explanation=text))
+            self.search.events.append(CaseEvent(seed, CHECKS, seconds=0.0, explanation=text))
         elif self.explain:
             self.explain(text)
 

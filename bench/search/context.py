@@ -102,10 +102,7 @@ class SearchContext:
         return SearchRoundRunner(cluster, workload, size, self)
 
     def report_slow_start(self, seed: int, why: str) -> None:
-        self.report(CaseEvent(seed, f"no round ({why})"))
-
-    def report(self, event: CaseEvent) -> None:
-        self.events.append(event)
+        self.events.append(CaseEvent(seed, f"no round ({why})"))
 
     def report_if_new(self, seed: int, found: CheckResult, evidence: Evidence) -> bool:
         """Send a proven violation to the search, unless it is known or may be ignored. Return whether it was sent."""
@@ -115,7 +112,7 @@ class SearchContext:
         if name in self.ignored or may_be_ignored or self.has_found(name):
             return False
         rounds = tuple(evidence.records(RoundEnded))
-        self.report(CaseEvent(seed, CHECKS, found.verdict, 0.0, violation=found, rounds=rounds))
+        self.events.append(CaseEvent(seed, CHECKS, found.verdict, 0.0, violation=found, rounds=rounds))
         return True
 
     def has_found(self, name: str) -> bool:
@@ -228,4 +225,4 @@ class SearchRoundRunner(RoundRunner):
         counting = (found for found in self._fail_fast.violations if str(found.signature) not in search.ignored)
         if worst := next(counting, None):
             event = event._replace(verdict=worst.verdict, is_known=search.has_found(str(worst.signature)))
-        search.report(event)
+        search.events.append(event)

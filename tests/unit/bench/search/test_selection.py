@@ -82,7 +82,7 @@ def searched(space: SearchSpace, first_seed: int, cases: int = 7) -> list[list[s
         assert isinstance(body, Rounds)
         names: list[str] = []
         for planned in search.order(body, seed, partial(has_time, names), search.executions):
-            search.report(CaseEvent(seed, planned.name))
+            search.events.append(CaseEvent(seed, planned.name))
             names.append(planned.name)
         executed.append(names)
     return executed
@@ -118,7 +118,7 @@ def test_a_slow_round_is_run_less_often() -> None:
     assert isinstance(body, Rounds)
     names = []
     for planned in islice(search.order(body, 0, lambda: True, search.executions), 10):
-        search.report(CaseEvent(0, planned.name))
+        search.events.append(CaseEvent(0, planned.name))
         names.append(planned.name)
     assert names == ["failed_fsync[follower]"] * 10
 

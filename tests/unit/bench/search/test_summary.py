@@ -242,7 +242,7 @@ class FourRounds(CaseRunner):
         assert isinstance(case.body, Rounds)
         executed = []
         for planned in islice(self.search.order(case.body, 0, lambda: True, self.search.executions), 4):
-            self.search.report(CaseEvent(case.seed, planned.name))
+            self.search.events.append(CaseEvent(case.seed, planned.name))
             executed.append(RoundEnded(3, 0, planned))
         return CaseResult.of(case, Run("case", self.runs, (PASSED,), 1, None, Coverage(rounds=tuple(executed))))
 
@@ -276,8 +276,8 @@ class FirstRoundFails(CaseRunner):
         if case.seed == 0:
             planned = PlannedRound("power_loss", 0)
             result = CheckResult("liveness", Verdict.OUTAGE, "no writes", at_s=3, since_s=1)
-        self.search.report(CaseEvent(case.seed, planned.name))
-        self.search.report(CaseEvent(case.seed, planned.name, seconds=4))
+        self.search.events.append(CaseEvent(case.seed, planned.name))
+        self.search.events.append(CaseEvent(case.seed, planned.name, seconds=4))
         coverage = Coverage(rounds=(RoundEnded(4, 0, planned, points=self.points),))
         return CaseResult.of(case, Run("case", self.runs, (result,), 4, None, coverage))
 
