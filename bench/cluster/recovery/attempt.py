@@ -124,7 +124,7 @@ class RecoveryAttempt:
                 raise self._stall_at([row for row in rows if row.state is CheckState.REFUSED] or rows)
             else:
                 backend.pass_time(backend.now_s + RETRY_RATE.pause_s)
-            self._work_off(rows, table)
+            self._send_for(rows, table)
 
     def read_what_is_served(self) -> None:
         """Send each node its remaining final reads, and tolerate failures."""
@@ -137,17 +137,14 @@ class RecoveryAttempt:
     def _table(self) -> RecoveryChecklist:
         return RecoveryChecklist(self._backend.evidence(), self._began, self._workload)
 
-    def _work_off(self, rows: Sequence[ChecklistRow], table: RecoveryChecklist) -> None:
+    def _send_for(self, rows: Sequence[ChecklistRow], table: RecoveryChecklist) -> None:
         """Send the next requests that the pending recovery checks in `rows` need.
 
         Writes go first: their position in a log or queue marks where the reads end.
         """
-        writers = [
-            row.subject for row in rows if row.check is RecoveryCheck.WRITE and row.subject in (CLUSTER, *table.servers)
-        ]
-        readers = [
-            row.subject for row in rows if row.check is RecoveryCheck.READ and row.subject in (CLUSTER, *table.servers)
-        ]
+        reachable = [row for row in rows if row.subject in (CLUSTER, *table.servers)]
+        writers = [row.subject for row in reachable if row.check is RecoveryCheck.WRITE]
+        readers = [row.subject for row in reachable if row.check is RecoveryCheck.READ]
         if CLUSTER in writers and table.unwritten_shards:
             for key in table.unwritten_shards:
                 self._write(table.servers, key)
@@ -212,9 +209,9 @@ class RecoveryAttempt:
         """Return a StallError with the current statuses. `nodes` come first, because the output may be truncated."""
         self._backend.poll_statuses(at_once=True)
         statuses = self._backend.statuses().items()
-        telling = {node: status for node, status in statuses if status is None or status.role != UNKNOWN_ROLE}
-        order = dict.fromkeys([*nodes, *telling])
-        details = tuple(f"{node}: {telling[node] or 'no response'}" for node in order if node in telling)
+        known = {node: status for node, status in statuses if status is None or status.role != UNKNOWN_ROLE}
+        order = dict.fromkeys([*nodes, *known])
+        details = tuple(f"{node}: {known[node] or 'no response'}" for node in order if node in known)
         return StallError(Stall(self._backend.now_s, reason, tuple(nodes), details))
 
     # Convergence

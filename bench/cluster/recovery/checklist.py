@@ -8,7 +8,8 @@ recovery phase sends requests until no row is open, and `recovery_checks_pass` c
 
 import bisect
 import math
-from collections import Counter, defaultdict
+import statistics
+from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import replace
 from enum import StrEnum
@@ -80,9 +81,15 @@ class ChecklistRow(NamedTuple):
 
 Result = tuple[CheckState, str]
 VIEW_CHECKS = (RecoveryCheck.MEMBERS, RecoveryCheck.LEADER)
+SERVICE_CHECKS = (RecoveryCheck.WRITE, RecoveryCheck.READ, RecoveryCheck.FUNCTION, *VIEW_CHECKS)
 ADVICE = {
     RecoveryCheck.FUNCTION: "nothing that depends on it was checked, so correct the client",
     RecoveryCheck.ROUNDS: "if the system is only slow, raise --timeout-scale",
+}
+STOP_CAUSES = {
+    timeline.StopCause.ERROR: "the error of a round",
+    timeline.StopCause.INVALID: "an INVALID",
+    timeline.StopCause.IGNORED: "an ignored failure",
 }
 BY_DESIGN = 'if it never serves, list it in `learners` of [status], or add served_by = "leader"'
 LIST_LIVE_MEMBERS = "let `members` return only the nodes that count as alive, or wait with `wait_until_dropped`"
@@ -216,7 +223,7 @@ class RecoveryChecklist:
             if polled.since_s < self.since_s or not {view.node for view in polled.views}.issuperset(members):
                 continue
             if found := views.summary(compare(polled, members)):
-                result = CheckState.REFUSED, f"did not stay whole: {found}"
+                result = CheckState.REFUSED, f"did not agree on its {part}: {found}"
                 agreed = None
             elif reporting := [view.node for view in polled.views if getattr(view, part) is not None]:
                 if agreed and part == "leader" and views.leaders(agreed, members) != views.leaders(polled, members):
@@ -255,10 +262,8 @@ class RecoveryChecklist:
             return CheckState.REFUSED, "exited again after a restart"
         is_unlisted = bool(self.membership.listed) and node not in self.membership.listed and self._has_clients(node)
         if leader and is_unlisted and node != leader.node:
-            return (
-                CheckState.REFUSED,
-                f"is not among the members of the leader {leader.node}, and no request removed it",
-            )
+            detail = f"is not among the members of the leader {leader.node}, and no request removed it"
+            return CheckState.REFUSED, detail
         return CheckState.MET, f"since {self._starts[node].at_s:.4f}"
 
     def _write(self, node: str) -> Result:
@@ -406,25 +411,18 @@ def _function_rows(evidence: Evidence, membership: Membership) -> Iterator[Check
         if op.request.access is not Access.ADMIN:
             calls[op.request.function].append(op)
     for function, ops in calls.items():
+        total = counted(len(ops), "call")
         if successes := sum(op.ok for op in ops):
-            yield ChecklistRow(
-                function, RecoveryCheck.FUNCTION, CheckState.MET, f"{successes} of {counted(len(ops), 'call')}"
-            )
+            yield ChecklistRow(function, RecoveryCheck.FUNCTION, CheckState.MET, f"{successes} of {total}")
         else:
-            ((error, _),) = Counter(op.reason for op in ops).most_common(1)
+            error = statistics.mode(op.reason for op in ops)
             state = CheckState.INCONCLUSIVE if _is_broken(ops, evidence) else CheckState.SKIPPED
-            yield ChecklistRow(
-                function, RecoveryCheck.FUNCTION, state, f"never succeeded in {counted(len(ops), 'call')} ({error})"
-            )
+            yield ChecklistRow(function, RecoveryCheck.FUNCTION, state, f"never succeeded in {total} ({error})")
     digested = {digest.node for digest in evidence.records(timeline.StateDigest)}
     for failure in evidence.records(timeline.DigestFailed):
         if failure.node in membership.members and failure.node not in digested:
-            yield ChecklistRow(
-                "digest",
-                RecoveryCheck.FUNCTION,
-                CheckState.INCONCLUSIVE,
-                f"never succeeded on {failure.node} ({failure.reason})",
-            )
+            detail = f"never succeeded on {failure.node} ({failure.reason})"
+            yield ChecklistRow("digest", RecoveryCheck.FUNCTION, CheckState.INCONCLUSIVE, detail)
             return
     if digested:
         yield ChecklistRow("digest", RecoveryCheck.FUNCTION, CheckState.MET, f"on {listed(sorted(digested))}")
@@ -458,14 +456,8 @@ def _is_broken(failures: Sequence[Operation], evidence: Evidence) -> bool:
 
 def _cause_of_early_end(evidence: Evidence) -> str:
     """Return the failure that made the bench skip the rest of the run, or ""."""
-    for stopped in evidence.records(timeline.RoundsStopped):
-        if stopped.cause is timeline.StopCause.ERROR:
-            return "the error of a round"
-        if stopped.cause is timeline.StopCause.INVALID:
-            return "an INVALID"
-        if stopped.cause is timeline.StopCause.IGNORED:
-            return "an ignored failure"
-    return ""
+    causes = (stopped.cause for stopped in evidence.records(timeline.RoundsStopped) if stopped.cause)
+    return next((STOP_CAUSES[cause] for cause in causes), "")
 
 
 def _round_rows(evidence: Evidence) -> Iterator[ChecklistRow]:
@@ -473,12 +465,8 @@ def _round_rows(evidence: Evidence) -> Iterator[ChecklistRow]:
     why = next((stopped.why for stopped in evidence.records(timeline.RoundsStopped)), "")
     for planned in evidence.records(timeline.RoundsPlanned):
         if executed < planned.count and not _cause_of_early_end(evidence):
-            yield ChecklistRow(
-                CLUSTER,
-                RecoveryCheck.ROUNDS,
-                CheckState.INCONCLUSIVE,
-                f"ran only {executed} of {planned.count} rounds: {why}",
-            )
+            detail = f"ran only {executed} of {planned.count} rounds: {why}"
+            yield ChecklistRow(CLUSTER, RecoveryCheck.ROUNDS, CheckState.INCONCLUSIVE, detail)
         elif why:
             yield ChecklistRow(CLUSTER, RecoveryCheck.ROUNDS, CheckState.SKIPPED, f"stopped early: {why}")
         else:
@@ -539,9 +527,8 @@ def recovery_checks_pass(evidence: Evidence) -> list[CheckResult]:
     if ended.stall and ended.outcome is timeline.StallOutcome.NO_MAJORITY:
         result = CheckResult(CHECK, Verdict.UNKNOWN, f"{ended.stall.reason}; stop fewer nodes")
     elif ended.stall and ended.outcome is timeline.StallOutcome.CUT_SHORT:
-        result = CheckResult(
-            CHECK, Verdict.UNKNOWN, f"the recovery phase was cut short after a failure: {ended.stall.reason}"
-        )
+        reason = f"the recovery phase was cut short after a failure: {ended.stall.reason}"
+        result = CheckResult(CHECK, Verdict.UNKNOWN, reason)
     elif ended.stall and (refused or inconclusive):
         if service_recovers(evidence).verdict is Verdict.OUTAGE:  # That result has the row, and the outage's length.
             return list(_skipped(skipped))
@@ -567,12 +554,7 @@ def recovery_checks_pass(evidence: Evidence) -> list[CheckResult]:
 
 
 def _shows_service(row: ChecklistRow) -> bool:
-    return row.state is CheckState.MET and row.check in (
-        RecoveryCheck.WRITE,
-        RecoveryCheck.READ,
-        RecoveryCheck.FUNCTION,
-        *VIEW_CHECKS,
-    )
+    return row.state is CheckState.MET and row.check in SERVICE_CHECKS
 
 
 def summarize(rows: Sequence[ChecklistRow]) -> str:

@@ -96,7 +96,7 @@ class RecoveryPhase:
             backend.deferred_start.finish()
             self._began = new_recovery(backend, self._workload, precedes_restart=precedes_restart)
             backend.timeline.record(self._began)
-            stall = self._work_off()
+            stall = self._run_checks()
             try:
                 outcome = self._escalate(stall) if stall else None
             except TimeLimitError:
@@ -108,7 +108,7 @@ class RecoveryPhase:
             ended_s = backend.now_s if self._served_s is None else self._served_s
             backend.timeline.record(RecoveryFinished(ended_s, self._began.at_s, stall, outcome))
         if self._served_s is not None and any(select(backend.timeline, StacksDumped)):
-            backend.stacks.dump(DumpReason.HEALTH)  # A short test has saved itself the time for one at its start.
+            backend.stacks.dump(DumpReason.HEALTH)  # For comparison. A short test takes none at its start.
         return self._served_s is not None
 
     def _heal(self) -> None:
@@ -123,7 +123,7 @@ class RecoveryPhase:
         if has_committed:
             injector.heal(nodes, lambda _: True)
 
-    def _work_off(self, factor: int = 1) -> Stall | None:
+    def _run_checks(self, factor: int = 1) -> Stall | None:
         """Run the recovery checks, and return the stall if the cluster makes no progress for `factor` deadlines."""
         backend = self._backend
         delays_s = sum(began.fault.delay_s for began in select(backend.timeline, FaultBegan))
@@ -142,7 +142,7 @@ class RecoveryPhase:
 
     def _attempt(self, factor: int = 1) -> Stall | None:
         """Run the recovery checks. After a stall, read at once: later steps could erase evidence of a wrong value."""
-        stall = self._work_off(factor)
+        stall = self._run_checks(factor)
         if stall:
             self._last_attempt.read_what_is_served()
         return stall
