@@ -220,9 +220,8 @@ def _other_workloads(evidence: Evidence, checks: Collection[AnyCheck]) -> Iterat
             unchecked.difference_update(workload.request_types)
             yield from _results_of(workload.checks, evidence, run_check)
             reason = f"clients also ran the workload {workload.name}, which was not checked for lost writes"
-            yield CheckResult(
-                "workload_is_checked", Verdict.UNKNOWN, f"{reason}; pick it with --workload {workload.name}"
-            )
+            advice = f"pick it with --workload {workload.name}"
+            yield CheckResult("workload_is_checked", Verdict.UNKNOWN, f"{reason}; {advice}")
 
 
 def run_check(check: AnyCheck, evidence: Evidence, limit: Limit = lambda: time_limit(LIMIT_S)) -> list[CheckResult]:
@@ -303,9 +302,8 @@ def _run_without_recovery(check: AnyCheck, evidence: Evidence, *, is_running: bo
         return [CheckResult(name_of(check), Verdict.SKIPPED, "not every acknowledged write was read back")]
     has_active_fault = any(math.isinf(period.until_s) for period in fault_periods(evidence.timeline))
     if check is faults_hit and is_running and has_active_fault:
-        return [
-            CheckResult(name_of(check), Verdict.SKIPPED, "the hits of a fault are counted when it ends, or at `down`")
-        ]
+        reason = "the hits of a fault are counted when it ends, or at `down`"
+        return [CheckResult(name_of(check), Verdict.SKIPPED, reason)]
     return results
 
 

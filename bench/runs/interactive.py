@@ -39,8 +39,8 @@ def _derive_case(run: StoredRun, results: store.CheckResults) -> Case | None:
     manifest = run.manifest
     plan = manifest.plan
     violation = first_violation(results.all)
-    shown_s = violation.at_s if violation and violation.at_s else math.inf
-    steps = derive_steps(run.evidence(), plan, shown_s)
+    violation_s = violation.at_s if violation and violation.at_s else math.inf
+    steps = derive_steps(run.evidence(), plan, violation_s)
     if not steps:
         return None
     return Case(

@@ -137,7 +137,7 @@ def _violation(cluster: Cluster, error: ViolationError) -> CheckResult:
     details = (
         *result.details,
         *(f"acknowledged: {event_listing.line(op).strip()}" for op in acknowledged),
-        *(f"under way: {event_listing.line(op).strip()}" for op in pending),
+        *(f"in flight: {event_listing.line(op).strip()}" for op in pending),
     )
     return replace(
         result,

@@ -73,7 +73,7 @@ def stored_violation(result: CheckResult, coverage: Coverage, ignored: Collectio
         reason=result.reason,
         precondition=result.precondition,
         round=name,
-        needs_precondition=_needs_state(_executions(coverage, name), default=True),
+        needs_precondition=_needs_precondition(_executions(coverage, name), default=True),
         ignored=tuple(ignored),
     )
 
@@ -87,9 +87,8 @@ def find_in(run: Run, wanted: StoredViolation) -> CheckResult | None:
     violations = [result for result in by_precedence(run.results) if result.verdict == wanted.verdict]
     primary = [result for result in violations if not result.is_secondary] or violations
     other_names = set(wanted.ignored) - {name}
-    alike = (
-        found for found in primary if _has_symptom(found, wanted.signature) and _has_cause(found, wanted.signature)
-    )
+    with_symptom = (found for found in primary if _has_symptom(found, wanted.signature))
+    alike = (found for found in with_symptom if _has_cause(found, wanted.signature))
     repeats = (found for found in alike if str(signature(found)) not in other_names)
     return min(repeats, key=lambda result: str(signature(result)) != name, default=None)
 
@@ -118,7 +117,7 @@ def with_rate(case: Case, runs: Sequence[Run]) -> Case:
     assert wanted is not None
     failed = [(run, check_result) for run in runs if (check_result := find_in(run, wanted))]
     executions = [result for run, _ in failed for result in _executions(run.coverage, wanted.round)]
-    needs_precondition = _needs_state(executions, default=wanted.needs_precondition)
+    needs_precondition = _needs_precondition(executions, default=wanted.needs_precondition)
     if isinstance(case.body, Rounds) and failed:
         case = case.repeated(max(_passes_until(check_result, run, case.body) for run, check_result in failed))
     if seen := [check_result.precondition for _, check_result in failed if check_result.precondition]:
@@ -152,7 +151,7 @@ def _executions(coverage: Coverage, round_name: str) -> list[RoundResult]:
     return [result for result in coverage.results if result.ended.round.name == round_name]
 
 
-def _needs_state(failed: Sequence[RoundResult], *, default: bool) -> bool:
+def _needs_precondition(failed: Sequence[RoundResult], *, default: bool) -> bool:
     """Return False if the `failed` runs' rounds all completed without meeting their precondition, else True.
 
     False shows that the violation does not need the precondition. Rounds that stopped at the violation are ignored, and
@@ -181,9 +180,8 @@ def why_inconclusive(run: Run, round_name: str, *, needs_precondition: bool = Tr
         return f"{round_name} was not run: {run.decisive.reason}"
     for check_result in by_precedence(run.results):
         has_no_fault = check_result.check == some_fault_hit.__name__ and not run.coverage.injected
-        is_undecided = check_result.verdict is Verdict.ERROR or (
-            check_result.verdict is Verdict.UNKNOWN and not has_no_fault
-        )
+        lacks_evidence = check_result.verdict is Verdict.UNKNOWN and not has_no_fault
+        is_undecided = lacks_evidence or check_result.verdict is Verdict.ERROR
         is_unfinished = check_result.check == OUTCOME and check_result.verdict is not Verdict.VALID
         if is_undecided or is_unfinished or check_result.rule == LEFT_OUT or run.verdict is Verdict.SKIPPED:
             return f"{check_result.check}: {check_result.reason}"
@@ -203,7 +201,7 @@ class Reproduction:
         self._violation = replace(case.violation, ignored=(*case.violation.ignored, *ignored))
         self._ignored = ignored
         self._needed = needed or case.violation.attempts_needed
-        self._found = Reproduction(case.as_found, ignored, needed=1) if case.as_found else None
+        self._original = Reproduction(case.as_found, ignored, needed=1) if case.as_found else None
         self._runs: list[Run] = []
 
     def add(self, run: Run) -> Run:
@@ -218,24 +216,24 @@ class Reproduction:
             lambda: self.add(run_once(self._case)),
             max(self._needed or 1, at_least),
             until=lambda run: self.failed or run.verdict is Verdict.SKIPPED,
-            why_futile=self._why_no_test if self._needed else None,
+            why_futile=self._why_inconclusive if self._needed else None,
         )
         yield from self.confirm(run_once)
 
     def confirm(self, run_once: Callable[[Case], Run]) -> Iterator[Run]:
         """If the shrunk case has passed enough attempts, replay the original case too, and yield those runs."""
-        if self._found and self._has_passed:
-            yield from self._found.settle(run_once)
+        if self._original and self._has_passed:
+            yield from self._original.settle(run_once)
 
     @property
     def runs(self) -> list[Run]:
-        return self._runs + (self._found.runs if self._found else [])
+        return self._runs + (self._original.runs if self._original else [])
 
     @property
     def failed(self) -> list[Run]:
         """The runs that have reproduced the violation."""
         own = [run for run in self._runs if find_in(run, self._violation)]
-        return own + (self._found.failed if self._found else [])
+        return own + (self._original.failed if self._original else [])
 
     @property
     def others(self) -> Counter[str]:
@@ -250,28 +248,28 @@ class Reproduction:
                     names.update({f"ERROR {result.check}" for result in errors})
         return names
 
-    def _why_no_test(self, run: Run) -> str:
+    def _why_inconclusive(self, run: Run) -> str:
         """Return why the run had no chance to reproduce the violation, or "" if it counts as an attempt.
 
         A run ends at its first INVALID, a crash removes a node, and an outage can mask another one. Any
         violation ends the repetition of rounds.
         """
-        kept = self._violation
-        if find_in(run, kept):
+        violation = self._violation
+        if find_in(run, violation):
             return ""
         if run.verdict is Verdict.INVALID:
             return f"it ended at another violation ({signature(run.decisive)})"
         body = self._case.body
         has_skipped_rounds = isinstance(body, Rounds) and len(run.coverage.rounds) < len(body.rounds) * body.repeat
         for other in distinct_violations(run.results):
-            if has_skipped_rounds or other.verdict is Verdict.CRASH or other.verdict == kept.verdict:
+            if has_skipped_rounds or other.verdict is Verdict.CRASH or other.verdict == violation.verdict:
                 return f"another violation may have hidden it ({signature(other)})"
-        return why_inconclusive(run, kept.round, needs_precondition=kept.needs_precondition)
+        return why_inconclusive(run, violation.round, needs_precondition=violation.needs_precondition)
 
     @property
     def _has_passed(self) -> bool:
-        tests = sum(not self._why_no_test(run) for run in self._runs)
-        return not self.failed and self._needed is not None and tests >= self._needed
+        conclusive = sum(not self._why_inconclusive(run) for run in self._runs)
+        return not self.failed and self._needed is not None and conclusive >= self._needed
 
     @property
     def answer(self) -> ReplayOutcome:
@@ -279,7 +277,7 @@ class Reproduction:
             return ReplayOutcome.REPRODUCED
         if not self._has_passed:
             return ReplayOutcome.INCONCLUSIVE
-        return self._found.answer if self._found else ReplayOutcome.FIXED
+        return self._original.answer if self._original else ReplayOutcome.FIXED
 
     @property
     def exit_status(self) -> int:
@@ -294,7 +292,7 @@ class Reproduction:
         attempts = counted(len(self._runs), "attempt")
         if reproduced := sum(run in self.failed for run in self._runs):
             return f"occurred in {reproduced} of {attempts}"
-        reasons = [reason for run in self._runs if (reason := self._why_no_test(run))]
+        reasons = [reason for run in self._runs if (reason := self._why_inconclusive(run))]
         met = f"{len(self._runs) - len(reasons)} of {attempts} met its precondition"
         if self.failed:
             return f"occurred only in the original case; in the shrunk case, {met}"
@@ -304,15 +302,17 @@ class Reproduction:
 
     def lines(self) -> list[str]:
         """Return the lines that `replay` prints: the outcome with its counts, and then any other failures."""
-        kept = self._violation
+        violation = self._violation
         attempts = counted(len(self.runs), "attempt")
-        lines = [f"{self.answer}: '{kept.signature}' {self.summary()}"]
-        if kept.precondition:
-            lines.append(f"  precondition: {kept.precondition}")
-        if kept.attempts:
-            lines.append(f"  when the case was saved, it reproduced in {kept.reproduced} of {kept.attempts} attempts")
-        if self._found and self._found.runs:
-            lines.append(f"  in the original case (before shrinking), it {self._found.summary()}")
+        lines = [f"{self.answer}: '{violation.signature}' {self.summary()}"]
+        if violation.precondition:
+            lines.append(f"  precondition: {violation.precondition}")
+        if violation.attempts:
+            lines.append(
+                f"  when the case was saved, it reproduced in {violation.reproduced} of {violation.attempts} attempts"
+            )
+        if self._original and self._original.runs:
+            lines.append(f"  in the original case (before shrinking), it {self._original.summary()}")
         elif self.answer is ReplayOutcome.INCONCLUSIVE and self._needed:
             lines.append(f"  to confirm a fix, {counted(self._needed, 'attempt')} must meet the precondition")
         elif self.answer is ReplayOutcome.INCONCLUSIVE:

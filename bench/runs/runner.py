@@ -40,14 +40,7 @@ from bench.core.timeline import (
 )
 from bench.core.user_code.timeouts import TimeLimitError, time_limit
 from bench.core.user_code.tracebacks import is_raised_by_user
-from bench.core.verdict import (
-    CheckResult,
-    Verdict,
-    by_precedence,
-    combined,
-    count_waivers,
-    first_violation,
-)
+from bench.core.verdict import CheckResult, Verdict, by_precedence, combined, count_waivers, first_violation
 from bench.runs import checking, store
 from bench.runs.checking import OUTCOME
 from bench.runs.outcomes import FAILED_WAIT, NEVER_SERVED, STOPPED, TIME_LIMIT, Phase, classify, timeout_fails_test
@@ -257,9 +250,8 @@ class Session:
 
         Ctrl-C and a full disk are raised instead.
         """
-        limit_s = (
-            self._spec.limit_s if phase is Phase.TEST else LIMITS_S[phase] * self._cluster.plan.settings.wait_factor
-        )
+        wait_factor = self._cluster.plan.settings.wait_factor
+        limit_s = self._spec.limit_s if phase is Phase.TEST else LIMITS_S[phase] * wait_factor
         try:
             with time_limit(limit_s):
                 yield
@@ -281,9 +273,8 @@ class Session:
         """Start the cluster, unless it lacks a capability that the run needs."""
         needs = (*self._spec.needs, "seeded_bugs") if self._cluster.plan.seeded_bug else self._spec.needs
         if unmet := {need: reason for need in needs if (reason := self._backend.why_unsupported(need))}:
-            self._skipped = CheckResults(
-                online=tuple(CheckResult(need, Verdict.SKIPPED, why) for need, why in unmet.items())
-            )
+            skipped = (CheckResult(need, Verdict.SKIPPED, why) for need, why in unmet.items())
+            self._skipped = CheckResults(online=tuple(skipped))
             self._start_error = UnsupportedError("; ".join(unmet.values()))
             return
         self._cluster.timeline.listeners.append(self._report_slow_start)
@@ -355,12 +346,12 @@ class Session:
         backend = self._backend
         if found.verdict is not Verdict.OUTAGE:
             return []
-        with backend.processes.faults.lock:  # A dump that is under way holds it.
+        with backend.processes.faults.lock:  # Wait for a dump in progress.
             dumps = [dump for dump in select(backend.timeline, StacksDumped) if dump.at_s >= (found.at_s or 0.0)]
             return dumps or backend.stacks.dump(DumpReason.OUTAGE)
 
     def _decides(self, found: CheckResult) -> bool:
-        if self._spec.is_wanted:  # That violation may still come.
+        if self._spec.is_wanted:  # The wanted violation may still follow a crash or an outage.
             return found.verdict is Verdict.INVALID
         return str(found.signature) not in self._spec.ignored
 
@@ -430,9 +421,8 @@ class Session:
         if was_cut_short or _is_ignored(backend.timeline):
             return False
         if not outcome.verdict.exit_status:
-            return (
-                backend.state.lifecycle.has_been_ready or backend.state.is_forming
-            )  # The recovery phase completes the start.
+            # The recovery phase completes the start of a cluster that is still forming.
+            return backend.state.lifecycle.has_been_ready or backend.state.is_forming
         if self._keeps_faults:  # The user inspects the cluster as it has failed.
             return False
         return backend.state.lifecycle.has_been_ready and bool(backend.membership())

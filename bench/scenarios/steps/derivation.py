@@ -46,11 +46,11 @@ HANDOVER_S = 5.0
 
 
 def derive_steps(
-    evidence: Evidence, plan: Plan, shown_s: float = math.inf, *, typing_s: float = TYPING_S
+    evidence: Evidence, plan: Plan, violation_s: float = math.inf, *, typing_s: float = TYPING_S
 ) -> tuple[Step, ...]:
     """Convert the user's commands in an interactive run to scenario steps. Return no steps if there were no commands.
 
-    Pauses between commands become waits, but those shorter than `typing_s` are normally dropped. `shown_s` is the time
+    Pauses between commands become waits, but those shorter than `typing_s` are normally dropped. `violation_s` is the time
     of the run's violation. The final pause is dropped if the violation came before it.
     """
     signals = [_as_command(signalled, evidence) for signalled in evidence.records(Signalled)]
@@ -60,7 +60,7 @@ def derive_steps(
         return ()
     if records[-1].commands:  # The cluster still runs, or its bench was killed.
         records.append(UserCommand(evidence.end_s, evidence.end_s, claimants=plan.nodes))
-    if shown_s <= records[-2].at_s:
+    if violation_s <= records[-2].at_s:
         records.pop()
     derivation = _Derivation(evidence, plan, records[0].since_s, typing_s)
     for record, following in itertools.zip_longest(records, records[1:]):

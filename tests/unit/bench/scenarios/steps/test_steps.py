@@ -194,7 +194,7 @@ each_script = pytest.mark.parametrize(
 def steps_of(script: Script, seed: int = 0) -> tuple[steps.Step, ...]:
     with SimulatedCluster(plan(3, seed=seed)) as cluster:
         script(Person(cluster))
-        return derive_steps(cluster.backend.evidence(), cluster.plan, shown_s=0)
+        return derive_steps(cluster.backend.evidence(), cluster.plan, violation_s=0)
 
 
 @each_script
@@ -263,7 +263,7 @@ def test_an_application_keeps_its_name_and_follows_the_part_of_its_node() -> Non
             with recording_commands(cluster) as commands:
                 commands.append(command)
             person.pause(0.2)
-        lines = write_steps(derive_steps(cluster.backend.evidence(), cluster.plan, shown_s=0), 3)
+        lines = write_steps(derive_steps(cluster.backend.evidence(), cluster.plan, violation_s=0), 3)
     assert lines[lines.index('cluster.pause("alice")') + 1] == "cluster.wait(0.2)"
     *commands_written, last = (line for line in lines if not line.startswith(("cluster.wait", "follower")))
     assert commands_written == [
