@@ -16,7 +16,7 @@ from bench.core.verdict import CheckResult, Verdict, Visibility
 from bench.core.violation import StoredViolation
 from bench.report.brief import early_brief
 from bench.runs import store
-from bench.runs.reproduction import REPRODUCTION_ATTEMPTS, find_in, retry
+from bench.runs.reproduction import REPRODUCTION_ATTEMPTS, find_in
 from bench.runs.runner import OnFailure, Run, run_case
 from bench.search.case_result import CaseResult
 from bench.search.context import CHECKS, CaseEvent, SearchContext
@@ -115,13 +115,13 @@ class CaseRunner:
         cases = [case] * REPRODUCTION_ATTEMPTS
         if isinstance(case.body, Rounds):
             times = max(2 * case.body.repeat, ROUNDS_PER_ATTEMPT // len(case.body.rounds))
-            cases[ATTEMPTS_AS_FOUND:] = [case.repeated(min(times, MAX_REPEAT))] * (
-                REPRODUCTION_ATTEMPTS - ATTEMPTS_AS_FOUND
-            )
+            repeated = case.repeated(min(times, MAX_REPEAT))
+            cases[ATTEMPTS_AS_FOUND:] = [repeated] * (REPRODUCTION_ATTEMPTS - ATTEMPTS_AS_FOUND)
         with closing(self.run_all(cases, is_time_up=is_time_up)) as results:
-            yield from retry(
-                partial(next, results), len(cases), until=lambda result: result.find_repeat_of(case.violation)
-            )
+            for result in results:
+                yield result
+                if result.find_repeat_of(case.violation):
+                    return
 
     def shrink(
         self, failed: CaseResult, is_time_up: Callable[[], bool] | None = None

@@ -96,9 +96,7 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
             return worst(self.failures[kind].result.verdict for kind in self.kinds)
         if self.error or self.violated:
             return Verdict.ERROR
-        if self.reason:
-            return Verdict.UNKNOWN
-        return Verdict.VALID if self.done else Verdict.UNKNOWN
+        return Verdict.VALID if self.done and not self.reason else Verdict.UNKNOWN
 
     @property
     def reason(self) -> str:
@@ -229,7 +227,8 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     @property
     def id(self) -> str:
         """A digest of the sources, the system, the rounds, the options and the seeds."""
-        return _digest(self.code, self.system, self.own_rounds, self.space._replace(system=DEFAULT_SYSTEM), self.seeds)
+        values = (self.code, self.system, self.own_rounds, self.space._replace(system=DEFAULT_SYSTEM), self.seeds)
+        return hashlib.blake2b(msgspec.json.encode(values, order="deterministic"), digest_size=6).hexdigest()
 
     def file(self, runs: Path) -> Path:
         return runs.absolute() / "searches" / self.id / FILE
@@ -250,10 +249,6 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         failing_seeds = {kind: self.failing_seeds[kind] for kind in failures}
         stored = msgspec.structs.replace(self, failures=failures, failing_seeds=failing_seeds)
         store.write_atomically(file, msgspec.json.encode(stored, order="deterministic") + b"\n")
-
-
-def _digest(*values: object) -> str:
-    return hashlib.blake2b(msgspec.json.encode(values, order="deterministic"), digest_size=6).hexdigest()
 
 
 def read(file: Path) -> SearchResult:

@@ -140,8 +140,8 @@ def _is_sound(repeat: CaseResult, found: CaseResult) -> bool:
 
 def _was_overloaded(failed: CaseResult) -> bool:
     assert failed.run is not None
-    shown_s = failed.result.at_s or math.inf
-    return any(overload.at_s <= shown_s for overload in failed.run.stored.evidence().records(Overloaded))
+    violation_s = failed.result.at_s or math.inf
+    return any(overload.at_s <= violation_s for overload in failed.run.stored.evidence().records(Overloaded))
 
 
 def size(case: Case) -> tuple[float, ...]:

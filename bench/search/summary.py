@@ -71,8 +71,7 @@ class RoundRow(NamedTuple):
 
 def total_coverage(search: Search) -> Coverage:
     """Return the coverage of all cases of this command. It includes the cases without a verdict."""
-    runs = [*search.totals.runs(decided=True), *search.totals.runs(decided=False)]
-    return sum((run.coverage for run in runs), Coverage())
+    return sum((run.coverage for run in search.totals.runs(decided=False)), _decided_coverage(search))
 
 
 def crash_points(search: Search) -> tuple[int, int]:
