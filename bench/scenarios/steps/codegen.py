@@ -121,7 +121,7 @@ class _Writer:
         self._nodes = nodes
         self._asserts = asserts
         self._statements: list[_Statement] = []
-        self._parts: set[str] = set()
+        self._aliases: set[str] = set()
         self._outside = {CLIENT}
         """The endpoints that are not nodes."""
         self._writes: dict[str, list[_Write]] = defaultdict(list)
@@ -131,7 +131,7 @@ class _Writer:
         comment = ""
         match step:
             case steps.AwaitLeader() | steps.PickFollower():
-                self._parts.add(step.part)
+                self._aliases.add(step.part)
             case steps.StartClients():
                 self._asserts = False  # They may write any key.
             case steps.Spawn(name, command):
@@ -169,14 +169,14 @@ class _Writer:
 
     def _endpoint(self, name: str) -> str:
         """Return `name` as a variable if it is a node alias such as ``old_leader``, or else as a plain string."""
-        return _Code(name) if name in self._parts else name
+        return _Code(name) if name in self._aliases else name
 
     def _word(self, word: str) -> str:
         """Return a word of a command, as an f-string if it contains the address of an aliased node."""
         template = ""
         position = 0
         for field in NODE_FIELD.finditer(word):
-            if field["node"] in self._parts:
+            if field["node"] in self._aliases:
                 template += _doubled_braces(word[position : field.start("node")]) + "{" + field["node"] + "}"
                 position = field.end("node")
         return _Code("f" + _literal(template + _doubled_braces(word[position:]))) if template else word

@@ -50,8 +50,8 @@ def derive_steps(
 ) -> tuple[Step, ...]:
     """Convert the user's commands in an interactive run to scenario steps. Return no steps if there were no commands.
 
-    Pauses between commands become waits, but those shorter than `typing_s` are normally dropped. `violation_s` is the time
-    of the run's violation. The final pause is dropped if the violation came before it.
+    Pauses between commands become waits, but those shorter than `typing_s` are normally dropped. `violation_s` is the
+    time of the run's violation. The final pause is dropped if the violation came before it.
     """
     signals = [_as_command(signalled, evidence) for signalled in evidence.records(Signalled)]
     records = sorted([*_with_responses(evidence), *signals], key=lambda record: record.since_s)
@@ -170,7 +170,7 @@ class _Derivation:
         self._statuses = list(evidence.records(Status))
         self._reports_progress = any(status.applied_index for status in self._statuses)
         self._steps: list[Step] = []
-        self._parts = NodeAliases(plan.nodes, _fixed_nodes(evidence, plan), self._steps.append)
+        self._aliases = NodeAliases(plan.nodes, _fixed_nodes(evidence, plan), self._steps.append)
         self._previous = UserCommand(since_s, since_s)
         self._leader: str | None = None
         """The last node that got a leader alias."""
@@ -180,7 +180,7 @@ class _Derivation:
         """The nodes that differ from the others, because they have led or have had a fault of their own."""
         self._rivals: set[str] = set()
         """The singled-out nodes that could have won the last election. On replay, one of them may be the leader."""
-        self._parts_at_faults: list[dict[str, str]] = []
+        self._aliases_at_faults: list[dict[str, str]] = []
         """The aliases of each fault's nodes when it began, for all faults since the cluster was last healthy."""
         self._load: steps.StartClients | None = None
         self._writes = [op for op in evidence.history if op.ok and op.request.access is Access.WRITE]
@@ -207,17 +207,17 @@ class _Derivation:
         elif faults.targets and (lingered_s := min(pause_s, self._since_election_s(record))) > LINGERING_S:
             self._wait(record, faults, lingered_s)
         if not faults.targets:
-            self._parts_at_faults.clear()
+            self._aliases_at_faults.clear()
         for command in record.commands:
             self._note(command)
             if isinstance(command, steps.Send) and next_s < record.at_s:
                 command = replace(command, how="in the background")
                 record = replace(record, at_s=record.since_s)
-            self._steps.append(self._with_parts(self._generalized(command, record, faults)))
+            self._steps.append(self._with_aliases(self._generalized(command, record, faults)))
         self._previous = record
 
     def finish(self) -> tuple[Step, ...]:
-        return tuple(map(self._parts.with_plain_parts, self._steps))
+        return tuple(map(self._aliases.with_short_aliases, self._steps))
 
     # Pauses
 
@@ -230,7 +230,7 @@ class _Derivation:
         elif old and old not in record.claimants and not self._is_vacant and old not in faults.targets:
             self._is_vacant = True
             if not faults.may_lead(old):
-                self._steps.append(steps.AwaitStepDown(self._parts.of(old)))
+                self._steps.append(steps.AwaitStepDown(self._aliases.of(old)))
 
     def _await_election(self, leader: str, faults: _Faults, pause_s: float) -> None:
         deposed = self._leader if self._leader != leader and self._leader in faults.nodes else None
@@ -241,7 +241,7 @@ class _Derivation:
         self._rivals = set()
         if len(rivals) > 1:  # A single rival can be found again: it is the node that is left.
             self._rivals = rivals & self._singled_out
-        self._parts.elect(leader, deposed, for_s, rivals - self._rivals)
+        self._aliases.elect(leader, deposed, for_s, rivals - self._rivals)
         self._leader = leader
         self._is_vacant = False
         self._singled_out.add(leader)
@@ -262,7 +262,7 @@ class _Derivation:
         elif self._is_recovering and record.leader and faults.is_unaffected(record.leader):
             for node in record.followers:
                 if node not in self._previous.followers and faults.is_unaffected(node):
-                    self._steps.append(steps.AwaitCatchUp(self._parts.of(node)))
+                    self._steps.append(steps.AwaitCatchUp(self._aliases.of(node)))
 
     def _awaits_replication(self, record: UserCommand) -> bool:
         return self._is_replicating and not all(map(_is_write, record.commands))
@@ -312,23 +312,23 @@ class _Derivation:
         if isinstance(command, steps.Heal | steps.Restart):
             self._is_recovering = True
 
-    def _with_parts(self, command: Command) -> Step:
+    def _with_aliases(self, command: Command) -> Step:
         """Replace node names with aliases. A heal reuses its fault's aliases, even after an election."""
         if isinstance(command, steps.Heal):
             node = command.node and self._naming_at_fault(command.node)(command.node)
             links = tuple(link.renamed(self._naming_at_fault(*link)) for link in command.links)
             return replace(command, node=node, links=links)
-        step = renamed(command, self._parts.of)
+        step = renamed(command, self._aliases.of)
         if isinstance(command, steps.Inject):
-            self._parts_at_faults.append({node: self._parts.of(node) for node in command.fault.named()})
+            self._aliases_at_faults.append({node: self._aliases.of(node) for node in command.fault.named()})
         return step
 
     def _naming_at_fault(self, *nodes: str) -> Callable[[str], str]:
         """Return a function from node name to alias, as of the last fault that named all `nodes`, or else as of now."""
-        for parts in reversed(self._parts_at_faults):
-            if parts.keys() >= set(nodes):
-                return parts.__getitem__
-        return self._parts.of
+        for aliases in reversed(self._aliases_at_faults):
+            if aliases.keys() >= set(nodes):
+                return aliases.__getitem__
+        return self._aliases.of
 
     def _generalized(self, command: Command, record: UserCommand, faults: _Faults) -> Command:
         """Return the command in the form that depends least on this run's nodes and timing."""
@@ -340,7 +340,7 @@ class _Derivation:
                     self._singled_out.update(fault.named())
                 # No fault can be between a node and itself, and a later one may need the leader to be running.
                 if self._leader in set(fault.named()) or isinstance(fault, Stop):
-                    self._parts.release(self._rivals.intersection(fault.named()))
+                    self._aliases.release(self._rivals.intersection(fault.named()))
                     self._rivals.difference_update(fault.named())
                 return steps.Inject(fault)
             case steps.Heal(links=links, only=only) if len(links) > 2:
@@ -353,9 +353,8 @@ class _Derivation:
                 exits = (end for end in self._exits if end.node == name and end.at_s >= record.since_s)
                 return replace(command, status=next((end.exit_code for end in exits if end.by_itself), None))
             case steps.Send(node=node, request=request, how="once", was_served=True) if node == record.leader:
-                if faults.is_unaffected(node) and (
-                    request.function == "put" or "linearizable" in request.arguments[1:]
-                ):
+                can_retry = request.function == "put" or "linearizable" in request.arguments[1:]
+                if can_retry and faults.is_unaffected(node):
                     return replace(command, how="until a leader serves it")
         return command
 

@@ -38,7 +38,7 @@ MIN_RATE_PER_S = 10
 RACE_RATE_PER_S = 100
 RACE_S = 3.0
 """The per-client rate and the warm-up time for violations that need closely spaced requests."""
-SHOWN_BY_TWO_REQUESTS = (*LOSSES, *OLD_READS, Anomaly.DIVERGED_REPLICAS)
+PROVEN_BY_TWO_REQUESTS = (*LOSSES, *OLD_READS, Anomaly.DIVERGED_REPLICAS)
 TRIGGER_S = 1.0
 """The time that a write gets to fire a trigger."""
 
@@ -65,7 +65,7 @@ def candidate_steps(result: CheckResult, evidence: Evidence, case: Case) -> Iter
     if fired := next((record for record in evidence.records(Triggered) if belongs(record.at_s)), None):
         armed = [record for record in _armed(evidence) if belongs(record.since_s)]
         yield _up_to_trigger(faults, armed, fired, evidence, case)
-    if result.anomaly in SHOWN_BY_TWO_REQUESTS or result.verdict is Verdict.CRASH:
+    if result.anomaly in PROVEN_BY_TWO_REQUESTS or result.verdict is Verdict.CRASH:
         requests = _requests(cited_operations(result, evidence))
         yield _steps([*faults, *requests], until_s, evidence, case)
     if is_without_data(evidence):

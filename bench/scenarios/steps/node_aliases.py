@@ -14,26 +14,26 @@ class NodeAliases:
     """A mapping from nodes to aliases such as ``leader_1``, so that steps replay whichever node is elected.
 
     A follower gets its alias when a step first mentions it. `add_step` receives the steps that assign aliases. Each
-    alias has a number, which `with_plain_parts` removes if it is not needed. Applications and the `fixed` nodes are not
-    interchangeable, and keep their names.
+    alias has a number, which `with_short_aliases` removes if it is not needed. Applications and the `fixed` nodes are
+    not interchangeable, and keep their names.
     """
 
     def __init__(self, nodes: Collection[str], fixed: Collection[str], add_step: Callable[[Step], None]) -> None:
         self._nodes = nodes
         self._fixed = fixed
         self._add_step = add_step
-        self._parts: dict[str, str] = {}
+        self._aliases: dict[str, str] = {}
         self._leaders = 0
         self._followers = 0
 
     def of(self, node: str) -> str:
         """Return the node's alias, after assigning one if necessary."""
-        if node in self._nodes and node not in self._parts and node not in self._fixed:
+        if node in self._nodes and node not in self._aliases and node not in self._fixed:
             self._followers += 1
-            part = f"follower_{self._followers}"
-            self._add_step(PickFollower(part, (*self._parts.values(), *self._fixed)))
-            self._parts[node] = part
-        return self._parts.get(node, node)
+            alias = f"follower_{self._followers}"
+            self._add_step(PickFollower(alias, (*self._aliases.values(), *self._fixed)))
+            self._aliases[node] = alias
+        return self._aliases.get(node, node)
 
     def elect(self, leader: str, other_than: str | None, for_s: float | None, rivals: Collection[str]) -> None:
         """Add an `AwaitLeader` step with `other_than` and `for_s`, and give `leader` that step's new alias.
@@ -41,28 +41,28 @@ class NodeAliases:
         The nodes in `rivals` lose their aliases, because one of them may win on replay.
         """
         self._leaders += 1
-        part = f"leader_{self._leaders}"
-        self._add_step(AwaitLeader(part, other_than and self.of(other_than), for_s))
+        alias = f"leader_{self._leaders}"
+        self._add_step(AwaitLeader(alias, other_than and self.of(other_than), for_s))
         self.release([leader, *rivals])
-        self._parts[leader] = part
+        self._aliases[leader] = alias
 
     def release(self, nodes: Collection[str]) -> None:
         """Remove the aliases of these nodes. Each gets a follower alias when a step next mentions it."""
         for node in nodes:
-            self._parts.pop(node, None)
+            self._aliases.pop(node, None)
 
-    def with_plain_parts(self, step: Step) -> Step:
+    def with_short_aliases(self, step: Step) -> Step:
         """Return the step with simpler aliases, such as ``leader`` for ``leader_1`` if the run had only one leader."""
-        plain = {}
+        short = {}
         if self._leaders == 1:
-            plain["leader_1"] = "leader"
+            short["leader_1"] = "leader"
         if self._leaders == 2:
-            plain |= {"leader_1": "old_leader", "leader_2": "new_leader"}
+            short |= {"leader_1": "old_leader", "leader_2": "new_leader"}
         if self._followers == 1:
-            plain["follower_1"] = "follower"
+            short["follower_1"] = "follower"
         if isinstance(step, AwaitLeader | PickFollower):
-            step = replace(step, part=plain.get(step.part, step.part))
-        return renamed(step, lambda part: plain.get(part, part))
+            step = replace(step, part=short.get(step.part, step.part))
+        return renamed(step, lambda alias: short.get(alias, alias))
 
 
 def renamed(step: Step, rename: Callable[[str], str]) -> Step:

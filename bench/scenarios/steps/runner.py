@@ -19,7 +19,7 @@ def run_steps(cluster: Cluster, all_steps: Iterable[Step]) -> None:
         if isinstance(step, Spawn):  # Stored steps are untrusted input.
             advice = "steps run no command; use `show --as-test`"
             raise UserError(f"refusing to start the application {step.name}: {advice}")
-        call = call_of(step, lambda part: nodes.get(part, part))
+        call = call_of(step, lambda alias: nodes.get(alias, alias))
         result = _make(call, objects)
         if call.variable and isinstance(result, str):
             nodes[call.variable] = result
