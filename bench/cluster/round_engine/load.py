@@ -229,8 +229,7 @@ class BackgroundClients:
 
     def restart(self) -> None:
         """Replace all clients, which a recovery phase may have stopped."""
-        self._stop(lambda _: True)
-        self._follow_mix()
+        self._follow_mix(restarts=lambda _: True)
 
     @contextlib.contextmanager
     def mixed(self, **changes: Any) -> Iterator[None]:
@@ -258,18 +257,15 @@ class BackgroundClients:
         if self._is_measured and 0.5 < timeout_s / self.timeout_s < 2:
             return
         self._is_measured = True
-        self._stop(lambda group: group.is_fast)
         self.timeout_s = timeout_s
         self._backend.client_timeouts_s[self._reader] = 2 * timeout_s
-        self._follow_mix()
+        self._follow_mix(restarts=lambda group: group.is_fast)
 
-    def _stop(self, selects: Callable[[_Group], bool]) -> None:
-        for group in list(filter(selects, self._running)):
-            self._running.pop(group).stop()
-
-    def _follow_mix(self) -> None:
+    def _follow_mix(self, restarts: Callable[[_Group], bool] = lambda _: False) -> None:
         wanted = list(self._groups())
-        self._stop(lambda group: group not in wanted)
+        for group in list(self._running):
+            if restarts(group) or group not in wanted:
+                self._running.pop(group).stop()
         for group in wanted:
             if group not in self._running:
                 self._running[group] = self._start_fast(group) if group.is_fast else self._start_slow(group)
