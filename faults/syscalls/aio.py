@@ -4,6 +4,7 @@ The kernel reports a disk's error in the request's completion, and a correct pro
 fails. So the request is redirected to a file whose writes fail with that error, and the kernel completes it as usual.
 
 The request gets its own descriptor back before its thread collects the completion, or when it is submitted again.
+In the second case RWF_NOWAIT stays off, because the program may have cleared it for the retry.
 Another thread that reads the descriptor from the completed request sees that of the failing file.
 """
 
@@ -31,6 +32,7 @@ from faults.syscalls.syscall_files import (
 FLAGS_OFFSET = 12
 TARGET_OFFSET = 16
 
+FLAGS = struct.Struct("=I")
 TARGET = struct.Struct("=H2xI")
 """A request's operation and descriptor."""
 HANGUP_DEADLINE_S = 1.0
@@ -42,26 +44,29 @@ class AioErrors:
     def __init__(self) -> None:
         self._files: dict[int, tuple[int, os.stat_result]] = {}
         """For each errno, the program's descriptor of the failing file, and that file's status."""
-        self._redirected: dict[int, tuple[int, bytes, bytes]] = {}
-        """The thread, the original `TARGET` and its replacement, by the address of the request."""
+        self._redirected: dict[int, tuple[int, int, bytes, bytes]] = {}
+        """The thread, the original flags and `TARGET`, and the new `TARGET`, by the address of the request."""
 
     def inject(self, listener: int, call: Syscall, request: AioRequest, error: int) -> None:
         """Make a request complete with EIO or EAGAIN once the call runs. Raises OSError."""
         operation = IOCB_CMD_PWRITE if request.is_sync else request.operation
         replacement = TARGET.pack(operation, self._failing_descriptor(listener, call, error))
         original = read_memory(call, request.address + TARGET_OFFSET, TARGET.size)
-        flags = struct.pack("=I", request.flags & ~RWF_NOWAIT)  # `io_submit` rejects that flag for these files.
+        flags = FLAGS.pack(request.flags & ~RWF_NOWAIT)  # `io_submit` rejects that flag for these files.
         write_memory(call, request.address + FLAGS_OFFSET, flags + replacement)
-        self._redirected[request.address] = (call.thread, original, replacement)
+        self._redirected[request.address] = (call.thread, request.flags, original, replacement)
 
     def restore(self, call: Syscall) -> None:
         """Undo `inject`'s edits to requests that the kernel has consumed: those of `call`'s thread, or resubmitted."""
-        for address, (thread, original, replacement) in list(self._redirected.items()):
+        for address, (thread, flags, original, replacement) in list(self._redirected.items()):
             with contextlib.suppress(*UNREADABLE):
-                if thread == call.thread or any(request.address == address for request in aio_requests(call)):
+                is_resubmitted = any(request.address == address for request in aio_requests(call))
+                if thread == call.thread or is_resubmitted:
                     del self._redirected[address]
                     if read_memory(call, address + TARGET_OFFSET, TARGET.size) == replacement:  # It may be reused.
                         write_memory(call, address + TARGET_OFFSET, original)
+                        if not is_resubmitted:
+                            write_memory(call, address + FLAGS_OFFSET, FLAGS.pack(flags))
 
     def _failing_descriptor(self, listener: int, call: Syscall, error: int) -> int:
         with contextlib.suppress(KeyError, FileNotFoundError):

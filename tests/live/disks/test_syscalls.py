@@ -344,7 +344,7 @@ def aio(operation, flags, *where):
     request, event = ctypes.create_string_buffer(fields), (ctypes.c_long * 4)()
     assert libc.syscall(submit, context, 1, ctypes.byref(ctypes.pointer(request))) == 1
     assert libc.syscall(wait, context, 1, 1, event, None) == 1
-    assert request[16:64] == fields[16:]
+    assert request[:64] == fields
     if event[2] < 0:
         raise OSError(-event[2], "in the completion")
 """
