@@ -288,22 +288,24 @@ class SyscallInterceptor:
         if self._recorder and seccomp.is_always_intercepted(call):
             self._recorder.record(call)
         try:
-            descriptor = self._open_if_synchronous(listener, call)
+            result = self._follow_synchronous_files(listener, call)
         except UNREADABLE:
-            descriptor = None
-        if descriptor is None:
+            result = None
+        if result is None:
             seccomp.respond(listener, call, REFUSED.get(call.name, 0))
         else:
-            seccomp.skip(listener, call, descriptor)
+            seccomp.skip(listener, call, result)
 
-    def _open_if_synchronous(self, listener: int, call: Syscall) -> int | None:
-        """Perform an O_SYNC or O_DSYNC open for the program. Return the descriptor, or None. Raises OSError."""
-        if not self._synced or not self._data or not synchronous.is_synchronous_open(call, self._data):
+    def _follow_synchronous_files(self, listener: int, call: Syscall) -> int | None:
+        """Perform an O_SYNC or O_DSYNC open for the program. Return its result, or None. Raises OSError."""
+        if not self._synced or not self._data:
             return None
-        descriptor = synchronous.open_for_caller(listener, call)
-        if descriptor not in seccomp.SYNCHRONOUS_DESCRIPTORS:
+        if not synchronous.is_synchronous_open(call, self._data):
+            return None
+        result = synchronous.open_for_caller(listener, call)
+        if result is None:
             self._synced.not_followed["an O_SYNC file that the bench cannot open"] = "writes are not delayed or failed"
-        return descriptor
+        return result
 
     def _filtered_datagram(self, call: Syscall) -> tuple[Callable[[], bool], int] | None:
         """Return the filter and the length of a datagram to one of `datagram_filters`, or None for any other call."""

@@ -5,7 +5,9 @@ program. So the bench opens each O_SYNC or O_DSYNC file on the program's behalf,
 `seccomp.SYNCHRONOUS_DESCRIPTORS`. Writes through a duplicate of such a descriptor escape.
 """
 
+import errno
 import os
+import resource
 from pathlib import Path
 
 from faults.syscalls import seccomp
@@ -64,27 +66,36 @@ def is_synchronous_open(call: Syscall, data: Path) -> bool:
 
 
 def open_for_caller(listener: int, call: Syscall) -> int | None:
-    """Open a file on behalf of the intercepted process, and return the new descriptor's number in that process.
+    """Open a file on behalf of the intercepted process, and return the syscall's result: a descriptor or -errno.
 
     Returns None if the process must run the syscall itself. Raises OSError.
     """
     folder = descriptors_folder(call)
     used = {int(path.name) for path in folder.iterdir()}
-    free = set(SYNCHRONOUS_DESCRIPTORS) - used
     is_crowded = len(used) > SYNCHRONOUS_DESCRIPTORS.start // 2  # Another thread might take the number meanwhile.
     is_other_user = folder.stat().st_uid != os.geteuid()
     # On an older kernel a signal restarts the call, which with O_EXCL then fails.
-    if not free or is_crowded or is_other_user or call.name == "openat2" or not seccomp.can_stop_after_call():
+    if is_crowded or is_other_user or call.name == "openat2" or not seccomp.can_stop_after_call():
+        return None
+    limit, _ = resource.prlimit(call.thread, resource.RLIMIT_NOFILE)
+    free = [number for number in SYNCHRONOUS_DESCRIPTORS if number < limit and number not in used]
+    if not free:
         return None
     flags, mode, *_ = call.arguments[1:] if call.name == "open" else call.arguments[2:]
-    umask = int(status_field(call, "Umask"), 8)
+    mode &= 0o7777 & ~int(status_field(call, "Umask"), 8)
     path = opened_path(call)
     if not seccomp.is_pending(listener, call):  # The caller may have been killed while its call was held.
         raise ProcessLookupError("the caller has exited")
-    file = os.open(path, flags, mode & 0o7777 & ~umask)
+    is_new = not path.exists()
     try:
-        return seccomp.add_descriptor(listener, call, file, flags, min(free))
-    except OSError:  # The number exceeds the caller's limit.
-        return seccomp.add_descriptor(listener, call, file, flags)
+        file = os.open(path, flags, mode)
+    except OSError as error:
+        if error.errno == errno.EINVAL:  # A refused O_DIRECT has created the file, so a second open could get EEXIST.
+            return -errno.EINVAL
+        raise
+    try:
+        if is_new:  # The bench's own umask has applied too.
+            os.fchmod(file, mode)
+        return seccomp.add_descriptor(listener, call, file, flags, free[0])
     finally:
         os.close(file)

@@ -548,6 +548,52 @@ print(oct(os.fstat(log).st_mode), os.get_inheritable(log))"""
     assert ("writes are not delayed or failed" in tracker.not_followed.values()) == (limit == 100)
 
 
+def test_a_synchronous_file_gets_only_the_umask_of_the_program(launcher: Launcher, tmp_path: Path) -> None:
+    program = """
+os.umask(0)
+for mode in 0o666, 0o600:
+    print(oct(os.fstat(os.open(sys.argv[1], os.O_CREAT | os.O_WRONLY | os.O_SYNC, mode)).st_mode))"""
+    with contextlib.closing(SyncTracker(tmp_path)) as tracker:
+        assert launcher.run(SyscallInterceptor({}, tracker), program, tmp_path / "log") == ["0o100666"] * 2
+
+
+def test_a_synchronous_open_that_lacks_a_descriptor_creates_no_file(launcher: Launcher, tmp_path: Path) -> None:
+    """Regression: the file was left behind, so the retry failed with EEXIST."""
+    program = """
+import resource
+for limit in 3, 1024:
+    resource.setrlimit(resource.RLIMIT_NOFILE, (limit, 1024))
+    try:
+        os.open(sys.argv[1], os.O_CREAT | os.O_EXCL | os.O_WRONLY | os.O_SYNC)
+        print("opened")
+    except OSError as error:
+        print(errno.errorcode[error.errno])"""
+    with contextlib.closing(SyncTracker(tmp_path)) as tracker:
+        assert launcher.run(SyscallInterceptor({}, tracker), program, tmp_path / "log") == ["EMFILE", "opened"]
+
+
+def test_a_synchronous_open_is_not_repeated_if_the_file_system_refuses_o_direct(
+    launcher: Launcher, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    """Regression: such an open creates the file before it fails, so the program got EEXIST."""
+    real_open = os.open
+
+    def open_as_on_ramfs(path: Any, flags: int, *arguments: Any, **named: Any) -> int:
+        if flags & os.O_DIRECT:
+            Path(path).touch()
+            raise OSError(errno.EINVAL, os.strerror(errno.EINVAL))
+        return real_open(path, flags, *arguments, **named)
+
+    monkeypatch.setattr(os, "open", open_as_on_ramfs)
+    program = """
+try:
+    os.open(sys.argv[1], os.O_CREAT | os.O_EXCL | os.O_WRONLY | os.O_DSYNC | os.O_DIRECT)
+except OSError as error:
+    print(errno.errorcode[error.errno])"""
+    with contextlib.closing(SyncTracker(tmp_path)) as tracker:
+        assert launcher.run(SyscallInterceptor({}, tracker), program, tmp_path / "log") == ["EINVAL"]
+
+
 def test_io_uring_is_denied_and_reported(launcher: Launcher, tmp_path: Path) -> None:
     program = """
 import ctypes
