@@ -300,6 +300,8 @@ class SyscallInterceptor:
         """Perform an O_SYNC or O_DSYNC open for the program. Return its result, or None. Raises OSError."""
         if not self._synced or not self._data:
             return None
+        if synchronous.is_synchronous_duplication(call, self._data):
+            self._synced.not_followed["a duplicated O_SYNC descriptor"] = "writes to it are not delayed or failed"
         if not synchronous.is_synchronous_open(call, self._data):
             return None
         result = synchronous.open_for_caller(listener, call)

@@ -79,8 +79,9 @@ ALLOCATING_CALLS: Mapping[str, tuple[int, int | None]] = {
 }
 """The further calls that a full disk can fail. Intercepting them is slow, because writes to sockets are among them."""
 WRITE_CALLS = ("write", "pwrite64", "writev", "pwritev", "pwritev2")
+DUP_CALLS: Mapping[str, tuple[int, int | None]] = {"dup": (32, 23), "dup2": (33, None), "dup3": (292, 24)}
 SYNCHRONOUS_DESCRIPTORS = range(896, 1024)
-"""The descriptors whose `WRITE_CALLS` are always intercepted. They end at the limit of `select`."""
+"""The descriptors whose writes, `DUP_CALLS` and `fcntl` are always intercepted. They end at the limit of `select`."""
 
 
 class Architecture(NamedTuple):
@@ -96,7 +97,7 @@ class Architecture(NamedTuple):
     """The intercepted calls by number."""
 
 
-_NUMBERS = {**CALLS, **ALLOCATING_CALLS}
+_NUMBERS = {**CALLS, **ALLOCATING_CALLS, **DUP_CALLS}
 _X86_64_NAMES = {number: name for name, (number, _) in _NUMBERS.items()}
 _AARCH64_NAMES = {number: name for name, (_, number) in _NUMBERS.items() if number is not None}
 ARCHITECTURES: Mapping[str, Architecture] = {
@@ -211,7 +212,7 @@ def build_filter(*, allocations: bool = False, datagrams: bool = False) -> bytes
     by_call = [(LOAD, 0, 0, NUMBER_OFFSET)]
     for number, name in architecture.names.items():
         decision = _decision(name, allocations=allocations, datagrams=datagrams)
-        if name in WRITE_CALLS:
+        if name in (*WRITE_CALLS, *DUP_CALLS, "fcntl"):
             decision = _notify_if_within(0, SYNCHRONOUS_DESCRIPTORS) + decision
         by_call += [(JUMP_IF_EQUAL, 0, len(decision), number), *decision]
     architecture_test = [(LOAD, 0, 0, ARCH_OFFSET), (JUMP_IF_EQUAL, 0, len(by_call), architecture.audit_arch)]
@@ -261,6 +262,8 @@ def is_always_intercepted(call: Syscall) -> bool:
     if call.name in FLAG_CONDITIONS:
         argument, flags = FLAG_CONDITIONS[call.name]
         return bool(call.arguments[argument] & flags)
+    if call.name == "fcntl":
+        return call.arguments[1] in COMMAND_CONDITIONS["fcntl"]
     return call.name in CALLS
 
 

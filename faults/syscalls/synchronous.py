@@ -2,10 +2,11 @@
 
 A seccomp filter sees a descriptor's number but not its flags, and intercepting all writes would slow down every
 program. So the bench opens each O_SYNC or O_DSYNC file on the program's behalf, under one of the numbers
-`seccomp.SYNCHRONOUS_DESCRIPTORS`. Writes through a duplicate of such a descriptor escape.
+`seccomp.SYNCHRONOUS_DESCRIPTORS`. Writes through a duplicate of such a descriptor escape, and the run notes that.
 """
 
 import errno
+import fcntl
 import os
 import resource
 from pathlib import Path
@@ -30,6 +31,13 @@ def is_synchronous_write(call: Syscall, data: Path) -> bool:
     """Return whether the syscall is a synchronous write, as with O_DSYNC, to a file under `data`. Raises OSError."""
     flags = call.arguments[5] if call.name == "pwritev2" else 0
     return call.name in seccomp.WRITE_CALLS and _waits(descriptor_path(call, call.arguments[0]), flags, O_DSYNC, data)
+
+
+def is_synchronous_duplication(call: Syscall, data: Path) -> bool:
+    """Return whether the call duplicates the descriptor of an O_DSYNC file under `data`. Raises OSError."""
+    is_fcntl_dup = call.name == "fcntl" and call.arguments[1] in (fcntl.F_DUPFD, fcntl.F_DUPFD_CLOEXEC)
+    duplicates = is_fcntl_dup or call.name in seccomp.DUP_CALLS
+    return duplicates and _waits(descriptor_path(call, call.arguments[0]), 0, O_DSYNC, data)
 
 
 def disk_requests(call: Syscall, data: Path) -> list[AioRequest]:

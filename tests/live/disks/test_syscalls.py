@@ -594,6 +594,26 @@ except OSError as error:
         assert launcher.run(SyscallInterceptor({}, tracker), program, tmp_path / "log") == ["EINVAL"]
 
 
+@pytest.mark.parametrize(
+    ("statement", "is_reported"),
+    [
+        ("import ctypes; ctypes.CDLL(None).dup(log)", True),
+        ("os.dup(log)", True),
+        ("os.dup2(log, 50)", True),
+        ("os.dup2(log, 50, inheritable=False)", True),
+        ("os.dup(os.dup2(1, 1000))", False),
+        ("import fcntl; fcntl.lockf(log, fcntl.LOCK_EX)", False),
+    ],
+)
+def test_a_duplicate_of_a_synchronous_descriptor_is_reported(
+    launcher: Launcher, tmp_path: Path, statement: str, is_reported: bool
+) -> None:
+    program = f"log = os.open(sys.argv[1], os.O_CREAT | os.O_WRONLY | os.O_SYNC)\n{statement}"
+    with contextlib.closing(SyncTracker(tmp_path)) as tracker:
+        launcher.run(SyscallInterceptor({}, tracker), program, tmp_path / "log")
+    assert ("a duplicated O_SYNC descriptor" in tracker.not_followed) == is_reported
+
+
 def test_io_uring_is_denied_and_reported(launcher: Launcher, tmp_path: Path) -> None:
     program = """
 import ctypes
