@@ -6,6 +6,5 @@
 * `datagrams` relays connected UDP sockets, because Toxiproxy carries only TCP.
 * `toxiproxy` runs the servers, and `batched_http` pipelines requests to them.
 * `sockets` lists open ports, `traffic` counts bytes, and `relay` passes them to an observer.
-* `listening` has the server that stands in for a dead node.
 * `http_client` sends the frequent requests to nodes.
 """

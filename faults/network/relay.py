@@ -1,4 +1,7 @@
-"""A TCP relay that shows its traffic to an observer. Toxiproxy counts a connection's bytes only once it has closed."""
+"""Threaded TCP servers: one that discards its input, and a relay that shows its traffic to an observer.
+
+The relay exists because Toxiproxy counts a connection's bytes only once it has closed.
+"""
 
 import contextlib
 import os
@@ -10,8 +13,8 @@ from typing import Protocol
 
 from faults.links import LOCALHOST, Address
 from faults.network.child_sockets import TcpSocket
-from faults.network.listening import BACKLOG, stop_accepting
 
+BACKLOG = 1024
 CHUNK_BYTES = 1 << 16
 MAX_CLOSED = 1024
 """The number of closed sockets that a relay still reports. A scan may have seen them just before their close."""
@@ -35,7 +38,10 @@ class TcpServer:
 
     def close(self) -> None:
         """Stop accepting connections. An open one ends as soon as either of its ends closes."""
-        stop_accepting(self._listener)
+        try:
+            self._listener.shutdown(socket.SHUT_RDWR)  # On Linux, this wakes the thread that waits in `accept`.
+        except OSError:
+            self._listener.close()  # On BSD, this does.
         self._acceptor.join()
         self._listener.close()
 
@@ -44,6 +50,13 @@ class TcpServer:
             while True:
                 client, _ = self._listener.accept()
                 _start_thread(serve, TcpSocket(fileno=client.detach()))
+
+
+def discard_input(connection: socket.socket) -> None:
+    """Serve one connection of a discard server (RFC 863)."""
+    with connection, contextlib.suppress(OSError):
+        while connection.recv(CHUNK_BYTES):
+            pass
 
 
 class Relay(TcpServer):

@@ -22,7 +22,7 @@ from faults.host import host
 from faults.links import Address, Route
 from faults.network.batched_http import HTTP_ERRORS, RESPONSE_TIMEOUT_S, Requests
 from faults.network.child_sockets import LISTEN, SYN_SENT, TcpSocket, borrow_sockets, why_no_packet_drops
-from faults.network.listening import DiscardServer
+from faults.network.relay import TcpServer, discard_input
 from faults.network.sockets import dialled_ports
 from faults.processes import proc
 from faults.processes.managed import ManagedProcess, launch_program
@@ -66,7 +66,7 @@ class ToxiproxyServer:
     _process: ManagedProcess | None = None
     _program: psutil.Process | None = None
     """The server without its supervisor. On the portable host, it outlives a supervisor that was killed."""
-    _discard: DiscardServer | None = None
+    _discard: TcpServer | None = None
     _log_offset: int = 0
 
     @property
@@ -104,7 +104,7 @@ class ToxiproxyServer:
     def discard_address(self) -> Address:
         """The address of a discard server that stands in for a dead node."""
         if self._discard is None:
-            self._discard = DiscardServer()
+            self._discard = TcpServer(discard_input)
         return self._discard.address
 
     def start(self, *, enabled: bool = True) -> None:

@@ -6,7 +6,7 @@ import socket
 
 from faults.host import host
 from faults.links import Address
-from faults.network.listening import DiscardServer
+from faults.network.relay import TcpServer, discard_input
 
 
 def test_bound_port_is_not_listening() -> None:
@@ -26,7 +26,7 @@ def test_bound_port_is_not_listening() -> None:
 
 
 def test_discard_server_sends_nothing_and_closes() -> None:
-    server = DiscardServer()
+    server = TcpServer(discard_input)
     with socket.create_connection(server.address) as connection:
         connection.sendall(b"?")
         connection.shutdown(socket.SHUT_WR)
