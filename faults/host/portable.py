@@ -14,7 +14,7 @@ from typing import NamedTuple
 import psutil
 
 from faults.links import Address
-from faults.network.sockets import ConnectionEnd, OpenSocket, SocketAddress
+from faults.network.sockets import OpenSocket, SocketAddress, TcpEntry
 from faults.processes import proc
 from faults.unpatched import time
 
@@ -117,7 +117,7 @@ def connected_ports(pids: Collection[int]) -> list[int]:
     return [local.port for _, local, remote in open_sockets(pids, ["TCP"]) if remote]
 
 
-def open_connections(_families: Iterable[int] = (), *, local_ports: Collection[int] = ()) -> Iterator[ConnectionEnd]:
+def open_connections(_families: Iterable[int] = (), *, local_ports: Collection[int] = ()) -> Iterator[TcpEntry]:
     """Yield nothing, because only Linux reports byte counters for connections."""
     return iter(())
 

@@ -11,7 +11,7 @@ from dataclasses import dataclass, field, replace
 
 from faults.host import host
 from faults.links import LinkState, Route
-from faults.network.sockets import ConnectionEnd, socket_inodes
+from faults.network.sockets import TcpEntry, socket_inodes
 from faults.network.toxics import Streams, defer_while_cut, has_delay, is_refused
 from faults.network.toxiproxy import ToxiproxyServer
 from faults.unpatched import time
@@ -78,7 +78,7 @@ class Backlogs:
         if not streams:
             return {}
         ends = list(host.open_connections((socket.AF_INET, socket.AF_INET6)))
-        unread = {(end.remote_port(), end.local_port): end.bytes_unread() for end in ends}
+        queues = {(end.local_port, end.remote_port): end.queues() for end in ends}
         backlogs: dict[Stream, _Backlog] = defaultdict(_Backlog)
         for source in {route.link.source for route, _ in streams}:
             server = self._servers[source]
@@ -88,10 +88,10 @@ class Backlogs:
                     incoming, outgoing = (backlogs[stream] for stream in found)
                     incoming.undelivered += end.bytes_received()
                     outgoing.undelivered -= end.bytes_delivered()
-                    outgoing.read[end.inode] = end.bytes_delivered() - unread.get(
-                        (end.local_port, end.remote_port()), 0
-                    )
-                    if end.bytes_queued() >= BACKLOG_BYTES:
+                    unread_by_receiver, _ = queues.get((end.remote_port, end.local_port), (0, 0))
+                    outgoing.read[end.inode] = end.bytes_delivered() - unread_by_receiver
+                    _, unacknowledged = end.queues()
+                    if unacknowledged >= BACKLOG_BYTES:
                         outgoing.congested.add(end.inode)
         return {
             stream: backlog
@@ -123,11 +123,12 @@ class Backlogs:
                 self.overdue.add(route)
 
 
-def _streams_through(server: ToxiproxyServer, end: ConnectionEnd) -> tuple[Stream, Stream] | None:
+def _streams_through(server: ToxiproxyServer, end: TcpEntry) -> tuple[Stream, Stream] | None:
     """Return the stream that enters the proxy through this socket, and the one that leaves it."""
-    if route := server.routes_by_listener.get(end.local_address()):
+    local, remote = end.addresses()
+    if route := server.routes_by_listener.get(local):
         return (route, 0), (route, 1)
-    if route := server.routes_by_upstream.get(end.remote_address()):
+    if route := server.routes_by_upstream.get(remote):
         return (route, 1), (route, 0)
     return None
 

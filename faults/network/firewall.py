@@ -22,8 +22,8 @@ from dataclasses import dataclass
 
 from faults import stalls
 from faults.links import Route
-from faults.network.child_sockets import ESTABLISHED, LISTEN, SYN_SENT, TcpInfo, TcpSocket, borrow_sockets
-from faults.network.sockets import keepalives_due_s
+from faults.network.child_sockets import TcpInfo, TcpSocket, borrow_sockets
+from faults.network.sockets import ESTABLISHED, LISTEN, SYN_SENT, keepalives_due_s
 from faults.network.toxiproxy import ToxiproxyError, ToxiproxyServer
 from faults.unpatched import time
 

@@ -61,10 +61,10 @@ OPEN_STATES = 1 << ESTABLISHED | 1 << SYN_SENT | 1 << CLOSE_WAIT
 """A dead program has no connections in these states."""
 ALL_BUT_TIME_WAIT = 0xFFF & ~(1 << TIME_WAIT)
 
-SOCKET = struct.Struct("=B3x2s2s16s16s28xI")
-"""A socket's family, local and remote port, local and remote host, and inode."""
-TIMER = struct.Struct("=2xBxHH44xI")
-"""A socket's running timer, its local and remote port, and the timer's remaining milliseconds."""
+SOCKET = struct.Struct("=B7x16s16s28xI")
+"""A socket's family, local and remote host, and inode."""
+TIMER = struct.Struct("=2xB49xI")
+"""A socket's running timer, and the timer's remaining milliseconds."""
 KEEPALIVE_TIMER = 2
 """The value that identifies this timer in `TIMER`."""
 ATTRIBUTES_OFFSET = 72
@@ -81,7 +81,6 @@ RECEIVED = 128
 ACKNOWLEDGED = 120
 """The offset of the counter `tcpi_bytes_acked`."""
 QUEUES = struct.Struct("=56xII")
-"""A socket's unread and unacknowledged bytes. For a listener, its waiting connections and its backlog."""
 RECV_BYTES = 1 << 16
 HOST_SLICE: Mapping[int, slice] = {socket.AF_INET: slice(4, 8), socket.AF_INET6: slice(8, 24)}
 """The position of the host in a sockaddr. The port is always at offset 2."""
@@ -114,6 +113,64 @@ class OpenSocket(NamedTuple):
     local: SocketAddress
     remote: SocketAddress | None
     """None unless the socket is a TCP connection."""
+
+
+class TcpEntry(NamedTuple):
+    """The kernel's description of one TCP socket. A busy machine has thousands, so `message` is parsed on demand."""
+
+    message: bytes
+
+    @property
+    def inode(self) -> int:
+        return int(SOCKET.unpack_from(self.message)[-1])
+
+    @property
+    def local_port(self) -> int:
+        return int.from_bytes(self.message[4:6])
+
+    @property
+    def remote_port(self) -> int:
+        return int.from_bytes(self.message[6:8])
+
+    def ends(self) -> tuple[SocketAddress, SocketAddress]:
+        """Return the local and the remote end."""
+        family, local_host, remote_host, _ = SOCKET.unpack_from(self.message)
+        host_bytes = 4 if family == socket.AF_INET else 16
+        local = _ip_endpoint("TCP", local_host[:host_bytes], self.local_port)
+        remote = _ip_endpoint("TCP", remote_host[:host_bytes], self.remote_port)
+        return local, remote
+
+    def addresses(self) -> tuple[Address, Address]:
+        """Return the local and the remote address."""
+        local, remote = self.ends()
+        return Address(local.host, local.port), Address(remote.host, remote.port)
+
+    def queues(self) -> tuple[int, int]:
+        """Return the unread and the unacknowledged bytes. For a listener, its waiting connections and its backlog."""
+        return QUEUES.unpack_from(self.message)
+
+    def bytes_received(self) -> int:
+        """Return the bytes of data that the socket has received. A server that closes an idle connection sends none."""
+        received = self.counter(RECEIVED)
+        state = self.message[1]
+        if state == CLOSE_WAIT:  # The kernel has counted the FIN as a byte.
+            return max(0, received - 1)
+        return received
+
+    def bytes_delivered(self) -> int:
+        return self.counter(ACKNOWLEDGED)
+
+    def counter(self, field: int) -> int:
+        """Return the counter at the offset `field` of the socket's `tcp_info`, or 0 if the kernel lacks it."""
+        position = ATTRIBUTE_HEADER.size + field
+        offset = ATTRIBUTES_OFFSET
+        while offset < len(self.message):
+            length, kind = ATTRIBUTE_HEADER.unpack_from(self.message, offset)
+            if kind == TCP_INFO and length >= position + COUNTER.size:
+                (value,) = COUNTER.unpack_from(self.message, offset + position)
+                return int(value)
+            offset += _aligned(length)
+        return 0
 
 
 def protocol_of(pid: int, descriptor: int) -> str:
@@ -203,12 +260,12 @@ def listeners(pid: int) -> list[SocketAddress]:
 
 def _open_tcp_sockets(owners: Mapping[str, int], states: int = ALL_BUT_TIME_WAIT) -> Iterator[OpenSocket]:
     # /proc/net/tcp is only the fallback. It also lists all closed connections, which takes 0.1 s on a busy machine.
-    messages = list(_tcp_sockets(states))
-    if not messages:
+    entries = list(_tcp_sockets(states))
+    if not entries:
         yield from _ip_sockets_in_table("TCP", owners)
-    for message in messages:
-        if owner := owners.get(f"socket:[{_inode(message)}]"):
-            local, remote = _ends(message)
+    for entry in entries:
+        if owner := owners.get(f"socket:[{entry.inode}]"):
+            local, remote = entry.ends()
             yield OpenSocket(owner, local, remote if remote.port else None)
 
 
@@ -243,12 +300,11 @@ def _table_lines(protocol: str) -> Iterator[str]:
 def connections(to: Collection[Address]) -> Iterator[tuple[tuple[Address, int], int]]:
     """Yield ((address, inode), bytes in both directions) for each open connection to one of the addresses."""
     ports = {address.port for address in to}
-    for message in _tcp_sockets(OPEN_STATES, WITH_TCP_INFO):
-        remote_port = int.from_bytes(message[6:8])
-        if remote_port in ports:
-            _, remote = _ends(message)
+    for entry in _tcp_sockets(OPEN_STATES, WITH_TCP_INFO):
+        if entry.remote_port in ports:
+            _, remote = entry.ends()
             for address in filter(remote.reaches, to):
-                yield (address, _inode(message)), _read_counter(message, SENT) + _bytes_received(message)
+                yield (address, entry.inode), entry.counter(SENT) + entry.bytes_received()
 
 
 def socket_owners(inodes: Collection[int]) -> dict[int, list[int]]:
@@ -277,47 +333,11 @@ def socket_inodes(pid: int) -> set[int]:
     return {int(name.removeprefix("socket:[").removesuffix("]")) for name in names}
 
 
-class ConnectionEnd(NamedTuple):
-    """One end of a TCP connection. A busy machine has thousands, so most of `message` is parsed on demand."""
-
-    inode: int
-    local_port: int
-    message: bytes
-
-    def local_address(self) -> Address:
-        local, _ = _ends(self.message)
-        return Address(local.host, local.port)
-
-    def remote_port(self) -> int:
-        return int.from_bytes(self.message[6:8])
-
-    def remote_address(self) -> Address:
-        _, remote = _ends(self.message)
-        return Address(remote.host, remote.port)
-
-    def bytes_received(self) -> int:
-        return _bytes_received(self.message)
-
-    def bytes_unread(self) -> int:
-        unread, _ = QUEUES.unpack_from(self.message)
-        return int(unread)
-
-    def bytes_queued(self) -> int:
-        """Return the number of bytes written but not yet acknowledged."""
-        _, queued = QUEUES.unpack_from(self.message)
-        return int(queued)
-
-    def bytes_delivered(self) -> int:
-        return _read_counter(self.message, ACKNOWLEDGED)
-
-
 def open_connections(
     families: Iterable[int] = (socket.AF_INET,), *, local_ports: Collection[int] = ()
-) -> Iterator[ConnectionEnd]:
+) -> Iterator[TcpEntry]:
     """Yield both ends of all open TCP connections on this machine, or only the ends at `local_ports` if given."""
-    for message in _tcp_sockets(OPEN_STATES, WITH_TCP_INFO, families, local_ports):
-        local_port = int.from_bytes(message[4:6])
-        yield ConnectionEnd(_inode(message), local_port, message)
+    return _tcp_sockets(OPEN_STATES, WITH_TCP_INFO, families, local_ports)
 
 
 class AcceptQueue(NamedTuple):
@@ -331,40 +351,39 @@ class AcceptQueue(NamedTuple):
 def accept_queue(address: Address) -> AcceptQueue | None:
     """Return the queue of the listener at this address, or None if there is none."""
     queues = []
-    for message in _tcp_sockets(1 << LISTEN, local_ports=[address.port]):
-        local, _ = _ends(message)
+    for entry in _tcp_sockets(1 << LISTEN, local_ports=[address.port]):
+        local, _ = entry.ends()
         if local.port == address.port and local.host in ("", address.host):
-            waiting, backlog = QUEUES.unpack_from(message)
+            waiting, backlog = entry.queues()
             queues.append(AcceptQueue(waiting, room=max(0, backlog + 1 - waiting)))
     return max(queues, key=lambda queue: queue.room, default=None)  # SO_REUSEPORT allows several listeners.
 
 
 def dialled_ports() -> set[int]:
     """Return the ports to which a socket of this machine is trying to connect over IPv4."""
-    return {int.from_bytes(message[6:8]) for message in _tcp_sockets(1 << SYN_SENT, families=[socket.AF_INET])}
+    return {entry.remote_port for entry in _tcp_sockets(1 << SYN_SENT, families=[socket.AF_INET])}
 
 
 def keepalives_due_s() -> dict[tuple[int, int], float]:
     """Return the time until each TCP socket's next keepalive probe, or infinity, by its local and remote port."""
     due_s = {}
-    for message in _tcp_sockets(ALL_BUT_TIME_WAIT):
-        timer, local_port, remote_port, expires_ms = TIMER.unpack_from(message)
-        ports = socket.ntohs(local_port), socket.ntohs(remote_port)
-        due_s[ports] = expires_ms / 1000 if timer == KEEPALIVE_TIMER else math.inf
+    for entry in _tcp_sockets(ALL_BUT_TIME_WAIT):
+        timer, expires_ms = TIMER.unpack_from(entry.message)
+        due_s[entry.local_port, entry.remote_port] = expires_ms / 1000 if timer == KEEPALIVE_TIMER else math.inf
     return due_s
 
 
 def _tcp_sockets(
     states: int, extensions: int = 0, families: Iterable[int] = tuple(HOST_SLICE), local_ports: Collection[int] = ()
-) -> Iterator[bytes]:
-    """Yield the kernel's message about each TCP socket in one of these states, or nothing if it lacks sock_diag."""
+) -> Iterator[TcpEntry]:
+    """Yield each TCP socket that is in one of these states, or nothing if the kernel lacks sock_diag."""
     with contextlib.suppress(OSError), socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, SOCK_DIAG) as kernel:
         for family in families:
             request = struct.pack("=BBBxI48x", family, socket.IPPROTO_TCP, extensions, states)
             if local_ports:
                 request += _port_filter(local_ports)
             kernel.send(HEADER.pack(HEADER.size + len(request), BY_FAMILY, DUMP, 0, 0) + request)
-            yield from _messages(kernel)
+            yield from map(TcpEntry, _messages(kernel))
 
 
 def _port_filter(ports: Collection[int]) -> bytes:
@@ -392,41 +411,6 @@ def _messages(kernel: socket.socket) -> Iterator[bytes]:
                 return
             yield data[offset + HEADER.size : offset + length]
             offset += _aligned(length)
-
-
-def _inode(message: bytes) -> int:
-    return int(SOCKET.unpack_from(message)[-1])
-
-
-def _ends(message: bytes) -> tuple[SocketAddress, SocketAddress]:
-    """Return the local and the remote end of a TCP socket."""
-    family, local_port, remote_port, local_host, remote_host, _ = SOCKET.unpack_from(message)
-    host_bytes = 4 if family == socket.AF_INET else 16
-    local = _ip_endpoint("TCP", local_host[:host_bytes], int.from_bytes(local_port))
-    remote = _ip_endpoint("TCP", remote_host[:host_bytes], int.from_bytes(remote_port))
-    return local, remote
-
-
-def _bytes_received(message: bytes) -> int:
-    """Return the bytes of data that a socket has received. A server that closes an idle connection sends none."""
-    received = _read_counter(message, RECEIVED)
-    state = message[1]
-    if state == CLOSE_WAIT:  # The kernel has counted the FIN as a byte.
-        return max(0, received - 1)
-    return received
-
-
-def _read_counter(message: bytes, counter: int) -> int:
-    """Return the counter at this offset in the message's `tcp_info`, or 0 if the kernel lacks it."""
-    position = ATTRIBUTE_HEADER.size + counter
-    offset = ATTRIBUTES_OFFSET
-    while offset < len(message):
-        length, kind = ATTRIBUTE_HEADER.unpack_from(message, offset)
-        if kind == TCP_INFO and length >= position + COUNTER.size:
-            (value,) = COUNTER.unpack_from(message, offset + position)
-            return int(value)
-        offset += _aligned(length)
-    return 0
 
 
 def _aligned(length: int) -> int:

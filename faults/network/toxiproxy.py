@@ -21,9 +21,9 @@ from faults.errors import UserError
 from faults.host import host
 from faults.links import Address, Route
 from faults.network.batched_http import HTTP_ERRORS, RESPONSE_TIMEOUT_S, Requests
-from faults.network.child_sockets import LISTEN, SYN_SENT, TcpSocket, borrow_sockets, why_no_packet_drops
+from faults.network.child_sockets import TcpSocket, borrow_sockets, why_no_packet_drops
 from faults.network.relay import TcpServer, discard_input
-from faults.network.sockets import dialled_ports
+from faults.network.sockets import LISTEN, SYN_SENT, dialled_ports
 from faults.processes import proc
 from faults.processes.managed import ManagedProcess, launch_program
 from faults.processes.private_api import replace

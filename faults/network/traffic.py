@@ -45,9 +45,10 @@ class ByteCounter:
                 received = connection.bytes_received()
                 growth = received - self._counted.get(inode, 0)
                 self._counted[inode] = received
-                if route := by_port.get(connection.local_port):
+                local, remote = connection.addresses()
+                if route := by_port.get(local.port):
                     self.from_source[route] += growth
-                elif route := server.routes_by_upstream.get(connection.remote_address()):
+                elif route := server.routes_by_upstream.get(remote):
                     self.from_target[route] += growth
 
     def count_if_due(self, routes: Collection[Route]) -> None:
@@ -88,7 +89,7 @@ class ActivityMeter:
         attempts = Counter(self._attempts.pop() for _ in range(len(self._attempts)))  # Other threads may append.
         links = {route.listen.port: route.link for route in routes}
         readings = {
-            (end.local_port, end.remote_port()): _Reading(link, end.bytes_received(), end.bytes_delivered())
+            (end.local_port, end.remote_port): _Reading(link, end.bytes_received(), end.bytes_delivered())
             for end in host.open_connections(local_ports=links)
             if (link := links.get(end.local_port))
         }
