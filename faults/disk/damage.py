@@ -7,10 +7,8 @@ from fnmatch import fnmatchcase
 from pathlib import Path
 from typing import NamedTuple
 
+from faults.disk.tracked_file import BLOCK_BYTES, ZEROS
 from faults.nodes import Damage
-
-BLOCK_BYTES = 4096
-ZEROS = bytes(BLOCK_BYTES)
 
 
 class DamagedRange(NamedTuple):

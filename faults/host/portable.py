@@ -48,15 +48,12 @@ def cores() -> float:
     return os.cpu_count() or 1
 
 
-class LoadAverageMeter:
+class CpuMeter:
     """A meter that estimates the CPU load from the load average, which every POSIX system has."""
 
     def read(self) -> CpuLoad:
         per_core = os.getloadavg()[0] / cores()
         return CpuLoad(min(1.0, per_core), per_core)
-
-
-CpuMeter = LoadAverageMeter
 
 
 def state(pid: int) -> str:

@@ -12,11 +12,11 @@ import signal
 import socket
 import struct
 from collections.abc import Callable, Iterable, Iterator
-from pathlib import Path
 from typing import NamedTuple
 
 from faults.host import host
 from faults.links import LOCALHOST, Address
+from faults.processes import proc
 from faults.processes.managed import launch
 from faults.syscalls.pidfd import PIDFD_GETFD, pidfd_open
 from faults.unpatched import time
@@ -141,10 +141,8 @@ def borrow_sockets(pid: int) -> Iterator[TcpSocket]:
 
 def _is_exiting(pid: int) -> bool:
     """Return whether a process has released its memory. From then on, only root may list its descriptors."""
-    try:
-        return Path(f"/proc/{pid}/statm").read_text().startswith("0 ")
-    except (ProcessLookupError, FileNotFoundError):
-        return True
+    statm = proc.read(f"{pid}/statm")
+    return not statm or statm.startswith(b"0 ")
 
 
 def _borrow_sockets(pid: int) -> Iterator[TcpSocket]:

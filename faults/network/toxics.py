@@ -11,7 +11,7 @@ from urllib.parse import quote
 
 from faults.kinds import Cut, Toxic
 from faults.links import UP, Link, LinkState, LinkToxic, Mode, Route
-from faults.network.toxiproxy import ToxiproxyServer
+from faults.network.toxiproxy import APIConsumer, ToxiproxyServer
 from faults.unpatched import private_import, time
 
 DELIVERY_S = 0.05
@@ -138,7 +138,7 @@ class Toxics:
 
     def buffering(self) -> list[Route]:
         """Return the routes whose toxics may have undelivered bytes."""
-        return [route for route, streams in self.applied.items() if streams != CLEAR and not is_refused(streams)]
+        return [route for route in self.applied if self.may_buffer(route)]
 
     def deviations(self) -> dict[Link, LinkState]:
         """Query Toxiproxy, and return the actual state of each link that differs from the state last applied.
@@ -361,8 +361,7 @@ def _add_call(proxy: Any, name: str, toxic: Mapping[str, Any]) -> ProxyCall:
 
 
 def _update_call(proxy: Any, name: str, toxic: Mapping[str, Any]) -> ProxyCall:
-    api = private_import("toxiproxy.api").APIConsumer
-    return partial(api.post, f"/proxies/{proxy.name}/toxics/{quote(name)}", json=toxic)
+    return partial(APIConsumer.post, f"/proxies/{proxy.name}/toxics/{quote(name)}", json=toxic)
 
 
 def _cuts_of(streams: Streams) -> dict[str, dict[str, Any]]:

@@ -31,8 +31,8 @@ from faults import stalls
 from faults.host import host
 from faults.processes import proc, supervisor
 from faults.processes.private_multiprocessing import CONTEXT, Finalize, start_forkserver, wait
-from faults.processes.signal_monitor import SHELL_OFFSET, SignalMonitor
-from faults.processes.signals import postponed
+from faults.processes.signal_monitor import SignalMonitor
+from faults.processes.signals import SIGNAL_EXIT_BASE, postponed
 from faults.syscalls import seccomp
 from faults.syscalls.interceptor import SyscallInterceptor
 from faults.unpatched import existing_folder, time
@@ -240,9 +240,10 @@ class ManagedProcess:
         code = self.exit_code
         assert code is not None
         if sent := self._senders.sent_from_here(self._supervisor.pid):
-            has_died_of_it = code in (-sent.number, SHELL_OFFSET + sent.number)
+            has_died_of_it = code in (-sent.number, SIGNAL_EXIT_BASE + sent.number)
             has_handled_it = code >= 0 and sent.number is not signal.SIGKILL
-            has_followed_child = sent.pid != self.pid and code >= 0 and code - SHELL_OFFSET not in set(signal.Signals)
+            is_normal_exit = code >= 0 and code - SIGNAL_EXIT_BASE not in set(signal.Signals)
+            has_followed_child = sent.pid != self.pid and is_normal_exit
             if has_died_of_it or has_handled_it or has_followed_child:
                 return sent.number
         return self._senders.infer(code, output, self._own_signals(), self._signals_to_descendants())

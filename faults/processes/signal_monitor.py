@@ -16,11 +16,10 @@ from typing import Any, NamedTuple
 import psutil
 
 from faults.processes import proc
+from faults.processes.signals import SIGNAL_EXIT_BASE
 from faults.unpatched import time
 
 ENDING_SIGNALS = (signal.SIGKILL, signal.SIGTERM, signal.SIGINT)
-SHELL_OFFSET = 128
-"""A shell reports a signal as this plus the signal's number, and so does a JVM."""
 RECEIVED = r"(?im)^(?=.*\b(?:received|caught|got)\b)"
 REPORTS = {
     signal.SIGTERM: re.compile(rf"{RECEIVED}(?:.*\bSIGTERM\b|(?=.*\bsignal\b).*\bterminated\b|.*\bsignal 15\b)"),
@@ -68,7 +67,7 @@ class SignalMonitor:
 
         The last two arguments are the program's own signals, as `SyscallInterceptor` has seen them.
         """
-        relayed = exit_code - SHELL_OFFSET
+        relayed = exit_code - SIGNAL_EXIT_BASE
         if relayed in to_descendants:
             return None
         if exit_code == -signal.SIGKILL or (relayed == signal.SIGKILL and KILLED.search(output)):

@@ -20,7 +20,7 @@ _raised: list[int] = []
 """The signals for which `interrupting` has raised KeyboardInterrupt."""
 Handler = Callable[[int, Any], Any] | signal.Handlers
 SIGNAL_EXIT_BASE = 128
-"""Added to the signal number for the exit status, as shells do. Status 1 would mean INVALID."""
+"""Added to the signal number for the exit status, as shells and the JVM do. Status 1 would mean INVALID."""
 
 
 @contextlib.contextmanager

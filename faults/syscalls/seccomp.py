@@ -318,17 +318,22 @@ def receive(listener: int) -> Syscall | None:
 
 def is_pending(listener: int, call: Syscall) -> bool:
     """Return whether the call is still pending. If not, its thread ID may have been reused."""
-    try:
-        fcntl.ioctl(listener, IS_VALID, struct.pack("=Q", call.id))
-    except FileNotFoundError:
-        return False
-    return True
+    return _send_if_pending(listener, IS_VALID, struct.pack("=Q", call.id))
 
 
 def respond(listener: int, call: Syscall, error: int = 0) -> bool:
     """Let the call proceed, or fail it with `error`. Return False if the caller was interrupted or killed."""
+    return _send_if_pending(listener, SEND, RESPONSE.pack(call.id, 0, -error, 0 if error else FLAG_CONTINUE))
+
+
+def skip(listener: int, call: Syscall, result: int) -> None:
+    """Make the call return `result` without running it."""
+    _send_if_pending(listener, SEND, RESPONSE.pack(call.id, result, 0, 0))
+
+
+def _send_if_pending(listener: int, command: int, request: bytes) -> bool:
     try:
-        fcntl.ioctl(listener, SEND, RESPONSE.pack(call.id, 0, -error, 0 if error else FLAG_CONTINUE))
+        fcntl.ioctl(listener, command, request)
     except FileNotFoundError:
         return False
     return True
@@ -341,9 +346,3 @@ def add_descriptor(listener: int, call: Syscall, file: int, flags: int, number: 
     """
     request = struct.pack("=QIIII", call.id, number is not None, file, number or 0, flags & os.O_CLOEXEC)
     return int(fcntl.ioctl(listener, ADD_DESCRIPTOR, bytearray(request)))
-
-
-def skip(listener: int, call: Syscall, result: int) -> None:
-    """Make the call return `result` without running it."""
-    with contextlib.suppress(FileNotFoundError):
-        fcntl.ioctl(listener, SEND, RESPONSE.pack(call.id, result, 0, 0))

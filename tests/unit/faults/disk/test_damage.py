@@ -7,7 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from faults.disk.damage import BLOCK_BYTES, DamagedRange, damage_file
+from faults.disk.damage import DamagedRange, damage_file
+from faults.disk.tracked_file import BLOCK_BYTES
 from faults.nodes import Damage
 
 RECORDS = b"r" * (2 * BLOCK_BYTES)
