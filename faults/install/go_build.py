@@ -169,7 +169,17 @@ def run(
     timeout_s = timeout_s or TIMEOUT_S
     program = Path(argv[0]).name
     try:
-        child = _start(argv, env, folder)
+        child = subprocess.Popen(
+            argv,
+            env=env,
+            cwd=folder,
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.PIPE,
+            stderr=subprocess.STDOUT,
+            text=True,
+            errors="replace",
+            start_new_session=True,
+        )
     except OSError as error:
         raise UnavailableError(f"{program} could not be run: {error}") from error
     assert child.stdout is not None
@@ -192,20 +202,6 @@ def run(
     if child.returncode:
         raise UnavailableError(f"{program} failed: {last}")
     return "\n".join(lines)
-
-
-def _start(argv: list[str], env: Mapping[str, str], folder: Path) -> subprocess.Popen[str]:
-    return subprocess.Popen(
-        argv,
-        env=env,
-        cwd=folder,
-        stdin=subprocess.DEVNULL,
-        stdout=subprocess.PIPE,
-        stderr=subprocess.STDOUT,
-        text=True,
-        errors="replace",
-        start_new_session=True,
-    )
 
 
 def _kill(child: subprocess.Popen[str]) -> None:

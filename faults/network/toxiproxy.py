@@ -256,12 +256,9 @@ class ToxiproxyServer:
                 return
             time.sleep(START_POLL_S)
         process.kill()
-        reason = self._last_log_line() or "it printed nothing"
+        log = self.log.read_text(errors="replace") if self.log.exists() else ""
+        reason = log.rstrip().rpartition("\n")[2] or "it printed nothing"
         raise ToxiproxyError(f"{self.binary} did not start on {self.api}: {reason}; see {self.log}")
-
-    def _last_log_line(self) -> str:
-        lines = self.log.read_text(errors="replace").splitlines() if self.log.exists() else []
-        return lines[-1] if lines else ""
 
     def _listens(self, process: ManagedProcess) -> bool:
         return any(Address(listener.host, listener.port) == self.api for listener in host.listeners(process.pid))

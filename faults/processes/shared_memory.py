@@ -58,8 +58,9 @@ class SharedMemory:
                 attached, written = _in_use_by(pid)
                 self._own_files |= written & new_files
                 # The creator may have been a short-lived helper, such as ipcmk.
-                orphans = (number for number in attached & new_segments if not _exists(segments[number].creator))
-                self._own_segments.update(orphans)
+                for number in attached & new_segments:
+                    if not Path(f"/proc/{segments[number].creator}").exists():
+                        self._own_segments.add(number)
 
     def claim_created_by(self, pids: Collection[int]) -> None:
         """Note the new System V segments that these processes created. The processes may have exited."""
@@ -78,10 +79,6 @@ class SharedMemory:
                 with contextlib.suppress(BlockingIOError, FileNotFoundError, PermissionError), path.open("rb") as file:
                     fcntl.fcntl(file, fcntl.F_SETLEASE, fcntl.F_WRLCK)
                     path.unlink()
-
-
-def _exists(pid: int) -> bool:
-    return Path(f"/proc/{pid}").exists()
 
 
 def _segments() -> dict[int, Segment]:
