@@ -75,7 +75,7 @@ class Journal:
         self._write_back = write_back
         self._committed_ns = 0
         self._rewritten: dict[TrackedFile, list[Path]] = {}
-        """The files whose truncation to zero is committed, each with the descriptors that then led to it."""
+        """The files with a committed truncation to zero, each with its writable descriptors at the commit."""
 
     def files(self) -> set[TrackedFile]:
         """Return the files that the journal still refers to, which must therefore stay open."""

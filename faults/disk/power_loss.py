@@ -66,13 +66,13 @@ class SyncTracker:
         self._listings: dict[Inode, dict[str, Inode]] = {}
         self._journal = Journal(self._track, self._write_back)
         self._sizes: dict[TrackedFile, int] = {}
-        """The sizes before the first change that awaits a commit."""
+        """Each file's size before the oldest uncommitted journal change."""
         self.not_followed: dict[str, str] = {}
         """The I/O interfaces that the node has used and that escape some faults, each with the consequence."""
         self._why_blind = ""
         """The error that made the tracker miss a sync. While it is set, the synced content of all files is unknown."""
         self._stamps: dict[Path, tuple[int, int, int]] = {}
-        """The state of the files when the node last started or exited."""
+        """Each file's inode, size and ctime when the node last started or exited."""
         self._was_written = False
         self._has_synced = False
         self._budget_s = COPY_BURST_S
@@ -185,7 +185,7 @@ class SyncTracker:
         with self._lock:
             is_inside = [path.is_relative_to(self.folder.resolve()) for path in paths]
             if is_inside == [False, True]:  # Files from elsewhere may have been synced long ago.
-                self.not_followed["files that move into {data}"] = "one that was never synced counts as synced"
+                self.not_followed["files that move into {data}"] = "they count as synced, even without an fsync"
                 self._sync_each(self._untracked_paths(paths[0]))
             if self.model != "ext4" or not any(is_inside):
                 return
@@ -251,7 +251,7 @@ class SyncTracker:
     def _write_back(self, file: TrackedFile, span: range = WHOLE_FILE, *, is_budgeted: bool = False) -> None:
         """Save the bytes `span` as durable. With `is_budgeted`, a large copy is postponed if CPU time is used up."""
         if file.is_behind and span is not WHOLE_FILE:
-            self.not_followed["msync at a high rate"] = "some calls count for the whole file, and not for their range"
+            self.not_followed["msync at a high rate"] = "some calls count as a sync of the whole file"
         if file.is_behind or file.is_too_large:
             span = WHOLE_FILE
         file.record_sync(os.fstat(file.descriptor), span)
@@ -279,7 +279,7 @@ class SyncTracker:
         file.copy(self._max_bytes - others_bytes, span, self._chunk_file)
         if file.is_too_large:
             excess = f"more than {self._max_bytes >> 20} MB of files"
-            self.not_followed[excess] = "a power loss leaves the largest alone"
+            self.not_followed[excess] = "the largest files lose nothing in a power loss"
         self._memory_bytes = others_bytes + file.memory_bytes
         self._behind.discard(file)
 

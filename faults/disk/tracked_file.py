@@ -26,7 +26,7 @@ SMALL_BYTES = 64 << 10
 """Copying a file of this size costs less than looking for its holes."""
 ZEROS = bytes(CHUNK_BYTES)
 CACHESTAT = 451
-"""The number of this system call (Linux 6.5) on all architectures."""
+"""The syscall number of cachestat(2) on all architectures (Linux 6.5)."""
 
 Tear = Callable[[Sequence[int]], Sequence[int]]
 """Selects, from the ascending offsets of a file's unsynced sectors, those that have reached the disk."""

@@ -313,9 +313,9 @@ class DiskFault(NodeFault, frozen=True):
     COUNTER: ClassVar[str]
     """The key in `Disks.hits`."""
     ADVICE: ClassVar[str] = (
-        "made no fsync meanwhile; write while the fault lasts, and make the system call fsync, fdatasync or msync"
+        "made no fsync meanwhile; write while the fault lasts, and check that it calls fsync, fdatasync or msync"
     )
-    """The words after the node's name if the fault has missed."""
+    """The message for a fault that had no effect. It follows the node's name."""
 
     @contextmanager
     def inject(self, cluster: Mechanisms, node: str) -> Iterator[CountHits | None]:

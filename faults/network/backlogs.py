@@ -50,7 +50,7 @@ class Backlogs:
         self._marks: dict[int, tuple[float, int]] = {}
         """A recent time for each congested socket, and the bytes that its receiver had read by then."""
         self._read_while_waiting: dict[Stream, dict[int, int]] = {}
-        """For each stream whose change waits, the first second in which each total of read bytes was seen."""
+        """For each stream with a postponed change, the second in which its read counter first had each value."""
 
     def next_steps(self, applied: Mapping[Route, Streams], wanted: Mapping[Route, Streams]) -> dict[Route, Streams]:
         """Return an interim state for each route with too many undelivered bytes to go from `applied` to `wanted`.

@@ -28,7 +28,7 @@ from faults.network.toxiproxy import ToxiproxyError, ToxiproxyServer
 from faults.unpatched import time
 
 Rules = Mapping[Route, frozenset[str]]
-"""The routes that take no new connection, each with the ends whose packets are also dropped on open connections."""
+"""The routes that drop connection attempts, each with the nodes whose packets are also dropped on open connections."""
 
 STALL_S = 0.2
 """Under a one-way cut, the other direction delivers until it misses its acknowledgements: TCP's shortest timeout."""
@@ -97,7 +97,7 @@ class Firewall:
         """The duplicated sockets, by cookie."""
         self._stand_ins: dict[Route, TcpSocket] = {}
         self._counted: dict[bytes, int] = {}
-        """The kernel's count of dropped packets for each listener and held socket, as of the last look."""
+        """The kernel's count of dropped packets for each listener and held socket, as of the last scan."""
         self._since_s: dict[tuple[Route, str], float] = {}
         """The time since which a rule has dropped each sender's packets."""
         self._changed_s: dict[str, float] = {}

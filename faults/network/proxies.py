@@ -100,7 +100,7 @@ class ToxiproxyNetwork:
         self._changed_by_user = frozenset[Route]()
         """Routes that keep their toxics until the active faults include the user's change."""
         self._is_applied = True
-        """False after an update that must wait, or failed for lack of descriptors. The next poll repeats it."""
+        """False if the last update was postponed, or failed for lack of descriptors. The next poll repeats it."""
 
     def add_client(self, name: str, server: ToxiproxyServer) -> None:
         """Start the Toxiproxy `server` for the new client application `name`, and add the application's links."""
@@ -139,8 +139,8 @@ class ToxiproxyNetwork:
     def user_request(self, source: str, request: bytes) -> Iterator[tuple[bytes, list[UserChange]]]:
         """Send an HTTP request to the server of `source`, and yield the response and the changes to its proxies.
 
-        Those that the block does not adopt as faults are undone. The block runs without the lock of `faults`. Only one
-        may be open at a time.
+        Changes that the block does not record as faults are undone. The block runs without the lock of `faults`. Only
+        one request may be open at a time.
         """
         with self.faults.lock:  # The bench must not change a proxy between the request and its reading back.
             response = self._servers[source].forward(request)

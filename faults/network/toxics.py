@@ -28,7 +28,7 @@ OWN_NAMES = {f"{name}_{stream}" for name in (*HOLD_MS, "delay", "limit") for str
 DISABLED = ""
 """The `settings` of a disabled proxy include this name, which no toxic can have."""
 END_WITH_CONNECTIONS = ("packet_loss", "reset_peer")
-"""The toxics whose end closes the connections. One leaves gaps in the streams; the other's timeout blocks a removal."""
+"""The toxics whose removal closes the connections: `packet_loss` leaves gaps, and `reset_peer` blocks the removal."""
 
 
 class Streams(NamedTuple):

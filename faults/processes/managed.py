@@ -165,7 +165,7 @@ class ManagedProcess:
         """Whether the bench has sent SIGSTOP, and has not resumed the program since."""
         self._senders = SignalMonitor()
         self._lost_s: dict[int, float] = {}
-        """When each descendant to which this process has sent a signal was first seen dead."""
+        """The time at which each descendant was first seen dead after a signal from this process."""
         self._tree: list[int] = []
         self._tree_due_s = 0.0
         self._exit_code: int | None = None

@@ -44,7 +44,7 @@ _sent: dict[int, SentSignal] = {}
 
 
 class SignalMonitor:
-    """The observer of the signals to one program and its descendants, from the creation of this object on."""
+    """A monitor of the signals to one program and its descendants. It ignores signals from before its creation."""
 
     def __init__(self) -> None:
         _audit_kills()

@@ -16,13 +16,15 @@ from faults.processes import proc
 
 PR_SET_PTRACER = 0x59616D61
 ANY = -1
+
+# Requests of ptrace(2)
 SINGLESTEP = 9
 GETREGS = 12
 SETREGS = 13
 DETACH = 17
 SEIZE = 0x4206
 INTERRUPT = 0x4207
-"""Requests of ptrace(2)."""
+
 WALL = 0x40000000
 """The flag by which `waitpid` reports any tracee."""
 Registers = ctypes.c_long * 27

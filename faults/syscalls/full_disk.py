@@ -67,7 +67,7 @@ class DiskSpace:
         self._has_refused = False
         """Whether a call has failed since the disk became full."""
         self._has_cut = False
-        """Whether a write has been short since then."""
+        """Whether a write has been cut short since the disk became full."""
 
     def refuses(self, call: Syscall) -> bool:
         """Return whether the call needs more space than there is."""

@@ -12,7 +12,7 @@ Selected system calls block (`faults.syscalls.seccomp`) until a bench thread, on
 * `fsync`, `fdatasync` and `msync` with MS_SYNC can be delayed or failed. So can the writes to the node's data that
   wait for the disk (`synchronous`, `aio`).
 * These and all other calls that make data durable are reported to `faults.disk.power_loss`.
-* The signals by which the program stops itself are noted, which tells them from those of its user.
+* Signals that the program sends to itself are recorded, to distinguish them from signals that the user sends.
 * A process can be stopped at a call that changes its files (`breakpoints`).
 * On request, calls that need disk space fail with ENOSPC (`full_disk`).
 * On request, a process stops before the first instruction of each program that it executes.
@@ -137,9 +137,9 @@ class SyscallInterceptor:
         self.admits: Callable[[int], bool] = lambda port: True
         """Called with the port of each TCP connection, after redirection, before it proceeds. False refuses it."""
         self.on_half_close: Callable[[int], None] = lambda port: None
-        """Called with the same port before the program half-closes that connection."""
+        """Called with a TCP connection's redirected port, before the program half-closes the connection."""
         self._dialled: dict[int, tuple[int, int]] = {}
-        """The socket's inode and that port, for the latest TCP connection of each descriptor."""
+        """The socket's inode and the redirected port, for the latest TCP connection of each descriptor."""
         self.install_error: str | None = None
         self.destinations: set[SocketAddress] = set()
         """The destinations of connections and datagrams, after redirection. Another thread may remove them."""
@@ -160,7 +160,7 @@ class SyscallInterceptor:
         """The deadline and call of each thread's delayed disk access."""
         self._watcher = watcher
         self._held: dict[int, tuple[Breakpoint, Syscall]] = {}
-        """The call of each thread that is about to stop."""
+        """The breakpoint and the held call of each thread that is about to stop."""
 
     @contextlib.contextmanager
     def installer(self) -> Iterator[Callable[[], None]]:
@@ -233,7 +233,7 @@ class SyscallInterceptor:
 
     def _note_signal(self, call: Syscall) -> None:
         if os.fsencode(launcher.__file__) in proc.read(f"{call.thread}/cmdline"):
-            return  # It only repeats the signal that has ended one of its programs.
+            return  # The launcher only re-raises the signal that has killed one of its programs.
         number = call.arguments[seccomp.SIGNAL_CALLS[call.name]]
         if call.name == "kill" and call.arguments[0] in descendants(call.thread):
             self.signals_to_descendants.add(number)

@@ -90,9 +90,9 @@ class Architecture(NamedTuple):
     audit_arch: int
     """The AUDIT_ARCH value, by which a filter recognizes its calls."""
     seccomp: int
-    """The number of this system call."""
+    """The syscall number of seccomp(2)."""
     tkill: int
-    """The number of this system call."""
+    """The syscall number of tkill(2)."""
     names: Mapping[int, str]
     """The intercepted calls by number."""
 

@@ -38,7 +38,7 @@ MAX_IOCBS = 1 << 16
 """The kernel's default limit on requests (fs.aio-max-nr)."""
 FSYNC_CALLS = ("fsync", "fdatasync", "msync")
 BYPASSES = {"pwritev2": "RWF_DSYNC", "sync_file_range": "sync_file_range", "fcntl": "O_DIRECT"}
-"""The calls on a descriptor after which data can be on the disk without a sync, each with its name for the user."""
+"""The calls that let data reach the disk without an fsync, each with the name that reports show."""
 REFUSED = {"io_uring_setup": errno.EPERM, "ioctl": errno.EOPNOTSUPP}
 """The calls that would hide writes from the tracker, each with the error after which programs use a fallback.
 
@@ -71,7 +71,7 @@ PARTLY_FOLLOWED = {
     "io_uring_setup": ("io_uring", "the bench refuses it, so only the program's fallback runs"),
     **{name: (f"the call {name}", "it is never delayed or failed") for name in ("sync", "syncfs")},
 }
-"""The calls that add an entry to `SyncTracker.not_followed`, each with that entry's key and value."""
+"""The calls that escape some disk faults, each with the interface and the consequence that reports show."""
 
 
 class AioRequest(NamedTuple):
