@@ -27,7 +27,6 @@ from bench.search.changes import (
 from bench.search.explore import Search
 from bench.search.seeds import count
 from bench.search.selection import CHECKSUM_ROUNDS, faults_of
-from bench.systems.config.capabilities import COMPACTIONS
 from bench.workloads import supported_workloads
 from faults.phrases import counted
 
@@ -245,8 +244,9 @@ def _skipped_setups(search: Search) -> Iterator[Skipped]:
     if can_damage and not system.checksummed_files and "damaged_file" not in faults_hit:
         yield Skipped("checksums", CHECKSUMS, CHECKSUMS, weight=len(CHECKSUM_ROUNDS))
     if system.compacts_after(space.case_of(0).plan) is None:
-        reason = f"the bench cannot tell whether the log was compacted; {COMPACTIONS.advice}"
-        yield Skipped("compactions", reason, COMPACTIONS.advice, weight=FEATURE_WEIGHT)
+        advice = "make the system compact early, and add compacts_after = 100 to the system config"
+        reason = f"the bench cannot tell whether the log was compacted; {advice}"
+        yield Skipped("compactions", reason, advice, weight=FEATURE_WEIGHT)
     if "power_loss" in faults_hit and space.disk != "posix":
         yield _setup_skip("missing directory fsyncs", "search again with --disk posix")
 

@@ -1,4 +1,4 @@
-"""The keys and functions that each capability requires. docs/reference/system-config.md has a generated copy."""
+"""The keys and functions that each capability requires."""
 
 import itertools
 from collections.abc import Callable, Collection, Iterator, Mapping, Sequence
@@ -27,8 +27,6 @@ class CapabilitySource(Protocol):
 
 
 class Requirement(NamedTuple):
-    has: str
-    """The required keys and functions, in Markdown. Empty if the reference leaves this row out."""
     enables: tuple[str, ...]
     advice: str
     """The message if the requirement is not met."""
@@ -45,7 +43,6 @@ def _keys(names: str, capability: str, subject: str, change: str = "") -> Requir
     keys = names.split()
     advice = f"the system config does not cover {subject}"
     return Requirement(
-        ", ".join(f"`{key}`" for key in keys),
         (capability,),
         f"{advice}; {change}" if change else advice,
         lambda definition: definition.covered.issuperset(keys),
@@ -64,8 +61,7 @@ def _actions(names: str, capability: str, subject: str) -> Iterator[Requirement]
         functions = f"the functions {listed(missing)}" if len(missing) > 1 else f"a function {missing[0]}"
         tables = listed([f"[{name}]" for name in missing])
         row = _keys(names, capability, subject, f"add {tables}, or {functions}")
-        has = row.has if len(missing) == len(actions) else ""
-        return row._replace(has=has, is_met=lambda definition: definition.covered.intersection(missing))
+        return row._replace(is_met=lambda definition: definition.covered.intersection(missing))
 
     for size in range(len(actions), 0, -1):
         yield from map(row_for, itertools.combinations(actions, size))
@@ -79,7 +75,7 @@ def _request(name: str) -> Requirement:
     def is_met(definition: CapabilitySource) -> bool:
         return name in templates_of(definition.config) or name in definition.functions
 
-    return Requirement(f"`{name}`", (name,), f"the system config does not cover {name}; {change}", is_met, change)
+    return Requirement((name,), f"the system config does not cover {name}; {change}", is_met, change)
 
 
 def _has_only_commands(definition: CapabilitySource) -> bool:
@@ -98,86 +94,68 @@ def _may_drop_peers(definition: CapabilitySource) -> bool:
 
 _LEADER = _keys("leader", "leader", "finding the leader", "add [leader] or a function leader")
 
-# This widens a search, but no scenario needs it.
-COMPACTIONS = Requirement(
-    "`compacts_after`", (), "make the system compact early, and add compacts_after = 100 to the system config"
-)
-
 REQUIREMENTS = (
     Requirement(
-        "no `client`, `put`, `ready` or action",
         ("bootstrap_faults",),
         "no fault begins before the cluster is ready",
         _has_only_commands,
     ),
     Requirement(
-        "no `init` or `roles`",
         ("self_bootstrap",),
         "the system config has `init` or roles, whose setup may need a healthy network",
         lambda definition: definition.covered.isdisjoint(("init", "roles")),
     ),
     Requirement(
-        'no `consistency = "eventual"`',
         ("linearizable_writes", "strong_consistency"),
         'the system config has consistency = "eventual"',
         lambda definition: definition.guarantees.get("consistency") != "eventual",
     ),
     Requirement(
-        'no `consistency = "linearizable-writes"`',
         ("strong_consistency",),
         'the system config has consistency = "linearizable-writes"',
         lambda definition: definition.guarantees.get("consistency") != "linearizable-writes",
     ),
     Requirement(
-        '`consistency = "eventual"` or `"linearizable-writes"`',
         ("eventual_consistency",),
         'the system config lacks consistency = "eventual"',
         lambda definition: definition.guarantees.get("consistency") in ("eventual", "linearizable-writes"),
     ),
     Requirement(
-        '`leaders = "one-at-a-time"`',
         ("lease",),
         'the system config lacks leaders = "one-at-a-time"',
         lambda definition: definition.guarantees.get("leaders") == "one-at-a-time",
     ),
     Requirement(
-        'a port for `"peers over udp"`',
         ("packet_loss",),
         'no port is for datagrams; if nodes send any, mark it "peers over udp" in [ports]',
         lambda definition: definition.config.udp_ports,
     ),
     Requirement(
-        "no `leader` that takes a key",
         ("one_leader", "identical_nodes", "terms", "applied_index", "damaged_file"),
         "the system has a leader per shard",
         lambda definition: not definition.is_sharded,
     ),
     Requirement(
-        "no `roles`",
         ("identical_nodes", "join", "leave"),
         "the system config has roles",
         lambda definition: not definition.config.roles,
     ),
     Requirement(
-        "no role with fewer than three nodes",
         ("damaged_file",),
         "a role with fewer than three nodes has no minority",
         lambda definition: all(role.count >= 3 for role in definition.config.roles.values()),
     ),
     Requirement(
-        "no `join_arguments`",
         ("running_spares",),
         "a node cannot run before it is a member",
         lambda definition: definition.config.join_arguments is None,
     ),
     Requirement(
-        'no `unsupported = ["restart"]`',
         tuple(sorted({*NEEDS_INTERCEPTOR, *STOPS, "upgrades"} - {"kill"})),  # A killed node can stay down.
         "the system config lists restart as unsupported",
         lambda definition: "restart" not in definition.config.unsupported,
     ),
     Requirement(
-        'no `unsupported = ["leader"]`',
         ("terms", "join", "leave", "transfer"),
         "the system config lists leader as unsupported",
         lambda definition: "leader" not in definition.config.unsupported,
@@ -186,7 +164,6 @@ REQUIREMENTS = (
     _LEADER._replace(advice=f'{_LEADER.advice}, or unsupported = ["leader"] if there is none'),
     _keys("members", "members", "the members", "add [members] or a function members"),
     Requirement(
-        "`forgets_after`; or `members`, unless it has both `leader` and a workload",
         ("drops_peers",),
         "if nodes give up a silent peer, report their views, and add forgets_after = SECONDS",
         _may_drop_peers,
@@ -206,10 +183,9 @@ REQUIREMENTS = (
     _keys("snapshot", "snapshot", "taking snapshots", "add [snapshot] or a function snapshot"),
     _keys("konsul_metrics", "prometheus", "Konsul's metrics, which the alerts need"),
     _keys("data_files", "lost_files", "data files", "add data_files"),
-    COMPACTIONS,
-    Requirement("", ("traces",), "it writes no trace, so only black-box checks apply"),
-    Requirement("", ("seeded_bugs",), "it has no seeded bugs"),
-    Requirement("", ("deduplication",), "the system config does not cover idempotent retries"),
+    Requirement(("traces",), "it writes no trace, so only black-box checks apply"),
+    Requirement(("seeded_bugs",), "it has no seeded bugs"),
+    Requirement(("deduplication",), "the system config does not cover idempotent retries"),
 )
 """A capability needs every row that names it. The first unmet row gives the advice."""
 
