@@ -20,7 +20,7 @@ from typing import NamedTuple
 from bench.checkers.availability import MAX_RETRY_DELAY_S, gaps_of
 from bench.checkers.followers import leaders_between
 from bench.checkers.majorities import ROUND_TRIPS, Majority, majorities, small_latencies
-from bench.checkers.notes import RecentFault, causes_since_s, recent_faults, with_suggestion
+from bench.checkers.notes import causes_since_s, recent_faults, with_suggestion
 from bench.checkers.symptoms import Outage
 from bench.checkers.traces.leaderships import Leadership, leaderships
 from bench.checkers.waivers import waive
@@ -316,25 +316,22 @@ def first_unwaived(outages: Iterable[Outage], evidence: Evidence, otherwise: Che
     return replace(first, notes=notes, waived=tuple(waived))
 
 
-def _likely_causes(outage: Outage, evidence: Evidence) -> list[RecentFault]:
+def _likely_causes(outage: Outage, evidence: Evidence) -> list[Period]:
     """Return the recent faults that a system config's `expected` can name, the outage's likeliest cause first."""
     since_s, due_s = outage.interval
     small = small_latencies(evidence)
     earliest_s = causes_since_s(outage.result, evidence)
     # Rounds isolate or kill other nodes to test a victim, so prefer the stalled node's own fault, even if it ended.
-    own = [
-        recent
-        for recent in recent_faults(evidence, outage.result.nodes, since_s, due_s)
-        if recent.fault.kind not in ("cut", "kill") and recent.period.until_s >= earliest_s
-    ]
+    of_stalled_nodes = recent_faults(evidence, outage.result.nodes, since_s, due_s)
+    own = [period for period in of_stalled_nodes if period.kind not in ("cut", "kill") and period.until_s >= earliest_s]
 
-    def unlikeliness(recent: RecentFault) -> tuple[bool, ...]:
-        is_minor = recent.period in small or recent.fault.IS_INSTANT
-        was_over = recent.period.until_s < due_s
-        return is_minor, recent not in own, was_over, recent.fault.kind == "cut"
+    def unlikeliness(period: Period) -> tuple[bool, ...]:
+        is_minor = period in small or period.is_instant
+        was_over = period.until_s < due_s
+        return is_minor, period not in own, was_over, period.kind == "cut"
 
     of_all_nodes = recent_faults(evidence, (), since_s, due_s)
-    return sorted((recent for recent in of_all_nodes if recent.fault.kind not in NOT_LIVE), key=unlikeliness)
+    return sorted((period for period in of_all_nodes if period.kind not in NOT_LIVE), key=unlikeliness)
 
 
 def _explained(outage: Outage, evidence: Evidence) -> CheckResult:
@@ -346,7 +343,7 @@ def _explained(outage: Outage, evidence: Evidence) -> CheckResult:
     ended_s = since_s + outage.lasted_s
     if math.isinf(ended_s) or _needed_restart(since_s, ended_s, evidence):
         return result  # An entry for an outage without an end would hide real bugs.
-    if healed := [cause for cause in causes if due_s <= cause.period.until_s <= ended_s]:
+    if healed := [cause for cause in causes if due_s <= cause.until_s <= ended_s]:
         causes = healed  # A larger timeout scale would only wait for the heal.
         result = replace(result, notes=("it ended only after a fault was healed",))
         if not isinstance(healed[0].fault, SlowDisk):  # Many systems wait for a disk by design.
@@ -354,7 +351,7 @@ def _explained(outage: Outage, evidence: Evidence) -> CheckResult:
     else:
         result = replace(result, advice=("it ended by itself; if the system is only slow, raise --timeout-scale",))
     limit_s = LIMIT_STEP_S * math.ceil(LIMIT_MARGIN * outage.lasted_s / LIMIT_STEP_S)
-    return with_suggestion(result, evidence, Expected(outage=limit_s, fault=causes[0].fault.kind if causes else ""))
+    return with_suggestion(result, evidence, Expected(outage=limit_s, fault=causes[0].kind if causes else ""))
 
 
 def _needed_restart(since_s: float, ended_s: float, evidence: Evidence) -> bool:
@@ -472,7 +469,7 @@ def _slowdowns(evidence: Evidence) -> list[Period]:
     small = evidence.derive(small_latencies)
     periods = [period for period in backoff_periods(evidence.timeline) if CLIENT in period.nodes]
     for period in cluster_fault_periods(evidence):
-        slows = period.fault and KINDS[period.fault.kind].slows and not _is_hung(period, evidence.settings)
+        slows = KINDS[period.kind].slows and not _is_hung(period, evidence.settings)
         if period not in small and (slows or CLIENT in period.nodes):
             periods.append(period)
     return periods
@@ -614,7 +611,7 @@ def _outage(
     lasted_s = _awake_s(majority, evidence)
     reason = f"{', '.join(nodes)} were up and connected, but {problem} for {lasted_s:.1f} s from {since_s:.4f}"
     active = _active_throughout(since_s, due_s, evidence)
-    faults = sorted({period.fault.kind for period in active if period.fault})
+    faults = sorted({period.kind for period in active})
     rule = f"{kind} during {listed(faults)}" if faults else kind
     signature = FailureSignature(kind)
     for period in active:

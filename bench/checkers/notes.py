@@ -4,7 +4,6 @@ import math
 import re
 from collections.abc import Collection, Iterator, Sequence
 from dataclasses import replace
-from typing import NamedTuple
 
 from bench.checkers.fault_coverage import bypass_reason
 from bench.checkers.preconditions import precondition_of
@@ -38,7 +37,7 @@ from bench.core.timeline import (
     UnsyncedDataLost,
 )
 from bench.core.verdict import Anomaly, CheckResult, Verdict, by_precedence, distinct_violations, first_violation
-from faults.kinds import Cut, DamagedFile, DiskLoss, FailedFsync, Fault, FullDisk, PowerLoss, Stop, Target
+from faults.kinds import Cut, DamagedFile, DiskLoss, FailedFsync, FullDisk, PowerLoss, Stop, Target
 from faults.links import Link, Mode
 from faults.phrases import describe_links, listed
 
@@ -70,13 +69,6 @@ DISK_FAULTS = (PowerLoss, FailedFsync, FullDisk)
 INTERRUPTED = re.compile(r"\bEINTR\b|[Ii]nterrupted system call")
 
 
-class RecentFault(NamedTuple):
-    """A fault with its period on one node or link."""
-
-    fault: Fault
-    period: Period
-
-
 def aftermath_s(evidence: Evidence) -> float:
     """Return the time for which a fault or a log line counts as recent in this run."""
     return AFTERMATH_S * evidence.settings.wait_factor
@@ -84,7 +76,7 @@ def aftermath_s(evidence: Evidence) -> float:
 
 def recent_faults(
     evidence: Evidence, nodes: Collection[str], since_s: float, until_s: float, *, with_applications: bool = False
-) -> list[RecentFault]:
+) -> list[Period]:
     """Return the faults of these nodes, or of all, that were active in the interval or just before. Latest first.
 
     Faults of applications and their links are excluded by default.
@@ -95,9 +87,9 @@ def recent_faults(
     for period in with_lasting_strands(periods):
         is_recent = period.since_s <= until_s and since_s <= period.until_s
         concerns_nodes = not nodes or any(node in nodes for node in period.nodes)
-        if period.fault and is_recent and concerns_nodes:
-            faults.append(RecentFault(period.fault, period))
-    return sorted(faults, key=lambda recent: (-min(recent.period.until_s, until_s), -recent.period.since_s))
+        if is_recent and concerns_nodes:
+            faults.append(period)
+    return sorted(faults, key=lambda period: (-min(period.until_s, until_s), -period.since_s))
 
 
 def is_announced(entry: Expected, evidence: Evidence, nodes: Collection[str], since_s: float, until_s: float) -> bool:
@@ -242,43 +234,43 @@ def _recent_fault_notes(result: CheckResult, evidence: Evidence, since_s: float,
     nodes = result.nodes if result.verdict is Verdict.CRASH else ()  # Any node can cause the other results.
     began_s = at_s if result.since_s is None else result.since_s
     recents = recent_faults(evidence, (), since_s, at_s, with_applications=result.verdict is Verdict.FAILED)
-    faults = [recent for recent in recents if recent.period.until_s >= since_s]
+    faults = [period for period in recents if period.until_s >= since_s]
     notes: dict[str, str] = {}  # Notes under the key of a fault's kind exclude each other.
     stopped: list[Target] = []
-    for fault, period in faults:
+    for period in faults:
         if nodes and set(nodes).isdisjoint(period.nodes):
             continue
         targets = _targets_in_same_state(period, faults, at_s)
         links = sorted(target for target in targets if isinstance(target, Link))
         subject = describe_links(links) or listed(sorted(map(str, targets)))
         verb = "were" if len(targets) > 1 else "was"
-        state = f"{subject} {verb} {fault.state}"
+        state = f"{subject} {verb} {period.state}"
         gap_s = began_s - period.until_s
-        if fault.IS_INSTANT:
-            notes.setdefault(fault.kind, f"at {period.since_s:.4f} {state}")
+        if period.is_instant:
+            notes.setdefault(period.kind, f"at {period.since_s:.4f} {state}")
         elif gap_s < 0:
             note = f"while {state}"
-            if fault.kind not in notes:
-                notes[fault.kind] = note
-            elif notes[fault.kind] != note and period.until_s >= at_s:
+            if period.kind not in notes:
+                notes[period.kind] = note
+            elif notes[period.kind] != note and period.until_s >= at_s:
                 notes[note] = note
-        elif not isinstance(fault, Stop):
+        elif not isinstance(period.fault, Stop):
             gap = f"{gap_s:.1f} s" if round(gap_s, 1) else "just"
             note = f"{state} until {gap} before"
-            if gap_s < fault.delay_s:
+            if gap_s < period.delay_s:
                 note += ", so a call or message may still have been waiting"
-            notes.setdefault(fault.kind, note)
+            notes.setdefault(period.kind, note)
         elif period.target not in stopped:
-            event = f"the power loss of {subject}" if isinstance(fault, PowerLoss) else state
+            event = f"the power loss of {subject}" if isinstance(period.fault, PowerLoss) else state
             notes[state] = f"{gap_s:.1f} s after {event}"
             stopped += targets
     return list(notes.values())
 
 
-def _targets_in_same_state(period: Period, faults: Sequence[RecentFault], at_s: float) -> list[Target]:
+def _targets_in_same_state(period: Period, faults: Sequence[Period], at_s: float) -> list[Target]:
     """Return the nodes or links that had the same fault as `period` near its end, or at `at_s` if that is earlier."""
     until_s = min(period.until_s, at_s) - TOGETHER_S
-    alike = (recent.period for recent in faults if recent.period.state == period.state)
+    alike = (other for other in faults if other.state == period.state)
     targets = (other.target for other in alike if other.since_s <= period.until_s and other.until_s >= until_s)
     return list(dict.fromkeys(targets))
 

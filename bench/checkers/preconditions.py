@@ -45,12 +45,12 @@ def precondition_of(result: CheckResult, evidence: Evidence, since_s: float, at_
     """Return the faults and requests that a run needs to reproduce a violation caused between these times."""
     found = signature(result)
     periods = [period for period in cluster_fault_periods(evidence) if period.overlaps(since_s, at_s)]
-    suspects = found.faults or [period.fault.kind for period in reversed(periods) if period.fault]
+    suspects = found.faults or [period.kind for period in reversed(periods)]
     hit = faults_that_hit(evidence)
     faults = tuple(kind for kind in dict.fromkeys(suspects) if kind in hit)
 
     def active_at(moment_s: float) -> tuple[str, ...]:
-        active = {period.fault.kind for period in periods if period.fault and period.overlaps(moment_s, moment_s)}
+        active = {period.kind for period in periods if period.overlaps(moment_s, moment_s)}
         return tuple(kind for kind in faults if kind in active)
 
     if result.verdict is Verdict.OUTAGE:
@@ -150,7 +150,7 @@ def _windows(precondition: Precondition, evidence: Evidence) -> set[_Interval]:
         windows = {
             _Interval(max(window.since_s, period.since_s), min(window.until_s, period.until_s))
             for window, period in itertools.product(windows, periods)
-            if period.fault and period.fault.kind == kind and period.overlaps(*window)
+            if period.kind == kind and period.overlaps(*window)
         }
     return windows
 
@@ -158,7 +158,7 @@ def _windows(precondition: Precondition, evidence: Evidence) -> set[_Interval]:
 def _last_risk_s(precondition: Precondition, evidence: Evidence) -> float:
     """Return when the precondition's main fault could last destroy a write: at a node's stop, or the fault's end."""
     cause = precondition.faults[:1]
-    periods = (period for period in cluster_fault_periods(evidence) if period.fault and period.fault.kind in cause)
+    periods = (period for period in cluster_fault_periods(evidence) if period.kind in cause)
     times_s = (period.since_s if isinstance(period.fault, Stop) else period.until_s for period in periods)
     return max(times_s, default=math.inf)
 

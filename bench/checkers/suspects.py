@@ -169,18 +169,18 @@ def signature_of(result: CheckResult, evidence: Evidence, since_s: float, at_s: 
     own = _own_faults(result, evidence) if is_outage else []
     suspects = without_bystanders(result, evidence) if is_outage else evidence
     periods = with_lasting_strands(cluster_fault_periods(suspects))
-    around = [(period.fault, period) for period in periods if period.fault and period.overlaps(since_s, at_s)]
+    around = [period for period in periods if period.overlaps(since_s, at_s)]
 
-    def unlikeliness(pair: tuple[Fault, Period]) -> tuple[bool, bool, int, bool]:
-        fault, period = pair
+    def unlikeliness(period: Period) -> tuple[bool, bool, int, bool]:
+        is_own = period.fault in own
         has_lasted = is_outage and period.until_s >= at_s
-        rank = next(rank for rank, kind in enumerate(GRAVEST_FIRST) if isinstance(fault, kind))
+        rank = next(rank for rank, kind in enumerate(GRAVEST_FIRST) if isinstance(period.fault, kind))
         is_too_early = bool(lost) and _is_earlier_power_loss_elsewhere(period, lost[0])
         if is_too_early:
             rank = GRAVEST_FIRST.index(Stop)
-        return fault not in own, fault not in own and not has_lasted, rank, is_too_early
+        return not is_own, not is_own and not has_lasted, rank, is_too_early
 
-    kinds = dict.fromkeys(fault.kind for fault, _ in sorted(around, key=unlikeliness))
+    kinds = dict.fromkeys(period.kind for period in sorted(around, key=unlikeliness))
     return FailureSignature(known.symptom, place, tuple(kinds))
 
 
@@ -258,9 +258,7 @@ def _suspicion_of_outage(outage: CheckResult, since_s: float, evidence: Evidence
     if not any(period.overlaps(all_served_s, since_s) for period in fault_periods(evidence.timeline)):
         return None
     own = _own_faults(outage, evidence)
-    return lambda period: (
-        period.until_s >= all_served_s or period.fault in own or bool(period.fault and period.fault.IS_INSTANT)
-    )
+    return lambda period: period.until_s >= all_served_s or period.fault in own or period.is_instant
 
 
 def _without(cleared: list[Period], evidence: Evidence) -> Iterator[Record]:

@@ -85,5 +85,5 @@ def recent_fault_kinds(record: Exit | Logged, evidence: Evidence) -> list[str]:
     """Return the kinds of the faults on the record's node just before it, except shutdowns of earlier processes."""
     started_s = process_start_s(record, evidence)
     recent = recent_faults(evidence, [record.node], record.at_s, record.at_s)
-    kinds = [fault.kind for fault, period in recent if fault.kind != "shutdown" or started_s <= period.since_s]
+    kinds = [period.kind for period in recent if period.kind != "shutdown" or started_s <= period.since_s]
     return sorted(kinds, key=lambda kind: kind == "cut")  # Most rounds cut links, so another fault says more.

@@ -77,7 +77,7 @@ def _disk_error(crash: CrashEvent, evidence: Evidence) -> str:
         has_run = process_start_s(crash.record, evidence) < period.until_s
         is_recent = crash.began_s <= period.until_s + aftermath_s(evidence)
         if isinstance(period.fault, FullDisk | FailedFsync) and has_run and is_recent:
-            return f"{crash.node} exited after {period.fault.kind}"
+            return f"{crash.node} exited after {period.kind}"
     return ""
 
 
@@ -225,7 +225,7 @@ def _has_logged(entry: Expected, exited: Exit, evidence: Evidence) -> bool:
 
 
 def _declared_outage(outage: Outage, evidence: Evidence) -> str:
-    kinds = [recent.fault.kind for recent in recent_faults(evidence, (), *outage.interval)]
+    kinds = [period.kind for period in recent_faults(evidence, (), *outage.interval)]
     for entry in evidence.expected:
         if entry.outage != "any" and outage.lasted_s > (entry.outage or 0):
             continue

@@ -43,6 +43,15 @@ class Period(NamedTuple):
     """The fault's hits on all the targets on which it ended at that moment."""
 
     @property
+    def kind(self) -> str:
+        """The kind of fault, such as "kill", or "" if there is no fault."""
+        return self.fault.kind if self.fault else ""
+
+    @property
+    def is_instant(self) -> bool:
+        return self.fault is not None and self.fault.IS_INSTANT
+
+    @property
     def state(self) -> str:
         return "down" if self.fault is None else self.fault.state
 
