@@ -2,7 +2,7 @@
 
 A waiver needs positive evidence: a declaration by the user, a fault that the bench injected, or a decoded request that
 can cause exactly this symptom. Each predicate returns the evidence that it has found, for the reports, or else "".
-docs/reference/results.md has the same table.
+docs/reference/results.md lists the waivers for users.
 """
 
 import itertools
@@ -50,8 +50,6 @@ EARLY_EXPIRY_S = 1.0
 
 class Waiver(NamedTuple):
     name: str
-    symptom: str
-    required_evidence: str
     kind: type[Symptom]
     predicate: Callable[[Any, Evidence], str]
 
@@ -68,6 +66,7 @@ def waive(symptom: Symptom, evidence: Evidence) -> str:
 
 
 def _disk_error(crash: CrashEvent, evidence: Evidence) -> str:
+    """Waive an exit that reports an I/O error, just after a full disk or a failed fsync hit the node."""
     if not _is_deliberate_exit(crash) or not _names_io_error(crash, evidence):
         return ""
     if FAILED_ASSERTION.search(crash.output) or PROGRAMMING_ERROR.search(crash.output):
@@ -95,6 +94,7 @@ def _names_io_error(crash: CrashEvent, evidence: Evidence) -> bool:
 
 
 def _damaged_files(crash: CrashEvent, evidence: Evidence) -> str:
+    """Waive the exit of a node that has not returned to service since the bench damaged or deleted its files."""
     faults = [period.fault for period in _faults_that_hit(crash, evidence)]
     losses = [fault for fault in faults if isinstance(fault, DamagedFile | DiskLoss)]
     if not losses or not _is_deliberate_exit(crash):
@@ -108,6 +108,7 @@ def _damaged_files(crash: CrashEvent, evidence: Evidence) -> str:
 
 
 def _damaged_node(outage: Outage, evidence: Evidence) -> str:
+    """Waive an outage that ended once the recovery phase killed the nodes with damaged files."""
     if outage.outcome is not StallOutcome.SERVED_WITHOUT_DAMAGED_NODES:
         return ""
     return ", ".join(sorted(Membership.of(evidence).damaged))
@@ -130,6 +131,7 @@ def _is_deliberate_exit(crash: CrashEvent) -> bool:
 
 
 def _removed_node(crash: CrashEvent, evidence: Evidence) -> str:
+    """Waive the exit of a node that the bench or another client has removed from the cluster."""
     exited = _plain_exit(crash)
     if exited is None or evidence.guarantees.get("removed_nodes") == "keep-running":
         return ""
@@ -141,6 +143,7 @@ def _removed_node(crash: CrashEvent, evidence: Evidence) -> str:
 
 
 def _requested_stop(crash: CrashEvent, evidence: Evidence) -> str:
+    """Waive an exit with status 0 after another client's shutdown request."""
     exited = _plain_exit(crash)
     if exited is None or exited.exit_code != 0:
         return ""
@@ -156,6 +159,7 @@ def _plain_exit(crash: CrashEvent) -> Exit | None:
 
 
 def _other_write(state: KeyState, evidence: Evidence) -> str:
+    """Waive a changed or missing key if another client's decoded write can leave it in this state."""
     for request in unrecorded_writes(evidence).naming(state.key, state.since_s, state.until_s):
         if _can_cause(request, state, evidence):
             return f"{request.command} of {state.key!r}" if state.key in request.keys else request.command
@@ -185,6 +189,7 @@ def _has_wrong_clock(evidence: Evidence) -> bool:
 
 
 def _failed_start(crash: CrashEvent, evidence: Evidence) -> str:
+    """Waive an exit before the cluster was first ready, or while another program had the node's port."""
     exited = _plain_exit(crash)
     if exited is not None and exited.at_first_start:
         return f"the first start of {crash.node}"
@@ -244,63 +249,15 @@ def _shared_key(state: KeyState, evidence: Evidence) -> str:
 
 
 WAIVERS = (
-    Waiver(
-        "disk error",
-        "an exit or a fatal panic",
-        "A full disk or a failed fsync has just hit the node, which names an I/O error and no failed assertion.",
-        CrashEvent,
-        _disk_error,
-    ),
-    Waiver(
-        "damaged files",
-        "an exit or a fatal panic",
-        "The bench has damaged or deleted some of the node's files, and it has not returned to service.",
-        CrashEvent,
-        _damaged_files,
-    ),
-    Waiver(
-        "damaged node",
-        "an outage in the recovery phase",
-        "The cluster served once the bench had killed the nodes whose files it had damaged.",
-        Outage,
-        _damaged_node,
-    ),
-    Waiver(
-        "removed node",
-        "an exit without a panic",
-        "A request of the bench, or a decoded and acknowledged one, has removed this node.",
-        CrashEvent,
-        _removed_node,
-    ),
-    Waiver(
-        "requested stop",
-        "an exit with status 0",
-        "This process got a decoded request to stop, and did not refuse it.",
-        CrashEvent,
-        _requested_stop,
-    ),
-    Waiver(
-        "other client's write",
-        "a changed or missing key",
-        "A decoded write of this key, since the bench last wrote it, can leave it in this state.",
-        KeyState,
-        _other_write,
-    ),
-    Waiver(
-        "failed start",
-        "an exit at a start",
-        "The cluster was never ready, or another program had the node's port. The run is an ERROR instead.",
-        CrashEvent,
-        _failed_start,
-    ),
-    Waiver(
-        "declared crash",
-        "an exit, a hang or a panic",
-        "An entry of `expected` matches it.",
-        CrashEvent,
-        _declared_crash,
-    ),
-    Waiver("declared outage", "an outage", "An entry of `expected` matches it.", Outage, _declared_outage),
-    Waiver("shared key", "any state of a key", "The test has passed the key to `share_keys`.", KeyState, _shared_key),
+    Waiver("disk error", CrashEvent, _disk_error),
+    Waiver("damaged files", CrashEvent, _damaged_files),
+    Waiver("damaged node", Outage, _damaged_node),
+    Waiver("removed node", CrashEvent, _removed_node),
+    Waiver("requested stop", CrashEvent, _requested_stop),
+    Waiver("other client's write", KeyState, _other_write),
+    Waiver("failed start", CrashEvent, _failed_start),
+    Waiver("declared crash", CrashEvent, _declared_crash),
+    Waiver("declared outage", Outage, _declared_outage),
+    Waiver("shared key", KeyState, _shared_key),
 )
 """Declarations come last, so that their counts show whether a system config still needs them."""

@@ -331,8 +331,8 @@ def test_every_waiver_is_tested(runs: dict[str, Evidence]) -> None:
     assert set(map(waiver_of, runs)) == {waiver.name for waiver in WAIVERS}
 
 
-def test_the_reference_has_the_same_table() -> None:
+def test_the_reference_lists_the_same_waivers() -> None:
     _, rest = REFERENCE.read_text().split("| waiver | symptom | required evidence |\n|---|---|---|\n")
     rows = rest.partition("\n\n")[0].splitlines()
 
-    assert rows == [f"| {waiver.name} | {waiver.symptom} | {waiver.required_evidence} |" for waiver in WAIVERS]
+    assert [row.split("|")[1].strip() for row in rows] == [waiver.name for waiver in WAIVERS]
