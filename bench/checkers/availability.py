@@ -4,7 +4,6 @@ import bisect
 import itertools
 import math
 from collections import Counter
-from collections.abc import Iterator
 from typing import NamedTuple
 
 from bench.core.analysis.periods import awake_between
@@ -54,24 +53,17 @@ def enough_operations_succeed(evidence: Evidence) -> list[CheckResult]:
 def gaps_of(evidence: Evidence) -> list[WriteGap]:
     """Return the gaps between acknowledged writes, longest first. Their lengths exclude the bench's stalls."""
     end_s = evidence.end_s
-    writes = [
-        operation
-        for operation in evidence.history
-        if operation.request.access is Access.WRITE and operation.invoked_s <= end_s
-    ]
+    writes = [op for op in evidence.history if op.request.access is Access.WRITE and op.invoked_s <= end_s]
     stalls = list(evidence.records(BenchStalled))
-    return sorted(_gaps(writes, stalls, end_s), key=lambda gap: (-gap.lasted_s, gap.since_s))
-
-
-def _gaps(writes: list[Operation], stalls: list[BenchStalled], end_s: float) -> Iterator[WriteGap]:
-    """Yield the gaps between acknowledgements while clients tried to write. A state machine's refusal ends one too."""
-    acknowledged_s = sorted(write.completed_s for write in writes if write.is_final)
+    acknowledged_s = sorted(write.completed_s for write in writes if write.is_final)  # A final refusal counts too.
+    gaps = []
     for since_s, until_s in _demand_periods(writes, end_s):
         first = bisect.bisect_right(acknowledged_s, since_s)
         end = bisect.bisect_left(acknowledged_s, until_s)
         boundaries_s = [since_s, *acknowledged_s[first:end], until_s]
         for before_s, after_s in itertools.pairwise(boundaries_s):
-            yield WriteGap(awake_between(stalls, before_s, after_s), before_s)
+            gaps.append(WriteGap(awake_between(stalls, before_s, after_s), before_s))
+    return sorted(gaps, key=lambda gap: (-gap.lasted_s, gap.since_s))
 
 
 def _demand_periods(writes: list[Operation], end_s: float) -> list[tuple[float, float]]:

@@ -32,8 +32,6 @@ MAX_DETAILS_OF_REPEATS = 10
 
 
 class _Summary(NamedTuple):
-    """The description of one crash."""
-
     kind: str
     """The result's rule, which is the same whenever the crash repeats."""
     phrase: str

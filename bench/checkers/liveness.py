@@ -94,8 +94,6 @@ SPLIT_VIEWS = FailureSignature("split views")
 
 
 class _Attempt(NamedTuple):
-    """One attempt of an operation on one node."""
-
     at_s: float
     node: str
     operation: Operation
@@ -184,12 +182,8 @@ def _examine(evidence: Evidence, *, is_traced: bool) -> tuple[list[Outage | None
     return suspected, examined_s
 
 
-def _stalls(evidence: Evidence) -> list[BenchStalled]:
-    return list(evidence.records(BenchStalled))
-
-
 def _awake_s(majority: Majority, evidence: Evidence) -> float:
-    return awake_between(evidence.derive(_stalls), majority.since_s, majority.until_s)
+    return awake_between(evidence.records(BenchStalled), majority.since_s, majority.until_s)
 
 
 def _grouped(outages: Sequence[Outage], evidence: Evidence) -> Iterable[list[Outage]]:
@@ -218,7 +212,7 @@ def reaches_stalled_recovery(evidence: Evidence, since_s: float, until_s: float)
 
 def stalls_of_the_bench(evidence: Evidence) -> list[CheckResult]:
     """Report the bench's own stalls as SKIPPED, because they could have hidden an outage."""
-    stalls = _stalls(evidence)
+    stalls = list(evidence.records(BenchStalled))
     if not stalls:
         return []
     lasted_s = sum(stall.lasted_s for stall in stalls)
@@ -237,13 +231,11 @@ def service_recovers(evidence: Evidence) -> CheckResult:
     for ended in evidence.records(RecoveryFinished):
         if ended.stall is None:
             in_time_s.append(awake_between(evidence.timeline, ended.since_s, ended.at_s))
-        elif ended.outcome is StallOutcome.SERVED_WITHOUT_DAMAGED_NODES:
-            outages.append(_outage_of_recovery(ended, ended.stall, evidence))
         elif ended.outcome in OUTAGES_OF_STALLS and not _was_tried(ended, ended.stall, evidence):
             unproven.append(ended.stall)
-        elif ended.outcome in OUTAGES_OF_STALLS:
+        elif ended.outcome in (*OUTAGES_OF_STALLS, StallOutcome.SERVED_WITHOUT_DAMAGED_NODES):
             outages.append(_outage_of_recovery(ended, ended.stall, evidence))
-    reason = f"the healed cluster {_what_was_shown(evidence)} within {max(in_time_s, default=0):.1f} s"
+    reason = f"the healed cluster {_verified_phrase(evidence)} within {max(in_time_s, default=0):.1f} s"
     otherwise = passed(RECOVERY, len(in_time_s), reason, "no recovery phase finished with all nodes in time")
     if unproven:
         stall = unproven[0]
@@ -253,7 +245,7 @@ def service_recovers(evidence: Evidence) -> CheckResult:
     return first_unwaived(outages, evidence, otherwise)
 
 
-def _what_was_shown(evidence: Evidence) -> str:
+def _verified_phrase(evidence: Evidence) -> str:
     """Return a phrase that lists only what the recovery phases verified."""
     lacks = {need for began in evidence.records(RecoveryBegan) for need in began.lacks}
     if have_ignored_partition(evidence):
@@ -356,10 +348,8 @@ def _explained(outage: Outage, evidence: Evidence) -> CheckResult:
 
 def _needed_restart(since_s: float, ended_s: float, evidence: Evidence) -> bool:
     """Return whether an outage lasted into a recovery phase that got the cluster to serve only by restarting it."""
-    recoveries = (
-        ended for ended in evidence.records(RecoveryFinished) if ended.outcome is StallOutcome.SERVED_AFTER_RESTART
-    )
-    return any(since_s <= ended.since_s <= ended_s for ended in recoveries)
+    during = (ended for ended in evidence.records(RecoveryFinished) if since_s <= ended.since_s <= ended_s)
+    return any(ended.outcome is StallOutcome.SERVED_AFTER_RESTART for ended in during)
 
 
 def _responses(evidence: Evidence, first: Collection[str], since_s: float, until_s: float) -> Iterator[str]:
@@ -450,7 +440,7 @@ def _due_s(since_s: float, evidence: Evidence) -> float:
     small = evidence.derive(small_latencies)
     latency_s = max((small[period] for period in small if period.overlaps(since_s, due_s)), default=0.0)
     due_s += 2 * ROUND_TRIPS * latency_s
-    for stall in evidence.derive(_stalls):
+    for stall in evidence.records(BenchStalled):
         if since_s < stall.at_s and stall.since_s < due_s:
             due_s += stall.at_s - max(stall.since_s, since_s) + STALL_SHARE * deadline_s
     return due_s
@@ -531,7 +521,7 @@ def _unhindered(majority: Majority, evidence: Evidence, idle: Iterable[tuple[flo
 def _idle_intervals(evidence: Evidence) -> list[tuple[float, float]]:
     """Return the intervals in which no client kept sending."""
     max_pause_s = max(MAX_RETRY_DELAY_S, IDLE_SHARE * evidence.settings.deadline_s)
-    stalls = evidence.derive(_stalls)
+    stalls = list(evidence.records(BenchStalled))
     idle = []
     busy_until_s = -math.inf
     for invoked_s, completed_s in sorted((op.invoked_s, op.completed_s) for op in evidence.history):

@@ -128,15 +128,13 @@ def with_consequences(results: Sequence[CheckResult], evidence: Evidence) -> lis
     cause = None if stall is None else _cause_of_stall(stall, results, evidence)
     if stall is None or cause is None:
         return list(results)
-    linked = []
-    for result in results:
-        if result is cause:
-            linked.append(replace(cause, notes=(*cause.notes, f"with all faults healed, {stall.reason}")))
-        elif result is stall:
-            linked.append(replace(stall, is_secondary=True))
-        else:
-            linked.append(result)
-    return linked
+    noted = replace(cause, notes=(*cause.notes, f"with all faults healed, {stall.reason}"))
+    results = _replacing(results, cause, noted)
+    return _replacing(results, stall, replace(stall, is_secondary=True))
+
+
+def _replacing(results: Sequence[CheckResult], old: CheckResult, new: CheckResult) -> list[CheckResult]:
+    return [new if result is old else result for result in results]
 
 
 def _cause_of_stall(stall: CheckResult, results: Sequence[CheckResult], evidence: Evidence) -> CheckResult | None:
@@ -170,7 +168,7 @@ def with_unread_data(results: Sequence[CheckResult], evidence: Evidence) -> list
     if ended.outcome is StallOutcome.CUT_SHORT:
         note += f": {ended.stall.reason}"
     noted = replace(worst, notes=(*worst.notes, note), advice=(*worst.advice, DIAGNOSE))
-    return [noted if result is worst else result for result in results]
+    return _replacing(results, worst, noted)
 
 
 def with_clues(results: Sequence[CheckResult]) -> list[CheckResult]:
@@ -182,7 +180,7 @@ def with_clues(results: Sequence[CheckResult]) -> list[CheckResult]:
     mechanisms = set(MECHANISMS) - {first.anomaly}
     clues = {proof.anomaly: proof for proof in reversed(others) if proof.anomaly in mechanisms}
     notes = [f"a second finding: {clue.reason}" for clue in by_precedence(clues.values())[:MAX_CLUES]]
-    return [replace(first, notes=(*notes, *first.notes)) if result is first else result for result in results]
+    return _replacing(results, first, replace(first, notes=(*notes, *first.notes)))
 
 
 def with_notes(result: CheckResult, evidence: Evidence) -> CheckResult:
@@ -198,7 +196,7 @@ def with_notes(result: CheckResult, evidence: Evidence) -> CheckResult:
         *_earlier_fault_notes(result, suspects, at_s),
         *_disk_notes(result, suspects, since_s, at_s),
         *_event_notes(result, suspects, since_s, at_s),
-        *_bench_notes(result, evidence, at_s),
+        *_bench_notes(result, evidence, since_s, at_s),
         *result.notes,
     )
     signature = signature_of(result, evidence, since_s, at_s)
@@ -328,23 +326,17 @@ def _event_notes(result: CheckResult, evidence: Evidence, since_s: float, at_s: 
             yield template.format(last.at_s, last.node, last.phrase)
 
 
-def _arose_under_hold(result: CheckResult, evidence: Evidence, at_s: float) -> bool:
-    since_s = causes_since_s(result, evidence)
-    faults = [period.fault for period in cluster_fault_periods(evidence) if period.overlaps(since_s, at_s)]
-    return any(isinstance(fault, Cut) and fault.mode is Mode.HOLD for fault in faults)
-
-
-def _bench_notes(result: CheckResult, evidence: Evidence, at_s: float) -> Iterator[str]:
+def _bench_notes(result: CheckResult, evidence: Evidence, since_s: float, at_s: float) -> Iterator[str]:
     """Describe the ways in which the bench, the machine or a client may have contributed."""
     # The bench notices its own failure only afterwards.
     failures = [failure for failure in evidence.records(BenchFailed) if failure.at_s <= at_s + AFTERMATH_S]
     for failure in failures[-MAX_NOTES_OF_A_KIND:]:
         yield f"at {failure.at_s:.4f} {failure.detail}"
-    since_s = (result.since_s or at_s) - AFTERMATH_S
-    stalls = [stall for stall in evidence.records(BenchStalled) if since_s <= stall.at_s and stall.since_s <= at_s]
+    recent_s = (result.since_s or at_s) - AFTERMATH_S
+    stalls = [stall for stall in evidence.records(BenchStalled) if recent_s <= stall.at_s and stall.since_s <= at_s]
     for stall in stalls[-MAX_NOTES_OF_A_KIND:]:
         yield f"until {stall.at_s:.4f} the bench {stall.phrase}"
-    loads = [load for load in evidence.records(Overloaded) if since_s <= load.at_s <= at_s]
+    loads = [load for load in evidence.records(Overloaded) if recent_s <= load.at_s <= at_s]
     if loads and result.verdict is Verdict.OUTAGE:
         yield f"the machine had a load average of {loads[-1].load_per_core:.0f} per core; replay when it is idle"
     if bypass := bypass_reason(evidence):
@@ -353,7 +345,8 @@ def _bench_notes(result: CheckResult, evidence: Evidence, at_s: float) -> Iterat
     half_closes = [record for record in evidence.records(HalfClosed) if record.at_s <= at_s]
     if half_closes and result.verdict in (Verdict.FAILED, Verdict.OUTAGE):
         yield half_closes[-1].effect
-    if _arose_under_hold(result, evidence, at_s):
+    faults = (period.fault for period in cluster_fault_periods(evidence) if period.overlaps(since_s, at_s))
+    if any(isinstance(fault, Cut) and fault.mode is Mode.HOLD for fault in faults):
         yield HOLD_NOTE
     if INTERRUPTED.search(" ".join((result.reason, *result.details))):
         yield "the bench's interception may have caused that EINTR; install signal handlers with SA_RESTART"

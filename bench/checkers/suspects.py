@@ -66,7 +66,8 @@ def serving_node_notes(result: CheckResult, evidence: Evidence) -> Iterator[str]
     if len(cited) > 1 and result.anomaly in (*LOSSES, Anomaly.DIVERGED_REPLICAS):
         yield from _notes_on(cited[0], evidence, "the missing write")
     if cited:
-        yield from _notes_on(cited[-1], evidence, "this write" if _is_write(cited[-1]) else "this read")
+        noun = "this write" if cited[-1].request.access is Access.WRITE else "this read"
+        yield from _notes_on(cited[-1], evidence, noun)
 
 
 def cited_operations(result: CheckResult, evidence: Evidence) -> list[Operation]:
@@ -74,10 +75,6 @@ def cited_operations(result: CheckResult, evidence: Evidence) -> list[Operation]
     wanted = [(cited.client, cited.invoked_s) for cited in result.operations]
     found = {(op.client, op.invoked_s): op for op in evidence.history} if wanted else {}
     return [found[key] for key in wanted if key in found]
-
-
-def _is_write(op: Operation) -> bool:
-    return op.request.access is Access.WRITE
 
 
 def _notes_on(op: Operation, evidence: Evidence, noun: str) -> Iterator[str]:
@@ -148,11 +145,6 @@ def _last_leader(evidence: Evidence, at_s: float) -> Status | None:
     latest = {status.node: status for status in evidence.records(Status) if status.at_s <= at_s and not status.key}
     leaders = (status for status in latest.values() if status.role == "Leader")
     return max(leaders, key=lambda status: (status.term or 0, status.at_s), default=None)
-
-
-def _leader_of(op: Operation, evidence: Evidence) -> Status | None:
-    """Return the leader at an operation, whose status may have been polled only a little later."""
-    return _last_leader(evidence, op.completed_s + LATE_PROOF_S) or _last_leader(evidence, op.completed_s)
 
 
 def signature_of(result: CheckResult, evidence: Evidence, since_s: float, at_s: float) -> FailureSignature:
@@ -232,7 +224,8 @@ def _suspicion(result: CheckResult, evidence: Evidence) -> Callable[[Period], bo
     if not cited:
         return None
     *earlier, read = cited
-    leader = _leader_of(read, evidence)
+    # A poll may show the leader only a little after the read.
+    leader = _last_leader(evidence, read.completed_s + LATE_PROOF_S) or _last_leader(evidence, read.completed_s)
     own = _last_status(read.node, evidence, read.invoked_s)
     if leader is None or own is None:  # Without a leader, any node can contribute to a read.
         return None

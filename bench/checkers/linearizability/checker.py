@@ -203,25 +203,19 @@ class _Check:
 
     def result(self) -> LinearizabilityResult:
         parts = self._parts.values()
-        counterexample = None
         try:
             counterexample = self._search()
         except ModelFailedError as error:
-            verdict = Verdict.ERROR
-            reason = str(error)
+            return LinearizabilityResult(Verdict.ERROR, str(error), steps=self._steps)
         except _OverBudgetError as error:
-            verdict = Verdict.UNKNOWN
             reason = f"{error}, with {len(self._undecided)} of {len(parts)} parts undecided"
-        else:
-            if counterexample is not None:
-                verdict = Verdict.INVALID
-                reason = counterexample.summary
-            else:
-                verdict = Verdict.VALID
-                reason = f"{counted(sum(len(part.calls) for part in parts), 'call has', 'calls have')} a legal order"
-                if len(parts) > 1:
-                    reason += f", checked in {len(parts)} parts"
-        return LinearizabilityResult(verdict, reason, counterexample, self._steps)
+            return LinearizabilityResult(Verdict.UNKNOWN, reason, steps=self._steps)
+        if counterexample is not None:
+            return LinearizabilityResult(Verdict.INVALID, counterexample.summary, counterexample, self._steps)
+        reason = f"{counted(sum(len(part.calls) for part in parts), 'call has', 'calls have')} a legal order"
+        if len(parts) > 1:
+            reason += f", checked in {len(parts)} parts"
+        return LinearizabilityResult(Verdict.VALID, reason, steps=self._steps)
 
     def _search(self) -> Counterexample | None:
         for name, part in self._parts.items():

@@ -79,14 +79,13 @@ class TraceChecker:
 
     def check(self, node: str, record: TraceRecord) -> RuleViolation | None:
         """Return the first rule that the record violates; if there is none, advance the node's state."""
-        cluster = self.cluster
         state = self.states.get(node)
         if state is None:
             state = self.states[node] = TracedNode(node)
         for rule in RULES.get(record["event"], ()):
-            if why_not := rule.why_not(state, record, cluster):
+            if why_not := rule.why_not(state, record, self.cluster):
                 return RuleViolation(node, record, rule, why_not, state)
-        advance(state, record, cluster)
+        advance(state, record, self.cluster)
         return None
 
     def lose_disk(self, node: str) -> None:
