@@ -1,12 +1,13 @@
 """Execution of a user's file. Like a script, it can import modules from its own directory."""
 
+import ast
 import contextlib
 import sys
 from collections.abc import Iterator
+from functools import lru_cache
 from pathlib import Path
-from types import ModuleType
+from types import CodeType, ModuleType
 
-from bench.core.user_code.asserts import compile_with_asserts
 from bench.core.user_code.timeouts import TimeLimitError, time_limit
 from bench.core.user_code.tracebacks import user_traceback
 from faults.errors import UserCodeError, UserError
@@ -32,6 +33,21 @@ def execute_file(path: Path) -> ModuleType:
     except (Exception, SystemExit, TimeLimitError) as error:
         raise UserCodeError(user_traceback(error)) from error
     return module
+
+
+@lru_cache(maxsize=16)  # A search loads its file of rounds for each case.
+def compile_with_asserts(source: bytes, path: str) -> CodeType:
+    """Compile source so that a failed assertion shows its operands. Raises SyntaxError, and ValueError for a null byte.
+
+    The operands cannot be recomputed after the failure, because the cluster's state has changed by then.
+    Written for pytest 9.2, whose private `rewrite_asserts` has not changed since 5.0.
+    """
+    from _pytest.assertion.rewrite import rewrite_asserts  # Slow to import, and most commands load no user's file.
+
+    tree = compile(source, path, "exec", ast.PyCF_ONLY_AST, dont_inherit=True)
+    assert isinstance(tree, ast.Module)
+    rewrite_asserts(tree, source, path)
+    return compile(tree, path, "exec", dont_inherit=True)
 
 
 @contextlib.contextmanager

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from bench.core.user_code.asserts import compile_with_asserts
+from bench.core.user_code.loading import compile_with_asserts
 
 SOURCE = "def fails():\n    led = 'n1'\n    assert led in ('n9',), 'somebody else leads'\n"
 
