@@ -15,10 +15,10 @@ from bench.checkers.symptoms import (
     exit_error,
     exit_status,
     has_served,
-    process_start_s,
     recent_fault_kinds,
 )
 from bench.checkers.waivers import waive
+from bench.core.analysis.periods import process_start_s
 from bench.core.capabilities import NOT_LIVE
 from bench.core.evidence import Evidence
 from bench.core.expected import Expected

@@ -4,8 +4,9 @@ from typing import Literal, NamedTuple
 
 from bench.checkers.logs import last_error
 from bench.checkers.notes import recent_faults
+from bench.core.analysis.periods import process_start_s
 from bench.core.evidence import Evidence
-from bench.core.timeline import Exit, Logged, NodeRecord, ShutDown, StallOutcome, Started, Stopped
+from bench.core.timeline import Exit, Logged, ShutDown, StallOutcome, Stopped
 from bench.core.verdict import CheckResult
 from bench.core.workload import KeyState
 
@@ -69,12 +70,6 @@ def exit_status(exited: Exit) -> int | Literal["hang"] | None:
 def exit_error(exited: Exit) -> str:
     """Return the line that best explains the exit, or "". A process that hangs logs unrelated errors."""
     return "" if exit_status(exited) == "hang" else last_error(exited.printed)
-
-
-def process_start_s(record: NodeRecord, evidence: Evidence) -> float:
-    """Return the time at which the record's process started."""
-    starts_s = (start.at_s for start in evidence.records(Started) if start.node == record.node)
-    return max((at_s for at_s in starts_s if at_s <= record.at_s), default=0.0)
 
 
 def has_served(node: str, since_s: float, until_s: float, evidence: Evidence) -> bool:

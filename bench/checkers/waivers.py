@@ -21,12 +21,11 @@ from bench.checkers.symptoms import (
     exit_error,
     exit_status,
     has_served,
-    process_start_s,
     recent_fault_kinds,
 )
 from bench.core.analysis.membership import Membership
 from bench.core.analysis.other_clients import stop_requests, unrecorded_writes
-from bench.core.analysis.periods import Period, fault_periods
+from bench.core.analysis.periods import Period, fault_periods, process_start_s
 from bench.core.evidence import Evidence
 from bench.core.expected import Expected
 from bench.core.timeline import (

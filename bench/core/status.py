@@ -175,9 +175,8 @@ def divergence(statuses: Iterable[NodeStatus | None]) -> str:
         return f"different logs are applied up to index {diverged_at}"
     claimants = sorted(status.name for status in responding if status.role == "Leader")
     if len(claimants) > 1:
-        *others, last = claimants
         quantifier = "both" if len(claimants) == 2 else "all"
-        return f"{', '.join(others)} and {last} {quantifier} claim to lead"
+        return f"{listed(claimants)} {quantifier} claim to lead"
     leader = leader_among(responding)
     if leader is None:
         return "there is no leader after all faults were healed"

@@ -6,10 +6,12 @@ import math
 import re
 from collections import defaultdict
 from collections.abc import Iterator
+from operator import attrgetter
 from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from bench.core.analysis.periods import process_start_s
 from bench.core.evidence import Evidence
 from bench.core.operations import Access, Invoke, Outcome
 from bench.core.timeline import (
@@ -18,7 +20,6 @@ from bench.core.timeline import (
     KeysShared,
     Ready,
     RequestEffect,
-    Started,
     UnrecordedRequest,
     UnrecordedResponse,
 )
@@ -163,25 +164,21 @@ def _unknown_calls(evidence: Evidence) -> Iterator[UnrecordedWrite]:
 
     Skips calls that failed, and calls whose keys the bench decoded from the network traffic.
     """
-    relayed = sorted((each for each in evidence.records(UnrecordedRequest) if each.is_in_block), key=_time_of)
+    arrival_s = attrgetter("at_s")
+    relayed = sorted((each for each in evidence.records(UnrecordedRequest) if each.is_in_block), key=arrival_s)
     for op in evidence.history:
         if not isinstance(op.request, Invoke) or op.request.access is not Access.WRITE or op.outcome is Outcome.FAILED:
             continue
-        first = bisect.bisect_left(relayed, op.invoked_s, key=_time_of)
-        meanwhile = relayed[first : bisect.bisect_right(relayed, op.completed_s, key=_time_of)]
+        first = bisect.bisect_left(relayed, op.invoked_s, key=arrival_s)
+        meanwhile = relayed[first : bisect.bisect_right(relayed, op.completed_s, key=arrival_s)]
         if not any(request.ranges or any(key in op.request.arguments for key in request.keys) for request in meanwhile):
             request = UnrecordedRequest(op.invoked_s, op.node, number=-1, command=op.request.function)
             yield UnrecordedWrite(request, op.completed_s if op.ok else math.inf)
 
 
-def _time_of(request: UnrecordedRequest) -> float:
-    return request.at_s
-
-
 def stop_requests(exited: Exit, evidence: Evidence) -> list[UnrecordedRequest]:
     """Return the shutdown requests that the process received before this exit and did not refuse."""
-    starts_s = [start.at_s for start in evidence.records(Started) if start.node == exited.node]
-    started_s = max((at_s for at_s in starts_s if at_s <= exited.at_s), default=0.0)
+    started_s = process_start_s(exited, evidence)
     refused = {response.number for response in evidence.records(UnrecordedResponse) if response.is_refusal}
     stops = [request for request in evidence.records(UnrecordedRequest) if request.effect is RequestEffect.STOP]
     own = [stop for stop in stops if stop.node == exited.node and started_s <= stop.at_s <= exited.at_s]

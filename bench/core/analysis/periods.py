@@ -10,6 +10,7 @@ from bench.core.timeline import (
     BenchStalled,
     FaultBegan,
     FaultEnded,
+    NodeRecord,
     Record,
     RoundEnded,
     ScenarioFailed,
@@ -115,6 +116,12 @@ def down_periods(evidence: Evidence) -> Iterator[Period]:
         yield Period(since_s, math.inf, node)
 
 
+def process_start_s(record: NodeRecord, evidence: Evidence) -> float:
+    """Return the time at which the record's process started."""
+    starts_s = (start.at_s for start in evidence.records(Started) if start.node == record.node)
+    return max((at_s for at_s in starts_s if at_s <= record.at_s), default=0.0)
+
+
 def _traced_stops(evidence: Evidence) -> Iterator[Stopped]:
     """Yield the stops in the nodes' traces. A simulated node that exits by itself leaves no other record."""
     for node, trace in evidence.traces.items():
@@ -192,9 +199,7 @@ def _shown_s(result: CheckResult) -> float:
 
 def reproduces_in_recovery(result: CheckResult, rounds: Sequence[RoundEnded]) -> bool:
     """Return whether the violation first appeared after the last round. Any round, or none, may have caused it."""
-    if not rounds:
-        return False
-    if result.verdict is Verdict.FAILED:  # Only a round asserts anything.
+    if not rounds or result.verdict is Verdict.FAILED:  # Only a round asserts anything.
         return False
     return _shown_s(result) >= rounds[-1].at_s
 

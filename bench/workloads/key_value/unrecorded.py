@@ -20,8 +20,7 @@ from bench.core.verdict import Check, CheckResult, Verdict
 from bench.core.workload import KeyState, WasWritten
 from bench.workloads.key_value.histories import Replicas, key_histories, linearizable_reads
 from bench.workloads.key_value.requests import Delete, DeleteAll, Get, GetAll, Item, SetAll, WriteRequest
-
-MAX_KEYS_NAMED = 3
+from faults.phrases import some_of
 
 
 def without_foreign_reads(evidence: Evidence) -> Evidence:
@@ -53,9 +52,7 @@ def keys_of_other_clients(evidence: Evidence) -> list[CheckResult]:
             keys.add(key)
     if not keys:
         return []
-    names = ", ".join(map(repr, sorted(keys)[:MAX_KEYS_NAMED]))
-    if len(keys) > MAX_KEYS_NAMED:
-        names += f" and {len(keys) - MAX_KEYS_NAMED} more"
+    names = some_of([repr(key) for key in sorted(keys)])
     reason = f"the reads of {names} after a write of an application or another client"
     return [CheckResult(keys_of_other_clients.__name__, Verdict.SKIPPED, reason)]
 
