@@ -231,9 +231,8 @@ def no_message_is_lost(evidence: Evidence) -> CheckResult:
     total = counted(len(acknowledged), "acknowledged message")
     missing = messages.missing()
     if not missing:
-        return CheckResult(
-            check, Verdict.VALID, f"{total}, all dequeued; {len(messages.returned)} abandoned and returned"
-        )
+        reason = f"{total}, all dequeued; {len(messages.returned)} abandoned and returned"
+        return CheckResult(check, Verdict.VALID, reason)
 
     last_deliveries = [deliveries[-1] for deliveries in messages.deliveries.values()]
     quiet_s = max(healed_s(evidence), *(op.completed_s for op in acknowledged + last_deliveries))

@@ -17,15 +17,7 @@ from bench.core.workload import Workload
 from bench.workloads.key_value import generators, sessions
 from bench.workloads.key_value.durability import acknowledged_writes_survive, unread_keys
 from bench.workloads.key_value.linearizability import linearizable
-from bench.workloads.key_value.requests import (
-    REQUEST_TYPES,
-    Cas,
-    Delete,
-    Freshness,
-    Get,
-    GetAll,
-    Put,
-)
+from bench.workloads.key_value.requests import REQUEST_TYPES, Cas, Delete, Freshness, Get, GetAll, Put
 from bench.workloads.key_value.unrecorded import check_certain_part
 
 CONSISTENCY = (

@@ -105,7 +105,6 @@ class _WrongRead:
         return None not in indexes and max(filter(None, indexes), default=0) == write.request.expected_index
 
     def as_corrupt_read(self) -> CheckResult:
-        """Return the violation for a read of a value that no client tried to write."""
         return self._result(Anomaly.CORRUPT_READ, ", which no client wrote")
 
     def as_duplicate_write(self, overwrite: Effect) -> CheckResult | None:
@@ -321,5 +320,4 @@ def _duration(seconds: float) -> str:
 
 
 def shown_value(value: str | None) -> str:
-    """Return the result of a read as a message shows it."""
     return "no value" if value is None else repr(short(value))

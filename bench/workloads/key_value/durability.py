@@ -48,8 +48,7 @@ def acknowledged_writes_survive(evidence: Evidence) -> CheckResult:
     written = [history for history in written if not _is_overwritten_by_others(history, evidence)]
     if not written:
         return CheckResult(CHECK, Verdict.SKIPPED, "other clients have written each key last")
-    replicas = evidence.derive(Replicas)
-    readers_of_keys = [_readers(history, replicas) for history in written]
+    readers_of_keys = [_readers(history, evidence) for history in written]
     if unread := readers_of_keys.count(set()):
         reason = f"{unread} of {counted(len(written), 'written key')} not read back after the last acknowledged write"
         return CheckResult(CHECK, Verdict.UNKNOWN, f"{reason}, because the final reads did not complete")
@@ -65,10 +64,10 @@ def _is_overwritten_by_others(history: KeyHistory, evidence: Evidence) -> bool:
     return unrecorded_writes(evidence).have_named(history.key, last_s)
 
 
-def _readers(history: KeyHistory, replicas: Replicas) -> set[str]:
+def _readers(history: KeyHistory, evidence: Evidence) -> set[str]:
     """Return the nodes that served a read which had to reflect the key's last acknowledged write."""
     last_s = max(effect.write.completed_s for effect in history.acknowledged)
-    fresh_s = _fresh_s(history, replicas)
+    fresh_s = _fresh_s(history, evidence)
     return {read.operation.node for read, at_s in zip(history.reads, fresh_s, strict=True) if at_s >= last_s}
 
 
@@ -79,13 +78,12 @@ def count_verified(evidence: Evidence) -> tuple[int, int]:
     write.
     """
     histories = key_histories(evidence).values()
-    replicas = evidence.derive(Replicas)
     acknowledged_s = sorted(effect.write.completed_s for history in histories for effect in history.acknowledged)
     verified = 0
     for history in histories:
         requests = [effect.write.request for effect in history.acknowledged]
         expected = {request.expected_index for request in requests if isinstance(request, Cas | Delete)} - {None}
-        reads = sorted(zip(_fresh_s(history, replicas), history.reads, strict=True), key=lambda pair: pair[0])
+        reads = sorted(zip(_fresh_s(history, evidence), history.reads, strict=True), key=lambda pair: pair[0])
         last_read_s = {read.value: fresh_s for fresh_s, read in reads}
         for effect in history.acknowledged:
             written_by_then = bisect.bisect_right(acknowledged_s, last_read_s.get(effect.value, -math.inf))
@@ -127,11 +125,10 @@ def _last_acknowledged_s(evidence: Evidence) -> dict[str, float]:
 
 def wrong_reads(check: str, evidence: Evidence) -> list[CheckResult]:
     """Return the anomaly of each key's first read that misses an acknowledged write, in the order of time."""
-    replicas = evidence.derive(Replicas)
     recovery_s = _recovery_s(evidence)
     results = []
     for history in key_histories(evidence).values():
-        first_loss = next(_losses(history, _fresh_s(history, replicas)), None)
+        first_loss = next(_losses(history, _fresh_s(history, evidence)), None)
         if first_loss is None:
             continue
         missed, read = first_loss
@@ -159,8 +156,9 @@ def _healed_by_user_s(evidence: Evidence) -> float:
     return min((command.since_s for command in later if command.has_converged), default=math.inf)
 
 
-def _fresh_s(history: KeyHistory, replicas: Replicas) -> list[float]:
+def _fresh_s(history: KeyHistory, evidence: Evidence) -> list[float]:
     """Return a time for each read of the key: the read must reflect all writes acknowledged before that time."""
+    replicas = evidence.derive(Replicas)
     return [op.invoked_s if fresh else replicas.converged_since(op) for op, _, fresh in history.reads]
 
 

@@ -148,8 +148,7 @@ def batches(client: int, rng: Random) -> OpGenerator:
 
 def bulk(client: int, rng: Random) -> OpGenerator:
     """Load the disks with large conditional batches on the client's own keys, with occasional reads."""
-    indexes: dict[int, int] = {}
-    """The log index of each group's last write, if known."""
+    indexes: dict[int, int] = {}  # The log index of each group's last write, if known.
     for count in itertools.count():
         group = count % GROUPS
         keys = [f"bulk-{client}-{group}-{number}" for number in range(KEYS_PER_GROUP)]
@@ -164,8 +163,7 @@ def bulk(client: int, rng: Random) -> OpGenerator:
 
 def mixed(client: int, rng: Random) -> OpGenerator:
     """Send every kind of write and read to a few keys. All batches share one key."""
-    seen: dict[str, int] = {}
-    """The last modify_index seen for each key; 0 if absent."""
+    seen: dict[str, int] = {}  # The last modify_index seen for each key; 0 if absent.
     for count in itertools.count(1):
         chance = rng.random()
         key = f"k{rng.randrange(4)}"

@@ -165,8 +165,7 @@ class _OrderBuilder:
     def _place_reads(self, done: int) -> bool:
         """Linearize the waiting read-only calls that are legal after `done` writes. Return whether there were any."""
         unplaced: list[_Window] = []
-        earliest_completion_s = math.inf
-        """The earliest completion of an unplaced call. Calls that were invoked later must wait."""
+        earliest_completion_s = math.inf  # Of an unplaced call. Calls that were invoked later must wait.
         for read in self._progress.waiting:
             call = self._part.calls[read.number]
             force = self._eager or read.until <= done

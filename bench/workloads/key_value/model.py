@@ -82,9 +82,9 @@ class StoreState(NamedTuple):
 
     def assuming_index(self, key: str, index: int | None) -> StoreState | None:
         """Return the state narrowed so that the key has this modify_index (0: absent), or None if impossible."""
-        write = self.last_write_to(key)
         if index is None:
             return self
+        write = self.last_write_to(key)
         if write is None:
             return self if index == 0 else None
         if not write.may_be_at(index):
@@ -283,12 +283,7 @@ def observed_indexes(call: Call) -> Iterator[int]:
         yield call.version
 
 
-class _Wildcard:
-    def __repr__(self) -> str:
-        return "ANY"
-
-
-ANY = _Wildcard()
+ANY = object()
 """A wildcard for a value."""
 
 

@@ -27,7 +27,6 @@ ANOMALIES = {
     "diverged": Anomaly.DIVERGED_REPLICAS,
     "went back": Anomaly.NON_MONOTONIC_READ,
 }
-"""The anomaly of each rule that has one."""
 
 
 class ObservedEntry(NamedTuple):
@@ -181,7 +180,6 @@ class _Log:
             latest[sender] = append, claim
 
     def _acknowledgement(self, claim: ObservedEntry) -> Operation | None:
-        """Return the first acknowledged append of the claim's value, if any."""
         return next((op for op in self._appends.get(claim.value or "", ()) if op.ok), None)
 
     def _result(

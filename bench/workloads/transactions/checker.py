@@ -118,14 +118,11 @@ def check_transactions(transactions: Iterable[Transaction], isolation: str) -> I
         return IsolationResult(Verdict.UNKNOWN, "no transaction committed, so nothing was checked")
     if not any(isinstance(step, MicroRead) for transaction in committed for step in transaction.steps):
         return IsolationResult(Verdict.UNKNOWN, "no committed transaction has a read, so nothing was checked")
+    advice = f"check {BASE_LEVELS[level]}"
     if ordering == "realtime" and committed[0].invoked == -math.inf:
-        return IsolationResult(
-            Verdict.UNKNOWN, f"the history has no invocations, so no real time; check {BASE_LEVELS[level]}"
-        )
+        return IsolationResult(Verdict.UNKNOWN, f"the history has no invocations, so no real time; {advice}")
     if ordering == "process" and any(transaction.process is None for transaction in committed):
-        return IsolationResult(
-            Verdict.UNKNOWN, f"the history does not record every process; check {BASE_LEVELS[level]}"
-        )
+        return IsolationResult(Verdict.UNKNOWN, f"the history does not record every process; {advice}")
     return IsolationResult(Verdict.VALID, f"no anomaly that {isolation} forbids in {counted(len(committed), 'commit')}")
 
 
