@@ -44,7 +44,7 @@ REAL_PARTITIONS = "real partitions"
 """The `check` of the result for a run whose cuts dropped no packets."""
 PRECONDITION_NOT_MET = "precondition not met"
 """The `rule` of the result for a round that never met its precondition."""
-UNCOUNTED_REFUSALS = "; the bench cannot count what it refuses to your own driver, so connect before the cut"
+UNCOUNTED_REFUSALS = "; the bench cannot count refused connections of your own driver, so connect before the cut"
 
 
 def faults_hit(evidence: Evidence) -> CheckResult:
@@ -105,7 +105,7 @@ def rounds_with_unmet_precondition(evidence: Evidence) -> list[CheckResult]:
     """Return a SKIPPED result for each round that ran but never met its precondition."""
     reasons = unmet_preconditions(round_results(evidence))
     return [
-        CheckResult(f"the state of {name}", Verdict.SKIPPED, why, rule=PRECONDITION_NOT_MET)
+        CheckResult(f"the precondition of {name}", Verdict.SKIPPED, why, rule=PRECONDITION_NOT_MET)
         for name, why in reasons.items()
     ]
 
@@ -129,7 +129,7 @@ def half_closes(evidence: Evidence) -> list[CheckResult]:
 
 
 def round_results(evidence: Evidence) -> list[RoundResult]:
-    """Return each round's result, which says whether every required kind of fault that it injected had an effect."""
+    """Return each round's result, including whether its required faults had an effect."""
     rounds = list(evidence.records(RoundEnded))
     if not rounds:
         return []
@@ -141,9 +141,9 @@ def round_results(evidence: Evidence) -> list[RoundResult]:
             if ended.since_s <= record.at_s < ended.at_s:
                 misses[record.fault.kind].append(hits.missed if hits else "")
         missed = [kind for kind, reasons in misses.items() if all(reasons)]
-        if len(missed) < len(misses):  # Beside a fault that has hit, the optional ones may miss.
+        if len(missed) < len(misses):  # Optional faults may miss if another fault had an effect.
             missed = [kind for kind in missed if kind in ended.needs]
-        reason = f"its fault {missed[0]} hit nothing: {misses[missed[0]][0]}" if missed else ""
+        reason = f"its {missed[0]} fault had no effect: {misses[missed[0]][0]}" if missed else ""
         results.append(RoundResult(ended, bool(misses), reason))
     return results
 

@@ -54,7 +54,7 @@ from faults.phrases import counted, in_term, listed
 
 CHECK = "healthy_majority_is_available"
 RECOVERY = "service_recovers"
-NEVER_ENDED = "it had not ended when the run did"
+NEVER_ENDED = "the outage lasted until the end of the run"
 SETTLING_S = 10.0
 """Twice the time for which a busy machine or a real disk can stall."""
 MIN_SILENCE_S = 4.0
@@ -313,7 +313,7 @@ def _likely_causes(outage: Outage, evidence: Evidence) -> list[Period]:
     since_s, due_s = outage.interval
     small = small_latencies(evidence)
     earliest_s = causes_since_s(outage.result, evidence)
-    # Rounds isolate or kill other nodes to test a victim, so prefer the stalled node's own fault, even if it ended.
+    # Rounds isolate or kill other nodes to test one node, so prefer the stalled node's own fault, even if it ended.
     of_stalled_nodes = recent_faults(evidence, outage.result.nodes, since_s, due_s)
     own = [period for period in of_stalled_nodes if period.kind not in ("cut", "kill") and period.until_s >= earliest_s]
 

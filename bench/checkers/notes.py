@@ -53,7 +53,7 @@ MAX_CLUES = 2
 """The limit for notes on other INVALID results."""
 TOGETHER_S = 0.2
 """Equal faults that end within this time share a note."""
-HOLD_NOTE = "this arose under a hold, which is a stalled proxy and not a partition: it accepts connections and bytes"
+HOLD_NOTE = "a cut in the mode `hold` is not a partition: the stalled proxy still accepts connections and data"
 MECHANISMS = (
     Anomaly.TWO_LEADERS,
     Anomaly.DECREASING_TERM,

@@ -69,7 +69,7 @@ def _outage(attempts: Sequence[Operation], lasted_s: float) -> Outage:
         since_s=since_s,
         operations=cite([attempts[0], last]),
         signature=FailureSignature(f"no {function}", "in an idle cluster"),
-        advice=(f'if the system or its system config cannot do that, add unsupported = ["{function}"]',),
+        advice=(f'if this request is not supported, add unsupported = ["{function}"] to the system config',),
     )
     return Outage(check_result, math.inf)
 

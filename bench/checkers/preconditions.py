@@ -97,7 +97,7 @@ def why_missed(precondition: Precondition, evidence: Evidence) -> str:
     hit = faults_that_hit(evidence)
     for kind in precondition.faults:
         if kind not in hit:
-            return f"no fault of the kind {kind} took effect"
+            return f"no {kind} fault took effect"
     if 0 < precondition.deadline_s < evidence.settings.deadline_s and _may_hide_outage(precondition, evidence):
         return f"a deadline above {precondition.deadline_s:g} s may have hidden the outage; lower the timeout scale"
     if not _has_requests(precondition, evidence):

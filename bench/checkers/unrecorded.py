@@ -16,7 +16,7 @@ from bench.core.verdict import CheckResult, Verdict
 from bench.core.workload import KeyState, WasWritten
 from faults.phrases import counted
 
-DECLARE = "list the keys that your own clients write in cluster.share_keys(...), and all others are tested in full"
+DECLARE = "pass the keys that your own clients write to cluster.share_keys(...); all other keys are then checked"
 RECORD = "put its writes inside `cluster.record`, and connect to client_address(node, recorded=True)"
 DECLARE_REQUEST = (
     "if a request of yours stopped or removed the node, use cluster.shutdown or cluster.remove_member, "

@@ -576,7 +576,7 @@ class Probed(NodeRecord, frozen=True):
 
     client: int
 
-    phrase = "was sent a write, because the bench was still waiting"
+    phrase = "was sent a probe write, because the bench saw no progress"
 
 
 class BareMajority(Record, frozen=True):

@@ -103,7 +103,7 @@ def _own_checks(names: Mapping[str, Any], where: str) -> tuple[Check, ...]:
 def _requests(generator: Callable[..., Any], client: int, rng: random.Random, where: str) -> OpGenerator:
     steps = generator(client, rng)
     if not hasattr(steps, "send"):
-        raise UserError(f"{where}: generator returned {steps!r:.40}; let it yield its requests")
+        raise UserError(f"{where}: generator returned {steps!r:.40}; make it yield its requests")
     operation = None
     while True:
         try:

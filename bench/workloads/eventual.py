@@ -271,7 +271,7 @@ def newer_writes_win(evidence: Evidence) -> CheckResult:
         reason = f"{new.node} acknowledged {new.request.describe()}, sent {overwrite.gap_s:.4f} s after "
         reason += f"{old.request.describe()}, but the older write won on {listed([read.node for read in reads])}"
         if overwrite.gap_s <= order.tie_s:
-            tie = f"their timestamps may be equal, so make those finer or write over {TIE_S:g} s apart"
+            tie = f"their timestamps may be equal; use finer timestamps, or write more than {TIE_S:g} s apart"
             doubts.append(f"{reason}; {tie}")
         elif not is_overdue:
             doubts.append(f"{reason}; the reads ended too soon")

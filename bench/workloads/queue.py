@@ -34,7 +34,7 @@ WAIT_SHARE = 0.8
 It is less than one, so that the wait does not become an outage.
 """
 ONE_STEP = 'split dequeue into take and confirm, or declare delivery = "at-most-once" if it is atomic'
-MISTIMED = "some came too early or too late for that; raise the client timeout, or extend DEFINITELY_FAILED"
+MISTIMED = "their times do not match every missing message; raise the client timeout, or extend DEFINITELY_FAILED"
 
 
 class Enqueue(Request, frozen=True, tag_field="ask", tag=str.lower, gc=False):
@@ -249,7 +249,7 @@ def no_message_is_lost(evidence: Evidence) -> CheckResult:
     elif overdue := messages.overdue():
         return _loss(check, messages, overdue[0], empty, summary)
     else:
-        doubt = "each may still await its redelivery; shorten the system's timeout for that, or raise --timeout-scale"
+        doubt = "they may still be redelivered; shorten the system's redelivery timeout, or raise --timeout-scale"
     return CheckResult(check, Verdict.UNKNOWN, f"{summary}; {doubt}")
 
 

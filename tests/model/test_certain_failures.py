@@ -85,7 +85,7 @@ def test_a_failure_is_explained_once_while_its_test_runs(scenario: Scenario, ver
     ((delay_s, text),) = announced
     assert delay_s < 1.5
     assert text.startswith(verdict)
-    assert "when the run did" not in text
+    assert "until the end of the run" not in text
 
 
 def test_an_outage_of_reads_and_then_of_writes_is_announced_once(tmp_path: Path) -> None:

@@ -91,7 +91,7 @@ class _WrongRead:
             return None
         clause = f", which {refused.node} had refused ({refused.reason})"
         if refused.reason == MISMATCH and self._condition_held(refused):
-            clause += " although only its own effect can have broken its condition"
+            clause += " although no other write had changed the key"
             return self._result(Anomaly.DUPLICATE_WRITE, clause, refused)
         return self._result(Anomaly.FAILED_WRITE_APPLIED, clause, refused)
 

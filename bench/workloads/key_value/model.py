@@ -237,7 +237,7 @@ def _append(state: StoreState, call: Call) -> Any:
     """Append text to the key's value, which may be absent."""
     current = state.value(_key_of(call))
     if type(call.value) is not str or type(current) not in (str, type(None)):
-        raise ValueError(f"it appends text to text, not {text(call.value)} to {text(current)}; see the model append")
+        raise ValueError(f"cannot append {text(call.value)} to {text(current)}: not text; see the model append")
     return _write(state, call._replace(function="put", value=(current or "") + call.value))
 
 

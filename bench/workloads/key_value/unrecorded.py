@@ -53,7 +53,7 @@ def keys_of_other_clients(evidence: Evidence) -> list[CheckResult]:
     if not keys:
         return []
     names = some_of([repr(key) for key in sorted(keys)])
-    reason = f"the reads of {names} after a write of an application or another client"
+    reason = f"the reads of {names} after writes by an application or another client"
     return [CheckResult(keys_of_other_clients.__name__, Verdict.SKIPPED, reason)]
 
 

@@ -220,9 +220,7 @@ def committed_appends_survive(evidence: Evidence) -> CheckResult:
         return violation(check, reason, op, last_read[step.key]).named(Anomaly.LOST_WRITE)
     if missing or not appends:
         why = f"{counted(len(missing), 'committed append')} had no final read" if appends else "no append committed"
-        return CheckResult(
-            check, Verdict.UNKNOWN, f"{why}; let the run reach its recovery phase, after some transactions"
-        )
+        return CheckResult(check, Verdict.UNKNOWN, f"{why}; commit some transactions, and let the recovery phase run")
     return CheckResult(check, Verdict.VALID, f"the final reads show all of {counted(len(appends), 'committed append')}")
 
 

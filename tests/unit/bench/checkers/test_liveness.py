@@ -480,7 +480,7 @@ def test_an_outage_names_the_later_ones() -> None:
 
 def test_an_outage_that_never_ended_is_not_said_to_have_ended() -> None:
     result = check_history(requests(), *active(Pause("n3"), 1, 25))
-    assert result.notes == ("it had not ended when the run did",)
+    assert result.notes == ("the outage lasted until the end of the run",)
     assert not result.advice
 
 

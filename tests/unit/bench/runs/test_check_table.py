@@ -57,7 +57,7 @@ def test_a_built_in_check_may_have_several_results_and_what_was_skipped_follows(
         (UntrackedSyscall(1, "n1", "io_uring", "its writes escape the faults"), "io_uring"),
         (HalfClosed(1, Link("n1", "n2")), "half-close"),
         (BenchStalled(3, 1, 2), "availability during stalls"),
-        (RoundEnded(2, 1, PlannedRound("power_loss"), missed="it timed out"), "the state of power_loss"),
+        (RoundEnded(2, 1, PlannedRound("power_loss"), missed="it timed out"), "the precondition of power_loss"),
     ],
 )
 def test_whatever_limits_a_run_is_listed_as_skipped(record: Record, name: str) -> None:

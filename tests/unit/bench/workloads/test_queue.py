@@ -157,8 +157,8 @@ def confirmed(at_s: float, value: str, response: Response = OK) -> Operation:
         ([taken(2, "a"), confirmed(3, "a", LOST)], "VALID", "all dequeued"),
         ([taken(2, "a"), confirmed(3, "a", REFUSED)], "INVALID", "not confirmed"),
         ([operation(2, Take(), LOST)], "INVALID", "'a' was acknowledged by n1"),
-        ([taken(8, "a")], "UNKNOWN", "may still await its redelivery"),
-        ([operation(8, Take(), LOST)], "UNKNOWN", "may still await its redelivery"),
+        ([taken(8, "a")], "UNKNOWN", "may still be redelivered"),
+        ([operation(8, Take(), LOST)], "UNKNOWN", "may still be redelivered"),
         ([unknown(2)], "UNKNOWN", "split dequeue into take and confirm"),
     ],
 )

@@ -119,7 +119,7 @@ def test_its_error_is_the_only_complaint(name: str, verdict: Verdict, words: str
 
 def test_each_of_its_faults_must_hit(tmp_path: Path) -> None:
     (result,) = run_once(tmp_path, "test_one_fault_misses").coverage.results
-    assert result.unmet_precondition.startswith("its fault pause hit nothing")
+    assert result.unmet_precondition.startswith("its pause fault had no effect")
 
 
 def test_the_next_round_has_the_load_again_after_a_recovery(tmp_path: Path) -> None:

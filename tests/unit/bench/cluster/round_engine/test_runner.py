@@ -126,7 +126,7 @@ def test_a_round_meets_its_precondition_only_if_that_is_observed_and_its_own_fau
     skipped = explain(run.stored).partition("skipped")[2]
     assert "unseen: completed, but it was not observed that all nodes lead" in skipped
     assert "blind: completed, but the round states no observation" in skipped
-    assert "too_late: its fault pause hit nothing" in skipped
+    assert "too_late: its pause fault had no effect" in skipped
 
 
 @pytest.mark.parametrize(("name", "verdict"), [("unseen", Verdict.VALID), ("too_late", Verdict.UNKNOWN)])
