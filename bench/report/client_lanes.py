@@ -164,10 +164,10 @@ def _scripted(operations: Sequence[Operation]) -> list[Operation]:
 
 
 def _notes_of_cited(violations: Iterable[CheckResult]) -> dict[tuple[int, float], str]:
-    """Map (client, invocation time) to a note or "", for the first `MAX_OWN_LANES` operations that violations cite."""
+    """Map (client, invocation time) to a note or "", for up to `MAX_OWN_LANES` operations that violations cite."""
     notes: dict[tuple[int, float], str] = {}
     for result in violations:
-        for cited in result.operations:
+        for cited in reversed(result.operations):  # The last has the wrong response.
             key = _key(cited)
             if key in notes or len(notes) < MAX_OWN_LANES:
                 notes[key] = cited.note or notes.get(key, "")

@@ -78,7 +78,8 @@ def check_calls(check: str, calls: Sequence[Call], model: Model) -> CheckResult:
     reason = f"not linearizable: no order of the calls lets {wrong.node} respond to {request} with: {response}"
     involved = (*found.order[-1:], *found.overlapping, found.call)
     check_result = violation(check, reason, *(call.source for call in involved))
-    shown = (call for _, section, _ in found.sections() for call in section)
+    shown = [call for _, section, _ in found.sections() for call in section]
+    shown.reverse()  # The call with the wrong response is cited last.
     cited = tuple(OperationRef(call.source.client, call.invoked_s, found.note_on(call)) for call in shown)
     return replace(
         check_result, at_s=found.call.completed_s, details=tuple(found.lines(describe_call)), operations=cited
