@@ -3,17 +3,11 @@
 import click
 
 from bench import FUZZER, PROGRAM
-from bench.commands.common.cases import (
-    CaseOptions,
-    case_options,
-    find_case,
-    prepare_runner,
-    print_run,
-    round_file_option,
-)
+from bench.commands.common.cases import case_options, prepare_runner, print_run, round_file_option
 from bench.commands.common.options import GoDuration
 from bench.core.schedule import Schedule
 from bench.report.console import console, print_lines
+from bench.search.case_options import CaseOptions, find_case
 from bench.search.shrinker import SHRINK_S, Shrinker, failure_to_shrink, offer_test
 from faults.errors import UserError
 

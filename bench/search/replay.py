@@ -1,27 +1,185 @@
-"""Replay of a live case: its attempts, their stack hooks, and the exit status."""
+"""The replay of a case, a run or a known bug: the kind of replay, its attempts, and the exit status."""
 
 import os
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import closing, contextmanager, nullcontext
+from dataclasses import replace
+from enum import Enum, auto
+from functools import partial
+from pathlib import Path
+from typing import NamedTuple
 
 from rich.console import Console
 
+from bench.cluster.recovery.phase import RecoveryMode
 from bench.core.case import Case
-from bench.core.verdict import Verdict, worst
+from bench.core.verdict import Verdict, Visibility, worst
 from bench.report.console import console, print_lines, write_report
 from bench.report.progress import showing
 from bench.runs import case_file
-from bench.runs.folders import runs_path
-from bench.runs.reproduction import SKIP, Reproduction
-from bench.runs.runner import Run
+from bench.runs.folders import runs_folder, runs_path
+from bench.runs.reproduction import REPRODUCTION_ATTEMPTS, SKIP, Reproduction, with_repeat
+from bench.runs.runner import OnFailure, Run, run_case
+from bench.scenarios.known_bugs import BUGS, FINDINGS, THIRD_PARTY_BUGS
+from bench.search.case_options import CaseOptions, find_case
 from bench.search.case_result import CaseResult
 from bench.search.case_runner import CaseRunner
 from bench.systems.spec import SystemSpec
 from bench.systems.stacks import hook_files
+from faults.errors import UserError
 from faults.unpatched import environment
 
+PrepareRunner = Callable[[CaseOptions, str, str | None], CaseRunner]
+ReplayUntilKept = Callable[[Callable[[OnFailure], Run], int, Callable[[Run], None]], Iterator[Run]]
 
-def earlier_violation(case: Case, source: str) -> Verdict | None:
+
+class ReplayOptions(NamedTuple):
+    """The options of the command `replay`, besides the `CaseOptions`."""
+
+    backend: str | None
+    attempts: int | None
+    keep: bool
+    diagnose: bool
+    keep_all: bool
+    repeat: int | None
+    ignored: tuple[str, ...]
+    round_file: str | None
+
+
+class ReplayKind(Enum):
+    SCENARIO = auto()
+    """Run the pytest file of a third-party bug."""
+    SIMULATE = auto()
+    KEEP = auto()
+    """Run the case live until it fails, and leave that cluster running."""
+    VERIFY = auto()
+    """Run the case live until its stored violation is reproduced, fixed or inconclusive."""
+    COUNT = auto()
+    """Run the case live a fixed number of times."""
+
+
+def systems_to_replay(source: str, chosen: SystemSpec | None, *, keep: bool) -> list[SystemSpec | None]:
+    """Return the `chosen` system or, without one, the affected and the fixed version of a third-party bug."""
+    bug = THIRD_PARTY_BUGS.get(source)
+    if chosen or not bug:
+        return [chosen]
+    return [SystemSpec.parse(name) for name in (bug.affected, None if keep else bug.fixed) if name]
+
+
+class Replay:
+    """The replay on one system of `source`, which names a case file, a run or a known bug. Raises UserError."""
+
+    def __init__(self, source: str, case_options: CaseOptions, options: ReplayOptions) -> None:
+        self._bug = THIRD_PARTY_BUGS.get(source)
+        self._case_options = case_options
+        self._options = options
+        self._attempts = options.attempts or (REPRODUCTION_ATTEMPTS if options.keep else 1)
+        self._recovery = RecoveryMode.FULL if options.diagnose else RecoveryMode.QUICK
+        self.reproduction: Reproduction | None = None
+        """The attempts of a VERIFY replay, once it has begun."""
+        self.is_known_to_fail = self._bug is not None
+        """Whether the source has failed on real processes. Only a `reproduction` can then confirm a fix."""
+        if self._bug and self._bug.file.suffix == ".py":
+            self.kind = ReplayKind.SCENARIO
+        else:
+            self._load_case(source)
+            self.kind = self._kind_for_case()
+
+    def _load_case(self, source: str) -> None:
+        origin = source
+        if self._bug:
+            origin = str(self._bug.file)
+        elif source in BUGS:
+            origin = str(BUGS[source].case_file)
+        case, name, self._case_options = find_case(origin, self._case_options, self._options.round_file)
+        self._name = source if self._bug else name
+        self._case = with_repeat(case, self._options.repeat) if self._options.repeat else case
+        self._earlier = _earlier_violation(case, origin)
+        if self._earlier or Path(origin).resolve().is_relative_to(FINDINGS):
+            self.is_known_to_fail = True
+
+    def _kind_for_case(self) -> ReplayKind:
+        case = self._case
+        options = self._options
+        if (options.backend or case_file.default_backend(case, keep=options.keep)) == "simulated":
+            if reason := SystemSpec.parse(case.system).why_not_simulated:
+                raise UserError(f"{reason}; add --backend live")
+            return ReplayKind.SIMULATE
+        if options.keep:
+            return ReplayKind.KEEP
+        if self._bug or not case.violation:
+            return ReplayKind.COUNT
+        if str(case.violation.signature) in options.ignored:
+            advice = "it is the violation that this case reproduces; name only others"
+            raise UserError(f"cannot ignore {case.violation.signature}: {advice}")
+        return ReplayKind.VERIFY
+
+    def run(self, out: Console, prepare_runner: PrepareRunner, replay_until_kept: ReplayUntilKept) -> Iterator[Run]:
+        """Yield the run of each attempt. The caller supplies the two functions, which belong to higher layers."""
+        if self.kind is ReplayKind.SCENARIO:
+            yield from self._run_scenario()
+        elif self.kind is ReplayKind.SIMULATE:
+            yield self._simulate(out)
+        else:
+            runner = prepare_runner(self._case_options, self._name, self._options.round_file)
+            yield from self._run_live(out, runner, replay_until_kept)
+
+    def _run_scenario(self) -> Iterator[Run]:
+        from bench.runs.scenario_replay import replay_scenario  # Pytest is slow to import.
+
+        system = self._case_options.system
+        assert self._bug is not None
+        assert system is not None
+        print_lines(console(stderr=True), f"running on {system}")
+        scale = self._case_options.timeout_scale
+        keep = self._options.keep
+        return replay_scenario(self._bug.file, system, runs_folder(), self._attempts, timeout_scale=scale, keep=keep)
+
+    def _simulate(self, out: Console) -> Run:
+        round_file = self._options.round_file
+        with showing(out, "replaying"):
+            run = run_case(
+                self._case,
+                runs=runs_folder(),
+                backend="simulated",
+                recovery=self._recovery,
+                name=self._name,
+                visibility=self._case_options.visibility or Visibility.TRACES,
+                round_file=Path(round_file).absolute() if round_file else None,
+            )
+        write_report(run.folder)
+        return run
+
+    def _run_live(self, out: Console, runner: CaseRunner, replay_until_kept: ReplayUntilKept) -> Iterator[Run]:
+        case = self._case
+        runner = replace(runner, keep_all=self._options.keep_all, recovery=self._recovery)
+        if self._attempts == 1:  # Several attempts run in other processes, and each gets only a line.
+            runner = replace(runner, explain=partial(print_lines, out))
+        if self.kind is ReplayKind.VERIFY:
+            self.reproduction = Reproduction(case, self._options.ignored)
+            yield from decide(out, runner, case, self.reproduction, self._options.attempts)
+            return
+        with stack_hooks(out, case, self._earlier):
+            if self.kind is ReplayKind.KEEP:
+                print_lines(out, "replaying until the violation reproduces")
+                yield from replay_until_kept(partial(runner.record, case), self._attempts, self._print_miss)
+            else:
+                yield from attempt_case(out, runner, case, self._attempts)
+
+    def _print_miss(self, run: Run) -> None:
+        print_case_result(console(stderr=True), CaseResult.of(self._case, run))
+
+    def exit_status(self, runs: Iterable[Run]) -> int:
+        if self.reproduction:
+            return self.reproduction.exit_status
+        verdict = worst(run.verdict for run in runs)
+        if self.is_known_to_fail and not verdict.is_failure:
+            return SKIP
+        # A skipped run says nothing about the bug, and `git bisect` must not take it for a pass.
+        return (Verdict.UNKNOWN if verdict is Verdict.SKIPPED else verdict).exit_status
+
+
+def _earlier_violation(case: Case, source: str) -> Verdict | None:
     """Return the verdict of the violation stored in the case, or else found by the live run `source`, or None."""
     if case.violation:
         return Verdict(case.violation.verdict)
@@ -69,16 +227,6 @@ def decide(
         yield from reproduction.confirm(run_once)
     else:
         yield from reproduction.settle(run_once)
-
-
-def exit_status(runs: Iterable[Run], reproduction: Reproduction | None, *, is_known_to_fail: bool) -> int:
-    if reproduction:
-        return reproduction.exit_status
-    verdict = worst(run.verdict for run in runs)
-    if is_known_to_fail and not verdict.is_failure:
-        return SKIP
-    # A skipped run says nothing about the bug, and `git bisect` must not take it for a pass.
-    return (Verdict.UNKNOWN if verdict is Verdict.SKIPPED else verdict).exit_status
 
 
 def attempt_case(out: Console, runner: CaseRunner, case: Case, attempts: int) -> Iterator[Run]:

@@ -3,28 +3,24 @@
 import functools
 from collections.abc import Callable
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any
 
 import click
 from rich.console import Console
 
 from bench.commands.common.options import disk_option, system_option, timeout_scale_option
 from bench.commands.common.prerequisites import fetch_programs
-from bench.core.case import Case, Rounds
 from bench.core.verdict import CheckResult, Visibility, signature
 from bench.report import terminal
 from bench.report.brief import brief, notable
 from bench.report.console import print_lines, write_report
 from bench.report.run_view import view_of
-from bench.runs import case_file, store
-from bench.runs.folders import runs_folder, runs_path
-from bench.runs.reproduction import without_rate
+from bench.runs import store
+from bench.runs.folders import runs_folder
 from bench.runs.runner import Run
-from bench.scenarios.known_bugs import FINDINGS
+from bench.search.case_options import CaseOptions
 from bench.search.case_runner import CaseRunner
-from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
-from faults.disk.data_loss import DiskModel
-from faults.errors import UserError
+from bench.systems.spec import DEFAULT_SYSTEM
 
 RESULT_FIELDS = ("check", "verdict", "reason", "details", "notes", "waived", "detected_by")
 """The `CheckResult` fields in the JSON output."""
@@ -41,16 +37,6 @@ ignore_option = click.option(
 )
 
 json_option = click.option("--json", "wants_json", is_flag=True, help="Print the result as JSON.")
-
-
-class CaseOptions(NamedTuple):
-    """The options of all commands that run cases. Those that the user has not given are None."""
-
-    system: SystemSpec | None
-    visibility: Visibility | None
-    jobs: int | None
-    timeout_scale: float | None
-    disk: DiskModel | None
 
 
 def case_options(function: Callable[..., None]) -> Callable[..., None]:
@@ -73,25 +59,6 @@ def case_options(function: Callable[..., None]) -> Callable[..., None]:
     ):
         command = option(command)
     return command
-
-
-def find_case(source: str, options: CaseOptions, round_file: str | None) -> tuple[Case, str, CaseOptions]:
-    """Load the case that `source` (a file or a run) names, and apply `options` to it. Raises UserError.
-
-    Returns the case, its name, and `options` with the system and visibility filled in from the source.
-    """
-    page = FINDINGS / source / "README.md"
-    if page.exists() and not Path(source).exists():
-        advice = f"its page says how to reproduce it: {page}"
-        raise UserError(f"the finding {source} has no case that replay knows; {advice}")
-    case, name, visibility = case_file.find(source, options.system, runs_path())
-    if round_file and not (isinstance(case.body, Rounds) and round_file.endswith(".py")):
-        raise UserError("--rounds cannot choose the rounds of a case; pass only the FILE.py that defines them, if any")
-    is_other_disk = options.disk not in (None, case.settings.disk or "ext4")
-    if is_other_disk or options.visibility not in (None, visibility):
-        case = without_rate(case)
-    options = options._replace(system=SystemSpec.parse(case.system), visibility=options.visibility or visibility)
-    return case.with_timeout_scale(options.timeout_scale).with_disk(options.disk), name, options
 
 
 def prepare_runner(options: CaseOptions, name: str, round_file: str | None = None) -> CaseRunner:

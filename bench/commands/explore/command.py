@@ -14,14 +14,7 @@ from rich.console import Console
 
 from bench import PROGRAM
 from bench.cluster.round_engine.modifiers import MODIFIERS
-from bench.commands.common.cases import (
-    CaseOptions,
-    as_json,
-    case_options,
-    ignore_option,
-    json_option,
-    prepare_runner,
-)
+from bench.commands.common.cases import as_json, case_options, ignore_option, json_option, prepare_runner
 from bench.commands.common.errors import print_error
 from bench.commands.common.options import GoDuration, refuse, seeded_bug_option
 from bench.commands.explore.junit import JunitCase, writing_junit
@@ -39,6 +32,7 @@ from bench.report.console import console, print_lines
 from bench.report.progress import showing
 from bench.runs.round_files import known_rounds
 from bench.runs.store import CASE, SMALLEST
+from bench.search.case_options import CaseOptions
 from bench.search.case_result import CaseResult
 from bench.search.case_runner import CaseRunner
 from bench.search.cases import SearchSpace

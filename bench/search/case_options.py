@@ -1,0 +1,43 @@
+"""The options that `explore`, `shrink` and `replay` share, and their effect on a stored case."""
+
+from pathlib import Path
+from typing import NamedTuple
+
+from bench.core.case import Case, Rounds
+from bench.core.verdict import Visibility
+from bench.runs import case_file
+from bench.runs.folders import runs_path
+from bench.runs.reproduction import without_rate
+from bench.scenarios.known_bugs import FINDINGS
+from bench.systems.spec import SystemSpec
+from faults.disk.data_loss import DiskModel
+from faults.errors import UserError
+
+
+class CaseOptions(NamedTuple):
+    """The options of all commands that run cases. Those that the user has not given are None."""
+
+    system: SystemSpec | None
+    visibility: Visibility | None
+    jobs: int | None
+    timeout_scale: float | None
+    disk: DiskModel | None
+
+
+def find_case(source: str, options: CaseOptions, round_file: str | None) -> tuple[Case, str, CaseOptions]:
+    """Load the case that `source` (a file or a run) names, and apply `options` to it. Raises UserError.
+
+    Returns the case, its name, and `options` with the system and visibility filled in from the source.
+    """
+    page = FINDINGS / source / "README.md"
+    if page.exists() and not Path(source).exists():
+        advice = f"its page says how to reproduce it: {page}"
+        raise UserError(f"the finding {source} has no case that replay knows; {advice}")
+    case, name, visibility = case_file.find(source, options.system, runs_path())
+    if round_file and not (isinstance(case.body, Rounds) and round_file.endswith(".py")):
+        raise UserError("--rounds cannot choose the rounds of a case; pass only the FILE.py that defines them, if any")
+    is_other_disk = options.disk not in (None, case.settings.disk or "ext4")
+    if is_other_disk or options.visibility not in (None, visibility):
+        case = without_rate(case)  # It was measured under other conditions.
+    options = options._replace(system=SystemSpec.parse(case.system), visibility=options.visibility or visibility)
+    return case.with_timeout_scale(options.timeout_scale).with_disk(options.disk), name, options
