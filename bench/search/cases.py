@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import random
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Any, NamedTuple
 
 from bench.backends.live.capabilities import unsupported_here, why_unsupported_here
@@ -13,7 +13,7 @@ from bench.core.verdict import Visibility
 from bench.runs.round_files import check_unsupported
 from bench.scenarios.rounds import Round
 from bench.search.order import plan_rounds
-from bench.search.selection import RoundSpec, fitting
+from bench.search.selection import CHECKSUM_ROUNDS, RoundSpec, fitting, select_rounds
 from bench.systems.spec import DEFAULT_SYSTEM, SystemSpec
 from bench.workloads import default_workload, supported_workloads
 from faults.disk.data_loss import DiskModel
@@ -55,6 +55,15 @@ class SearchSpace(NamedTuple):
     """The workloads with the same checks as the system's default workload."""
     settings: tuple[str, ...] = ()
     """The fields of `NodeSettings` that affect the system."""
+
+    def with_selection(
+        self, names: Sequence[str], known: Mapping[str, Round], faults: Sequence[str], nodes: int | None
+    ) -> SearchSpace:
+        """Return a copy with the rounds and modifiers that --rounds (`names`) and --faults select. Raises UserError."""
+        promised = [*faults, *CHECKSUM_ROUNDS] if self.system.definition.checksummed_files else faults
+        excluded = [name for name in MODIFIERS if f"-{name}" in names]
+        round_names = [name for name in names if not (name.startswith("-") and name[1:] in excluded)]
+        return self.with_rounds(select_rounds(round_names, known, promised), nodes, excluded, round_names)
 
     def with_rounds(
         self,

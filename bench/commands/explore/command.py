@@ -13,7 +13,6 @@ import click
 from rich.console import Console
 
 from bench import PROGRAM
-from bench.cluster.round_engine.modifiers import MODIFIERS
 from bench.commands.common.cases import as_json, case_options, ignore_option, json_option, prepare_runner
 from bench.commands.common.errors import print_error
 from bench.commands.common.options import GoDuration, refuse, seeded_bug_option
@@ -39,7 +38,7 @@ from bench.search.cases import SearchSpace
 from bench.search.explore import Search
 from bench.search.replay import keep_report, print_case_result
 from bench.search.seeds import count, ranges_of, select_seeds
-from bench.search.selection import CHECKSUM_ROUNDS, faults_left_out, select_rounds
+from bench.search.selection import faults_left_out
 from bench.search.shrinker import offer_test, shrink_failures
 from bench.systems.spec import DEFAULT_SYSTEM
 from faults.errors import UserError
@@ -128,23 +127,18 @@ def _prepare(
 ) -> tuple[SearchSpace, CaseRunner]:
     """Return the cases that the options select, and their runner. Raises UserError."""
     system = options.system or DEFAULT_SYSTEM
+    settings = system.definition.effective_settings(Settings(), timeout_scale=options.timeout_scale)
     space = SearchSpace(
         seeded_bug=seeded_bug,
         visibility=options.visibility or Visibility.TRACES,
         system=system,
-        timeout_scale=system.definition.effective_settings(
-            Settings(), timeout_scale=options.timeout_scale
-        ).timeout_scale,
+        timeout_scale=settings.timeout_scale,
         disk=options.disk,
         left_out=faults_left_out(faults),
     )
     round_file, names = _file_and_names(rounds)
     runner = prepare_runner(options, "explore", round_file)
-    promised = faults + CHECKSUM_ROUNDS if system.definition.checksummed_files else faults
-    excluded = [name for name in MODIFIERS if f"-{name}" in names]
-    names = [name for name in names if not (name.startswith("-") and name[1:] in excluded)]
-    space = space.with_rounds(select_rounds(names, known_rounds(runner.round_file), promised), nodes, excluded, names)
-    return space, runner
+    return space.with_selection(names, known_rounds(runner.round_file), faults, nodes), runner
 
 
 def _names(option: str) -> list[str]:
