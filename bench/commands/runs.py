@@ -92,11 +92,7 @@ def show_command(name: str, in_browser: bool, svg: Path | None, folder: Path | N
 
 
 def _print_test(name: str) -> None:
-    file = Path(name) if Path(name).is_file() else None
-    run = store.find(runs_path(), str(file.absolute().parent) if file else name)
-    if name == "last":  # A shrinking attempt, or the test of an earlier attempt, may have left a newer run.
-        run = generated_test.last_kept(store.runs_in(runs_path()).runs) or run
-    file = file or generated_test.best_file(run)
+    run, file = generated_test.find_source(name, runs_path())
     with console(stderr=True).status("reading"):
         test = generated_test.as_test(run, file)
     click.echo(test.source, nl=False)

@@ -14,6 +14,7 @@ from bench.core.steps import Administer, Inject, Restart, Send, Spawn, Step, Ste
 from bench.core.timeline import UnrecordedRequest, UserCommand
 from bench.core.verdict import CheckResult, Verdict, first_violation
 from bench.core.violation import StoredViolation
+from bench.report.terminal import relative_path
 from bench.runs import case_file, checking, interactive, store
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.reproduction import stored_violation
@@ -57,24 +58,34 @@ class GeneratedTest(NamedTuple):
     """Why the test may pass although the user saw something wrong. Its docstring has them too."""
 
 
-def best_file(run: StoredRun) -> Path:
+def find_source(name: str, runs: Path) -> tuple[StoredRun, Path]:
+    """Return the run and the case file for a test. `name` is a run or a file in a run's folder. Raises UserError."""
+    if Path(name).is_file():
+        return store.find(runs, str(Path(name).absolute().parent)), Path(name)
+    run = store.find(runs, name)
+    if name == "last":  # A shrinking attempt, or the test of an earlier attempt, may have left a newer run.
+        run = _last_with_test(store.runs_in(runs).runs) or run
+    return run, _best_file(run)
+
+
+def _best_file(run: StoredRun) -> Path:
     """Return the path of the run's shrunk case if there is one, or else of its original case, which may be missing."""
     smallest = run.folder / store.SMALLEST
     return smallest if smallest.exists() else run.folder / store.CASE
 
 
-def last_kept(runs: Sequence[StoredRun]) -> StoredRun | None:
+def _last_with_test(runs: Sequence[StoredRun]) -> StoredRun | None:
     """Return the most recently saved run that can become a test: an interactive run, or one with a failing case."""
 
     def saved_at(run: StoredRun) -> float:
-        file = best_file(run)
+        file = _best_file(run)
         return file.stat().st_mtime if file.exists() else run.manifest.began.timestamp()
 
-    def is_kept(run: StoredRun) -> bool:
-        file = best_file(run)
+    def can_become_test(run: StoredRun) -> bool:
+        file = _best_file(run)
         return run.manifest.kind is RunKind.UP or (file.exists() and case_file.read(file).violation is not None)
 
-    return next(filter(is_kept, sorted(runs, key=saved_at, reverse=True)), None)
+    return next(filter(can_become_test, sorted(runs, key=saved_at, reverse=True)), None)
 
 
 def as_test(run: StoredRun, file: Path | None = None) -> GeneratedTest:
@@ -83,7 +94,7 @@ def as_test(run: StoredRun, file: Path | None = None) -> GeneratedTest:
     `file` is the case file to use. The default is the run's smallest case.
     """
     manifest = run.manifest
-    file = file or best_file(run)
+    file = file or _best_file(run)
     case = case_file.read(file) if file.exists() else None
     if case and case.violation and (case.violation.attempts or manifest.kind is not RunKind.UP):
         return _test_of_finding(case, case.violation, manifest)
@@ -122,11 +133,10 @@ def _test_of_finding(case: Case, violation: StoredViolation, manifest: Manifest)
     body = case.body
     attempts = violation.attempts_needed or (RARE_ATTEMPTS if violation.attempts else UNMEASURED_ATTEMPTS)
     found = f"On {manifest.began:%Y-%m-%d}, {_system(manifest)} was {violation.verdict}: {violation.reason}."
-    rate = (
-        f"With that bug, {violation.reproduced} of {violation.attempts} attempts failed, so the test makes {attempts}."
-    )
-    if not violation.attempts:
-        rate = f"The test makes {attempts} attempts."
+    rate = f"The test makes {attempts} attempts."
+    if violation.attempts:
+        failed = f"{violation.reproduced} of {violation.attempts} attempts failed"
+        rate = f"With that bug, {failed}, so the test makes {attempts}."
     warnings: tuple[str, ...] = () if violation.reproduced else (NO_RATE,)
     if case.found:
         warnings += (SHRUNK,)
@@ -137,16 +147,15 @@ def _test_of_finding(case: Case, violation: StoredViolation, manifest: Manifest)
         if not any(isinstance(step, Inject | Restart | Administer) for step in body.steps):
             about.append(NEEDS_NO_FAULT)
         marker["skip_inconclusive"] = True
-        return GeneratedTest(
-            write_test(_statements(body, manifest), name=name, about=about, marker=marker, attempts=attempts), warnings
-        )
+        source = write_test(_statements(body, manifest), name=name, about=about, marker=marker, attempts=attempts)
+        return GeneratedTest(source, warnings)
     if not isinstance(body, Rounds):
         raise UserError(f"a schedule has no steps; copy {store.SMALLEST} into your tests as NAME.case.json")
     names = dict.fromkeys(planned.name for planned in body.rounds)
     executed = [f"{name}: {ROUNDS[name].description}" if name in ROUNDS else name for name in names]
     modifiers = dict.fromkeys(planned.modifier for planned in body.rounds)
     executed += [f"{name}: {MODIFIERS[name].description}" for name in modifiers if name in MODIFIERS]
-    statements = write_rounds(body, violation, attempts, manifest.file and str(_relative(Path(manifest.file))))
+    statements = write_rounds(body, violation, attempts, manifest.file and str(relative_path(Path(manifest.file))))
     marker["workload"] = None if case.workload == OWN else case.workload
     about = [found, RUNS_ROUNDS, *executed, rate, *warnings]
     return GeneratedTest(write_test(statements, name=name, about=about, marker=marker, fixture="run_rounds"), warnings)
@@ -173,12 +182,7 @@ def _why_it_may_pass(steps: Sequence[Step], results: Sequence[CheckResult]) -> l
 
 
 def _from_working_folder(step: Step) -> Step:
-    return replace(step, folder=str(_relative(Path(step.folder)))) if isinstance(step, Spawn) else step
-
-
-def _relative(path: Path) -> Path:
-    """Return a path relative to the working folder, if it is within that."""
-    return path.relative_to(Path.cwd()) if path.is_relative_to(Path.cwd()) else path
+    return replace(step, folder=str(relative_path(Path(step.folder)))) if isinstance(step, Spawn) else step
 
 
 def _test_name(violation: CheckResult | None) -> str:
@@ -195,6 +199,8 @@ def _test_name(violation: CheckResult | None) -> str:
 
 def _marker(case: Case, manifest: Manifest, settings: Settings) -> dict[str, object]:
     """Return the arguments of the `cluster` marker. None stands for the default."""
+    # In `settings`, a timeout scale of 1 stands for the system's own, so the marker must have an explicit 1.
+    timeout_scale = 1 if manifest.timeout_scale == 1 else None
     return {
         "nodes": len(case.plan.members),
         "spare": len(case.plan.spares) or None,
@@ -202,9 +208,7 @@ def _marker(case: Case, manifest: Manifest, settings: Settings) -> dict[str, obj
         "seeded_bug": case.seeded_bug,
         "seed": case.seed or None,  # It decides, for example, whether a power loss tears a write.
         "profile": next((name for name, timings in PROFILES.items() if timings == case.settings.node.timings), None),
-        "timeout_scale": 1
-        if manifest.timeout_scale == 1
-        else None,  # In `settings`, 1 stands for the system's own timeout scale.
+        "timeout_scale": timeout_scale,
         "needs": ["full_disk"] if "full_disk" in case.body.needs else None,
         "settings": None if settings == Settings() else settings,
         "precondition": case.violation and case.violation.precondition,
