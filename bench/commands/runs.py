@@ -11,7 +11,7 @@ from rich.table import Table
 
 from bench import PROGRAM
 from bench.commands.common.options import refuse
-from bench.report import drawing, generated_test, page, terminal, writer
+from bench.report import drawing, generated_test, page, terminal
 from bench.report.console import VERDICT_COLOURS, console, print_lines
 from bench.report.export import export
 from bench.runs import store
@@ -83,9 +83,9 @@ def show_command(name: str, in_browser: bool, svg: Path | None, folder: Path | N
         print_lines(out, text)
         return
     with out.status("drawing"):
-        report = writer.write(run)
+        view = page.write(run)
     if svg is not None:
-        svg.write_text(drawing.svg(report.chart, page.styles()), encoding="utf-8")
+        svg.write_text(drawing.svg(view.chart, page.styles()), encoding="utf-8")
     print_lines(out, f"written to\n  {(svg or run.report).absolute()}")
     if in_browser and not webbrowser.open(run.report.absolute().as_uri()):
         print_lines(out, "no browser was found; open that file in one")

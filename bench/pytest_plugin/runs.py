@@ -414,7 +414,7 @@ def report_or_discard(config: pytest.Config, run: Run) -> None:
     if not run.verdict.exit_status and not config.stash[OPTIONS].stores_valid_runs:
         store.remove(run.folder)
         return
-    from bench.report.writer import try_write_report  # Slow to import.
+    from bench.report.page import try_write_report  # Slow to import.
 
     if error := try_write_report(run.folder):
         warnings.warn(error, stacklevel=1)

@@ -2,10 +2,10 @@
 
     StoredRun -> RunView -> Chart -> SVG -> report.html, `show --svg` and the dashboard
 
-* `run_view` loads a run. `explain` and `causes` select the events that led to a violation.
+* `run_view` loads a run. `causes` selects the events that led to a violation.
 * `chart`, `node_lanes`, `client_lanes`, `link_lanes` and `log_panel` turn evidence into `shapes`, measured in seconds.
 * `drawing` lays them out as SVG. `static/chart.js` only zooms it, so the chart also works without scripts.
-* `page` renders the HTML, and `writer` stores it.
+* `page` renders the HTML and stores it.
 * `terminal`, `brief` (one screen) and `link_matrix` produce plain text. `console` and `progress` print it.
 * `stacks` selects stuck threads. `new_lines` and `log_excerpts` select relevant log lines.
 * `generated_test` turns a run into a pytest file. `export` writes a bug report, and `redaction` removes its secrets.

@@ -17,10 +17,9 @@ from bench.core.timeline import RoundEnded
 from bench.core.verdict import CheckResult, Verdict, signature
 from bench.report import terminal
 from bench.report.causes import Explanation, is_same_fault
-from bench.report.explain import explain_stored_run
 from bench.report.link_lanes import link_clues
-from bench.report.log_excerpts import LINES, application_excerpts, node_excerpt
-from bench.report.run_view import RunView, view_with
+from bench.report.log_excerpts import LINES, application_excerpts, node_excerpt, read_log
+from bench.report.run_view import RunView
 from bench.report.stacks import MAX_STACKS, stuck_nodes
 from bench.runs import store
 from bench.runs.outcomes import STOPPED
@@ -73,7 +72,7 @@ def brief(view: RunView, results: Sequence[CheckResult], replay: str, rows: floa
 def early_brief(folder: Path, evidence: Evidence, result: CheckResult) -> str:
     """Return the explanation of a violation in a run that is still running, and so has no report yet."""
     run = store.read(folder)
-    view = view_with(run, evidence, (result,), None)
+    view = RunView(run, evidence, (result,), None, list(read_log(run)))
     notes = tuple("it has not ended yet" if note == NEVER_ENDED else note for note in result.notes)
     lines = brief(view, [replace(result, notes=notes, advice=())], "")
     return "\n".join(
@@ -87,7 +86,7 @@ def _explanation(view: RunView, results: Sequence[CheckResult]) -> Explanation |
         return None
     if signature(view.explanation.result) in map(signature, results):
         return view.explanation
-    return explain_stored_run(view.evidence, view.run.manifest, results[0])
+    return view.explain(results[0])
 
 
 def _with_few_details(result: CheckResult, view: RunView, explanation: Explanation) -> CheckResult:

@@ -13,14 +13,15 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, replace
 
+from bench.checkers.liveness import RECOVERY
 from bench.checkers.notes import causes_since_s
 from bench.checkers.suspects import without_bystanders
 from bench.core.analysis.periods import DECIMALS, disturbances, fault_periods
 from bench.core.evidence import Evidence, TraceRecord
 from bench.core.operations import Operation, Outcome
 from bench.core.text import phrases
-from bench.core.text.events import Event, EventKind, of_black_box, of_faults, of_operators
-from bench.core.timeline import Logged
+from bench.core.text.events import Event, EventKind, of_black_box, of_faults, of_operators, of_states, of_traces
+from bench.core.timeline import Exited, Logged, Started
 from bench.core.verdict import CheckResult, Verdict
 from faults.kinds import Pause
 from faults.links import CLIENT
@@ -78,6 +79,31 @@ class Explanation:
             width, subsequent_indent=" " * 10, max_lines=MAX_LINES_PER_EVENT, placeholder=" ..."
         )
         return [line for event in self.events for line in wrapper.wrap(f"{event.at_s:8.4f}  {event}")]
+
+
+def explain(result: CheckResult, evidence: Evidence, end_s: float) -> Explanation:
+    """Explain a violation from a run's traces and timeline. A violation without a time is placed at `end_s`."""
+    diverged = list(of_states(evidence.traces, evidence.timeline)) if result.check == RECOVERY else []
+    if diverged:
+        result = replace(result, indexes=tuple(diverged[0].entries))
+    at_s = end_s if result.at_s is None else result.at_s
+    if not evidence.traces:
+        return black_box_causes(result, evidence, at_s)
+    events = [*of_traces(evidence.traces), *_failed_starts(evidence), *diverged]
+    return select_causes(result, evidence, events, at_s)
+
+
+def _failed_starts(evidence: Evidence) -> Iterator[Event]:
+    """Yield the starts of nodes that exited before they could trace them."""
+    started_s: dict[str, float] = {}
+    for record in evidence.timeline:
+        if isinstance(record, Started):
+            started_s[record.node] = record.at_s
+        elif isinstance(record, Exited) and record.node in started_s:
+            at_s = started_s[record.node]
+            trace = evidence.traces.get(record.node, ())
+            if not any(at_s <= traced["at_s"] <= record.at_s for traced in trace):
+                yield Event(at_s, (record.node,), "started", EventKind.UP)
 
 
 def select_causes(result: CheckResult, evidence: Evidence, events: Iterable[Event], at_s: float) -> Explanation:

@@ -77,7 +77,7 @@ def print_last(text: str) -> None:
 
 def write_report(folder: Path) -> None:
     """Write report.html for a finished run. A failure is only printed, so that it does not lose the verdict."""
-    from bench.report.writer import try_write_report  # Slow to import.
+    from bench.report.page import try_write_report  # Slow to import.
 
     if error := try_write_report(folder):
         with suppress(OSError):

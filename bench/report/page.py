@@ -14,6 +14,7 @@ from typing import NamedTuple
 import jinja2
 from markupsafe import Markup
 
+from bench import PROGRAM
 from bench.checkers.traces import transitions
 from bench.checkers.traces.rules import BY_NAME
 from bench.cluster.recovery.checklist import ChecklistRow, RecoveryCheck
@@ -33,10 +34,10 @@ from bench.report.drawing import svg
 from bench.report.link_lanes import link_clues
 from bench.report.log_excerpts import application_excerpts, node_excerpt
 from bench.report.log_panel import log_panel
-from bench.report.run_view import RunView
+from bench.report.run_view import RunView, view_of
 from bench.report.stacks import stuck_nodes
-from bench.runs import checking
-from bench.runs.store import RunState
+from bench.runs import checking, store
+from bench.runs.store import RunState, StoredRun
 from bench.scenarios.known_bugs import BUGS
 
 STATIC = Path(__file__).with_name("static")
@@ -62,6 +63,23 @@ class CheckResultView(NamedTuple):
     is_in_recovery: bool
 
 
+def write(run: StoredRun) -> RunView:
+    """Write the report and return its data. Raises UserError and OSError."""
+    view = view_of(run)
+    store.write_atomically(run.report, page(view).encode())
+    return view
+
+
+def try_write_report(folder: Path) -> str:
+    """Write the report of a finished run. Return an error message, or "" on success."""
+    try:
+        write(store.read(folder))
+    except Exception as error:  # noqa: BLE001  A bug in the report must not lose the verdict.
+        reason = f"{type(error).__name__}: {error}"
+        return f"the run has no report ({reason}); for the traceback: {PROGRAM} show {folder.name} --open"
+    return ""
+
+
 def page(view: RunView) -> str:
     """Render the run as one self-contained HTML document."""
     manifest = view.run.manifest
@@ -74,6 +92,7 @@ def page(view: RunView) -> str:
     excerpt = node_excerpt(view.log if manifest.backend == "live" else (), view.evidence, first)
     output = application_excerpts(view.log, view.evidence, first) if view.with_applications else {}
     stacks = stuck_nodes(failures, view.evidence, most=None)
+    bug = BUGS.get(manifest.plan.seeded_bug or "")
     # The case is embedded, so that the page alone is enough to reproduce the run.
     attached = Path(f"{manifest.name}.json") if view.case and not view.case.applications else None
     return template("run.html").render(
@@ -87,10 +106,8 @@ def page(view: RunView) -> str:
         checks=[check for check in RecoveryCheck if any(row.check is check for row in rows)],
         rounds=list(view.evidence.records(RoundEnded)),
         waivers=terminal.waivers(count_waivers(view.results)),
-        seeded_bug=_about(manifest.plan.seeded_bug)
-        if manifest.plan.seeded_bug and manifest.plan.seeded_bug in BUGS
-        else "",
-        bug=BUGS.get(manifest.plan.seeded_bug or ""),
+        seeded_bug=_about(str(manifest.plan.seeded_bug)) if bug else "",
+        bug=bug,
         picture=Markup(svg(view.chart)),
         explanation=view.explanation.events if view.explanation is not None else (),
         faults=terminal.faults(view.case).splitlines() if view.case is not None else [],

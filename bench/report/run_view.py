@@ -2,14 +2,14 @@
 
 from collections.abc import Sequence
 from dataclasses import dataclass
+from functools import cached_property
 
 from bench.core.case import Case
 from bench.core.evidence import Evidence, LogLine
 from bench.core.steps import Steps
 from bench.core.verdict import CheckResult, first_violation
-from bench.report.causes import Explanation
+from bench.report.causes import Explanation, explain
 from bench.report.chart import chart_of
-from bench.report.explain import explain_stored_run
 from bench.report.log_excerpts import read_log
 from bench.report.shapes import Chart
 from bench.runs.store import StoredRun
@@ -22,9 +22,6 @@ class RunView:
     results: tuple[CheckResult, ...]
     """Empty if the run did not finish."""
     case: Case | None
-    explanation: Explanation | None
-    """The explanation of the first violation."""
-    chart: Chart
     log: Sequence[LogLine]
     with_applications: bool = True
     """Whether the report quotes the output of applications. That of an export does not."""
@@ -34,25 +31,25 @@ class RunView:
         """Whether the run was interactive, or replays such a run."""
         return self.case is not None and isinstance(self.case.body, Steps)
 
+    @cached_property
+    def explanation(self) -> Explanation | None:
+        """The explanation of the first violation."""
+        violation = first_violation(self.results)
+        return self.explain(violation) if violation else None
+
+    def explain(self, violation: CheckResult) -> Explanation:
+        return explain(violation, self.evidence, self.run.manifest.seconds or 0.0)
+
+    @cached_property
+    def chart(self) -> Chart:
+        nodes = self.run.manifest.plan.nodes
+        final_burst_s = self.explanation.final_burst_s if self.explanation else None
+        return chart_of(self.evidence, nodes, self.results, log=self.log, final_burst_s=final_burst_s)
+
 
 def view_of(run: StoredRun) -> RunView:
-    """Load the run and build its chart. Raises UserError if its files cannot be read."""
+    """Load the run. Raises UserError if its files cannot be read."""
     evidence = run.evidence()
     stored = run.results()
     results = stored.all if stored is not None else ()
-    return view_with(run, evidence, results, run.case())
-
-
-def view_with(run: StoredRun, evidence: Evidence, results: tuple[CheckResult, ...], case: Case | None) -> RunView:
-    """Return the view of a run with this evidence and these results, which need not be stored yet."""
-    violation = first_violation(results)
-    explanation = explain_stored_run(evidence, run.manifest, violation) if violation else None
-    log = list(read_log(run))
-    chart = chart_of(
-        evidence,
-        run.manifest.plan.nodes,
-        results,
-        log=log,
-        final_burst_s=explanation.final_burst_s if explanation is not None else None,
-    )
-    return RunView(run, evidence, results, case, explanation, chart, log)
+    return RunView(run, evidence, results, run.case(), list(read_log(run)))

@@ -18,7 +18,7 @@ from bench.api import Cluster
 from bench.core.case import PlannedRound
 from bench.core.timeline import FaultBegan, FaultEnded, RoundEnded
 from bench.core.verdict import CheckResult, Verdict, Visibility
-from bench.report.writer import write
+from bench.report.page import write
 from bench.runs import case_file
 from bench.runs.runner import run_case
 from bench.scenarios.known_bugs import BUGS

@@ -21,8 +21,7 @@ from bench.core.timeline import (
     Killed,
 )
 from bench.core.verdict import CheckResult, Edge, Verdict
-from bench.report.page import describe_check
-from bench.report.writer import try_write_report, write
+from bench.report.page import describe_check, try_write_report, write
 from bench.runs import case_file, store
 from bench.runs.manifest import Manifest, RunKind
 from bench.runs.runner import Run, run_case
