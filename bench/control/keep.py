@@ -98,8 +98,7 @@ def kept(cluster: Cluster, failure: CheckResult, stop_requests: "StopRequests") 
         out = console()
         print_lines(out, f"{store.read(backend.recording.folder).manifest.name} failed; its cluster is still running:")
         print_lines(out, "\n".join(f"  {line}" for line in terminal.result(failure)))
-        for heading, lines in stuck_nodes([failure], backend.evidence()).items():
-            print_lines(out, "\n  ".join([heading, *lines]))
+        print_lines(out, "\n".join(terminal.sections(stuck_nodes([failure], backend.evidence()))))
         out.print(cluster_table(commands.status()), soft_wrap=not out.is_terminal)
         for node in cluster.nodes:
             print_lines(out, "\n".join(_describe(backend.processes[node])))

@@ -4,7 +4,7 @@ Headlines and notes are never cut, because they can weaken a verdict. The report
 """
 
 import math
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from pathlib import Path
 
@@ -62,11 +62,10 @@ def brief(view: RunView, results: Sequence[CheckResult], replay: str, rows: floa
     head = terminal.results(shown, None if view.case else view.evidence, system)
     head += _case(view, results[0], is_whole=is_whole)
     foot = [*terminal.advice(results), *_paths(view, replay)]
-    stacks = _sections(
-        link_clues(results, view.evidence) | stuck_nodes(results, view.evidence, None if is_whole else MAX_STACKS)
-    )
-    spare = max(MIN_EVIDENCE_ROWS, rows - height([*head, *stacks, *foot]))
-    return [*head, *_evidence(view, results[0], explanation, spare), *stacks, *foot]
+    clues = terminal.sections(link_clues(results, view.evidence))
+    clues += terminal.sections(stuck_nodes(results, view.evidence, None if is_whole else MAX_STACKS))
+    spare = max(MIN_EVIDENCE_ROWS, rows - height([*head, *clues, *foot]))
+    return [*head, *_evidence(view, results[0], explanation, spare), *clues, *foot]
 
 
 def early_brief(folder: Path, evidence: Evidence, result: CheckResult) -> str:
@@ -75,9 +74,8 @@ def early_brief(folder: Path, evidence: Evidence, result: CheckResult) -> str:
     view = RunView(run, evidence, (result,), None, list(read_log(run)))
     notes = tuple("it has not ended yet" if note == NEVER_ENDED else note for note in result.notes)
     lines = brief(view, [replace(result, notes=notes, advice=())], "")
-    return "\n".join(
-        [*lines[:-1], f"the run continues, and then writes the report: {terminal.relative_path(run.report)}"]
-    )
+    lines[-1] = f"the run continues, and then writes the report: {terminal.relative_path(run.report)}"
+    return "\n".join(lines)
 
 
 def _explanation(view: RunView, results: Sequence[CheckResult]) -> Explanation | None:
@@ -148,7 +146,7 @@ def _evidence(view: RunView, result: CheckResult, explanation: Explanation | Non
         needs_logs = False
     logs = _node_logs(view, result, rows if explanation is None else rows / 2) if needs_logs else []
     causes = events(explanation, rows - height(logs)) if explanation else []
-    return [*causes, *_sections(application_excerpts(view.log, view.evidence, result)), *logs]
+    return [*causes, *terminal.sections(application_excerpts(view.log, view.evidence, result)), *logs]
 
 
 def events(explanation: Explanation, rows: float = math.inf) -> list[str]:
@@ -178,8 +176,4 @@ def events(explanation: Explanation, rows: float = math.inf) -> list[str]:
 def _node_logs(view: RunView, result: CheckResult, rows: float) -> list[str]:
     """Return the excerpt of the nodes' logs. A line may take two rows, because an error often ends with its cause."""
     most = 0 if math.isinf(rows) else min(LINES, max(MIN_LOG_LINES, int(rows) * 2 // 3))
-    return _sections(node_excerpt(view.log, view.evidence, result, most).sections)
-
-
-def _sections(excerpts: Mapping[str, list[str]]) -> list[str]:
-    return [line for heading, lines in excerpts.items() for line in (heading, *(f"  {line}" for line in lines))]
+    return terminal.sections(node_excerpt(view.log, view.evidence, result, most).sections)

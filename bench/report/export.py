@@ -15,6 +15,7 @@ from bench.core.text.events import of_operators, of_timeline
 from bench.core.timeline import RoundEnded
 from bench.core.verdict import CheckResult, first_violation
 from bench.report import page, terminal
+from bench.report.log_excerpts import node_excerpt, read_log
 from bench.report.redaction import has_credentials, redact, redact_source
 from bench.report.run_view import RunView, view_of
 from bench.runs import case_file, store
@@ -68,7 +69,9 @@ def export(run: StoredRun, folder: Path) -> list[str]:
     if source:
         names[source.parent] = str(SYSTEM)
     view = _with_redacted_log(view, names)
-    texts = _texts(view, _issue(view, result, config, own, command=command, builds=builds), command)
+    issue = _issue(view, result, config, own, command=command, builds=builds)
+    script = f'{USE_CLONE}\ncd "$(dirname "$0")" && exec {command} "$@"\n'
+    texts = {"ISSUE.md": issue, SCRIPT: script, **_evidence_texts(view)}
     store.unpack(folder, {file: redact(text, names).encode() for file, text in texts.items()})
     return [*texts, *copies]
 
@@ -111,12 +114,6 @@ def _with_redacted_log(view: RunView, names: Mapping[Path, str]) -> RunView:
     """Redact the lines before the page escapes and shortens them, which would disguise a secret."""
     messages = redact("\n".join(line.message for line in view.log), names).split("\n")
     return replace(view, log=[line._replace(message=text) for line, text in zip(view.log, messages, strict=False)])
-
-
-def _texts(view: RunView, issue: str, command: str) -> dict[str, str]:
-    """Return the export's generated files (issue, replay script, report, logs) by name, not yet redacted."""
-    script = f'{USE_CLONE}\ncd "$(dirname "$0")" && exec {command} "$@"\n'
-    return {"ISSUE.md": issue, SCRIPT: script, **_evidence_texts(view)}
 
 
 def _evidence_texts(view: RunView) -> dict[str, str]:
@@ -199,6 +196,7 @@ def _issue(
     manifest = view.run.manifest
     used = fields_in(to_builtins(system))
     events = [*of_timeline(view.evidence.timeline), *of_operators(view.evidence.history)]
+    excerpt = node_excerpt(list(read_log(view.run)), view.evidence, result)
     return page.template("issue.md").render(
         **more,
         title=manifest.system_title,
@@ -215,5 +213,5 @@ def _issue(
         until_s=result.at_s or view.evidence.end_s,
         rounds=list(view.evidence.records(RoundEnded)),
         events=sorted(events, key=lambda event: event.at_s),
-        log=terminal.log(view.run, view.evidence, result, with_applications=False),
+        log=terminal.sections(excerpt.sections),
     )

@@ -39,13 +39,11 @@ class Excerpt(NamedTuple):
     """The time of the line that most likely names the cause."""
 
 
-def log_excerpts(
-    run: StoredRun, evidence: Evidence, result: CheckResult | None, *, with_applications: bool = True
-) -> dict[str, list[str]]:
+def log_excerpts(run: StoredRun, evidence: Evidence, result: CheckResult | None) -> dict[str, list[str]]:
     """Return {heading: lines} from node and application logs, up to the time of `result` or the scenario's end."""
     log = list(read_log(run))
     of_nodes = node_excerpt(log, evidence, result).sections
-    of_applications = application_excerpts(log, evidence, result) if with_applications else {}
+    of_applications = application_excerpts(log, evidence, result)
     if result and result.verdict is Verdict.FAILED:  # The user's own assertion is about the user's own programs.
         return of_applications | of_nodes
     return of_nodes | of_applications

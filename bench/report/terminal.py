@@ -62,12 +62,15 @@ def explain(run: StoredRun, *, whole: bool = False) -> str:
     if run.manifest.digest:
         location.append(f"digest {run.manifest.digest}")
     repeat = repeat_command(run)
-    sections = {
+    checklist = applicable_recovery_checks(evidence, everything) if whole else []
+    details = {
         **(log_excerpts(run, evidence, first) if has_failed or stored is None else {}),
         **link_clues(notable(everything), evidence),
         **stuck_nodes(notable(everything), evidence, None if whole else MAX_STACKS),
         "other checks": results(others, evidence, system) if whole else [],
-        "recovery checks since the last fault": _checklist(evidence, everything) if whole else [],
+        "recovery checks since the last fault": [
+            f"{row.state:12}{row.subject} {row.check}: {row.detail}" for row in checklist
+        ],
         "timeline, in seconds from the start": events if whole else _shortened(events, run),
     }
     paths = {
@@ -78,18 +81,12 @@ def explain(run: StoredRun, *, whole: bool = False) -> str:
         "to reproduce": [repeat] if repeat else [],
     }
     rendered = [_section(f"{run.manifest.name}: {outcome(run)}", results(shown, evidence, system))]
-    rendered += [_section(heading, lines) for heading, lines in sections.items() if lines]
+    rendered += sections(details)
     rendered += advice(shown)
     if run.manifest.has_stack_hooks:
         rendered.append(hook_files.NOTE)
-    rendered += [_section(heading, lines) for heading, lines in paths.items() if lines]
+    rendered += sections(paths)
     return "\n".join(rendered)
-
-
-def _checklist(evidence: Evidence, items: Sequence[CheckResult]) -> list[str]:
-    return [
-        f"{row.state:12}{row.subject} {row.check}: {row.detail}" for row in applicable_recovery_checks(evidence, items)
-    ]
 
 
 def notable(items: Sequence[CheckResult]) -> list[CheckResult]:
@@ -119,12 +116,6 @@ def applicable_recovery_checks(evidence: Evidence, items: Sequence[CheckResult])
 def system_of(manifest: Manifest) -> str:
     """Return the name and version of a third-party system, or "" for the bundled node."""
     return manifest.system_title if manifest.system.is_third_party else ""
-
-
-def log(run: StoredRun, evidence: Evidence, result: CheckResult | None, *, with_applications: bool = True) -> list[str]:
-    """Return the log excerpts relevant to `result`, each as a heading with indented lines."""
-    excerpts = log_excerpts(run, evidence, result, with_applications=with_applications)
-    return [_section(heading, lines) for heading, lines in excerpts.items()]
 
 
 def header(manifest: Manifest) -> list[str]:
@@ -190,6 +181,11 @@ def _rounds(body: Rounds, failed: RoundEnded | None) -> str:
 
 def _section(heading: str, lines: Iterable[str]) -> str:
     return "\n".join([heading, *(f"  {line}" for line in lines)])
+
+
+def sections(content: Mapping[str, list[str]]) -> list[str]:
+    """Return each heading that has lines, with its lines indented below it."""
+    return [_section(heading, lines) for heading, lines in content.items() if lines]
 
 
 def outcome(run: StoredRun) -> str:
