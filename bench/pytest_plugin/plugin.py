@@ -167,12 +167,13 @@ def run_rounds(request: pytest.FixtureRequest, cluster_system: str | Path, clust
 def _start(
     request: pytest.FixtureRequest, exits: ExitStack, system: str | Path, seed: int, /, *nodes: int, **overrides: Any
 ) -> Cluster:
-    from bench.pytest_plugin.runs import ClusterRun, as_test_outcome
+    from bench.pytest_plugin.runs import ClusterRun, SharedClusterRun, as_test_outcome
     from bench.pytest_plugin.time_limits import TIME_LIMITS
 
     arguments = _marked(request, system, seed, *nodes, **overrides)
+    run_class = SharedClusterRun if isinstance(request.node, pytest.Module) else ClusterRun
     with as_test_outcome():
-        run = exits.enter_context(ClusterRun(request.node, **arguments).started())
+        run = exits.enter_context(run_class(request.node, **arguments).started())
     runs = request.node.stash.setdefault(RUNS, [])
     runs.append(run)
     exits.callback(runs.remove, run)

@@ -122,10 +122,7 @@ def spec_of_marker(
 
 
 class ClusterRun:
-    """The cluster and checks of one test, or of a module that shares a cluster.
-
-    The keyword arguments are those of the `cluster` marker. Raises UserError.
-    """
+    """The cluster and checks of one test. The keyword arguments are those of the `cluster` marker. Raises UserError."""
 
     def __init__(self, owner: pytest.Item | pytest.Module, *, skip_inconclusive: bool = False, **marker: Any) -> None:
         self._spec = spec_of_marker(owner, **marker)
@@ -133,17 +130,11 @@ class ClusterRun:
         self._owner = owner
         self._config = owner.config
         self._options = owner.config.stash[OPTIONS]
-        self._is_shared = isinstance(owner, pytest.Module)
-        if self._is_shared and self._spec.precondition:
-            raise UserError("shared_cluster cannot check a precondition: that needs a run of its own; use `cluster`")
-        self._marker = {**(spec_of_marker.__kwdefaults__ or {}), **marker, "skip_inconclusive": skip_inconclusive}
+        self._skip_inconclusive = skip_inconclusive
         self._reported_waivers = Counter[str]()
         self._life = contextlib.ExitStack()
         self._stage: Literal["in test", "between tests", "kept for pdb", "stopped"] = "in test"
         """A test lasts until its check ends, so "in test" at the teardown means an interruption."""
-        self._test_began_s = 0.0
-        self._reported: list[CheckResult] = []
-        """The failures and warnings of the earlier tests on a shared cluster."""
         self._is_for_pdb = self._spec.manifest.backend == "live" and owner.config.getoption("usepdb")
         self._keep_cluster = keep_cluster_of(owner.config) if self._options.keep and not self._is_for_pdb else None
 
@@ -154,9 +145,8 @@ class ClusterRun:
     @contextlib.contextmanager
     def started(self) -> Iterator[Self]:
         """Start the cluster, and stop it when the block ends at the latest. Raises UserError."""
-        on_failure = (
-            (lambda *_: None) if self._is_for_pdb else self._keep_cluster
-        )  # `after_test` keeps it for the prompt.
+        # With --pdb, a failure callback only leaves the faults active. `after_test` keeps the cluster for the prompt.
+        on_failure = (lambda *_: None) if self._is_for_pdb else self._keep_cluster
         with mute_drivers(), self._life:
             announce = self._life.enter_context(announcing(self._owner, self._spec.manifest.backend))
             spec = replace(self._spec, recovery=self._options.recovery, announce=announce)
@@ -183,31 +173,13 @@ class ClusterRun:
                 _fail_or_warn(by_precedence(self._unreported(run))[0], run.folder, has_report=False)
 
     def before_test(self, item: pytest.Item) -> None:
-        """Skip the test if the cluster lacks a capability it needs. Fail it if its marker asks for another cluster."""
+        """Skip the test if the cluster lacks a capability that its marker needs."""
         if not self.has_ended:
             self._stage = "in test"
         with as_test_outcome():
-            self._marker_of(item)
             for marker in item.iter_markers("cluster"):
                 needs = _as_list(marker.kwargs.get("needs", ()))
                 self.cluster.backend.state.require(*(require_known("capability", need, CAPABILITIES) for need in needs))
-        instance = getattr(item, "instance", None)
-        if self._is_shared and instance is not None:
-            instance.shared_cluster = self.cluster
-
-    def _marker_of(self, item: pytest.Item) -> dict[str, Any]:
-        """Return the test's `cluster` marker arguments. Raises UserError if they conflict with the shared cluster."""
-        if not self._is_shared:
-            return self._marker
-        wanted = marker_arguments(item)
-        differing = [name for name in wanted if name not in PER_TEST and wanted[name] != self._marker.get(name)]
-        has_own_cluster = {"cluster_factory", "run_rounds"}.intersection(getattr(item, "fixturenames", ()))
-        if differing and not has_own_cluster:
-            raise UserError(
-                f"shared_cluster cannot follow {', '.join(differing)} in the test's marker: the module has one "
-                "cluster; move that to `pytestmark`, or use the fixture `cluster`"
-            )
-        return self._marker | wanted
 
     @existing_folder()
     def after_test(self, item: pytest.Item, error: BaseException | None) -> None:
@@ -232,7 +204,7 @@ class ClusterRun:
             if may_fail:
                 _fail_or_warn(failure, self._session.folder)
             return
-        results = self._check_for_reuse(outcome, error) or self._unreported(self._finish())
+        results = self._results_of_test(outcome, error)
         waivers = count_waivers(results)
         reporting.attach_waivers(item, waivers - self._reported_waivers)
         self._reported_waivers = waivers
@@ -245,33 +217,19 @@ class ClusterRun:
             if run:
                 report_or_discard(self._config, run)
         decisive = by_precedence(results)[0]
-        if error is None and self._marker_of(item)["skip_inconclusive"] and decisive.verdict is Verdict.UNKNOWN:
+        if error is None and self._skips_inconclusive(item) and decisive.verdict is Verdict.UNKNOWN:
             raise UnsupportedError(f"inconclusive: {decisive.check}: {decisive.reason}")
         if error is None and run and run.missed:
             raise UnsupportedError(f"inconclusive: {run.missed}")
 
-    def _check_for_reuse(self, outcome: CheckResult, error: BaseException | None) -> list[CheckResult] | None:
-        """Heal and check a shared cluster. Return the test's results, or None if the cluster cannot be reused."""
-        has_unraised_error = outcome.verdict.is_failure and error is None
-        if not self._is_shared or has_unraised_error or not self._session.recover():
-            return None
-        checked = check_last_test(self._spec.checks, self._session.evidence_so_far(), self._test_began_s)
-        if combined(checked).is_failure:
-            return None
-        own = [result for result in checked if result.at_s is None or result.at_s >= self._test_began_s]
-        results = [outcome, *own]
-        self._reported += [result for result in results if result.verdict.exit_status]
-        self._test_began_s = self.cluster.now_s
-        return results
+    def _results_of_test(self, outcome: CheckResult, error: BaseException | None) -> list[CheckResult]:
+        return self._unreported(self._finish())
 
     def _unreported(self, run: Run) -> list[CheckResult]:
-        """Return the run's check results, except those already reported for an earlier test on this cluster."""
+        return list(run.results)
 
-        def identity(result: CheckResult) -> object:
-            return result.check, result.at_s, result.verdict.is_failure
-
-        reported = set(map(identity, self._reported))
-        return [result for result in run.results if identity(result) not in reported]
+    def _skips_inconclusive(self, item: pytest.Item) -> bool:
+        return self._skip_inconclusive
 
     def _keep_for_prompt(self) -> CheckResult | None:
         """If the run has failed, keep its cluster running for --pdb until the teardown, and return the failure."""
@@ -293,6 +251,65 @@ class ClusterRun:
         self._life.close()
         exit_if_terminated(self._keep_cluster, self._session.run)
         return self._session.run
+
+
+class SharedClusterRun(ClusterRun):
+    """The cluster of a module. It is healed and checked after each test, and stopped if that fails."""
+
+    def __init__(self, owner: pytest.Module, **marker: Any) -> None:
+        super().__init__(owner, **marker)
+        if self._spec.precondition:
+            raise UserError("shared_cluster cannot check a precondition: that needs a run of its own; use `cluster`")
+        self._marker = {**(spec_of_marker.__kwdefaults__ or {}), **marker}
+        self._test_began_s = 0.0
+        self._reported: list[CheckResult] = []
+        """The failures and warnings of the earlier tests."""
+
+    def before_test(self, item: pytest.Item) -> None:
+        """Also fail the test if its marker asks for another cluster."""
+        with as_test_outcome():
+            self._marker_of(item)
+        super().before_test(item)
+        instance = getattr(item, "instance", None)
+        if instance is not None:
+            instance.shared_cluster = self.cluster
+
+    def _skips_inconclusive(self, item: pytest.Item) -> bool:
+        return bool(self._marker_of(item).get("skip_inconclusive"))
+
+    def _marker_of(self, item: pytest.Item) -> dict[str, Any]:
+        """Return the test's `cluster` marker arguments. Raises UserError if they conflict with the shared cluster."""
+        wanted = marker_arguments(item)
+        differing = [name for name in wanted if name not in PER_TEST and wanted[name] != self._marker.get(name)]
+        has_own_cluster = {"cluster_factory", "run_rounds"}.intersection(getattr(item, "fixturenames", ()))
+        if differing and not has_own_cluster:
+            raise UserError(
+                f"shared_cluster cannot apply {', '.join(differing)} from the test's marker: the module has one "
+                "cluster; move that to `pytestmark`, or use the fixture `cluster`"
+            )
+        return wanted
+
+    def _results_of_test(self, outcome: CheckResult, error: BaseException | None) -> list[CheckResult]:
+        has_unraised_error = outcome.verdict.is_failure and error is None
+        if has_unraised_error or not self._session.recover():
+            return super()._results_of_test(outcome, error)
+        checked = check_last_test(self._spec.checks, self._session.evidence_so_far(), self._test_began_s)
+        if combined(checked).is_failure:
+            return super()._results_of_test(outcome, error)
+        own = [result for result in checked if result.at_s is None or result.at_s >= self._test_began_s]
+        results = [outcome, *own]
+        self._reported += [result for result in results if result.verdict.exit_status]
+        self._test_began_s = self.cluster.now_s
+        return results
+
+    def _unreported(self, run: Run) -> list[CheckResult]:
+        """Return the run's check results, except those already reported for an earlier test."""
+
+        def identity(result: CheckResult) -> object:
+            return result.check, result.at_s, result.verdict.is_failure
+
+        reported = set(map(identity, self._reported))
+        return [result for result in run.results if identity(result) not in reported]
 
 
 @contextlib.contextmanager

@@ -144,7 +144,8 @@ def run_experiment(experiment: Experiment, item: pytest.Item, folder: Path) -> R
     system = write_config(design, folder)
     is_green = False
     with _model_in_plugin(experiment, item.config, folder) as finished, contextlib.suppress(pytest.fail.Exception):
-        run = runs.ClusterRun(owner, system=system, seed=0, nodes=design.nodes, settings=settings)
+        run_class: Any = runs.SharedClusterRun if noise.is_shared else runs.ClusterRun
+        run = run_class(owner, system=system, seed=0, nodes=design.nodes, settings=settings)
         with run.started():
             run.before_test(item)
             error = _Test(experiment, run.cluster).run()

@@ -237,7 +237,7 @@ def test_has_its_own_too(cluster, shared_cluster): pass
 """
     result = run(pytester, tests)
     result.assert_outcomes(errors=1, failed=1, passed=2)
-    result.stdout.fnmatch_lines(["shared_cluster cannot follow nodes, seeded_bug in the test's marker: *"])
+    result.stdout.fnmatch_lines(["shared_cluster cannot apply nodes, seeded_bug from the test's marker: *"])
 
 
 def test_an_interrupted_test_is_an_error_of_its_shared_cluster(pytester: pytest.Pytester) -> None:
