@@ -115,7 +115,7 @@ class RoundsFixture:
         """Return the case that runs these rounds on the cluster of the marker, and the marker's precondition."""
         marker = dict(self._marker)
         if unusable := marker.keys() & {"spare", "start", "checks", "needs", "skip_inconclusive"}:
-            raise UserError(f"run_rounds cannot follow {', '.join(sorted(unusable))} in the marker; remove that")
+            raise UserError(f"run_rounds does not support the marker's {', '.join(sorted(unusable))}; remove that")
         workload = marker.pop("workload")  # As in a search, it selects the load and leaves the system as it is.
         spec = runs.spec_of_marker(self._item, **marker)
         manifest = spec.manifest

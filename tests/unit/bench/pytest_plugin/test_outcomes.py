@@ -102,7 +102,7 @@ def test_a_wrong_marker_is_an_error_of_one_line(pytester: pytest.Pytester, argum
         ("", "PlannedRound('magic')", "*round*magic*"),
         ("", "PlannedRound('power_loss'), attempts=0", "*attempts*"),
         ("", "PlannedRound('power_loss'), decisive='magic'", "*round*magic*"),
-        ("spare=1", "PlannedRound('power_loss')", "run_rounds cannot follow spare*"),
+        ("spare=1", "PlannedRound('power_loss')", "run_rounds does not support the marker's spare*"),
     ],
 )
 def test_wrong_rounds_fail_with_one_line(pytester: pytest.Pytester, marker: str, arguments: str, message: str) -> None:
