@@ -68,67 +68,62 @@ def _load_case(file: Path, configured: SystemSpec) -> Case:
     return case_file.load(file, configured if is_other_version or needs_users_system else None)
 
 
-class RoundsFixture:
-    """The callable that the `run_rounds` fixture returns. `marker` has the arguments of the `cluster` marker."""
+def run_rounds(
+    item: pytest.Item,
+    marker: Mapping[str, Any],
+    /,
+    *rounds: PlannedRound,
+    attempts: int = 1,
+    decisive: str | None = None,
+    needs_precondition: bool = True,
+    file: str | None = None,
+    **options: Any,
+) -> None:
+    """Run the rounds on new clusters until the decisive round has met its precondition `attempts` times.
 
-    def __init__(self, item: pytest.Item, marker: Mapping[str, Any]) -> None:
-        self._item = item
-        self._marker = dict(marker)
-
-    def __call__(
-        self,
-        *rounds: PlannedRound,
-        attempts: int = 1,
-        decisive: str | None = None,
-        needs_precondition: bool = True,
-        file: str | None = None,
-        **options: Any,
-    ) -> None:
-        """Run the rounds on new clusters until the decisive round has met its precondition `attempts` times.
-
-        The decisive round is `decisive`, or else the last. With `needs_precondition=False`, it only has to complete.
-        If too few attempts qualify, the test is skipped as inconclusive. `file` defines your own rounds, and
-        `options` are passed to `_body`.
-        """
-        item = self._item
-        with runs.as_test_outcome():
-            case, precondition = self._case(_body(rounds, **options))
-            attempts = convert(attempts, Annotated[int, Meta(ge=1)], "attempts", "run_rounds")
-            if decisive:
-                require_known("planned round", decisive, [planned.name for planned in rounds])
-            backend = item.config.stash[OPTIONS].backend or "live"
-            round_file = item.config.rootpath / file if file else None
-            run_once = partial(_run_once, item, backend, item.name, round_file, case, precondition)
-            why_futile = partial(
-                why_inconclusive, round_name=decisive or rounds[-1].name, needs_precondition=needs_precondition
-            )
-            most = max(attempts, REPRODUCTION_ATTEMPTS) if _keeps(item.config, backend) else attempts
-            executed = list(retry(run_once, most, until=_ends_test, why_futile=why_futile))
-            _conclude(item, executed)
-            misses = [why for run in executed if (why := why_futile(run))]
-            if len(executed) - len(misses) < attempts:
-                raise UnsupportedError(
-                    f"inconclusive: {len(misses)} of {len(executed)} attempts proved nothing; {misses[-1]}"
-                )
-
-    def _case(self, body: Rounds) -> tuple[Case, Precondition | None]:
-        """Return the case that runs these rounds on the cluster of the marker, and the marker's precondition."""
-        marker = dict(self._marker)
-        if unusable := marker.keys() & {"spare", "start", "checks", "needs", "skip_inconclusive"}:
-            raise UserError(f"run_rounds does not support the marker's {', '.join(sorted(unusable))}; remove that")
-        workload = marker.pop("workload")  # As in a search, it selects the load and leaves the system as it is.
-        spec = runs.spec_of_marker(self._item, **marker)
-        manifest = spec.manifest
-        plan = manifest.plan
-        case = Case(
-            system=plan.system,
-            seeded_bug=plan.seeded_bug,
-            seed=plan.seed,
-            settings=plan.settings,
-            workload=workload or manifest.workload,
-            body=replace(body, nodes=len(plan.nodes)),
+    The decisive round is `decisive`, or else the last. With `needs_precondition=False`, it only has to complete.
+    If too few attempts qualify, the test is skipped as inconclusive. `file` defines your own rounds, and
+    `options` are passed to `_body`.
+    """
+    with runs.as_test_outcome():
+        case, precondition = _case_of_marker(item, marker, _body(rounds, **options))
+        attempts = convert(attempts, Annotated[int, Meta(ge=1)], "attempts", "run_rounds")
+        if decisive:
+            require_known("planned round", decisive, [planned.name for planned in rounds])
+        backend = item.config.stash[OPTIONS].backend or "live"
+        round_file = item.config.rootpath / file if file else None
+        run_once = partial(_run_once, item, backend, item.name, round_file, case, precondition)
+        why_futile = partial(
+            why_inconclusive, round_name=decisive or rounds[-1].name, needs_precondition=needs_precondition
         )
-        return case, spec.precondition
+        most = max(attempts, REPRODUCTION_ATTEMPTS) if _keeps(item.config, backend) else attempts
+        executed = list(retry(run_once, most, until=_ends_test, why_futile=why_futile))
+        _conclude(item, executed)
+        misses = [why for run in executed if (why := why_futile(run))]
+        if len(executed) - len(misses) < attempts:
+            raise UnsupportedError(
+                f"inconclusive: {len(misses)} of {len(executed)} attempts proved nothing; {misses[-1]}"
+            )
+
+
+def _case_of_marker(item: pytest.Item, arguments: Mapping[str, Any], body: Rounds) -> tuple[Case, Precondition | None]:
+    """Return the case that runs these rounds on the cluster of the marker, and the marker's precondition."""
+    marker = dict(arguments)
+    if unusable := marker.keys() & {"spare", "start", "checks", "needs", "skip_inconclusive"}:
+        raise UserError(f"run_rounds does not support the marker's {', '.join(sorted(unusable))}; remove that")
+    workload = marker.pop("workload")  # As in a search, it selects the load and leaves the system as it is.
+    spec = runs.spec_of_marker(item, **marker)
+    manifest = spec.manifest
+    plan = manifest.plan
+    case = Case(
+        system=plan.system,
+        seeded_bug=plan.seeded_bug,
+        seed=plan.seed,
+        settings=plan.settings,
+        workload=workload or manifest.workload,
+        body=replace(body, nodes=len(plan.nodes)),
+    )
+    return case, spec.precondition
 
 
 @converts_arguments

@@ -159,9 +159,9 @@ def shared_cluster(request: pytest.FixtureRequest, cluster_system: str | Path, c
 @pytest.fixture
 def run_rounds(request: pytest.FixtureRequest, cluster_system: str | Path, cluster_seed: int) -> Callable[..., None]:
     """A function that runs search rounds under load on new clusters, and fails the test on a violation."""
-    from bench.pytest_plugin.cases import RoundsFixture
+    from bench.pytest_plugin import cases
 
-    return RoundsFixture(request.node, _marked(request, cluster_system, cluster_seed))
+    return partial(cases.run_rounds, request.node, _marked(request, cluster_system, cluster_seed))
 
 
 def _start(
