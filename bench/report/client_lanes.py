@@ -10,8 +10,6 @@ from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from statistics import median
 
-import msgspec
-
 from bench.checkers.availability import gaps_of
 from bench.core.evidence import Evidence
 from bench.core.operations import Operation, Outcome
@@ -62,10 +60,10 @@ class ClientLanes:
 
     def _own_lane(self, op: Operation, group: Group, note: str = "") -> Iterator[Lane]:
         bar = self._bar(op)
-        bar = msgspec.structs.replace(bar, kind=f"{bar.kind} alone", label=phrases.operation(op))
+        bar = bar._replace(kind=f"{bar.kind} alone", label=phrases.operation(op))
         yield Lane(group=group, name=f"client {op.client}", spans=(bar,))
         if note:
-            note_bar = msgspec.structs.replace(bar, kind="could-see", label=note)
+            note_bar = bar._replace(kind="could-see", label=note)
             yield Lane(group=group, spans=(note_bar,))
 
     def _bars(self, row: Iterable[Operation], chosen: Collection[int]) -> Iterator[Span]:

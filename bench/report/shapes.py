@@ -1,18 +1,15 @@
-"""The shapes on the time axis, in seconds rather than pixels. All are serialisable as JSON."""
+"""The shapes on the time axis, in seconds rather than pixels."""
 
 import bisect
 import heapq
 from collections.abc import Sequence
 from enum import StrEnum
+from typing import NamedTuple
 
 import msgspec
 
 
-class _Shape(msgspec.Struct, frozen=True, array_like=True, gc=False):
-    pass
-
-
-class Span(_Shape, frozen=True):
+class Span(NamedTuple):
     """A period, drawn as a bar."""
 
     from_s: float
@@ -25,7 +22,7 @@ class Span(_Shape, frozen=True):
     """Shown on the bar if it fits."""
 
 
-class Mark(_Shape, frozen=True):
+class Mark(NamedTuple):
     """An instant, drawn as a dot."""
 
     at_s: float
@@ -33,7 +30,7 @@ class Mark(_Shape, frozen=True):
     text: str
 
 
-class Column(_Shape, frozen=True):
+class Column(NamedTuple):
     """A chart column for one time bucket. `low` and `high` are fractions of the lane's height."""
 
     from_s: float
@@ -43,14 +40,14 @@ class Column(_Shape, frozen=True):
     text: str
 
 
-class Level(_Shape, frozen=True):
+class Level(NamedTuple):
     """A label on a chart's vertical scale."""
 
     height: float
     label: str
 
 
-class CommitStep(_Shape, frozen=True):
+class CommitStep(NamedTuple):
     """A change of a node's commit index."""
 
     at_s: float
@@ -73,7 +70,7 @@ class Group(StrEnum):
     LATENCY = "latency"
 
 
-class Lane(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+class Lane(msgspec.Struct, frozen=True, kw_only=True):
     group: Group
     name: str = ""
     spans: tuple[Span, ...] = ()
@@ -83,7 +80,7 @@ class Lane(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
     levels: tuple[Level, ...] = ()
 
 
-class Message(_Shape, frozen=True):
+class Message(NamedTuple):
     """A message between nodes, as an arrow."""
 
     source: str
@@ -93,14 +90,14 @@ class Message(_Shape, frozen=True):
     text: str
 
 
-class Pin(_Shape, frozen=True):
+class Pin(NamedTuple):
     """A violation, drawn as a line across all lanes."""
 
     at_s: float
     text: str
 
 
-class Chart(msgspec.Struct, frozen=True, kw_only=True, omit_defaults=True):
+class Chart(msgspec.Struct, frozen=True, kw_only=True):
     """All shapes of a run, in seconds since its start."""
 
     from_s: float = 0.0
