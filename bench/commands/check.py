@@ -120,16 +120,13 @@ def _check_run(run: StoredRun, system: SystemSpec | None) -> Verdict:
     out = console()
     with out.status("checking"):
         result = recheck(run, own_checks)
-    distinct = distinct_violations(result.results.all)
-    shown = [
-        check_result for check_result in result.results.all if not check_result.is_secondary or check_result in distinct
-    ]
+    results = result.results.all
+    distinct = distinct_violations(results)
+    shown = [found for found in results if not found.is_secondary or found in distinct]
     lines = [*terminal.results(shown), *terminal.advice(shown)]
     if result.stored:
-        changed = [check_result for check_result in result.stored.all if check_result not in result.results.all]
-        lines += [
-            f"originally {check_result.verdict} {check_result.check}: {check_result.reason}" for check_result in changed
-        ]
+        changed = [found for found in result.stored.all if found not in results]
+        lines += [f"originally {found.verdict} {found.check}: {found.reason}" for found in changed]
     print_lines(out, "\n".join(f"  {line}" for line in lines))
     if run.manifest.machine.code != code_digest():
         print_lines(out, "the run was recorded by another version of the bench")

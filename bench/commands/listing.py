@@ -30,7 +30,7 @@ def list_command(names: tuple[str, ...], every: bool, bugs: bool) -> None:
     if bugs and (names or every):
         raise click.UsageError("--bugs lists no rounds; leave out the other arguments")
     if bugs:
-        console().print(_seeded_table(), "", _third_party_table())
+        _print_bugs()
     else:
         console().print(_round_table(_select(names or ["*"]), lists_variants=every))
 
@@ -56,15 +56,11 @@ def _round_table(rounds: Iterable[Round], *, lists_variants: bool) -> Table:
     return table
 
 
-def _seeded_table() -> Table:
-    table = Table("seeded bug", "topic", "symptom", box=None, pad_edge=False)
+def _print_bugs() -> None:
+    seeded = Table("seeded bug", "topic", "symptom", box=None, pad_edge=False)
     for name, bug in BUGS.items():
-        table.add_row(name, bug.topic, bug.symptom)
-    return table
-
-
-def _third_party_table() -> Table:
-    table = Table("third-party bug", "system", "", box=None, pad_edge=False)
-    for name, bug in THIRD_PARTY_BUGS.items():
-        table.add_row(name, bug.affected, bug.summary)
-    return table
+        seeded.add_row(name, bug.topic, bug.symptom)
+    third_party = Table("third-party bug", "system", "", box=None, pad_edge=False)
+    for name, finding in THIRD_PARTY_BUGS.items():
+        third_party.add_row(name, finding.affected, finding.summary)
+    console().print(seeded, "", third_party)

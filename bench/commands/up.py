@@ -9,15 +9,16 @@ import signal
 import socket
 import sys
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
-from typing import TYPE_CHECKING, Any, NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
 import click
 import psutil
 from rich.console import Console
+from rich.live import Live
 
 from bench import PROGRAM
 from bench.backends.live.backend import LiveCluster
@@ -38,7 +39,7 @@ from bench.control.command_log import ExternalCommands, record_last_state
 from bench.control.lifecycle import FIRST_WRITE_KEY, setup_problems, start_detached
 from bench.control.registry import name_suffix
 from bench.core.case import Settings, format_duration
-from bench.report.console import cluster_table, console, print_last, print_lines, watch, write_report
+from bench.report.console import cluster_table, console, print_last, print_lines, write_report
 from bench.report.terminal import interactive_result, storage_summary
 from bench.runs import interactive, store
 from bench.runs.checking import NO_RECOVERY
@@ -276,7 +277,7 @@ def _serve(cluster: LiveCluster, options: UpOptions, stop_requests: StopRequests
             _print_instructions(cluster, options.name, leader, seconds, out)
             announce = partial(_announce_exits, cluster, out)
             if out.is_terminal:
-                watch(out, _statuses_until(stop_requests, commands, announce))
+                _watch(out, commands, stop_requests, announce)
             else:
                 out.print(cluster_table(commands.status()), soft_wrap=True)
             return stop_requests.wait(announce)
@@ -317,19 +318,19 @@ def _announce_exits(cluster: LiveCluster, out: Console) -> None:
         print_lines(out, announcement)
 
 
-def _statuses_until(
-    stop_requests: StopRequests, commands: Commands, meanwhile: Callable[[], None]
-) -> Iterator[dict[str, Any]]:
-    while stop_requests.empty():
-        meanwhile()
-        yield commands.status()
-        time.sleep(REFRESH_S)
+def _watch(out: Console, commands: Commands, stop_requests: StopRequests, meanwhile: Callable[[], None]) -> None:
+    """Redraw the status table on a terminal until shutdown is requested."""
+    with Live(console=out, auto_refresh=False) as live:
+        while stop_requests.empty():
+            meanwhile()
+            live.update(cluster_table(commands.status(), with_events=True), refresh=True)
+            time.sleep(REFRESH_S)
 
 
 def _detach(name: str, system: SystemSpec) -> None:
     """Run this command again in a new session, and return once its cluster is registered, after the first write."""
     # Fetch in the foreground, where the user sees the progress.
-    fetch_programs(system=system)
+    fetch_programs(system)
     arguments = ["--detached" if word == "--detach" else word for word in sys.orig_argv[1:]]
     with console().status("starting"):
         entry, text = start_detached([sys.executable, *arguments], name)

@@ -8,7 +8,6 @@ from pathlib import Path
 from typing import Any
 
 from rich.console import Console, ConsoleOptions, Group, RenderableType, RenderResult
-from rich.live import Live
 from rich.markup import escape
 from rich.table import Table
 from rich.text import Text
@@ -28,8 +27,7 @@ VERDICT_COLOURS = {
     Verdict.UNKNOWN: "yellow",
     Verdict.SKIPPED: "dim",
 }
-ALERT = "bold red"
-"""The style of a firing alert's name."""
+ALERT_STYLE = "bold red"
 EVENTS_SHOWN = 8
 """The number of recent events below a table that is kept up to date."""
 PIPE_WIDTH = 200
@@ -124,7 +122,7 @@ def cluster_table(status: Mapping[str, Any], *, with_events: bool = False) -> Re
     parts.append(_Links(status))
     if status.get("prometheus"):
         parts.append(f"Prometheus: {status['prometheus']}")
-    parts += [Text.assemble((alert["alert"], ALERT), f": {alert['words']}") for alert in status.get("alerts", ())]
+    parts += [Text.assemble((alert["alert"], ALERT_STYLE), f": {alert['words']}") for alert in status.get("alerts", ())]
     if with_events:
         parts += [_event_line(*event) for event in status["events"][-EVENTS_SHOWN:]]
     return Group(*parts)
@@ -159,7 +157,7 @@ def _node_table(rows: Iterable[Mapping[str, Any]]) -> Table:
     for heading in COLUMNS:
         table.add_column(heading, justify="right" if heading in NUMERIC_COLUMNS else "left", no_wrap=True)
     for row in rows:
-        role = role_of(row)
+        role = _role_of(row)
         cells = {
             **row,
             "address": row["http"] or row["address"],
@@ -169,18 +167,11 @@ def _node_table(rows: Iterable[Mapping[str, Any]]) -> Table:
     return table
 
 
-def watch(out: Console, statuses: Iterable[Mapping[str, Any]]) -> None:
-    """Redraw the table on a terminal for each status."""
-    with Live(console=out, auto_refresh=False) as live:
-        for status in statuses:
-            live.update(cluster_table(status, with_events=True), refresh=True)
-
-
 def _event_line(at_s: float, subject: str, text: str) -> Text:
     return Text(f"{at_s:9.2f}  {subject:5}  {text}", style="dim", no_wrap=True, overflow="ellipsis")
 
 
-def role_of(row: Mapping[str, Any]) -> str:
+def _role_of(row: Mapping[str, Any]) -> str:
     """Return the node's role, or its process state if it reported no role."""
     if row["role"]:
         return str(row["role"])

@@ -226,7 +226,6 @@ def _without_repeats(items: Iterable[CheckResult], system: str) -> list[CheckRes
 
 
 def waivers(counts: Mapping[str, int]) -> list[str]:
-    """Return a line for each waiver that was applied."""
     return [f"waived, {times(count)}: {waiver}" for waiver, count in counts.items()]
 
 

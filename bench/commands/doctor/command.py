@@ -30,8 +30,6 @@ PROMETHEUS = "Prometheus"
 
 
 class Prerequisite(NamedTuple):
-    """The result of checking one prerequisite."""
-
     item: str
     ok: bool
     detail: str

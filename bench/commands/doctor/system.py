@@ -102,14 +102,12 @@ def _print_replay(out: Console, replay: Replay) -> None:
     stored = replay.run.stored
     out.print()
     if result := replay.reproduced:
-        lines = ["a case of these steps reproduces it on a new cluster too:", f"{result.verdict} {result.reason}"]
+        print_lines(out, f"a replay of these steps on a new cluster reproduces it:\n{result.verdict} {result.reason}")
     else:
-        lines = [
-            f"a case of these steps did not reproduce it in {REPLAY_ATTEMPTS} attempts;"
-            f" the last was {replay.run.verdict}"
-        ]
-    for line in (*lines, f"to replay: {_relative(terminal.repeat_command(stored))}", terminal.as_test_line(stored.id)):
-        print_lines(out, line)
+        attempts = f"{REPLAY_ATTEMPTS} attempts; the last was {replay.run.verdict}"
+        print_lines(out, f"a replay of these steps did not reproduce it in {attempts}")
+    print_lines(out, f"to replay: {_relative(terminal.repeat_command(stored))}")
+    print_lines(out, terminal.as_test_line(stored.id))
     for other, run in replay.others:
         print_lines(out, f"\nthe case found a different violation: {other.verdict} {other.reason}")
         print_lines(out, f"to see it: {PROGRAM} show {run.stored.id}")

@@ -31,8 +31,6 @@ REPLACE_ERRNOS = (errno.EBUSY, errno.EACCES, errno.EPERM)
 
 
 class JunitCase(NamedTuple):
-    """A test case of a JUnit document."""
-
     name: str
     verdict: Verdict
     run: Run | None = None

@@ -86,12 +86,6 @@ def summary_text(search: Search, seconds: float, *, verbose: bool = False) -> st
     return "\n".join(lines)
 
 
-def _describe_earlier_result(search: Search) -> str:
-    cases = counted(count(search.done_earlier), "case")
-    folder = terminal.relative_path(search.result.file(search.runner.runs).parent)
-    return f"no case ran now: this is the result of {cases} of an identical search; to run it again, delete {folder}"
-
-
 def write_summary_page(search: Search, seconds: float) -> Path:
     """Write the search's HTML summary next to its runs, and return the file's path. Raises OSError."""
     folder = search.runner.runs / search.runner.name
@@ -228,7 +222,9 @@ def _totals(search: Search, seconds: float, *, is_whole: bool) -> Iterator[str]:
     if search.result.reason:
         yield search.result.reason
     if search.has_only_earlier_cases:
-        yield _describe_earlier_result(search)
+        cases = counted(count(search.done_earlier), "case")
+        folder = terminal.relative_path(search.result.file(search.runner.runs).parent)
+        yield f"no case ran now: this is the stored result of {cases}; to search again, delete {folder}"
         yield from search.result.describe_ignored()
         yield _covered(search)
         return
@@ -321,7 +317,7 @@ def _footer(coverage: Coverage) -> Iterator[str]:
         yield f"time: {', '.join(shares)}"
 
 
-def print_overview(out: Console, result: SearchResult, round_file: Path | None = None) -> None:
+def print_overview(out: Console, result: SearchResult, round_file: Path | None) -> None:
     """Print the search's verdict, the seeds that are missing, and each violation."""
     done = f"{count(result.done)} of {counted(count(result.seeds), 'seed')} done"
     lines = [f"{result.verdict:7} search {result.id}: {done}, {counted(len(result.kinds), 'violation')}"]

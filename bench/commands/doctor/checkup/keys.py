@@ -352,9 +352,8 @@ class KeyProbe:
         if again.response.result == self.value:
             problem = f"a stale read after a kill: {problem}, but a write of another key brought it back"
             advice = NOT_APPLIED
-            if not self._cluster.supports(
-                "strong_consistency"
-            ):  # The checks allow this read, so no case reproduces it.
+            if not self._cluster.supports("strong_consistency"):
+                # The checks allow this read, so no case reproduces it.
                 return StepError(problem, advice, [*wrong.lines, *write.lines, *again.lines], wrong.node)
         elif again.ok and again.response.result is None:
             problem = f"every acknowledged write of the key was lost in a kill: {problem}, {NOT_RESTORED}"
