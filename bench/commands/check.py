@@ -135,7 +135,7 @@ def _check_run(run: StoredRun, system: SystemSpec | None) -> Verdict:
         print_lines(out, _leaders_note(run))
         comparison = " so far; the cluster is still running"
     elif state is RunState.ENDED and run.manifest.verdict is None:
-        comparison = ", checked only now"
+        comparison = ", checked for the first time"
         if run.manifest.kind is RunKind.UP:
             interactive.store_case(store.with_results(run, result.results))
     print_lines(out, comparison, beside=f"[{VERDICT_COLOURS[result.verdict]}]{result.verdict}[/]")

@@ -282,7 +282,7 @@ def clock_jump_command(node: str, offset: int, name: str) -> None:
         _inject(name, ClockJump(node, offset_s))
     else:
         healed = _heal_node(name, node, ClockJump)
-        click.echo(f"the wall clock of {healed} is right again")
+        click.echo(f"the wall clock of {healed} is back to the true time")
 
 
 @cluster_command("isolate leader --mode hold", mode_option, port_option, *TRIGGERS)
@@ -431,7 +431,7 @@ def heal_command(sides: tuple[str, ...], only: str | None, name: str) -> None:
     click.echo("\n".join(lines) or "nothing to heal there")
     _print_hits(response["affected"])
     if silent := response["still_silent"]:
-        click.echo(f"the stranded connections stay silent until a node gives them up, or a reset: {', '.join(silent)}")
+        click.echo(f"stranded connections stay silent until a node closes them or you run `reset`: {', '.join(silent)}")
     for link, state in response["still_faulty"].items():
         click.echo(f"still on {link}: {state}")
 

@@ -154,7 +154,7 @@ def up_command(
         if not detach:  # Otherwise the background process warns, and its output is shown.
             print_lines(console(stderr=True), f"bench: running without Prometheus: {missing}")
     if spare:
-        _require(system, "join", "--spare is for nodes that may join")
+        _require(system, "join", "--spare needs a system that can add members")
     if seeded_bug:
         _require(system, "seeded_bugs", "--seeded-bug is for the bundled node")
     settings = settings_from_environment(system.definition, profile)

@@ -38,7 +38,9 @@ def send_command(cluster: str, command: str, /, **arguments: object) -> dict[str
         response = _post(entry, command, arguments, timeout_s=None)
         body = response.json()
     except OSError as error:
-        raise UserError(f"the bench of {cluster} (pid {entry.pid}) does not respond: {error}") from error
+        raise UserError(
+            f"the bench process of cluster {cluster} (pid {entry.pid}) does not respond: {error}"
+        ) from error
     if response.status_code != HTTPStatus.OK:
         raise UserError(str(body.get("error")))
     for warning in body.pop("warnings", ()):

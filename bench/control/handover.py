@@ -1,4 +1,4 @@
-"""The files by which a command passes code, such as a program to start, to the bench of a running cluster.
+"""Private files that pass code, such as a program to start, from a command to a running cluster's process.
 
 The live page has the control API's token, so a request alone must not be able to run anything. It only names a file in
 the user's state folder, which nobody else can write. The file is removed when it is read, because it may have secrets.

@@ -44,7 +44,7 @@ class KeepCluster:
         self._paused = paused
         self.has_kept = False
         self.exit_signal: int | None = None
-        """The signal that has ended the cluster, if it should also end the program."""
+        """The SIGTERM or SIGHUP that stopped the cluster, after which the program must exit too."""
 
     def __call__(self, cluster: Cluster, failure: CheckResult) -> None:
         from bench.control.serving import SIGNALS, StopRequests  # Slow to import.

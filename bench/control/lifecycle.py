@@ -1,4 +1,4 @@
-"""The start and the end of a cluster from `up`: its first checks, its background process, and its shutdown."""
+"""The lifecycle of a cluster that `up` starts: setup checks, the background process, and shutdown."""
 
 import subprocess
 import tempfile

@@ -134,7 +134,7 @@ class ClusterRun:
         self._reported_waivers = Counter[str]()
         self._life = contextlib.ExitStack()
         self._stage: Literal["in test", "between tests", "kept for pdb", "stopped"] = "in test"
-        """A test lasts until its check ends, so "in test" at the teardown means an interruption."""
+        """The stage is "in test" until the test's checks have ended, so at teardown it means an interruption."""
         self._is_for_pdb = self._spec.manifest.backend == "live" and owner.config.getoption("usepdb")
         self._keep_cluster = keep_cluster_of(owner.config) if self._options.keep and not self._is_for_pdb else None
 
@@ -259,7 +259,7 @@ class SharedClusterRun(ClusterRun):
     def __init__(self, owner: pytest.Module, **marker: Any) -> None:
         super().__init__(owner, **marker)
         if self._spec.precondition:
-            raise UserError("shared_cluster cannot check a precondition: that needs a run of its own; use `cluster`")
+            raise UserError("shared_cluster cannot check a precondition: its run covers many tests; use `cluster`")
         self._marker = {**(spec_of_marker.__kwdefaults__ or {}), **marker}
         self._test_began_s = 0.0
         self._reported: list[CheckResult] = []

@@ -29,7 +29,7 @@ COLUMNS = 120
 ROWS = 25
 """The row budget for a result. A 30-row terminal then still shows the command and its last progress lines."""
 MIN_EVIDENCE_ROWS = 6
-"""The rows for events and log lines that remain if headlines and notes fill the screen."""
+"""The rows reserved for events and log lines, even if headlines and notes fill the screen."""
 MIN_LOG_LINES = 3
 MAX_DETAILS = 4
 MAX_FAULTS = 6

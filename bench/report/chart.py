@@ -20,13 +20,13 @@ from bench.report.log_panel import log_lanes
 from bench.report.shapes import Chart, Group, Lane, Pin, Span, closest
 
 MAX_OPERATIONS = 1500
-"""The operations that are drawn individually. Each is an element of the SVG, so a limit keeps the page small."""
+"""The limit for individually drawn operations. Each is an element of the SVG, so a limit keeps the page small."""
 MAX_MESSAGES = 800
 """The same limit for messages."""
 MARGIN = 0.2
 """The padding on each side of the violation window, as a fraction of its length."""
 MIN_MARGIN_PARTS = 10_000
-"""The padding is at least one of this many parts of the run, so that the window of an instant has a length."""
+"""The minimum padding is the run's length divided by this, so that the window is never empty."""
 MIN_IDLE_S = 4.0
 """The axis skips an idle period only if it is this long."""
 MIN_IDLE_SHARE = 0.12

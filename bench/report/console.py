@@ -112,7 +112,7 @@ def cluster_table(status: Mapping[str, Any], *, with_events: bool = False) -> Re
     parts += [f"for {found['for_s']} s, {found['words']}" for found in status.get("disagreements", ())]
     if shards := status.get("shards"):
         leaders = ", ".join(f"{leader or 'nobody'} leads {key}" for key, leader in shards.items())
-        parts.append(f"one key of each shard: {leaders}")
+        parts.append(f"shard leaders, by a sample key: {leaders}")
     parts += _other_addresses(rows)
     parts += map(_application_line, status.get("applications", ()))
     parts += [Text(f"{row['node']} runs {row['version']}") for row in rows if row.get("version")]

@@ -36,10 +36,10 @@ SCRIPT = "replay.sh"
 BUILD_PATH = re.compile("(?<=[@=])/[^@,]+")
 """An absolute path in a system's name, which points to one of the user's own builds."""
 WITH_COMMAND = re.compile('"event":"ApplicationStarted"|"step":"Spawn"')
-"""The records of the timeline that have an application's command."""
+"""Timeline records that contain an application's command line."""
 USE_CLONE = '[ -d raft_bench ] && export PATH="$PWD/.venv/bin:$PATH" PYTHONPATH="$PWD"  # Run from a clone.'
 PRIVATE_KEY = re.compile(rb"-----BEGIN [A-Z ]*PRIVATE KEY-----")
-"""A system config names such a file for HTTPS."""
+"""Marks a TLS key file, which is never exported."""
 
 
 def export(run: StoredRun, folder: Path) -> list[str]:
@@ -126,7 +126,7 @@ def _evidence_texts(view: RunView) -> dict[str, str]:
 
 
 def _without_applications(text: str, names: Collection[str]) -> str:
-    """Remove the lines with an application's output or command, in which no rule could find all secrets."""
+    """Remove the lines with an application's output or command, because they cannot be redacted reliably."""
     prefixes = tuple(f"{name} " for name in names)
     kept = (line for line in text.split("\n") if not (line.startswith(prefixes) or WITH_COMMAND.search(line)))
     return "\n".join(kept)

@@ -45,9 +45,9 @@ SHRUNK = (
     "To confirm a fix, also run `replay` on the case, which includes the original case from before shrinking."
 )
 UNMEASURED_ATTEMPTS = 3
-"""The attempts in the test of a case that was never replayed."""
+"""The attempts that a generated test makes if its case was never replayed."""
 RARE_ATTEMPTS = 10
-"""The attempts in the test of a case that has passed all its replays."""
+"""The attempts that a generated test makes if no replay reproduced the failure."""
 
 
 class GeneratedTest(NamedTuple):

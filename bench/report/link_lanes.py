@@ -1,4 +1,4 @@
-"""The use of each link over time: its lane in the picture, and its clues to an outage. Pure."""
+"""Link traffic over time: a chart lane for each link, and the silent links during an outage. Pure."""
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator
@@ -14,9 +14,9 @@ from faults.links import Activity, Link
 from faults.phrases import counted, describe_links
 
 MAX_SPAN_S = 5.0
-"""A bar covers at most this long, so that its count of bytes says something about that time."""
+"""The longest period that one bar covers, so that its byte count stays meaningful."""
 SPANS_PER_LANE = 100
-"""In a long run, a bar covers up to one of this many parts instead."""
+"""In a long run, a bar may instead cover the run's length divided by this."""
 MAX_MARKS = 300
 """Above this many marks, a lane draws connections as pale bars instead."""
 EARLIER_S = 5.0

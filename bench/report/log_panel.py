@@ -13,12 +13,12 @@ from bench.report.shapes import Chart, Column, Group, Lane, closest
 from faults.phrases import counted, in_term
 
 MAX_LINES = 40_000
-"""The lines that a report holds. More would make it slow to open, and too large to attach."""
+"""The limit for log lines in a report. More would make it slow to open, and too large to attach."""
 MAX_CHARS = 6_000_000
 """The same limit for their text."""
 MAX_LINE_CHARS = 2000
 BUCKETS = 500
-"""The parts into which a lane divides the run."""
+"""The number of time buckets in a lane."""
 FULL_BUCKET = 20
 """The number of lines at which a column reaches its full height."""
 
@@ -28,7 +28,7 @@ class LogRow(NamedTuple):
     source: str
     """A node or an application, or "" for a fault."""
     kind: str
-    """A "log" or a "fault" is listed. A node's "state" and its "report" hold until the next one."""
+    """Rows of the kinds "log" and "fault" are listed. A "state" or "report" row applies until the node's next one."""
     text: str
 
 

@@ -24,7 +24,7 @@ class RunView:
     case: Case | None
     log: Sequence[LogLine]
     with_applications: bool = True
-    """Whether the report quotes the output of applications. That of an export does not."""
+    """Whether the report quotes the output of applications. An exported report does not."""
 
     @property
     def has_steps(self) -> bool:

@@ -331,7 +331,7 @@ def interactive_result(run: StoredRun) -> list[str]:
     stored = run.results()
     if stored is None or not stored.all:
         return [
-            "not checked yet, because that would take a while; to check it and store the result:",
+            "not checked yet, because the run is large; to check it and store the result:",
             f"  {PROGRAM} check {run.id}",
         ]
     if combined(stored.all) is Verdict.VALID:

@@ -31,8 +31,7 @@ def find_case(source: str, options: CaseOptions, round_file: str | None) -> tupl
     """
     page = FINDINGS / source / "README.md"
     if page.exists() and not Path(source).exists():
-        advice = f"its page says how to reproduce it: {page}"
-        raise UserError(f"the finding {source} has no case that replay knows; {advice}")
+        raise UserError(f"the finding {source} has no case to replay; to reproduce it, follow {page}")
     case, name, visibility = case_file.find(source, options.system, runs_path())
     if round_file and not (isinstance(case.body, Rounds) and round_file.endswith(".py")):
         raise UserError("--rounds cannot choose the rounds of a case; pass only the FILE.py that defines them, if any")

@@ -82,7 +82,7 @@ def _print_probe(out: Console, probe: Run) -> None:
         if ended.missed:
             print_lines(out, f"  {ended.phrase}")
     if probe.verdict.is_violation or probe.verdict is Verdict.ERROR or not rounds:
-        print_lines(out, f"the run that measured this is {probe.verdict}: {probe.decisive.reason}")
+        print_lines(out, f"the measuring run is {probe.verdict}: {probe.decisive.reason}")
         print_lines(out, f"to see it: {PROGRAM} show {probe.stored.id}")
     print_lines(out, "\nskipped: power loss and most other faults, so a store with bugs can pass these steps")
 
@@ -109,7 +109,7 @@ def _print_replay(out: Console, replay: Replay) -> None:
     print_lines(out, f"to replay: {_relative(terminal.repeat_command(stored))}")
     print_lines(out, terminal.as_test_line(stored.id))
     for other, run in replay.others:
-        print_lines(out, f"\nthe case found a different violation: {other.verdict} {other.reason}")
+        print_lines(out, f"\nthe replay found a different violation: {other.verdict} {other.reason}")
         print_lines(out, f"to see it: {PROGRAM} show {run.stored.id}")
 
 

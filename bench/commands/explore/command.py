@@ -125,7 +125,7 @@ def explore_command(
 def _prepare(
     options: CaseOptions, nodes: int | None, seeded_bug: str | None, faults: list[str], rounds: str
 ) -> tuple[SearchSpace, CaseRunner]:
-    """Return the cases that the options select, and their runner. Raises UserError."""
+    """Return the search space that the options select, and the runner for its cases. Raises UserError."""
     system = options.system or DEFAULT_SYSTEM
     settings = system.definition.effective_settings(Settings(), timeout_scale=options.timeout_scale)
     space = SearchSpace(
@@ -151,7 +151,7 @@ def _print_progress(text: str) -> None:
 
 def _describe_resumption(search: Search) -> str:
     if not (search.done_earlier or search.result.failures or search.result.violated):
-        return "nothing to resume: no seed is done with this system, program, rounds, options and bench; starting anew"
+        return "nothing to resume: no stored search matches this system, rounds, options and bench; starting a new one"
     done = f"{count(search.done_earlier)} of {counted(count(search.result.seeds), 'seed')} done earlier"
     rest = "it ended at an INVALID; --keep-going continues" if search.has_stopped else f"{count(search.to_run)} to run"
     return f"resuming search {search.result.id} with {done}: {rest}"
@@ -175,7 +175,7 @@ def _run(
             with suppress(OSError):  # After SIGHUP there may be no terminal to write to.
                 _print_progress("to continue this search, run the same command with --resume")
     if search.to_run and not (search.result.done or search.unknown or search.result.kinds):
-        raise UserError("none of the seeds was run to its end before --for was over; allow more time")
+        raise UserError("no case finished within --for; allow more time")
 
 
 def _file_and_names(rounds: str) -> tuple[str | None, list[str]]:
@@ -236,7 +236,7 @@ def _announcement(search: Search, kind: str, after_s: float) -> str:
         verdict = Verdict(search.proven[kind].verdict)
         seed = search.proven[kind].seed
     line = f"{verdict:8}found after {after_s:.0f} s by seed {seed}: {kind}"
-    return line if verdict is Verdict.INVALID and not search.keep_going else f"{line}; going on"
+    return line if verdict is Verdict.INVALID and not search.keep_going else f"{line}; continuing"
 
 
 def _where_to_look(search: Search, kind: str) -> str:

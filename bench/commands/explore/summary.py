@@ -1,7 +1,7 @@
 """The result of a search as text for one screen, and its whole summary as an HTML page and as JSON.
 
-Its verdict, violations, and skipped faults and rounds are those of the whole search. The rest counts only the cases of
-this command.
+After --resume, the verdict, the violations and the skipped faults and rounds cover the whole search. All other figures
+count only the cases that this command ran.
 """
 
 import math
@@ -44,7 +44,7 @@ from bench.search.summary import (
 from faults.phrases import counted
 
 MAX_UNDECIDED_SHOWN = 2
-"""The ERROR or UNKNOWN cases whose reason is on the screen. The totals count all."""
+"""The number of ERROR or UNKNOWN cases whose reason is printed. The totals count all."""
 MAX_CHANGES_SHOWN = 3
 INDENT = " " * 8
 """The width of the column of verdicts."""

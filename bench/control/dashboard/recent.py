@@ -17,7 +17,7 @@ WINDOW_S = 60.0
 TAIL_BYTES = 4 * 1024 * 1024
 """Maximum number of bytes parsed from the end of a trace at once."""
 STATE_EVENTS = ("start", "term", "role", "stop")
-"""Events of which the last is kept at any age, because it determines a node's state at the start of the window."""
+"""Events that determine a node's state at the start of the window. The latest of each is kept, however old."""
 IGNORED_EVENTS = ("lease", "applied")
 """Frequent events that the timeline does not show."""
 

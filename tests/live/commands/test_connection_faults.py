@@ -45,7 +45,7 @@ def test_strand_silences_an_open_connection_and_reset_ends_it(terminal: Terminal
         assert old.response() == "first new late"
 
         bench(terminal, "strand n1 --forever")
-        assert "the stranded connections stay silent" in bench(terminal, "heal")
+        assert "stranded connections stay silent" in bench(terminal, "heal")
         old.request("lost")
         assert old.is_silent()
         assert re.fullmatch(

@@ -1,4 +1,4 @@
-"""The steps of a checkup, and the run around them."""
+"""The steps of a checkup, and the run that executes them."""
 
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import replace
@@ -58,7 +58,7 @@ class Checkup(NamedTuple):
     folder: Path
     """The stored run, which has the nodes' whole log."""
     notes: list[str]
-    """Each system call or kind of write that the nodes used and that escapes some faults, with the consequence."""
+    """A warning for each syscall that the nodes used and that some faults cannot intercept."""
     other: CheckResult | None
     """A violation that the run's checks have found, if the failed step found none. `replay` then refers to it."""
     replay: Replay | None
@@ -75,7 +75,7 @@ def check_up(
     """Try a configured system step by step on a new cluster, until a step fails. No process is left running.
 
     `on_progress` gets a phrase for the step that is under way, and `on_result` the result of each step. The run is
-    stored under `runs`. Raises UserError if the cluster cannot even be laid out.
+    stored under `runs`. Raises UserError if the cluster cannot be created.
     """
     spec = spec_of(REQUIRED, RunKind.CHECKUP, system=system, timeout_scale=timeout_scale)
     # The steps start the nodes one stage at a time, and run the recovery phase themselves.
@@ -95,7 +95,7 @@ def check_up(
     other = None if result.violation else first_violation(session.results)
     found = result.violation or other
     if failure and steps.executed and found:
-        on_progress("repeating that as a case")
+        on_progress("replaying these steps on a new cluster")
         body = Steps(nodes=len(cluster.nodes), steps=tuple(steps.executed))
         case = Case(system=str(system), workload=spec.manifest.workload, settings=cluster.plan.settings, body=body)
         replay = _reproduce(case, found, runs)
@@ -145,7 +145,7 @@ class _Steps:
         self._keys = KeyProbe(cluster, system, self._on_wait, self.executed)
         self._has_keys = cluster.supports("put", "get") and "put" in default_workload(system.definition).needs
         self._copied_value: str | None = None
-        """The key's value in the copies of the disks, once there are any."""
+        """The key's value when the disks were backed up, or None before that."""
         self._has_load_changed_files = False
         cluster.timeline.listeners.append(self._on_record)
 
@@ -434,7 +434,7 @@ class _Steps:
         self._backend.stop_recording()  # The checks would blame the system for this loss.
         self._keys.write("newer than the copy")
         cluster.begin(DiskLoss(cluster.nodes, older=True))
-        advice = self._at("command", f"{KEEP_DATA}, because faults of disks reach no other folder")
+        advice = self._at("command", f"{KEEP_DATA}, because disk faults affect no other folder")
         preface = "every node got an older copy of its {data}, but"
         try:
             cluster.start(cluster.nodes)

@@ -104,7 +104,9 @@ def test_down_all_continues_after_a_failure(clusters: dict[str, Recording]) -> N
     *errors, summary = result.output.splitlines()
     assert result.exit_code == 2
     assert summary == f"bench: still running: {LONG_NAME}, doomed"
-    assert [line.partition(" (")[0] for line in errors] == [f"bench: the bench of {name}" for name in clusters]
+    assert [line.partition(" (")[0] for line in errors] == [
+        f"bench: the bench process of cluster {name}" for name in clusters
+    ]
 
 
 HOLDER = """

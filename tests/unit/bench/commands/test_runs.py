@@ -243,7 +243,7 @@ def test_check_works_on_run_without_verdict(runs: Path) -> None:
         recording.finish(CheckResults())
     result = bench("check", "last")
     assert "UNKNOWN one_leader_at_a_time: no trace shows a leader" in result.output
-    assert result.output.splitlines()[-1] == "ERROR, checked only now"
+    assert result.output.splitlines()[-1] == "ERROR, checked for the first time"
 
 
 @pytest.mark.parametrize("file", ["history.jsonl", "timeline.jsonl", "nodes/n1/trace.jsonl"])

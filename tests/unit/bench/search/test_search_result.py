@@ -152,7 +152,7 @@ def test_search_that_ran_nothing_does_not_pass_on_other_seeds(tmp_path: Path, mo
     monkeypatch.setattr("bench.search.explore.POLL_S", 0)
     result = bench(tmp_path, f"{EXPLORE} --seeds 1-1 --resume --for 1ms")
     assert result.exit_code == 2
-    assert "none of the seeds was run" in result.output
+    assert "no case finished within --for" in result.output
 
 
 def test_seed_without_a_verdict_is_not_done_and_runs_again(tmp_path: Path) -> None:
