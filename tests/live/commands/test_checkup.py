@@ -260,7 +260,7 @@ def test_an_unapplied_log_is_no_loss_and_a_different_violation_is_no_reproductio
 
     assert "a write of another key brought it back" in output
     assert "persistence" not in output
-    assert re.search(r"new cluster too:\nINVALID (stale|lost)", output), output
+    assert re.search(r"new cluster reproduces it:\nINVALID (stale|lost)", output), output
     assert re.search(r"a different violation: INVALID .*invented", output), output
 
 
