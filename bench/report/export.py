@@ -15,7 +15,7 @@ from bench.core.text.events import of_operators, of_timeline
 from bench.core.timeline import RoundEnded
 from bench.core.verdict import CheckResult, first_violation
 from bench.report import page, terminal
-from bench.report.log_excerpts import node_excerpt, read_log
+from bench.report.log_excerpts import node_excerpt
 from bench.report.redaction import has_credentials, redact, redact_source
 from bench.report.run_view import RunView, view_of
 from bench.runs import case_file, store
@@ -111,7 +111,7 @@ def _portable_view(view: RunView, case: Case | None, system: str, own: Path | No
 
 
 def _with_redacted_log(view: RunView, names: Mapping[Path, str]) -> RunView:
-    """Redact the lines before the page escapes and shortens them, which would disguise a secret."""
+    """Redact the lines before a report escapes and shortens them, which would disguise a secret."""
     messages = redact("\n".join(line.message for line in view.log), names).split("\n")
     return replace(view, log=[line._replace(message=text) for line, text in zip(view.log, messages, strict=False)])
 
@@ -196,7 +196,7 @@ def _issue(
     manifest = view.run.manifest
     used = fields_in(to_builtins(system))
     events = [*of_timeline(view.evidence.timeline), *of_operators(view.evidence.history)]
-    excerpt = node_excerpt(list(read_log(view.run)), view.evidence, result)
+    excerpt = node_excerpt(view.log, view.evidence, result)
     return page.template("issue.md").render(
         **more,
         title=manifest.system_title,

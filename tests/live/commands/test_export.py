@@ -52,6 +52,14 @@ def test_paths_and_tokens_are_removed(run: Run, tmp_path: Path) -> None:
     assert "`reads` is `serializable`" in text
 
 
+def test_a_password_is_replaced_before_its_log_line_is_shortened(run: Run, tmp_path: Path) -> None:
+    line = f"ERROR cannot reach postgres://app:{'hunter2' * 100}@db"
+    with (run.folder / store.LOG).open("w") as log:
+        print(f"n1 {run.decisive.at_s:.4f} INFO log: {line}", file=log)
+    assert export(run, tmp_path / "sent").exit_code == 0
+    assert "postgres://app:REDACTED@db" in (tmp_path / "sent" / "ISSUE.md").read_text()
+
+
 def test_a_configs_private_key_is_left_out_and_its_password_reported(run: Run, tmp_path: Path) -> None:
     (tmp_path / "client.key").write_text("-----BEGIN EC PRIVATE KEY-----\nhunter2")
     config = tmp_path / "mydb.toml"
