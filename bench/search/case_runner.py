@@ -18,9 +18,9 @@ from bench.report.brief import early_brief
 from bench.runs import store
 from bench.runs.reproduction import REPRODUCTION_ATTEMPTS, find_in
 from bench.runs.runner import OnFailure, Run, run_case
+from bench.search.capacity import ClusterCount, most_clusters
 from bench.search.case_result import CaseResult
 from bench.search.context import CHECKS, CaseEvent, SearchContext
-from bench.search.load import ClusterCount, most_clusters
 from bench.search.pool import WorkerPool, processes, shared_events
 from bench.search.shrink import ROUNDS_PER_ATTEMPT, ShrinkProgress, shrink_case
 from bench.systems.config.threads import discard_library_logs

@@ -14,9 +14,9 @@ from bench.core.capabilities import NOT_LIVE
 from bench.core.case import Case, Rounds
 from bench.core.verdict import Verdict
 from bench.scenarios.rounds import ROUNDS
+from bench.search.capacity import WINDOW_S, ClusterCount
 from bench.search.cases import SearchSpace
 from bench.search.context import CaseEvent, SearchContext
-from bench.search.load import WINDOW_S, ClusterCount
 from bench.search.order import Order
 from bench.search.search_result import BASIC_FAULTS, SearchResult
 from bench.search.seeds import ranges_of
