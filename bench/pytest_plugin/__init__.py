@@ -1,6 +1,6 @@
 """Clusters as pytest fixtures. docs/guides/pytest.md is the manual.
 
-* `plugin`: the fixtures and hooks. `options`: their configuration.
+* `plugin`: declares the options, fixtures and hooks. `options`: validates the options' values.
 * `runs`: starts and checks the clusters of a test. `reporting`: shows the results.
 * `cases`: runs case files and search rounds as tests.
 * `time_limits`: ends a test that hangs.
