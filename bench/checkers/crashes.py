@@ -24,7 +24,7 @@ from bench.core.evidence import Evidence
 from bench.core.expected import Expected
 from bench.core.timeline import Exit, Logged, ShutDown, Started, Stopped
 from bench.core.verdict import CheckResult, Verdict, passed
-from faults.phrases import counted
+from faults.phrases import counted, times
 
 CHECK = "no_node_crashes"
 MAX_DETAILS_OF_REPEATS = 10
@@ -58,7 +58,7 @@ def no_node_crashes(evidence: Evidence) -> list[CheckResult]:
     results = [_with_repeats(*alike) for alike in found.values()]
     if not results:
         starts = len(list(evidence.records(Started)))
-        reason = f"no crash in {counted(starts, 'process', 'processes')}"
+        reason = f"no unexpected exit or panic after {counted(starts, 'start')} of a node"
         results.append(passed(CHECK, starts, reason, "no node was started"))
     first, *others = results
     return [replace(first, waived=tuple(waived)), *others]
@@ -171,7 +171,7 @@ def _describe(exited: Exit) -> tuple[str, str]:
 def _with_repeats(first: CheckResult, *repeats: CheckResult) -> CheckResult:
     if not repeats:
         return first
-    note = f"{counted(len(repeats), 'more time')}, last on {repeats[-1].nodes[0]} at {repeats[-1].at_s:.4f}"
+    note = f"it recurred {times(len(repeats))}, last on {repeats[-1].nodes[0]} at {repeats[-1].at_s:.4f}"
     further = dict.fromkeys(line for repeat in repeats for line in repeat.details if line not in first.details)
     details = (*first.details, *list(further)[:MAX_DETAILS_OF_REPEATS])
     return replace(first, details=details, notes=(note, *first.notes))

@@ -322,6 +322,8 @@ def _with_attempts(hits: Hits | None, attempts: int, began: FaultBegan) -> Hits:
     is_refusal = isinstance(began.fault, Cut) and began.fault.mode is Mode.REFUSE
     if is_refusal and any(isinstance(link, Link) and link.source == CLIENT for link in began.targets):
         missed += UNCOUNTED_REFUSALS
+    else:
+        missed += "; the fault tested nothing, so keep it active until traffic has tried to pass"
     return Hits(0, hits.unit, missed, by_chance=True)
 
 

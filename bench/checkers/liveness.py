@@ -121,9 +121,9 @@ def healthy_majority_is_available(evidence: Evidence) -> list[CheckResult]:
     elif suspected:
         why_not = f"requests failed for {deadline_s:g} s, but not every healthy node was tried"
     elif is_traced:
-        why_not = f"no majority was healthy for {deadline_s:g} s"
+        why_not = f"it needs a majority that stays healthy for {deadline_s:g} s"
     else:
-        why_not = f"no majority was healthy and under load for {deadline_s:g} s"
+        why_not = f"it needs a majority that stays healthy and under load for {deadline_s:g} s"
     otherwise = passed(CHECK, examined_s > 0 and not suspected, reason, why_not)
     otherwise = replace(otherwise, details=_unchecked(evidence))
 
@@ -236,7 +236,7 @@ def service_recovers(evidence: Evidence) -> CheckResult:
         elif ended.outcome in (*OUTAGES_OF_STALLS, StallOutcome.SERVED_WITHOUT_DAMAGED_NODES):
             outages.append(_outage_of_recovery(ended, ended.stall, evidence))
     reason = f"the healed cluster {_verified_phrase(evidence)} within {max(in_time_s, default=0):.1f} s"
-    otherwise = passed(RECOVERY, len(in_time_s), reason, "no recovery phase finished with all nodes in time")
+    otherwise = passed(RECOVERY, len(in_time_s), reason, "it needs a complete recovery phase with all nodes")
     if unproven:
         stall = unproven[0]
         reason = f"{stall.reason}, but the recovery phase sent no request meanwhile, so an outage is unproven"
@@ -341,7 +341,8 @@ def _explained(outage: Outage, evidence: Evidence) -> CheckResult:
         if not isinstance(healed[0].fault, SlowDisk):  # Many systems wait for a disk by design.
             return result  # The cluster may never have recovered, and a limit would only be the length of that fault.
     else:
-        result = replace(result, advice=("it ended by itself; if the system is only slow, raise --timeout-scale",))
+        advice = "the outage ended without a heal; raise --timeout-scale only if the system is meant to be that slow"
+        result = replace(result, advice=(advice,))
     limit_s = LIMIT_STEP_S * math.ceil(LIMIT_MARGIN * outage.lasted_s / LIMIT_STEP_S)
     return with_suggestion(result, evidence, Expected(outage=limit_s, fault=causes[0].kind if causes else ""))
 

@@ -244,9 +244,11 @@ def _recent_fault_notes(result: CheckResult, evidence: Evidence, since_s: float,
         verb = "were" if len(targets) > 1 else "was"
         state = f"{subject} {verb} {period.state}"
         gap_s = began_s - period.until_s
+        # A failed assertion ends the `with` block of its fault, which heals it at that same instant.
+        is_healed_by_failure = gap_s == 0 and result.since_s is None and not isinstance(period.fault, Stop)
         if period.is_instant:
             notes.setdefault(period.kind, f"at {period.since_s:.4f} {state}")
-        elif gap_s < 0:
+        elif gap_s < 0 or is_healed_by_failure:
             note = f"while {state}"
             if period.kind not in notes:
                 notes[period.kind] = note
@@ -260,7 +262,8 @@ def _recent_fault_notes(result: CheckResult, evidence: Evidence, since_s: float,
             notes.setdefault(period.kind, note)
         elif period.target not in stopped:
             event = f"the power loss of {subject}" if isinstance(period.fault, PowerLoss) else state
-            notes[state] = f"{gap_s:.1f} s after {event}"
+            verb = "happened" if result.since_s is None else "began"
+            notes[state] = f"it {verb} {gap_s:.1f} s after {event}"
             stopped += targets
     return list(notes.values())
 

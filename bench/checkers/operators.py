@@ -57,7 +57,9 @@ def _outage(attempts: Sequence[Operation], lasted_s: float) -> Outage:
     last = attempts[-1]
     function = last.request.function
     result = "was accepted, but the leader stayed" if last.ok else f"ended with: {last.reason}"
-    reason = f"in an idle cluster without faults, {counted(len(attempts), 'request')} to {function} had no effect"
+    reason = (
+        f"with the load stopped and no fault active, {counted(len(attempts), 'request')} to {function} had no effect"
+    )
     reason += f" for {lasted_s:.1f} s; the last, to {last.node}, {result}"
     check_result = CheckResult(
         CHECK,

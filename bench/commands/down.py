@@ -45,7 +45,7 @@ def down_command(stop_all: bool, name: str) -> None:
 def _stop(name: str, options: str) -> None:
     with console().status("stopping and checking"):
         run, ended = stop_cluster(name, by=f"{PROGRAM} down{options} (pid {os.getpid()})")
-    click.echo(f"{name} is down; ended: {', '.join([*ended, 'Toxiproxy'])}")
+    click.echo(f"stopped the cluster {name}: {', '.join([*ended, 'Toxiproxy'])}")
     if run.manifest.kind is RunKind.UP:
         print_lines(console(), "\n".join(interactive_result(store.read(run.folder))))
     click.echo(storage_summary(run))

@@ -427,6 +427,8 @@ def heal_command(sides: tuple[str, ...], only: str | None, name: str) -> None:
     links = [f"{link} (bypassed)" if link in response["bypassed"] else link for link in response["links"]]
     if healed := response["nodes"] + links:
         lines.append(f"healed: {', '.join(healed)}")
+    if response["running_again"]:
+        lines.append(f"running again: {', '.join(response['running_again'])}")
     lines += [f"cancelled: {fault}" for fault in response["cancelled"]]
     click.echo("\n".join(lines) or "nothing to heal there")
     _print_hits(response["affected"])

@@ -70,7 +70,8 @@ def replay_command(shared: CaseOptions, source: str, wants_json: bool, **values:
     _refuse_conflicts(options)
     out = console(stderr=wants_json)
     if seeded := BUGS.get(source):
-        print_lines(out, f"{source}, seen in {seeded.source}\n  Raft, {seeded.rule}")
+        print_lines(out, f"running the bundled node with the seeded bug {source}, modelled on {seeded.source}")
+        print_lines(out, f"  the bug breaks this rule: Raft, {seeded.rule}")
     is_third_party_bug = source in THIRD_PARTY_BUGS
     versions = systems_to_replay(source, shared.system, keep=options.keep)
     done: dict[SystemSpec | None, list[Run]] = {version: [] for version in versions}

@@ -42,7 +42,7 @@ def status_command(view: str | None, list_all: bool, name: str) -> None:
                 click.echo(f"{proxy['server']}  {proxy['name']}")
         case _:
             console().print(cluster_table(send_command(name, "status")), soft_wrap=True)
-            click.echo(f"Toxiproxy's addresses: {PROGRAM} status --proxies{name_suffix(name)}")
+            click.echo(f"to list the links' proxies: {PROGRAM} status --proxies{name_suffix(name)}")
 
 
 def _list_clusters() -> None:

@@ -414,6 +414,7 @@ class Commands:
         affected = injector.hits(links or [link for link in before if not nodes or set(link) & set(nodes)], kind)
         lasting = self._links_stranded_forever()
         waiting = injector.waiting()
+        stopped = [node for node in cluster.nodes if not cluster.is_running(node)]
         faults_before = {name: len(injector.active(name)) for name in self._programs()}
         with recording_commands(cluster) as commands:
             try:
@@ -429,6 +430,7 @@ class Commands:
                 commands += self._heal_steps(healed_nodes, healed, only)
         return {
             "nodes": healed_nodes,
+            "running_again": list(filter(cluster.is_running, stopped)),
             "links": list(map(str, healed)),
             "still_faulty": {str(link): str(after[link]) for link in healed if after[link] != UP},
             "still_silent": [str(link) for link in healed if link in lasting and not after[link].stranded],

@@ -72,7 +72,7 @@ def early_brief(folder: Path, evidence: Evidence, result: CheckResult) -> str:
     """Return the explanation of a violation in a run that is still running, and so has no report yet."""
     run = store.read(folder)
     view = RunView(run, evidence, (result,), None, list(read_log(run)))
-    notes = tuple("it has not ended yet" if note == NEVER_ENDED else note for note in result.notes)
+    notes = tuple("the outage is still going on" if note == NEVER_ENDED else note for note in result.notes)
     lines = brief(view, [replace(result, notes=notes, advice=())], "")
     lines[-1] = f"the run continues, and then writes the report: {terminal.relative_path(run.report)}"
     return "\n".join(lines)

@@ -157,7 +157,7 @@ def faults(case: Case, failed: RoundEnded | None = None) -> str:
         case Schedule(faults=()):
             return f"no fault is needed: it fails as soon as the cluster of {nodes} starts"
         case schedule:
-            return _section(f"{schedule.size} in {schedule.length_s:g} s of {nodes}", map(str, schedule.faults))
+            return _section(f"the schedule, {schedule.length_s:g} s on {nodes}", map(str, schedule.faults))
 
 
 def _rounds(body: Rounds, failed: RoundEnded | None) -> str:
@@ -169,7 +169,7 @@ def _rounds(body: Rounds, failed: RoundEnded | None) -> str:
     shown = body.rounds
     if failed and len(shown) > 1:
         shown = (failed.round,)
-        title += "; this round caused the violation, or first exposed it"
+        title += "; the round below caused the violation, or first exposed it"
     lines = []
     for planned in shown:
         if planned.name in ROUNDS:
@@ -226,7 +226,7 @@ def _without_repeats(items: Iterable[CheckResult], system: str) -> list[CheckRes
 
 
 def waivers(counts: Mapping[str, int]) -> list[str]:
-    return [f"waived, {times(count)}: {waiver}" for waiver, count in counts.items()]
+    return [f"waived (not a failure), {times(count)}: {waiver}" for waiver, count in counts.items()]
 
 
 def result(result: CheckResult, evidence: Evidence | None = None, system: str = "") -> Iterator[str]:
@@ -367,4 +367,4 @@ def storage_summary(run: StoredRun) -> str:
     """Return a line with the location and size of the run's folder."""
     from rich.filesize import decimal  # The pytest plugin uses this module, and needs no rich.
 
-    return f"its run is kept in {run.folder} ({decimal(run.size_bytes)})"
+    return f"the run is stored in {run.folder} ({decimal(run.size_bytes)})"

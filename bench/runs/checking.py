@@ -46,8 +46,8 @@ DID_NOT_END = CheckResult(OUTCOME, Verdict.ERROR, "the run did not end")
 NO_RECOVERY = CheckResult(
     "recovery",
     Verdict.SKIPPED,
-    "the bench did not heal the faults and read everything back, so it can miss a lost write or a node that does not "
-    "recover; `replay` and the test from `show --as-test` do both",
+    "an interactive run ends without reading all data back, so it can miss a lost write or a node that does not "
+    "recover; to check for those, use `replay` or the test from `show --as-test`",
 )
 NO_DATA = CheckResult("the checks of data", Verdict.SKIPPED, "the system config has no writes and reads")
 CHECKS_OF_DATA = (healthy_majority_is_available, *OF_WORKLOADS)

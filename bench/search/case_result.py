@@ -47,7 +47,7 @@ class CaseResult:
         # The final checks often rename an INVALID, so a replay that looked for this name could miss it.
         if event.violation.verdict is not Verdict.INVALID:
             case = case.with_violation(stored_violation(event.violation, Coverage(rounds=event.rounds), ignored))
-        note = "the run ended without a final verdict on this violation, so it has no report; a replay writes one"
+        note = "the run was cut short after it had detected this, so it has no report; a replay writes one"
         result = replace(event.violation, notes=(*event.violation.notes, note))
         return cls(case, result, ignored=ignored)
 

@@ -179,5 +179,5 @@ def _change_outside_config(need: str) -> str:
     if need in NOT_LIVE:
         return ""
     if need == "upgrades":
-        return "name two versions, as in --system NAME@OLD,NAME@NEW"
+        return "for upgrades, name two versions, as in --system NAME@OLD,NAME@NEW"
     return f"set up what `{PROGRAM} doctor` reports as missing"

@@ -115,7 +115,7 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
         needs = {need for spec in rounds for need in spec.needs}
         missing = [fault.replace("_", " ") for fault in BASIC_FAULTS if fault in needs - self.faults_hit]
         if missing:
-            return f"too little was tested: no {listed(missing, 'or')} took effect; {self.how_to_go_on}"
+            return f"too little was tested: no {listed(missing, 'or')} has hit a node yet; {self.how_to_go_on}"
         enough = min(MIN_ROUNDS, (len(rounds) + 1) // 2)
         met = sum(spec.name in self.preconditions_met for spec in rounds)
         if met < enough:

@@ -94,7 +94,7 @@ LOAD_INTERVAL_S = 5.0
 SETUP_POLL_S = 0.1
 PROMETHEUS_BASE = 9090
 """The first port to try, which is Prometheus's default."""
-DECLARE_FULL_DISK = 'use up --full-disk, or needs=["full_disk"] in the marker of a test'
+DECLARE_FULL_DISK = 'start the cluster with `up --full-disk`, or mark the test with cluster(needs=["full_disk"])'
 
 
 @reference_counted
@@ -362,7 +362,7 @@ class LiveBackend(Backend):
 
     def _intercept_writes(self, node: str) -> None:
         processes = self.processes
-        warning = f"{node} was restarted to intercept its writes; to avoid that, {DECLARE_FULL_DISK}"
+        warning = f"{node} was killed and restarted to intercept its writes; to avoid that restart, {DECLARE_FULL_DISK}"
         self._warn(warning)
         self.timeline.record(Remark(self.now_s, warning))
         processes.restart([node])

@@ -189,6 +189,7 @@ def _file_and_names(rounds: str) -> tuple[str | None, list[str]]:
 
 def _explore(out: Console, search: Search, dask: str | None, limit_s: float, *, verbose: bool) -> None:
     """Run the search, show its progress, and announce each new kind of violation."""
+    print_lines(out, "each case starts a cluster and runs rounds on it: short fault scenarios, which `list` describes")
     announced = set(search.result.kinds)
     reported = set(announced)
     with (
@@ -210,7 +211,7 @@ def _explore(out: Console, search: Search, dask: str | None, limit_s: float, *, 
                 if not search.has_stopped:  # The search may continue for a long time.
                     print_lines(out, _where_to_look(search, kind))
             progress.done = _describe_progress(search)
-            running = ", ".join(search.activities.describe())
+            running = ", ".join(dict.fromkeys(search.activities.describe()))
             progress.detail = f"running {running}" if running else ""
             progress.share = (count(search.done) + count(search.unknown)) / count(search.to_run)
 

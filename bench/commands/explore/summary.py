@@ -239,14 +239,16 @@ def _totals(search: Search, seconds: float, *, is_whole: bool) -> Iterator[str]:
         f"no verdict for {run.folder.name}: {run.decisive.reason}" for run in search.totals.runs(decided=False)
     ]
     yield from undecided if is_whole else undecided[:MAX_UNDECIDED_SHOWN]
+    if search.totals.interrupted and not (search.totals.executed or search.done_earlier):
+        return  # Every figure would be 0.
     yield _covered(search)
     if stand_ins := sum(row.has_stand_in for row in round_rows(search)):
-        yield f"{STAND_IN} in {counted(stand_ins, 'kind')} of round, so bugs that need the leader were skipped"
+        yield f"{STAND_IN} in {counted(stand_ins, 'kind')} of round, because the system config cannot identify it"
     operations = f"{counted(coverage.acknowledged, 'operation')} acknowledged"
     if coverage.writes:
         share = coverage.verified_writes / coverage.writes
         writes = counted(coverage.writes, "write")
-        operations += f"; {share:.0%} of {writes} verified, by a later read or by a condition"
+        operations += f"; {share:.0%} of {writes} verified, by a later read or a compare-and-set"
     has_data = not search.space.system.definition.why_unsupported("workload")
     yield operations if has_data else "the cluster has no data, so only its views and crashes were checked"
     findings = (finding for executed in search.totals.executed if executed.run for finding in executed.run.results)
@@ -264,7 +266,7 @@ def _covered(search: Search) -> str:
         covered += f"; {points_tried} of {counted(points_seen, 'crash point')} tried"
     pairs_tried, pairs = result.count_pairs()
     if pairs:
-        covered += f"; {pairs_tried} of {pairs} pairs with a modifier"
+        covered += f"; {pairs_tried} of {pairs} combinations of a round and a modifier (an extra fault or load)"
     return covered
 
 
@@ -289,7 +291,9 @@ def _cases_and_rounds(search: Search, seconds: float) -> str:
     rows = round_rows(search)
     executed = sum(row.executed for row in rows)
     met = sum(row.preconditions_met for row in rows)
-    line = f"{cases} in {seconds:.0f} s; rounds that met their precondition: {met} of {executed}"
+    line = f"{cases} in {seconds:.0f} s"
+    if executed:
+        line += f"; rounds that met their precondition: {met} of {executed}"
     if search.totals.interrupted:
         line += "; the rounds and operations of interrupted cases are not counted"
     return line

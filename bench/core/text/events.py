@@ -98,6 +98,7 @@ EVENTS: Mapping[str, EventFormat] = {
     "diverged": EventFormat("had applied a different log up to entry {index} than {nodes}", EventKind.DIVERGED),
 }
 """The events of the nodes' traces."""
+LEASE_EXPIRED = "lost its leader lease, which expired (it stepped down once it noticed, in term {term})"
 CLAUSES: Mapping[str, str] = {
     "cause": " ({cause})",
     "by": " because of {by}",
@@ -137,6 +138,8 @@ def phrase(record: TraceRecord) -> str:
     fields = {name: _display(value) for name, value in record.items()}
     clauses = "".join(clause for name, clause in CLAUSES.items() if record.get(name))
     try:
+        if record.get("cause") == "lease over":  # The record has the time of the expiry, even if the node was paused.
+            return LEASE_EXPIRED.format_map(fields)
         return (EVENTS[record["event"]].phrase + clauses).format_map(fields)
     except KeyError:
         return raw(record)
@@ -170,7 +173,7 @@ def of_timeline(records: Iterable[Record], faults: Mapping[int, FaultBegan] | No
         if isinstance(record, FaultBegan):
             began[record.number] = record
             for role, node in record.roles.items():
-                yield Event(record.at_s, (node,), f"was {describe_target(role)}")
+                yield Event(record.at_s, (node,), f"was {describe_target(role)}, so the next fault targets it")
         if isinstance(record, FaultBegan | FaultEnded):
             if record.number in began and record.targets:
                 yield from _of_fault(record, began[record.number])

@@ -179,7 +179,9 @@ REQUIREMENTS = (
     *_actions("join members leader", "join", "adding nodes"),
     *_actions("leave members leader", "leave", "removing nodes"),
     *_actions("transfer leader", "transfer", "leadership transfer"),
-    _keys("operations", "perform", "operators' actions, such as a compaction", "add [operations.NAME]"),
+    _keys(
+        "operations", "perform", "operators' actions, such as a compaction", "add [operations.NAME] for an admin action"
+    ),
     _keys("snapshot", "snapshot", "taking snapshots", "add [snapshot] or a function snapshot"),
     _keys("konsul_metrics", "prometheus", "Konsul's metrics, which the alerts need"),
     _keys("data_files", "lost_files", "data files", "add data_files"),

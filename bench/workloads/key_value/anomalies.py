@@ -27,6 +27,10 @@ from faults.phrases import listed
 
 LAG_S = 1.0
 """A node that still returns an old value this long after a newer one was read has diverged, and is not merely late."""
+NOT_DEFINITE = (
+    "if a write can still take effect after this error, the client is wrong and not the system: "
+    "remove the error from DEFINITELY_FAILED or failed_statuses"
+)
 
 
 def name_wrong_read(
@@ -93,7 +97,8 @@ class _WrongRead:
         if refused.reason == MISMATCH and self._condition_held(refused):
             clause += " although no other write had changed the key"
             return self._result(Anomaly.DUPLICATE_WRITE, clause, refused)
-        return self._result(Anomaly.FAILED_WRITE_APPLIED, clause, refused)
+        result = self._result(Anomaly.FAILED_WRITE_APPLIED, clause, refused)
+        return result if refused.reason == MISMATCH else replace(result, advice=(NOT_DEFINITE,))
 
     def _condition_held(self, write: Operation) -> bool:
         """Return whether `write` is a compare-and-set that expected the key's latest index, so had to succeed."""

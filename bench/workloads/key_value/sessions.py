@@ -37,7 +37,7 @@ class Validity(NamedTuple):
 
 
 UNBOUNDED = Validity(0, math.inf)
-WITH_BOUND = "returned a value that was written only once"
+WITH_BOUND = "returned a value that identifies its write"
 
 
 class BoundedRead(NamedTuple):

@@ -132,7 +132,7 @@ def test_full_disk_stops_node_until_restart(up: Terminal) -> None:
 @pytest.mark.usefixtures("interceptor")
 def test_disk_can_be_slow_or_fail_or_kill_during_fsync(up: Terminal) -> None:
     victim = up.succeed("disk", "follower", "slow", "20ms").split()[0]
-    assert f"\n{victim} is slowed by 20 ms per fsync\nToxiproxy's addresses: " in up.run("status").stdout
+    assert f"\n{victim} is slowed by 20 ms per fsync\nto list the links' proxies: " in up.run("status").stdout
     assert up.run("disk", victim, "slow", "0s").stdout == f"the disk of {victim} is fast again\n"
 
     def row() -> dict[str, Any]:

@@ -68,8 +68,8 @@ def test_down_leaves_only_the_stored_run(terminal: Terminal) -> None:
     assert down.returncode == 0
     ended, result, *_, stored = down.stdout.splitlines()
     assert result.startswith(str(terminal.stored_run().manifest.verdict))
-    assert ended == "default is down; ended: n1, n3, Toxiproxy"
-    assert stored.startswith(f"its run is kept in {terminal.stored_run().folder} (")
+    assert ended == "stopped the cluster default: n1, n3, Toxiproxy"
+    assert stored.startswith(f"the run is stored in {terminal.stored_run().folder} (")
     assert terminal.stored_run().state is RunState.ENDED
     printed = final_output(up).splitlines()
     assert f"taken down by: python -m bench down (pid {os.getpid()})" in printed
@@ -150,7 +150,7 @@ def test_signal_stops_cluster_and_stores_run(terminal: Terminal, number: str, me
     assert bench.returncode == 0
     assert lines[lines.index(message) + 1].startswith(str(terminal.stored_run().manifest.verdict))
     assert [type(record) for record in terminal.stored_run().evidence().timeline][-3:] == [Killed] * 3
-    assert stored.startswith(f"its run is kept in {terminal.stored_run().folder} (")
+    assert stored.startswith(f"the run is stored in {terminal.stored_run().folder} (")
     assert terminal.stored_run().state is RunState.ENDED
     wait_until(lambda: not survivors(processes), f"{survivors(processes)} are gone")
     assert not terminal.control_file().exists()
@@ -189,8 +189,8 @@ def test_clusters_with_different_names_run_together(terminal: Terminal) -> None:
     down = terminal.run("down", "--all")
     assert down.returncode == 0, down.stderr
     assert [line for line in down.stdout.splitlines() if "is down" in line] == [
-        "default is down; ended: n1, n2, n3, Toxiproxy",
-        "other is down; ended: n1, Toxiproxy",
+        "stopped the cluster default: n1, n2, n3, Toxiproxy",
+        "stopped the cluster other: n1, Toxiproxy",
     ]
     assert "no cluster is running" in terminal.run("status", "--all").stdout
 

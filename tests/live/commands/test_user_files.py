@@ -83,7 +83,7 @@ def test_keep_leaves_failed_cluster_running_until_down(terminal: Terminal, kept:
     assert bench(terminal, "heal").startswith("healed: ")
     bench(terminal, f"kill {old}")
     bench(terminal, f"restart {old} --wipe")
-    assert bench(terminal, "down").startswith("default is down; ended: n1, n2, n3, Toxiproxy\n")
+    assert bench(terminal, "down").startswith("stopped the cluster default: n1, n2, n3, Toxiproxy\n")
     assert kept_run(terminal).state is RunState.ENDED, "down returns when the run is stored"
     rest = final_output(kept).partition(IS_KEPT)[2]
     assert rest.startswith("taken down by: python -m bench down (pid ")

@@ -135,7 +135,7 @@ def test_an_expected_panic_is_no_crash_and_the_summary_counts_it(tmp_path: Path)
     waiver = f"declared crash: {entry}"
     assert summary["violations"] == [], result.output
     assert list(summary["waived"]) == [waiver]
-    assert f"waived, {times(summary['waived'][waiver])}: {waiver}" in result.stderr
+    assert f"waived (not a failure), {times(summary['waived'][waiver])}: {waiver}" in result.stderr
 
 
 # OUTAGE

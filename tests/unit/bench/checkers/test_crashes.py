@@ -128,7 +128,7 @@ def test_a_crash_suggests_no_entry_if_the_system_claims_that_nothing_else_is_by_
 def test_each_kind_of_crash_has_one_result() -> None:
     exits, segfault = check([EXIT, Exited(30, "n2", 1), Exited(40, "n3", -11)])
     assert exits.reason == "n1 exited with status 1"
-    assert exits.notes == ("1 more time, last on n2 at 30.0000",)
+    assert exits.notes == ("it recurred once, last on n2 at 30.0000",)
     assert segfault.reason == "n3 died of SIGSEGV"
     assert segfault.notes == ()
 

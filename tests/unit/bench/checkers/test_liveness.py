@@ -198,7 +198,7 @@ UNHEALTHY: dict[str, list[Record]] = {
 def test_faults_on_two_of_three_nodes_leave_liveness_skipped(why: str) -> None:
     result = check(timeline=UNHEALTHY[why])
     assert result.verdict is Verdict.SKIPPED
-    assert result.reason == "no majority was healthy for 10 s"
+    assert result.reason == "it needs a majority that stays healthy for 10 s"
 
 
 HEALED: dict[str, list[Record]] = {

@@ -107,7 +107,14 @@ def test_an_outage_leaves_out_a_fault_after_which_its_node_served_if_another_cam
         return "; ".join(with_notes(outage, Evidence((READ,), {}, in_order(*timeline))).notes)
 
     assert "n1->n3 was cut" in notes_on_outage(*cut)
-    assert notes_on_outage(*cut, *active(PowerLoss(("n3",)), 20.2, 20.5)) == "0.5 s after the power loss of n3"
+    power_loss = active(PowerLoss(("n3",)), 20.2, 20.5)
+    assert notes_on_outage(*cut, *power_loss) == "it began 0.5 s after the power loss of n3"
+
+
+def test_a_fault_that_a_failed_assertion_heals_was_active_at_the_failure() -> None:
+    failure = CheckResult("outcome", Verdict.FAILED, "assert False", at_s=20.0)
+    (note,) = with_notes(failure, Evidence((READ,), {}, in_order(*active(Pause("n1"), 19, 20)))).notes
+    assert note == "while n1 was paused"
 
 
 def test_a_loss_names_every_earlier_fault_of_its_nodes_disks() -> None:

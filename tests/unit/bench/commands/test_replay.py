@@ -67,7 +67,7 @@ def test_replay_keeps_the_original_visibility(tmp_path: Path, runs: Path) -> Non
 def test_repeat_runs_the_schedule_again(tmp_path: Path) -> None:
     result = bench("replay", write_case(CORRECT, tmp_path), "--repeat", "2")
     assert result.exit_code == 0
-    assert "4 faults in 8 s" in result.output
+    assert "the schedule, 8 s on" in result.output
 
 
 @pytest.mark.parametrize(

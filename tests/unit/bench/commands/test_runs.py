@@ -207,7 +207,7 @@ def test_check_of_a_cluster_that_is_up_stores_nothing(runs: Path) -> None:
         result = bench("check", "last")
         assert not (recording.folder / "verdict.json").exists()
     assert result.output.endswith("UNKNOWN so far; the cluster is still running\n")
-    assert "recovery: the bench did not heal the faults and read everything back" in result.output
+    assert "recovery: an interactive run ends without reading all data back" in result.output
 
 
 def test_a_generated_test_names_the_bundled_node(runs: Path) -> None:

@@ -237,7 +237,8 @@ def test_heal_also_starts_nodes_as_the_method_does(command: str, running: list[s
     run, cluster = interactive
     run("kill n1 n2")
     run("cut n1 n3 --one-way")
-    assert run(command) == f"healed: {', '.join(running[:-1])}, n1->n3"
+    started = ", ".join(running[:-1])
+    assert run(command) == f"healed: {started}, n1->n3\nrunning again: {started}"
     assert list(filter(cluster.is_running, cluster.nodes)) == running
 
 

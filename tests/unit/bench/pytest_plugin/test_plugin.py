@@ -67,7 +67,7 @@ def test_next({fixture}):
     result = run(pytester, tests)
 
     result.assert_outcomes(passed=2)
-    result.stdout.fnmatch_lines(["*= waivers =*", "test_it.py::test_it: waived, *: shared key: 'a'"])
+    result.stdout.fnmatch_lines(["*= waivers =*", "test_it.py::test_it: waived (not a failure), *: shared key: 'a'"])
     result.stdout.no_fnmatch_line("*test_next: waived*")
 
 

@@ -149,6 +149,7 @@ def test_heal_reports_bypassed_links_and_affected_traffic(
 ) -> None:
     response = {
         "nodes": [],
+        "running_again": [],
         "links": ["ada->bo", "cy->bo"],
         "still_faulty": {},
         "still_silent": [],

@@ -68,7 +68,9 @@ def test_a_round_of_your_own_runs_plainly_first_and_then_in_new_modifiers(tmp_pa
     assert first == ""
     assert tried == {"late_link", "late_connection", "then_snapshot"}
     assert tried.isdisjoint({"many_writes", "after_restart", "then_restart"})
-    assert f"{len(tried)} of {len(tried)} pairs with a modifier" in result.stderr
+    assert (
+        f"{len(tried)} of {len(tried)} combinations of a round and a modifier (an extra fault or load)" in result.stderr
+    )
 
 
 def test_a_resumed_search_keeps_its_verdict_only_while_its_rounds_are_the_same(tmp_path: Path) -> None:
@@ -99,7 +101,7 @@ def test_a_search_with_a_finding_explains_it_at_once_and_ends_with_one_screen(op
     worst, *_ = document["summary"]["violations"]
     output = "\n".join(line for line in result.stderr.splitlines() if not PROGRESS.match(line))
     early, _, screen = output.rpartition("the run continues")
-    assert early.startswith("INVALID found after")
+    assert early.splitlines()[1].startswith("INVALID found after")
     assert "events before the violation" in early
     assert height([screen]) <= 30, screen
     assert screen.count(worst["reason"]) == 1
