@@ -33,7 +33,7 @@ class WriteGap(NamedTuple):
 
 
 def enough_operations_succeed(evidence: Evidence) -> list[CheckResult]:
-    """Check that enough writes and enough operations succeeded, because the other checks would pass vacuously."""
+    """Return an UNKNOWN result if too few writes or operations succeeded to prove anything, or else no result."""
     sent = [operation for operation in evidence.history if operation.request.access is not Access.ADMIN]
     writes = [operation for operation in sent if operation.request.access is Access.WRITE]
     for noun, operations in ("write", writes), ("operation", sent):

@@ -16,7 +16,7 @@ from bench.core.verdict import CheckResult, Verdict
 
 
 def is_certain(violation: CheckResult, evidence: Evidence) -> bool:
-    """Return whether no later event can refute the violation, or make a waiver cover it."""
+    """Return whether a violation in an unfinished run is final: no later event can refute or excuse it."""
     if violation.verdict is Verdict.CRASH:
         return _is_certain_crash(violation, evidence)
     if violation.verdict is not Verdict.OUTAGE:

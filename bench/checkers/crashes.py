@@ -1,6 +1,6 @@
 """CRASH: a node exited by itself, hung during shutdown, or logged a panic or a sanitizer's report.
 
-Every exit and every such line is in the timeline. Each is a crash unless a waiver covers it.
+Every exit and every such line is in the timeline. Each is a crash unless `waivers` has an excuse for it.
 """
 
 from dataclasses import replace
@@ -44,7 +44,7 @@ class _Summary(NamedTuple):
 def no_node_crashes(evidence: Evidence) -> list[CheckResult]:
     """Check that a node runs until it is stopped, or until its disk fails.
 
-    Returns a result for each kind of crash, or else one that passes. The first lists the waivers.
+    Returns a result for each kind of crash, or else one that passes. The first lists the excused crashes in `waived`.
     """
     waived: list[str] = []
     found: dict[str, list[CheckResult]] = {}
@@ -78,7 +78,7 @@ def _waivers(panics: list[Logged], end: Stopped | None, evidence: Evidence) -> d
 
 
 def _incidents(evidence: Evidence) -> list[tuple[list[Logged], Stopped | None]]:
-    """Group each exit or kill with the panics that led to it. Every other panic is an incident of its own."""
+    """Return (panics, end) for each exit, and each kill after a panic. A panic that was survived has the end None."""
     panics = [logged for logged in evidence.records(Logged) if logged.panic]
     incidents: list[tuple[list[Logged], Stopped | None]] = []
     for end in evidence.records(Stopped):
@@ -149,6 +149,7 @@ def _summarize_exit(exited: Exit) -> _Summary:
 
 
 def _as_name(pattern: str) -> str:
+    """Return a log pattern as plain text, with "#" for each wildcard."""
     return pattern.replace(".*", "#").replace("\\", "").strip()
 
 

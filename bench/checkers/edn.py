@@ -117,13 +117,16 @@ _SYMBOL = re.compile(r"""[:\\].+|\#["<'#].+|\d+/\d+|0x[\da-f]+|[^\d:#@`~)\]}][^@
 
 
 def parse_edn(lines: Iterable[tuple[int, str]], *, unwrap: bool = False) -> Iterator[tuple[int, Any]]:
-    """Yield each value with its line number; with `unwrap`, the items of a top-level vector. Raises UserError."""
+    """Yield (line number, value) for each value in the numbered `lines`. Raises UserError for malformed EDN.
+
+    With `unwrap`, yield the items of a top-level vector or list instead of the whole.
+    """
     tokens = ((number, token) for number, line in lines for token in _TOKEN.findall(line) if token)
     return _values(tokens, 0, "", depth=0 if unwrap else 1)
 
 
 def _values(tokens: Iterator[tuple[int, str]], opened_at: int, bracket: str, depth: int) -> Iterator[tuple[int, Any]]:
-    """Yield the values until `bracket` is closed or, if it is "", until the text ends."""
+    """Yield (line number, value) until `bracket`, from line `opened_at`, is closed or, if it is "", the text ends."""
     if depth > MAX_DEPTH:
         raise error_at_line(opened_at, f"more than {MAX_DEPTH} brackets are open")
     for line, token in tokens:
@@ -145,7 +148,7 @@ def _values(tokens: Iterator[tuple[int, str]], opened_at: int, bracket: str, dep
 
 
 def _operand(tokens: Iterator[tuple[int, str]], line: int, prefix: str, depth: int) -> Any:
-    """Return the value that follows a prefix, such as a tag."""
+    """Consume and return the value after `prefix`, such as a tag. Raises UserError if there is none."""
     for _, value in _values(tokens, line, "", depth + 1):
         return value
     raise error_at_line(line, f"the history ends after {prefix}")

@@ -48,12 +48,12 @@ UNCOUNTED_REFUSALS = "; the bench cannot count refused connections of your own d
 
 
 def faults_hit(evidence: Evidence) -> CheckResult:
-    """Check that every fault could have had its effect, and say what the faults affected."""
+    """Check that every fault had an effect, and say what the faults affected. Reports UNKNOWN if one had none."""
     return _check_hits(faults_hit.__name__, evidence, allows_chance=False)
 
 
 def some_fault_hit(evidence: Evidence) -> CheckResult:
-    """Check that every fault works on this system, and at least one had an effect. Meant for random schedules."""
+    """Check that some fault had an effect, and that the others missed only by chance. Meant for random schedules."""
     return _check_hits(some_fault_hit.__name__, evidence, allows_chance=True)
 
 
@@ -149,7 +149,7 @@ def round_results(evidence: Evidence) -> list[RoundResult]:
 
 
 def _missed_upgrade(evidence: Evidence, *, allows_chance: bool) -> str:
-    """Describe a change of version that changed nothing or never took effect, or return ""."""
+    """Describe an upgrade that changed nothing or, unless `allows_chance`, was never started. Else return ""."""
     running: dict[str, str] = {}
     wanted: dict[str, str] = {}
     for record in evidence.timeline:
@@ -197,7 +197,7 @@ def coverage_of(evidence: Evidence) -> Coverage:
 
 
 def _durations_ms(evidence: Evidence, rounds: Sequence[RoundEnded]) -> Counter[str]:
-    """Return the time that a run with rounds spent before, in and after them."""
+    """Return the time before, in and after the rounds, under the keys "starts", "rounds" and "recoveries"."""
     durations_ms = Counter[str]()
     if rounds:
         durations_ms["starts"] = round(1000 * rounds[0].since_s)
@@ -218,7 +218,7 @@ def _write_gaps_ms(evidence: Evidence, rounds: Sequence[RoundEnded]) -> Counter[
 
 
 def _outages(evidence: Evidence, rounds: Sequence[RoundEnded]) -> Iterator[tuple[float, str]]:
-    """Yield the length and round of the longest write gaps, counting only time with a healthy majority."""
+    """Yield (seconds, round name) for the longest write gaps, counting only time with a healthy majority."""
     longest = gaps_of(evidence)[: GAPS_PER_ROUND * len(rounds)]
     for gap, majority in itertools.product(longest, majorities(evidence)):
         since_s = max(gap.since_s, majority.since_s)
@@ -261,7 +261,7 @@ def _link_periods(evidence: Evidence, kind: type[LinkFault]) -> list[Period]:
 
 
 def _hits(evidence: Evidence) -> Iterator[tuple[FaultBegan | FaultArmed, Hits | None]]:
-    """Yield each fault's record with a count of what it affected, such as messages, or None if it keeps no count."""
+    """Yield each fault that began or never triggered, with a count of what it affected (None if it keeps none)."""
     ends: dict[int, list[FaultEnded]] = defaultdict(list)
     for ended in evidence.records(FaultEnded):
         ends[ended.number].append(ended)

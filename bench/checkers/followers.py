@@ -43,7 +43,7 @@ def followers_serve(refused: Operation, evidence: Evidence, healed_s: float) -> 
 
 
 def _quiet_intervals(evidence: Evidence, healed_s: float) -> Iterator[tuple[float, float]]:
-    """Yield the fault-free intervals: before the first fault, and the recovery phases except earlier stalled ones."""
+    """Yield the fault-free intervals: before any fault, each recovery phase without a stall, and from `healed_s` on."""
     yield 0.0, min(evidence.derive(_first_disturbance_s), healed_s)
     for ended in evidence.records(RecoveryFinished):
         if not ended.stall:

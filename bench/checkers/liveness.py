@@ -103,7 +103,7 @@ class _Attempt(NamedTuple):
 def healthy_majority_is_available(evidence: Evidence) -> list[CheckResult]:
     """Check that a healthy majority has a leader, and serves some writes and linearizable reads, within the deadline.
 
-    Return a result for each kind of outage, or else one that passes. The first lists the waivers.
+    Returns a result for each kind of outage, or else one that passes. The first lists the excused outages in `waived`.
     """
     deadline_s = evidence.settings.deadline_s
     is_traced = any(record["event"] == "membership" for trace in evidence.traces.values() for record in trace)
@@ -135,7 +135,7 @@ def healthy_majority_is_available(evidence: Evidence) -> list[CheckResult]:
 
 
 def _without_probes(evidence: Evidence) -> Evidence:
-    """Drop the probes whose success could hide an outage of the test's own requests, such as those for existing keys.
+    """Return the evidence without the bench's probes, whose success could hide an outage of the test's own requests.
 
     A probe that succeeded after the client timeout is kept: it shows that clients gave up on a system that was serving.
     Test requests that a correct system may fail are dropped too: those to an unhealthy node, and refusals in a sharded
@@ -187,7 +187,7 @@ def _awake_s(majority: Majority, evidence: Evidence) -> float:
 
 
 def _grouped(outages: Sequence[Outage], evidence: Evidence) -> Iterable[list[Outage]]:
-    """Group the outages by kind. Those that begin within one deadline of each other count as one event."""
+    """Group the outages by kind, except those of a stalled recovery phase. Those within one deadline share a group."""
     # `service_recovers` reports the outages of a stalled recovery phase, and also says what ended them.
     unreported = [outage for outage in outages if not _is_in_stalled_recovery(outage, evidence)]
     deadline_s = evidence.settings.deadline_s
@@ -246,7 +246,7 @@ def service_recovers(evidence: Evidence) -> CheckResult:
 
 
 def _verified_phrase(evidence: Evidence) -> str:
-    """Return a phrase that lists only what the recovery phases verified."""
+    """Return what the recovery phases verified, as in "served, and agreed on its members and its leader"."""
     lacks = {need for began in evidence.records(RecoveryBegan) for need in began.lacks}
     if have_ignored_partition(evidence):
         lacks.add("members")
@@ -354,7 +354,7 @@ def _needed_restart(since_s: float, ended_s: float, evidence: Evidence) -> bool:
 
 
 def _responses(evidence: Evidence, first: Collection[str], since_s: float, until_s: float) -> Iterator[str]:
-    """Yield each node's last role, and its most common responses to the requests of the interval.
+    """Yield report lines with each node's last role, and its most common responses to the requests of the interval.
 
     The nodes of `first` come first, because a terminal shows only a few lines.
     """
@@ -399,7 +399,7 @@ def settling_s(settings: Settings) -> float:
 
 
 def healed_s(evidence: Evidence) -> float:
-    """Return the time at which the last fault ended or the last node started."""
+    """Return the time of the last end of a fault or the last start of a node, whichever is later."""
     ends_s = (end.at_s for end in evidence.records(FaultEnded) if end.targets)
     return max([0.0, *ends_s, *(start.at_s for start in evidence.records(Started))])
 
@@ -421,7 +421,7 @@ def _leased_intervals(leadership: Leadership, evidence: Evidence) -> Iterator[Le
 
 
 def _find_leaderless(majority: Majority, evidence: Evidence) -> Iterator[Outage]:
-    """Find the leaderless intervals longer than the deadline. A leaseholder outside the majority counts as a leader."""
+    """Yield an outage for each time without a leader that outlasts the deadline. Any leaseholder counts as leader."""
     leased = sorted(part for leadership in leaderships(evidence) for part in _leased_intervals(leadership, evidence))
     since_s = majority.since_s
     for leadership in (*leased, None):  # None stands for the time after the last leadership.
@@ -467,7 +467,7 @@ def _slowdowns(evidence: Evidence) -> list[Period]:
 
 
 def _hindrances(majority: Majority, evidence: Evidence) -> Iterator[Period]:
-    """Yield the fault periods that may have delayed the majority's responses. Slow followers outside it are ignored."""
+    """Yield the fault periods that may have delayed the majority's responses, cut to its interval."""
     for period in evidence.derive(_slowdowns):
         since_s = max(period.since_s, majority.since_s)
         until_s = min(period.until_s + period.delay_s, majority.until_s)
@@ -509,7 +509,7 @@ def service_periods(evidence: Evidence) -> Iterator[Majority]:
 
 
 def _unhindered(majority: Majority, evidence: Evidence, idle: Iterable[tuple[float, float]] = ()) -> Iterator[Majority]:
-    """Yield the parts of the interval that are not `idle`, and in which no fault slowed or cut off a leader."""
+    """Yield the parts of the majority's interval outside the `idle` intervals and the periods of `_hindrances`."""
     breaks = [(period.since_s, period.until_s) for period in _hindrances(majority, evidence)]
     since_s = majority.since_s
     for began_s, ended_s in sorted([*breaks, *idle, (math.inf, math.inf)]):
@@ -629,7 +629,7 @@ def _active_throughout(since_s: float, due_s: float, evidence: Evidence) -> list
 
 
 def _leader_at(at_s: float, evidence: Evidence) -> str | None:
-    """Return the node that had last reported itself leader by then, in a trace or a status."""
+    """Return the node that had last reported itself leader by then, in a trace or a status, or None if none had."""
     reports = [(leadership.since_s, leadership.node) for leadership in leaderships(evidence)]
     reports += [(status.at_s, status.node) for status in evidence.records(Status) if status.role == "Leader"]
     earlier = [node for reported_s, node in sorted(reports) if reported_s <= at_s]

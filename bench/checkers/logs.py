@@ -91,7 +91,7 @@ class LogMatch(NamedTuple):
 
     @property
     def excerpt(self) -> str:
-        """The part of the line around the match."""
+        """The part of the line around the match, of about `MAX_SHOWN_CHARS` at most."""
         start = self.match.start()
         # A match in the last third of the excerpt, or beyond, moves to the end of the first third.
         first = 0 if start < MAX_SHOWN_CHARS * 2 // 3 else start - MAX_SHOWN_CHARS // 3
@@ -104,7 +104,7 @@ class LogMatch(NamedTuple):
 
     @property
     def message(self) -> str:
-        """The line without the parts that differ each time it is logged."""
+        """The line with "#" for each address, time or long number, so that repeats of a message are equal."""
         return VOLATILE.sub("#", self.match.string)
 
     @property
@@ -145,7 +145,7 @@ class LogPatterns(msgspec.Struct, frozen=True, forbid_unknown_fields=True):
 
 
 def readable(line: str) -> str:
-    """Return a line of JSON as text: the message first, no time, and a stack trace on further lines."""
+    """Return a log line without colours. JSON becomes text: the message first, no time, a stack trace on more lines."""
     line = COLOUR.sub("", line)
     if not line.startswith('{"'):
         return line
@@ -159,7 +159,7 @@ def readable(line: str) -> str:
 
 
 def message_of(line: str) -> str:
-    """Return the beginning of a line as text, without its stack trace."""
+    """Return the first line of `readable(line)`, cut to `MAX_SHOWN_CHARS`."""
     return readable(line).partition("\n")[0][:MAX_SHOWN_CHARS]
 
 

@@ -95,9 +95,9 @@ def _all_majorities(evidence: Evidence) -> list[Majority]:
 
 
 def small_latencies(evidence: Evidence) -> dict[Period, float]:
-    """Return the periods of link or disk latency that is too small to cause an election or a client timeout.
+    """Map each period of link or disk latency too small to cause an election or a client timeout to its latency.
 
-    Each has its latency in seconds, including that of the faults that overlap it on its target.
+    The latency is in seconds, and includes that of the faults that overlap the period on its target.
     """
     settings = evidence.settings
     without_election_s = settings.node.heartbeat_timeout_s / HEARTBEAT_TIMEOUT_DIVISOR
@@ -150,7 +150,7 @@ def _configurations(evidence: Evidence) -> list[Members]:
 
 
 def _reported(evidence: Evidence, founders: Nodes) -> Iterator[Members]:
-    """Yield the membership in each polled status, adding back voters whose removal was never requested.
+    """Yield the membership in each polled status, adding back voters (at first `founders`) never asked to leave.
 
     A node that lists only the peers that it reaches would otherwise decide by itself that no majority exists.
     """
@@ -208,7 +208,7 @@ def _exits(evidence: Evidence) -> Iterator[Period]:
 
 
 def _disk_hits_s(node: str, evidence: Evidence) -> Iterator[float]:
-    """Yield the start of each disk error that has hit the node, which was therefore still writing."""
+    """Yield the start time of each full disk or failed fsync that hit the node, which proves it was alive then."""
     for period in fault_periods(evidence.timeline):
         has_hit = period.hits is None or period.hits.amount
         if period.target == node and isinstance(period.fault, FailedFsync | FullDisk) and has_hit:

@@ -77,9 +77,9 @@ def aftermath_s(evidence: Evidence) -> float:
 def recent_faults(
     evidence: Evidence, nodes: Collection[str], since_s: float, until_s: float, *, with_applications: bool = False
 ) -> list[Period]:
-    """Return the faults of these nodes, or of all, that were active in the interval or just before. Latest first.
+    """Return the faults of `nodes` (all, if empty) that were active in the interval or just before, latest first.
 
-    Faults of applications and their links are excluded by default.
+    Faults of applications (programs from `cluster.spawn`) and their links count only `with_applications`.
     """
     periods = fault_periods(evidence.timeline) if with_applications else cluster_fault_periods(evidence)
     since_s -= aftermath_s(evidence) + evidence.restart_s
@@ -96,7 +96,7 @@ def is_announced(entry: Expected, evidence: Evidence, nodes: Collection[str], si
     """Return whether one of `nodes` (any node, if empty) logged a match of `entry.log` that applies to the interval.
 
     A line no longer counts once its node has served a client well after it, or has restarted: see `Expected.until`.
-    An entry without a line needs no announcement.
+    Return True if the entry has no `log` pattern.
     """
     if not entry.log:
         return True
@@ -121,7 +121,7 @@ def with_suggestion(result: CheckResult, evidence: Evidence, *entries: Expected)
 
 
 def with_consequences(results: Sequence[CheckResult], evidence: Evidence) -> list[CheckResult]:
-    """Turn an outage in the recovery phase into a note on the violation that caused it, so it is reported once."""
+    """Return the results, with a recovery phase's outage made secondary and noted on the violation that caused it."""
     recoveries_s = {ended.since_s for ended in evidence.records(RecoveryFinished)}
     outages = (result for result in results if result.verdict is Verdict.OUTAGE)
     stall = next((outage for outage in outages if outage.since_s in recoveries_s), None)
@@ -138,7 +138,7 @@ def _replacing(results: Sequence[CheckResult], old: CheckResult, new: CheckResul
 
 
 def _cause_of_stall(stall: CheckResult, results: Sequence[CheckResult], evidence: Evidence) -> CheckResult | None:
-    """Return the violation that explains an outage in the recovery phase.
+    """Return the violation among `results` that explains `stall`, an outage in the recovery phase, or None.
 
     That is an INVALID result, a crash that recurs during recovery, or another violation in the last round.
     """
@@ -205,7 +205,7 @@ def with_notes(result: CheckResult, evidence: Evidence) -> CheckResult:
 
 
 def causes_since_s(result: CheckResult, evidence: Evidence) -> float:
-    """Return the time from which faults may have led to the violation: a round's start, if the run has rounds."""
+    """Return the time from which faults may have led to the violation: its round's start, or else a recent time."""
     shown_s = result.since_s or result.at_s or evidence.end_s
     if result.verdict is Verdict.INVALID:
         shown_s = last_right_s(result, shown_s)
@@ -228,7 +228,7 @@ def causes_since_s(result: CheckResult, evidence: Evidence) -> float:
 
 
 def _recent_fault_notes(result: CheckResult, evidence: Evidence, since_s: float, at_s: float) -> list[str]:
-    """Describe the active faults, the latest of each kind, and each node's latest stop."""
+    """Return notes on the faults between these times: the active ones, the last of each kind, each node's last stop."""
     nodes = result.nodes if result.verdict is Verdict.CRASH else ()  # Any node can cause the other results.
     began_s = at_s if result.since_s is None else result.since_s
     recents = recent_faults(evidence, (), since_s, at_s, with_applications=result.verdict is Verdict.FAILED)

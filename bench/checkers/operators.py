@@ -41,7 +41,7 @@ def operator_requests_succeed(evidence: Evidence) -> list[CheckResult]:
 
 
 def _futile_attempts(requests: Sequence[Operation], evidence: Evidence) -> Iterator[tuple[list[Operation], float]]:
-    """Yield each series of admin requests that had no effect on an idle cluster in time, and its duration."""
+    """Yield each series of a round's admin requests that had no effect on an idle cluster in time, and its seconds."""
     writes = [(op.invoked_s, op.invoked_s) for op in evidence.history if op.request.access is Access.WRITE]
     for (idle_s, busy_s), ended in itertools.product(calm_periods(evidence, 0.0, writes), evidence.records(RoundEnded)):
         attempts = [op for op in requests if max(idle_s, ended.since_s) <= op.invoked_s <= min(busy_s, ended.at_s)]
@@ -84,7 +84,7 @@ def _has_missed_the_leader(attempts: Sequence[Operation], evidence: Evidence) ->
 
 
 def _has_succeeded(attempts: Sequence[Operation], evidence: Evidence) -> bool:
-    """Return whether an attempt succeeded. Many systems acknowledge any transfer, so the leader must have changed."""
+    """Return whether an attempt succeeded. A transfer needs a new leader, because many systems acknowledge any."""
     first = attempts[0]
     if not isinstance(first.request, Transfer):
         return any(op.ok for op in attempts)

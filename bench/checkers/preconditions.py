@@ -1,4 +1,4 @@
-"""The `Precondition` of a violation, and whether another run has met it.
+"""The `Precondition` of a violation (the faults and requests that reproduce it), and whether another run has met it.
 
 A precondition concerns only what the bench did and what a correct system does too, so a fixed system can meet it.
 """
@@ -156,7 +156,7 @@ def _windows(precondition: Precondition, evidence: Evidence) -> set[_Interval]:
 
 
 def _last_risk_s(precondition: Precondition, evidence: Evidence) -> float:
-    """Return when the precondition's main fault could last destroy a write: at a node's stop, or the fault's end."""
+    """Return when `precondition.faults[0]` could last destroy a write: at a node's stop, or the fault's end."""
     cause = precondition.faults[:1]
     periods = (period for period in cluster_fault_periods(evidence) if period.kind in cause)
     times_s = (period.since_s if isinstance(period.fault, Stop) else period.until_s for period in periods)
@@ -164,7 +164,7 @@ def _last_risk_s(precondition: Precondition, evidence: Evidence) -> float:
 
 
 def _reads_after(windows: set[_Interval], evidence: Evidence) -> Iterator[tuple[float, Operation]]:
-    """Yield each pre-recovery read whose object's last write was acknowledged in a window, with that write's time."""
+    """Yield (write's time, read) for each pre-recovery read whose object's last write was acknowledged in a window."""
     recovery_s = next((began.at_s for began in evidence.records(RecoveryBegan)), math.inf)
     written_s: dict[str, float] = {}
     for op in sorted(evidence.history, key=lambda op: op.invoked_s):

@@ -69,14 +69,14 @@ def _without_stale_roles(timeline: Iterable[Record]) -> Iterator[Record]:
 
 
 def _violation(reason: str, record: Status | StateDigest, *others: str, indexes: tuple[int, ...] = ()) -> CheckResult:
-    """Return the result for a status that contradicts an earlier one, of the same node or of `others`."""
+    """Return the INVALID result for a record that contradicts an earlier one, of its node or of the nodes `others`."""
     nodes = (record.node, *others)
     terms = (record.term,) if isinstance(record, Status) and record.term else ()
     return CheckResult(CHECK, Verdict.INVALID, reason, record.at_s, nodes=nodes, terms=terms, indexes=indexes)
 
 
 def _digests_agree(digests: Sequence[tuple[int, Status | StateDigest]]) -> Iterator[CheckResult]:
-    """Check State Machine Safety (Raft §5.4.3) by comparing log or state digests at the same applied index."""
+    """Yield a violation of State Machine Safety (Raft §5.4.3) wherever two records differ at one applied index."""
     first: dict[int, Status | StateDigest] = {}
     for index, record in digests:
         other = first.setdefault(index, record)
@@ -93,7 +93,7 @@ def _digests_agree(digests: Sequence[tuple[int, Status | StateDigest]]) -> Itera
 
 
 def _one_leader_per_term(statuses: Sequence[Status]) -> Iterator[CheckResult]:
-    """Check Election Safety (Raft §5.2)."""
+    """Yield a violation of Election Safety (Raft §5.2) for each status of a second leader in a term."""
     leaders: dict[int | None, str] = {}
     for record in _with_a_term(statuses):
         if record.role != "Leader":
@@ -105,7 +105,7 @@ def _one_leader_per_term(statuses: Sequence[Status]) -> Iterator[CheckResult]:
 
 
 def _terms_never_decrease(evidence: Evidence) -> Iterator[CheckResult]:
-    """Check that terms never decrease (Raft, Figure 2).
+    """Yield a violation for each status with a lower term than its node had reported before (Raft, Figure 2).
 
     A restart must keep the terms in which the node has led, or all that it has reported if the system claims that. A
     node that has lost its data starts anew.
@@ -145,7 +145,7 @@ def _with_a_term(statuses: Iterable[Status]) -> Iterator[Status]:
 
 
 def _one_leader_at_a_time(evidence: Evidence) -> Iterator[CheckResult]:
-    """Check that no two leaderships overlap, if the system claims that. A lease guarantees it (thesis 6.4.1)."""
+    """Yield a violation for each overlap of two leaderships, if the system claims there is none (thesis 6.4.1)."""
     if evidence.guarantees.get("leaders") != "one-at-a-time":
         return
     until_s = drift_bounded_until_s(evidence)

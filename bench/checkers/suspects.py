@@ -58,9 +58,9 @@ class NodeChange(NamedTuple):
 
 
 def serving_node_notes(result: CheckResult, evidence: Evidence) -> Iterator[str]:
-    """Describe the node that gave the wrong response.
+    """Yield notes on the role and recent events of the node that gave an INVALID result's wrong response.
 
-    For a lost write, first describe the node that acknowledged it.
+    For a lost write or diverged replicas, first describe the node that acknowledged the write.
     """
     cited = cited_operations(result, evidence) if result.verdict is Verdict.INVALID else []
     if len(cited) > 1 and result.anomaly in (*LOSSES, Anomaly.DIVERGED_REPLICAS):
@@ -141,7 +141,7 @@ def _last_status(node: str, evidence: Evidence, at_s: float) -> Status | None:
 
 
 def _last_leader(evidence: Evidence, at_s: float) -> Status | None:
-    """Return the highest-term status among the nodes that last reported being leader. Ignores shard leaders."""
+    """Return the highest-term status among the nodes that led as of `at_s`, or None. Ignores shard leaders."""
     latest = {status.node: status for status in evidence.records(Status) if status.at_s <= at_s and not status.key}
     leaders = (status for status in latest.values() if status.role == "Leader")
     return max(leaders, key=lambda status: (status.term or 0, status.at_s), default=None)
@@ -191,7 +191,7 @@ def _place_of(missed: Operation, read: Operation, evidence: Evidence) -> str:
 
 
 def _own_faults(outage: CheckResult, evidence: Evidence) -> list[Fault]:
-    """Return the main faults of the outage's round. Without rounds, return the disk and clock faults.
+    """Return the grave faults that the outage's round requires or, if none is required, the disk and clock faults.
 
     The cluster often serves after such a fault, until a cut makes the majority depend on the harmed node.
     """

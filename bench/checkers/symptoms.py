@@ -55,7 +55,7 @@ class Outage(NamedTuple):
 
     @property
     def interval(self) -> tuple[float, float]:
-        """The start and the end of the deadline."""
+        """The time at which the outage began, and the time at which its deadline expired."""
         return self.result.since_s or 0.0, self.result.at_s or 0.0
 
 
@@ -68,7 +68,7 @@ def exit_status(exited: Exit) -> int | Literal["hang"] | None:
 
 
 def exit_error(exited: Exit) -> str:
-    """Return the line that best explains the exit, or "". A process that hangs logs unrelated errors."""
+    """Return the output line that best explains the exit, or "". Always "" for a hang, whose errors are unrelated."""
     return "" if exit_status(exited) == "hang" else last_error(exited.printed)
 
 

@@ -1,7 +1,8 @@
 """Verdicts for runs in which other clients sent requests that are not in the history.
 
-A failed check runs again without the reads that a waiver covers. An undecodable write is not grounds for a waiver. But
-it may have changed anything, so a violation that it could explain is unproven, and becomes an ERROR.
+A failed check runs again without the reads that such a client's decoded write, or a key declared as shared, excuses
+(see `waivers`). The second result replaces the first. An undecodable write excuses nothing. But it may have changed
+anything, so a violation that it could explain is unproven, and becomes an ERROR.
 """
 
 import math
@@ -30,9 +31,9 @@ def unless_explained(
     writes: UnrecordedWrites,
     check_again: Callable[[WasWritten], CheckResult | None],
 ) -> CheckResult:
-    """Return the violation, downgraded if `writes` by clients outside the recorded history may explain it.
+    """Return the result that remains of a violation, given the `writes` by clients outside the recorded history.
 
-    `check_again` repeats the check without what some writes can explain. It returns None if it cannot tell.
+    `check_again(predicate)` repeats the check without the key states that match, or returns None if it cannot.
     """
     shown_s = math.inf if violation.at_s is None else violation.at_s
     if shown_s <= writes.first_s:
@@ -75,7 +76,7 @@ def _in_doubt(violation: CheckResult, requests: list[UnrecordedRequest], advice:
 
 
 def _summary(requests: list[UnrecordedRequest]) -> str:
-    """Count the requests, and describe the last of those with the widest possible effect."""
+    """Return a phrase with the number of requests and an example: the last undecodable one, or else the last."""
     count = counted(len(requests), "unrecorded request")
     if not requests:
         return count

@@ -65,7 +65,7 @@ def _undecided(evidence: Evidence) -> list[CheckResult]:
 def calm_periods(
     evidence: Evidence, since_s: float, also_busy: Iterable[tuple[float, float]]
 ) -> Iterator[tuple[float, float]]:
-    """Yield the periods without faults and restarts, outside `also_busy`, that are longer than the deadline."""
+    """Yield the intervals without faults, restarts or `also_busy` that are longer than the recovery deadline."""
     faults = with_lasting_strands(cluster_fault_periods(evidence))
     periods = (*faults, *backoff_periods(evidence.timeline), *stall_periods(evidence))
     busy = [(period.since_s, period.until_s + period.delay_s) for period in periods]
@@ -78,7 +78,7 @@ def calm_periods(
 
 
 def _outages(evidence: Evidence, ready: Ready, calm_since_s: float, calm_until_s: float) -> Iterator[Outage]:
-    """Yield each disagreement in a fault-free period that outlasted the deadline."""
+    """Yield an outage for each disagreement of views that outlasted the recovery deadline in this fault-free period."""
     members = Membership.of(evidence.until(calm_until_s)).with_clients
     polls = [polled for polled in evidence.records(ViewsPolled) if polled.at_s <= calm_until_s]
     for split_s, agreed_s in _splits(polls, members):

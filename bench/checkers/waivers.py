@@ -1,4 +1,4 @@
-"""The table of waivers: the only reasons for which a symptom does not fail a run.
+"""The table of waivers: the only reasons for which a crash, an outage or a changed key does not fail a run.
 
 A waiver needs positive evidence: a declaration by the user, a fault that the bench injected, or a decoded request that
 can cause exactly this symptom. Each predicate returns the evidence that it has found, for the reports, or else "".
@@ -65,7 +65,7 @@ def waive(symptom: Symptom, evidence: Evidence) -> str:
 
 
 def _disk_error(crash: CrashEvent, evidence: Evidence) -> str:
-    """Waive an exit that reports an I/O error, just after a full disk or a failed fsync hit the node."""
+    """Return the excuse for an exit with an I/O error just after a full disk or a failed fsync hit the node, or ""."""
     if not _is_deliberate_exit(crash) or not _names_io_error(crash, evidence):
         return ""
     if FAILED_ASSERTION.search(crash.output) or PROGRAMMING_ERROR.search(crash.output):
@@ -93,7 +93,7 @@ def _names_io_error(crash: CrashEvent, evidence: Evidence) -> bool:
 
 
 def _damaged_files(crash: CrashEvent, evidence: Evidence) -> str:
-    """Waive the exit of a node that has not returned to service since the bench damaged or deleted its files."""
+    """Return the excuse for the exit of a node that has not served since the bench damaged its files, or ""."""
     faults = [period.fault for period in _faults_that_hit(crash, evidence)]
     losses = [fault for fault in faults if isinstance(fault, DamagedFile | DiskLoss)]
     if not losses or not _is_deliberate_exit(crash):
@@ -107,7 +107,7 @@ def _damaged_files(crash: CrashEvent, evidence: Evidence) -> str:
 
 
 def _damaged_node(outage: Outage, evidence: Evidence) -> str:
-    """Waive an outage that ended once the recovery phase killed the nodes with damaged files."""
+    """Return the names of the nodes with damaged files if the outage ended once they were killed, or else ""."""
     if outage.outcome is not StallOutcome.SERVED_WITHOUT_DAMAGED_NODES:
         return ""
     return ", ".join(sorted(Membership.of(evidence).damaged))
@@ -130,7 +130,7 @@ def _is_deliberate_exit(crash: CrashEvent) -> bool:
 
 
 def _removed_node(crash: CrashEvent, evidence: Evidence) -> str:
-    """Waive the exit of a node that the bench or another client has removed from the cluster."""
+    """Return the node's name if it exited without a panic after its removal from the cluster, or else ""."""
     exited = _plain_exit(crash)
     if exited is None or evidence.guarantees.get("removed_nodes") == "keep-running":
         return ""
@@ -142,7 +142,7 @@ def _removed_node(crash: CrashEvent, evidence: Evidence) -> str:
 
 
 def _requested_stop(crash: CrashEvent, evidence: Evidence) -> str:
-    """Waive an exit with status 0 after another client's shutdown request."""
+    """Return a phrase for another client's shutdown request that explains an exit with status 0, or ""."""
     exited = _plain_exit(crash)
     if exited is None or exited.exit_code != 0:
         return ""
@@ -150,7 +150,7 @@ def _requested_stop(crash: CrashEvent, evidence: Evidence) -> str:
 
 
 def _plain_exit(crash: CrashEvent) -> Exit | None:
-    """Return the exit, unless it came with a panic, a failed assertion or a fatal signal."""
+    """Return the crash's exit, or None if it came with a panic, a failed assertion, a hang or a fatal signal."""
     if crash.panics or not _is_deliberate_exit(crash) or FAILED_ASSERTION.search(crash.output):
         return None
     assert isinstance(crash.end, Exit)
@@ -158,7 +158,7 @@ def _plain_exit(crash: CrashEvent) -> Exit | None:
 
 
 def _other_write(state: KeyState, evidence: Evidence) -> str:
-    """Waive a changed or missing key if another client's decoded write can leave it in this state."""
+    """Return a phrase for another client's decoded write that can leave the key in this state, or ""."""
     for request in unrecorded_writes(evidence).naming(state.key, state.since_s, state.until_s):
         if _can_cause(request, state, evidence):
             return f"{request.command} of {state.key!r}" if state.key in request.keys else request.command
@@ -188,7 +188,7 @@ def _has_wrong_clock(evidence: Evidence) -> bool:
 
 
 def _failed_start(crash: CrashEvent, evidence: Evidence) -> str:
-    """Waive an exit before the cluster was first ready, or while another program had the node's port."""
+    """Return the excuse for an exit before the cluster was first ready, or while its port was taken, or else ""."""
     exited = _plain_exit(crash)
     if exited is not None and exited.at_first_start:
         return f"the first start of {crash.node}"

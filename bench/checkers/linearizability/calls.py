@@ -64,7 +64,7 @@ def describe_call(call: Call) -> str:
 
 
 def check_calls(check: str, calls: Sequence[Call], model: Model) -> CheckResult:
-    """Return the result of the named check: whether calls from `as_calls` are linearizable under the model."""
+    """Check that calls from `as_calls` are linearizable under the model. `check` is the name for the result."""
     if not calls:
         return CheckResult(check, Verdict.UNKNOWN, "the history has no write or linearizable read")
     budget = replace(BUDGET, steps=BUDGET.steps + STEPS_PER_CALL * len(calls))

@@ -237,7 +237,7 @@ class _Check:
         return None
 
     def _run_slices(self, searches: dict[OrderSearch, int], slice_steps: int) -> None:
-        """Run each search for about `slice_steps` model steps. A finished search raises StopIteration(result)."""
+        """Run each search for about `slice_steps` steps. A finished one raises StopIteration(`DeadEnd` or None)."""
         for search in tuple(searches):
             left = slice_steps
             while left > 0 and search in searches:

@@ -100,7 +100,7 @@ StepFunction = Callable[[Any, Call], Any]
 def by_key(
     calls: Sequence[Call], keys_of: Callable[[Call], Sequence[str]] = lambda call: [call.key or ""]
 ) -> CallsByObject:
-    """Group the calls by key, so that each group can be checked alone. Keys that share a call share a group."""
+    """Group the calls by key, so that each group can be checked alone. Keys that one call uses together are merged."""
     parents: dict[str, str] = {}  # A union-find structure of the keys.
 
     def root(key: str) -> str:
@@ -203,7 +203,7 @@ def amount(call: Call) -> Any:
 
 
 def _add(state: int, call: Call) -> Any:
-    """Add to the counter. A response, if there is one, must equal the new value."""
+    """Return the counter after an `add` or a `dec`, or ILLEGAL if the call has a response other than that value."""
     new = state + amount(call)
     return new if not call.known or call.response is None or call.response == new else ILLEGAL
 

@@ -130,7 +130,7 @@ class ObjectHistory:
         return open_at, open_reads_at, available_at
 
     def step(self, number: int, state: Any) -> Any:
-        """Return the model's state after `calls[number]`, or ILLEGAL. Raises ModelFailedError."""
+        """Return the state after `calls[number]`, or ILLEGAL. Raises ModelFailedError if the model raises."""
         self.steps += 1
         try:
             new = self.model.step(state, self.calls[number])
@@ -201,7 +201,7 @@ def _is_hashable(value: object) -> bool:
 
 
 def depth_first(part: ObjectHistory) -> OrderSearch:
-    """Search for a linearization of one object's calls by backtracking. Raises ModelFailedError."""
+    """Search for a linearization by backtracking. Yield the costs, and return None on success or else a `DeadEnd`."""
     seen: set[tuple[int, int, int, Any]] = set()
     farthest = DeadEnd(0, EMPTY_ORDER, part.initial)
     stack: list[tuple[int, Iterator[Configuration]]] = [(0, iter([(0, 0, part.initial, EMPTY_ORDER)]))]
@@ -236,7 +236,7 @@ Frontier = dict[tuple[Any, int], dict[int, LegalOrder]]
 
 
 def breadth_first(part: ObjectHistory) -> OrderSearch:
-    """Search for a linearization by extending all legal orders at each call's completion. Raises ModelFailedError."""
+    """Search like `depth_first`, but by extending all legal orders together at each call's completion."""
     frontier: Frontier = {(part.initial, 0): {0: EMPTY_ORDER}}
     for position in range(part.end):
         bit = part.bits[position]

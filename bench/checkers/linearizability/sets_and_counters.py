@@ -22,6 +22,7 @@ UP = 0
 DOWN = 1
 """The index of the sum of its decrements."""
 Violations = Iterator[tuple[str, tuple[Call, ...]]]
+"""The reason for each violation, with the calls that contradict each other."""
 
 
 def check_in_one_pass(calls: Sequence[Call], model: Model) -> LinearizabilityResult | None:
@@ -63,7 +64,7 @@ def _covered_adds(adds: Sequence[Call], reads: Sequence[Call]) -> list[Call]:
 
 
 def _covered_changes(adds: Sequence[Call], reads: Sequence[Call]) -> list[Call]:
-    """Return the changes of a counter that some read had to reflect."""
+    """Return the changes of a counter that were acknowledged before its last read began."""
     last_read_s = max((read.invoked_s for read in reads), default=-math.inf)
     return [add for add in adds if add.known and add.completed_s < last_read_s]
 
@@ -97,7 +98,7 @@ def _set_violations(adds: Sequence[Call], reads: Sequence[Call]) -> Violations:
 
 
 def _lost_elements(adds: Sequence[Call], reads: Sequence[Call]) -> Violations:
-    """Find the added elements that the last read lacks, although they were acknowledged or read before it began."""
+    """Yield a violation for each element that the last read lacks, although it was acknowledged or read earlier."""
     if not reads:
         return
     last = max(reads, key=lambda read: read.invoked_s)
@@ -157,7 +158,7 @@ def _order_violations(adds: Sequence[Call], reads: Sequence[Call]) -> Violations
 
 
 def _counter_violations(adds: Sequence[Call], reads: Sequence[Call]) -> Violations:
-    """Yield the reads of a counter that are outside the range which the changes and earlier reads allow.
+    """Yield a violation for each read of a counter outside the range that the changes and earlier reads allow.
 
     Increments and decrements are summed separately. Both sums only grow, so a read also raises their lower bounds.
     """

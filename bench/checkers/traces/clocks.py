@@ -21,7 +21,7 @@ def drift_is_bounded(rates: Collection[float]) -> bool:
 
 
 def drift_bounded_until_s(evidence: Evidence) -> float:
-    """Return when clock drift first exceeded the bound, or infinity."""
+    """Return when a fault first made the clock rates differ by more than `MAX_RATIO`, or infinity."""
     spread = evidence.settings.node.clock_spread
     periods = fault_periods(evidence.timeline)
     drifts = [(period, period.fault.rate) for period in periods if isinstance(period.fault, ClockDrift)]

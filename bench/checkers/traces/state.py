@@ -73,12 +73,12 @@ class ClusterState:
     """Committed configurations by index."""
 
     def traced_after(self, node: str, after_s: float) -> bool:
-        """Return whether the node's trace continues past this time, and so is complete up to it."""
+        """Return whether the node's trace is known to be complete up to this time. True if `last_s` is None."""
         return self.last_s is None or after_s < self.last_s.get(node, -math.inf)
 
 
 def configuration_after(state: TracedNode, record: TraceRecord) -> TracedMembers | None:
-    """Return the node's configuration after this record."""
+    """Return the members that a `membership` record lists, or else the node's current ones (None if not traced yet)."""
     if record["event"] != "membership":
         return state.configuration
     return TracedMembers(record["index"], frozenset(record["voters"]), frozenset(record["others"]))
@@ -119,7 +119,7 @@ def advance(state: TracedNode, record: TraceRecord, cluster: ClusterState) -> No
 
 
 def _start(state: TracedNode, record: TraceRecord, cluster: ClusterState) -> None:
-    """Load the persistent state and reset the volatile state (Figure 2)."""
+    """Apply a `start` record: take the term and the vote from it, and reset the volatile state (Figure 2)."""
     state.term = record["term"]
     state.voted_for = record["voted_for"]
     state.role = FOLLOWER

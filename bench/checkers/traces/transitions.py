@@ -71,14 +71,14 @@ class RuleViolation(NamedTuple):
 
 
 class TraceChecker:
-    """An incremental checker of trace records. `last_s` has the time of each node's last record."""
+    """An incremental checker of trace records. For `last_s`, see `ClusterState.last_s`."""
 
     def __init__(self, last_s: Mapping[str, float] | None = None) -> None:
         self.cluster = ClusterState(last_s)
         self.states: dict[str, TracedNode] = {}
 
     def check(self, node: str, record: TraceRecord) -> RuleViolation | None:
-        """Return the first rule that the record violates; if there is none, advance the node's state."""
+        """Return the record's first violation of a rule. If there is none, apply the record and return None."""
         state = self.states.get(node)
         if state is None:
             state = self.states[node] = TracedNode(node)
@@ -89,7 +89,7 @@ class TraceChecker:
         return None
 
     def lose_disk(self, node: str) -> None:
-        """Allow the node to restart without its persistent state."""
+        """Discard the node's traced state, so that its next start may lack its term, vote and log."""
         self.states.pop(node, None)
 
 
@@ -163,7 +163,7 @@ def _last_record_times(evidence: Evidence) -> Mapping[str, float]:
 
 
 def _details(records: list[TimedRecord], position: int) -> Iterator[str]:
-    """Yield the node's last records, the illegal one, and related records of other nodes."""
+    """Yield report lines for the illegal `records[position]`: its node's last records, itself, and related ones."""
     before = records[:position]
     _, node, record = records[position]
     own = [timed for timed in before if timed.node == node and timed.record["event"] not in ("lease", "applied")]
