@@ -40,7 +40,7 @@ FUNCTIONS = tuple(need for need in _NEEDS if need not in CAPABILITIES)
 
 
 def parse_history(lines: Iterable[bytes]) -> tuple[Operation, ...]:
-    """Return the operations of a stored history, with the request classes of all workloads. Raises UserError."""
+    """Return the operations in the lines of a history.jsonl of any workload. Raises UserError for a malformed line."""
     return history.parse_lines(lines, request_types())
 
 
@@ -71,7 +71,7 @@ def served_workloads(why_unsupported: Callable[[str], object]) -> dict[str, Work
 
 
 def supported_workloads(system: Provider) -> list[Workload]:
-    """Return the system's chosen workload, or else all that it supports."""
+    """Return only the workload that the user has chosen for the system, or else all built-in ones that it supports."""
     if system.chosen_workload:
         return [system.chosen_workload]
     return list(served_workloads(system.why_unsupported).values())
@@ -83,10 +83,7 @@ def default_workload(system: Provider) -> Workload:
 
 
 def find_workload(name: str, system: Provider) -> Workload:
-    """Return a built-in or custom workload, limited to the system's value size.
-
-    Raises UserError for an unknown name.
-    """
+    """Return the named workload, or raise UserError if unknown. Key-value ones obey the system's `max_value_bytes`."""
     known = WORKLOADS | served_workloads(system.why_unsupported)
     if chosen := system.chosen_workload:
         known[chosen.name] = chosen
@@ -98,12 +95,12 @@ def find_workload(name: str, system: Provider) -> Workload:
 
 
 def needs_of(workload: Workload, *, retries: bool) -> tuple[str, ...]:
-    """Return the capabilities that the workload's clients require."""
+    """Return the capabilities that the workload requires of a system. Clients with `retries` need "deduplication"."""
     return (*workload.needs, "deduplication") if retries else workload.needs
 
 
 def make_generator(workload: Workload, client: int, rng: random.Random, *, retries: bool = True) -> OpGenerator:
-    """Return one client's operation generator."""
+    """Return the request generator of client number `client`. With `retries`, it is wrapped in `retrying`."""
     generator = workload.generator(client, rng)
     return retrying(generator, f"client-{client}") if retries else generator
 

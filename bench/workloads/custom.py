@@ -82,7 +82,7 @@ def own_workload(names: Mapping[str, Any], where: str) -> Workload | None:
 
 
 def _own_checks(names: Mapping[str, Any], where: str) -> tuple[Check, ...]:
-    """Return the checks for the file's model and its function `check`. Raises UserError if it has neither."""
+    """Return the checks for the `model` and the `check` in a client file's globals. Raises UserError without either."""
     model = names.get("model") or names.get("Model")
     if model is Model:  # The file has only imported that class.
         model = None

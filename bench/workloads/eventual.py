@@ -62,9 +62,9 @@ def _generator(client: int, rng: Random, deletes: float = 0) -> OpGenerator:
 
 
 def _unread(evidence: Evidence, nodes: Collection[str], since_s: float) -> list[Get]:
-    """Return the final reads still due: one for each key on which nodes disagree or lack an acknowledged write.
+    """Return the final reads still due: one for each written key that `nodes` have not read since all nodes agreed.
 
-    Once they agree, each node reads the key again, because retries alone would wait for an agreement by chance.
+    Only reads from `since_s` on count. Retries alone, without that further read, would wait for an agreement by chance.
     """
     order = _write_order(evidence)
     ties_until_s = after_awake(evidence.timeline, since_s, settling_s(evidence.settings) / 2)  # A tie is no outage.
@@ -96,7 +96,7 @@ def _unread(evidence: Evidence, nodes: Collection[str], since_s: float) -> list[
 
 
 def _writes_of(history: KeyHistory, value: str | None) -> list[Operation]:
-    """Return the writes that may have left this value. A node that lacks a key may still store its deletion."""
+    """Return the writes that may have left this value. For None, that includes deletions refused for an absent key."""
     writes = [effect.write for effect in history.effects.get(value, ())]
     if value is None:
         writes += [op for op, _ in history.writes if op.reason == NO_KEY]
@@ -140,7 +140,7 @@ class _Overwrite(NamedTuple):
 
 
 def _overwrite(history: KeyHistory, value: str | None, order: _WriteOrder) -> _Overwrite | None:
-    """If every write of the value was replaced, return the overwrite with the shortest gap. Otherwise return None."""
+    """If a later write must win over each write of `value`, return the pair with the shortest gap, or else None."""
     old_writes = _writes_of(history, value)
 
     def is_ordered(write: Operation) -> bool:

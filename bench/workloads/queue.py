@@ -50,7 +50,7 @@ class Enqueue(Request, frozen=True, tag_field="ask", tag=str.lower, gc=False):
 
 
 class Dequeue(Request, frozen=True, tag_field="ask", tag=str.lower, gc=False):
-    """A request to take a message. It counts as a read, because a response from an empty queue is no progress."""
+    """A request to remove and return a message. It counts as a read, because an empty response is no progress."""
 
     function: ClassVar[str] = "dequeue"
     access: ClassVar[Access] = Access.LINEARIZABLE_READ
@@ -184,7 +184,7 @@ def _generator(dequeue: Dequeue, client: int, rng: Random) -> OpGenerator:
 
 
 def _unread(dequeue: Dequeue, evidence: Evidence, nodes: Collection[str], since_s: float) -> list[Dequeue]:
-    """Return the next request to drain the queue, or none once it is drained.
+    """Return a list with the next request to drain the queue from `since_s` on, or [] once it is drained.
 
     It is drained once one of `nodes` has delivered a message and then been empty, and no message is still awaited.
     A message may return after its consumer is gone.
@@ -259,7 +259,7 @@ def _may_have_taken(unknown: Sequence[Operation]) -> str:
 
 
 def _loss(check: str, messages: _Messages, enqueue: Operation, empty: Sequence[Operation], summary: str) -> CheckResult:
-    """Return the violation for the message of `enqueue`. `empty` has the final reads that found the queue empty."""
+    """Return the violation for the loss of the message of `enqueue`. `empty` has the final reads that found nothing."""
     message = _message(enqueue)
     cited = [enqueue]
     last_event = "acknowledged by"

@@ -41,7 +41,7 @@ class JepsenEvent(msgspec.Struct, Generic[Value], rename={"version": "modify-ind
 
 
 def parse(source: str, decoder: msgspec.json.Decoder[Any]) -> Numbered:
-    """Yield each entry of an EDN or JSON history with its line number. Raises UserError.
+    """Yield (line number, entry) for each entry of an EDN or JSON history. Raises UserError for a syntax error.
 
     `decoder` is a fast path that turns simple lines into `JepsenEvent`s. Other entries are yielded as maps.
     """
@@ -70,7 +70,7 @@ def _decoded(decoder: msgspec.json.Decoder[Any], line: str, number: int) -> Numb
 
 
 def _as_json(edn: str) -> list[str]:
-    """Convert the common form of EDN line to JSON, which decodes twenty times as fast. Other lines become invalid."""
+    """Return the lines of the EDN text as JSON, which decodes twenty times as fast. Unusual lines become invalid."""
     edn = edn.replace("#jepsen.history.Op", "").replace("\r", "").replace(" nil", " null")
     edn = edn.replace(":value :", "?").replace(":key :", "?")  # Such a keyword must not become a string.
     # A NUL stands for JSON's colon until the keywords are gone. The loops spare the slower patterns most of their work.
@@ -104,14 +104,17 @@ def _edn_values(lines: list[str], first: int) -> Numbered:
 
 
 def plain(value: Any) -> Any:
-    """Replace keywords with their names, also inside vectors."""
+    """Return the value with its EDN keywords as strings without the colon, and its vectors as lists."""
     if isinstance(value, Symbol):
         return str(value).removeprefix(":")
     return [plain(item) for item in value] if isinstance(value, tuple) else value
 
 
 def client_events(maps: Numbered, convert: Callable[[Any], Any]) -> Iterator[JepsenEvent[Any]]:
-    """Yield parsed entries as events, except the nemesis's. `convert` decodes a map's `:value`. Raises UserError."""
+    """Yield the entries from `parse` as events, except the nemesis's. `convert` decodes a map's `:value`.
+
+    Raises UserError for an entry that is not an operation, or whose `:index` is out of order.
+    """
     last_index = -1
     for at, (line, event) in enumerate(maps):
         if not isinstance(event, JepsenEvent):
@@ -148,7 +151,10 @@ def _writes_register(steps: Any) -> bool:
 
 
 def pairs(events: Iterable[JepsenEvent[Any]]) -> Iterator[tuple[JepsenEvent[Any], JepsenEvent[Any]]]:
-    """Yield each invocation with its completion, or else with an `:info` at infinity. Raises UserError."""
+    """Yield each invocation with its completion, or else with an `:info` at infinity.
+
+    Raises UserError if a process invokes a second call, or completes one that it has not invoked.
+    """
     pending: dict[int | str | None, JepsenEvent[Any]] = {}
     for event in events:
         start = pending.get(event.process)

@@ -46,7 +46,7 @@ _EDN_OR_JSON = re.compile(r"\s*[\[({#;^]")
 
 
 def read(lines: Iterable[str], own_functions: bool = False) -> list[Call]:
-    """Return the calls of a history in the order of invocation. Raises UserError, which names the line.
+    """Return the calls of a history in the order of invocation. Raises UserError if it is empty or malformed.
 
     With `own_functions`, the `:value` of an `:ok` is the call's response even if the function is among `WRITES`.
     """
@@ -110,7 +110,7 @@ def _with_times(events: Iterable[JepsenEvent[Any]]) -> Iterator[JepsenEvent[Any]
 
 
 def _split_keys(paired: Pairs) -> None:
-    """Split the `[key value]` pairs of jepsen.independent, and replace Porcupine's missing value by None."""
+    """In place, split jepsen.independent's `[key value]` pairs, and replace Porcupine's missing value "" by None."""
     independent = _has_independent_keys(paired)
     for event in itertools.chain.from_iterable(paired):
         if event.key is not None and event.index is None and event.value == "":  # Porcupine's missing value.
@@ -231,7 +231,7 @@ def jepsen(calls: Iterable[Call]) -> Iterator[str]:
 
 
 def porcupine(calls: Iterable[Call]) -> Iterator[str]:
-    """Yield the calls as Porcupine's key-value text. Raises UserError for an operation that the format lacks."""
+    """Yield the calls as lines of Porcupine's text. Raises UserError for a function other than get, put and append."""
     for _, kind, process, call in _events_in_order(calls):
         if call.function not in ("get", "put", "append"):
             raise UserError(f"cannot write {call.function}: Porcupine has only get, put and append; use --to jepsen")

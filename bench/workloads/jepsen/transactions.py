@@ -16,7 +16,7 @@ _DECODER = msgspec.json.Decoder(list[JepsenEvent[MicroOperations]])
 
 
 def transactions_of(history: str | Iterable[Mapping[str, Any]]) -> Iterator[Transaction]:
-    """Yield the transactions of a Jepsen list-append history, which may omit invocations. Raises UserError."""
+    """Yield the transactions of a list-append history, which may omit invocations. Raises UserError if malformed."""
     maps = parse(history, _DECODER) if isinstance(history, str) else enumerate(history, 1)
     events = list(client_events(maps, _as_steps))
     has_invocations = any(event.type == "invoke" for event in events)

@@ -43,7 +43,7 @@ def name_wrong_read(
 ) -> CheckResult | None:
     """Classify an incorrect read, for example as a lost write, and return the violation, or None if no anomaly fits.
 
-    `missed` is a write that the read must reflect. From `recovery_s` on, all faults were healed.
+    `check` names the result. `missed` is a write that the read must reflect. From `recovery_s` on, no fault was active.
     """
     wrong = _WrongRead(check, history, read)
     if read.value is not None and not wrong.sources:
@@ -233,7 +233,7 @@ class _MissedWrite:
         return violation(self._check, reason, *cited).named(Anomaly.DIVERGED_REPLICAS)
 
     def as_stale_read(self) -> CheckResult:
-        """Report a stale read: no later read shows that the old value persists."""
+        """Return the violation as a stale read, with a note on whether a later read returned the missed value."""
         write = self._missed.write
         op = self._read.operation
         returned = "no value" if self._read.value is None else "an old value"
@@ -296,7 +296,7 @@ def _reads_since(since_s: float, history: KeyHistory, wrong: KeyRead) -> list[Ke
 
 
 def _was_kept_behind(read: Operation, write: Operation, evidence: Evidence) -> bool:
-    """Return whether a fault disturbed the node of the read, or one of its links, between the write and the read."""
+    """Return whether a fault disturbed the read's node, or one of its links, between the write and the read."""
     periods = (period for period in cluster_fault_periods(evidence) if read.node in period.nodes)
     return any(period.since_s < read.completed_s and write.invoked_s < period.until_s for period in periods)
 

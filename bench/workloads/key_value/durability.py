@@ -93,7 +93,7 @@ def count_verified(evidence: Evidence) -> tuple[int, int]:
 
 
 def unread_keys(evidence: Evidence, nodes: Collection[str], since_s: float) -> Sequence[Request]:
-    """Return reads of the possibly written keys that still lack an up-to-date read on these nodes.
+    """Return reads of the possibly written keys that none of `nodes` has served up to date since `since_s`.
 
     Nodes that are known to have converged are read in batches, and from their own copies.
     """
@@ -124,7 +124,7 @@ def _last_acknowledged_s(evidence: Evidence) -> dict[str, float]:
 
 
 def wrong_reads(check: str, evidence: Evidence) -> list[CheckResult]:
-    """Return the anomaly of each key's first read that misses an acknowledged write, in the order of time."""
+    """Return a violation of `check` for each key's first read that misses an acknowledged write, in time order."""
     recovery_s = _recovery_s(evidence)
     results = []
     for history in key_histories(evidence).values():

@@ -45,7 +45,7 @@ def _unique_value(client: int, count: int, rng: Random) -> str:
 
 
 def shortened(generator: OpGenerator, max_bytes: int) -> OpGenerator:
-    """Cut the values of an endless generator to `max_bytes`. The history has the shortened values."""
+    """Wrap an endless generator, and cut the values that it writes to `max_bytes` characters."""
     request = next(generator)
     while True:
         if isinstance(request, Put | Cas):
@@ -85,28 +85,28 @@ def plain(client: int, rng: Random) -> OpGenerator:
 
 @converts_arguments
 def distinct_writes(series: int, client: int) -> OpGenerator:
-    """Write each key only once, so that every write can be verified afterwards."""
+    """Yield endless puts, each to a new key ``w{series}-{client}-{count}``, so that every write can be verified."""
     for count in itertools.count():
         yield Put(f"w{series}-{client}-{count}", f"{client}-{count}")
 
 
 def lists(client: int, rng: Random) -> OpGenerator:
-    """Append unique elements to lists."""
+    """Yield requests that read shared lists, and append unique elements to them by compare-and-set."""
     return _read_modify_write(client, rng, LIST, lambda old, new: f"{old} {new}".strip())
 
 
 def counters(client: int, rng: Random) -> OpGenerator:
-    """Increment counters."""
+    """Yield requests that read shared counters, and increment them by compare-and-set."""
     return _read_modify_write(client, rng, COUNTER, lambda old, _: str(int(old or "0") + 1))
 
 
 def sets(client: int, rng: Random) -> OpGenerator:
-    """Add unique elements to sets."""
+    """Yield requests that read shared sets, and add unique elements to them by compare-and-set."""
     return _read_modify_write(client, rng, SET, lambda old, new: " ".join([*sorted(old.split()), new]))
 
 
 def _read_modify_write(client: int, rng: Random, kind: str, change: Callable[[str, str], str]) -> OpGenerator:
-    """Apply `change` to shared keys with compare-and-set.
+    """Read shared keys with the prefix `kind`, and compare-and-set them to `change(old value, unique element)`.
 
     After a mismatch, the client reads the value and takes the index from the mismatch or the read. If the next CAS at
     that index succeeds, the value it read was still current.
@@ -162,7 +162,7 @@ def bulk(client: int, rng: Random) -> OpGenerator:
 
 
 def mixed(client: int, rng: Random) -> OpGenerator:
-    """Send every kind of write and read to a few keys. All batches share one key."""
+    """Send every kind of write and read to four keys. Each batch covers one of them and the key "both"."""
     seen: dict[str, int] = {}  # The last modify_index seen for each key; 0 if absent.
     for count in itertools.count(1):
         chance = rng.random()

@@ -56,7 +56,7 @@ class KeyHistory:
             self.effects.setdefault(value, []).append(Effect(write, value, acknowledged=False))
 
     def has_growing_indexes(self) -> bool:
-        """Return whether the writes' log indexes agree with real time. A node that lost data may reuse old indexes."""
+        """Return whether later acknowledged writes have higher log indexes. A data loss can cause their reuse."""
         writes = [effect.write for effect in self.acknowledged if effect.log_index is not None]
         writes.sort(key=lambda write: (write.modify_index, -write.invoked_s))
         return not any(inversions(writes))
@@ -108,7 +108,7 @@ class Replicas:
             times.sort()
 
     def incarnation(self, operation: Operation) -> tuple[str, int] | None:
-        """Return an ID of the node's process that served the operation, or None if it may have restarted meanwhile."""
+        """Return (node, number) for the process that served the operation, or None if it restarted meanwhile."""
         restarts_s = self._restarts_s[operation.node]
         before = bisect.bisect_right(restarts_s, operation.invoked_s)
         after = bisect.bisect_right(restarts_s, operation.completed_s)

@@ -42,7 +42,7 @@ def linearizable(evidence: Evidence) -> CheckResult:
 
 
 def _with_anomaly(result: CheckResult, evidence: Evidence) -> CheckResult | None:
-    """Label the violation with its anomaly, if it was detected at a read that can be classified.
+    """Return the violation labelled with the anomaly of the read at which it was detected, or None if none fits.
 
     If it was detected at a refused write, classify a read of that write's value instead.
     """

@@ -25,7 +25,7 @@ from bench.workloads.key_value.model import enabling_kinds, kinds_of, observed_i
 
 
 def linearizes_in_log_order(part: ObjectHistory) -> bool:
-    """Return whether the heuristic finds a legal order that respects the log indexes. Raises ModelFailedError."""
+    """Return whether the heuristic finds a legal order that follows the log indexes. False proves nothing."""
     writes = _writes(part)
     in_log_order = tuple(writes.values())
     if not any(write.acknowledged for write in in_log_order) or any(inversions(in_log_order)):
@@ -45,7 +45,7 @@ class _IndexedWrite(NamedTuple):
 
 
 def _writes(part: ObjectHistory) -> Mapping[int, _IndexedWrite]:
-    """Return the writes by log index, in ascending order."""
+    """Return the writes that were acknowledged or observed with a log index, by that index in ascending order."""
     known = part.calls[: part.end]
     writes: dict[int, _IndexedWrite] = {}
     for number, call in enumerate(known):

@@ -81,7 +81,10 @@ class StoreState(NamedTuple):
         return None
 
     def assuming_index(self, key: str, index: int | None) -> StoreState | None:
-        """Return the state narrowed so that the key has this modify_index (0: absent), or None if impossible."""
+        """Return the state narrowed so that the key's last write has log index `index`, or None if that is impossible.
+
+        The index 0 means that the key is absent. None means unknown, and returns the state unchanged.
+        """
         if index is None:
             return self
         write = self.last_write_to(key)
@@ -132,7 +135,7 @@ class StoreState(NamedTuple):
         return self.with_exclusions({*self.exclusions, exclusion})
 
     def after_write(self, items: Iterable[Item], reported_index: int | None) -> StoreState | None:
-        """Return the state after a write, or None if its reported index is impossible."""
+        """Return the state after writing `items`, or None if `reported_index` is known and not above `last`."""
         if reported_index is not None and reported_index <= self.last:
             return None
         new = {item.key: item.value for item in items}
@@ -182,7 +185,7 @@ DELETES = ("delete", "delete_all")
 
 
 def _write(state: StoreState, call: Call) -> Any:
-    """Apply all items of a write, or none if a condition fails."""
+    """Return the state after a write, or ILLEGAL if its recorded outcome is impossible in `state`."""
     items = ITEMS[call.function](call)
     after = _refused(state, call, items) if _is_refused(call) else _applied(state, call, items)
     return ILLEGAL if after is None else after
@@ -228,13 +231,13 @@ def _get(state: StoreState, call: Call) -> Any:
 
 
 def _get_all(state: StoreState, call: Call) -> Any:
-    """Check a batch read. Its argument lists the keys, and its response maps the existing ones to their values."""
+    """Return `state` if a batch read's response maps its existing keys to their current values, else ILLEGAL."""
     values = {key: value for write in state.writes for key, value in write.kept if key in call.value}
     return state if not call.known or dict(call.response) == values else ILLEGAL
 
 
 def _append(state: StoreState, call: Call) -> Any:
-    """Append text to the key's value, which may be absent."""
+    """Return the state after appending text to the key's value, if any. Raises ValueError unless both are text."""
     current = state.value(_key_of(call))
     if type(call.value) is not str or type(current) not in (str, type(None)):
         raise ValueError(f"cannot append {text(call.value)} to {text(current)}: not text; see the model append")
@@ -242,7 +245,7 @@ def _append(state: StoreState, call: Call) -> Any:
 
 
 def _cas(state: StoreState, call: Call) -> Any:
-    """Compare and set by value, like a register."""
+    """Return the state after a compare-and-set by value, or ILLEGAL if its recorded outcome is impossible."""
     new = models.compare_and_set(state.value(_key_of(call)), call)
     if new is ILLEGAL:
         return ILLEGAL
@@ -271,7 +274,7 @@ def _describe_key(state: StoreState, key: str) -> str:
 
 
 def write_index(call: Call) -> int | None:
-    """Return the log index of an acknowledged write, if it was reported."""
+    """Return the log index of an acknowledged write, or None for any other call or if none was reported."""
     return call.version if call.known and call.function in ITEMS and not _is_refused(call) else None
 
 
@@ -288,7 +291,7 @@ ANY = object()
 
 
 def kinds_of(call: Call) -> Iterator[Hashable]:
-    """Yield a write's lookup keys, (function, key, expected index, value), also with `ANY` for the value."""
+    """Yield (function, key, expected index, value) for each key of a write, and again with `ANY` as the value."""
     if call.function not in ITEMS:
         return
     for item in ITEMS[call.function](call):
@@ -318,7 +321,7 @@ def _without_unread_puts(calls: Sequence[Call]) -> Sequence[Call]:
 
 
 def _resolve_from_reads(calls: Sequence[Call]) -> Sequence[Call]:
-    """Mark a write of unknown outcome as known if a read proves that it took effect.
+    """Return the calls, with each write of unknown outcome marked as known if a read proves that it took effect.
 
     In every legal order, the write that a read observed precedes the read and has the index that the read returned.
     If only one call can be that write, giving it that index and the read's completion time leaves the legal orders
@@ -395,7 +398,7 @@ store = Model(
 
 
 def step_with_strict_deletes(state: StoreState, call: Call) -> Any:
-    """Return the next state of a store that must refuse the deletion of an absent key."""
+    """Return the state after a call, or ILLEGAL, like `store.step`. The deletion of an absent key must be refused."""
     if call.function == "delete" and not _is_refused(call) and state.last_write_to(_key_of(call)) is None:
         return ILLEGAL
     return store.step(state, call)

@@ -227,7 +227,7 @@ def _listed(parts: Sequence[str], separator: str = ", ") -> str:
 
 
 def _require(result: Any, kind: type) -> Any:
-    """Return the result, with bytes as text. Raises ValueError unless it is None or of this `kind`."""
+    """Return a client function's result, with bytes as text. Raises ValueError unless it is None or of type `kind`."""
     if isinstance(result, str):
         result = result.encode(errors="replace")  # The history cannot store a lone surrogate.
     if isinstance(result, bytes | bytearray | memoryview):
@@ -238,7 +238,7 @@ def _require(result: Any, kind: type) -> Any:
 
 
 def check_key(key: str) -> str:
-    """Return the key. Raises UserError if it cannot be used in a URL or printed on one line."""
+    """Return the key. Raises UserError if it is empty, "." or "..", too long, or has control characters."""
     # isprintable() is a fast path: checking each character is slow.
     is_text = key.isprintable() or all(unicodedata.category(char) not in NON_TEXT_CATEGORIES for char in key)
     if not key or key in RESERVED_KEYS or not is_text:

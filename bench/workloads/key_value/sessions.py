@@ -41,7 +41,7 @@ WITH_BOUND = "returned a value that identifies its write"
 
 
 class BoundedRead(NamedTuple):
-    """A successful read, with the bounds that each key puts on the node's applied index."""
+    """A successful read, with the range of log indexes, or else of times, in which each key had the returned value."""
 
     operation: Operation
     spans: Mapping[str, Validity]
@@ -142,7 +142,7 @@ def batch_reads_are_atomic(evidence: Evidence) -> CheckResult:
 
 
 def _as_skipped_write(result: CheckResult, read: BoundedRead, key: str, evidence: Evidence) -> CheckResult | None:
-    """Reclassify a fractured read if its node skipped a write, rather than reading the keys at different instants.
+    """Return a fractured read's `result` reclassified if its node skipped a write to `key`, or else None.
 
     The evidence is that the node returned a later state before the read began. If another node has the write, the
     replicas have diverged.

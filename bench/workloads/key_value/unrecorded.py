@@ -125,7 +125,7 @@ class _Observations:
         return not self._was_written(KeyState(key, since_s, until_s, value, value in self._histories[key].effects))
 
     def _last_due_write(self, op: Operation, key: str) -> Operation | None:
-        """Return the last acknowledged write of the key that the operation must reflect."""
+        """Return the last acknowledged write of the key that the operation must reflect, or None if there is none."""
         is_fresh = isinstance(op.request, WriteRequest) or self._is_fresh(op)
         fresh_s = op.invoked_s if is_fresh else self._replicas.converged_since(op)
         writes = self._acknowledged[key]

@@ -91,7 +91,7 @@ def _markers(evidence: Evidence) -> list[Operation]:
 
 
 def unread_entries(evidence: Evidence, nodes: Collection[str], since_s: float) -> list[Read]:
-    """Return the next reads needed to read back the whole log, or none once any of `nodes` has returned all of it."""
+    """Return the next reads of the log after a marker sent from `since_s` on, or [] once one of `nodes` is finished."""
     markers = [op for op in _markers(evidence) if op.invoked_s >= since_s]
     if not markers:
         return [Read(0)]
@@ -107,7 +107,7 @@ def next_page(read: Operation) -> Read | None:
 
 
 def acknowledged_entries_survive(evidence: Evidence) -> CheckResult:
-    """Check that the final pass returns every acknowledged entry. Reports UNKNOWN if no node has caught up."""
+    """Check that the final reads of the log return every acknowledged entry. Reports UNKNOWN if they are incomplete."""
     appends = acknowledged_appends(evidence.history)
     markers = _markers(evidence)
     if not appends:

@@ -205,7 +205,7 @@ class _Log:
 def _last_confirmation(
     first: ObservedEntry, second: ObservedEntry, claims: Sequence[ObservedEntry]
 ) -> Operation | None:
-    """Return the last operation in which the node of `second` still agreed with `first`, before contradicting it."""
+    """Return the last operation in which the node of `second` confirmed `first` before contradicting it, or None."""
     agreeing = [claim.op for claim in claims if (claim.position, claim.value) == (first.position, first.value)]
     earlier = [op for op in agreeing if op.completed_s < second.op.invoked_s]
     repeats = [op for op in earlier[1:] if op.node == second.op.node]

@@ -11,7 +11,7 @@ from bench.core.operations import Access, Operation, Outcome, Request, Response
 
 
 class Append(Request, frozen=True, gc=False):
-    """An append of one entry. The result is its position, or None."""
+    """A request to append one entry to the log. The result is its position, or None if the system reports none."""
 
     function: ClassVar[str] = "append"
     value: str
@@ -23,7 +23,7 @@ class Append(Request, frozen=True, gc=False):
 
 
 class Read(Request, frozen=True, gc=False):
-    """A read of any number of successive entries, from the first at or after `start`."""
+    """A request for successive entries from position `start` on. The result is a list of (position, value) pairs."""
 
     function: ClassVar[str] = "read"
     access: ClassVar[Access] = Access.STALE_READ
@@ -55,7 +55,7 @@ def next_start(read: Operation) -> int:
 
 
 def position_of(op: Operation) -> int | None:
-    """Return the position at which an append was acknowledged, if the system reported one."""
+    """Return the position at which an append was acknowledged, or None if it has none or `op` is no such append."""
     is_acknowledged = op.ok and op.request.function == Append.function
     return op.value if is_acknowledged and type(op.value) is int else None
 
@@ -65,7 +65,7 @@ def value_of(append: Operation) -> str:
 
 
 def appends_by_value(history: Iterable[Operation]) -> dict[str, list[Operation]]:
-    """Return all appends, whatever their outcome. A scenario may send the same value more than once."""
+    """Return all appends by their value, whatever their outcome. A scenario may send a value more than once."""
     appends = defaultdict(list)
     for op in history:
         if op.request.function == Append.function:

@@ -198,7 +198,7 @@ class _Analysis:
                 last[key] = step.element
 
     def _index_reads(self, t: int, steps: MicroOperations) -> None:
-        """Record the reads of a committed transaction, and compare each with the transaction's other steps."""
+        """Record the reads of committed transaction `t`, and report its internal anomalies and lost updates."""
         earlier: dict[Atom, list[Version]] = {}  # The reads so far.
         appended: dict[Atom, tuple[Atom, ...]] = {}  # Since the last read of the key.
         updated: set[Atom] = set()
@@ -442,7 +442,7 @@ class _Analysis:
 
 
 def _edges(pairs: Iterable[tuple[int, int]]) -> Edges:
-    """Return an edge for each pair of different transactions."""
+    """Return a graph edge for each pair of different transactions, converting their numbers to nodes of `cycles`."""
     return [(WIDTH * a, WIDTH * b) for a, b in pairs if a != b]
 
 

@@ -52,7 +52,10 @@ def smallest_cycle(edges: Edges, count: int) -> list[int]:
 def _shortest_return(
     successors: Mapping[int, list[int]], start: int, excluded: range, limit: float
 ) -> tuple[list[int], int]:
-    """Return a shortest cycle through `start` of fewer than `limit` transactions, and the number of nodes visited."""
+    """Return a shortest cycle through `start`, or [], and the number of nodes visited.
+
+    The cycle avoids the `excluded` nodes, and has fewer than `limit` transactions.
+    """
     parents: dict[int, int] = {}
     layer = [start]
     length = 1
@@ -75,7 +78,7 @@ def _shortest_return(
 
 
 def _path(start: int, end: int, parents: Mapping[int, int]) -> list[int]:
-    """Return the nodes from `start` to `end`, without junctions."""
+    """Return the nodes from `start` to `end`, without junctions. `parents` maps each node to its predecessor."""
     path = [end]
     while path[-1] != start:
         path.append(parents[path[-1]])

@@ -99,7 +99,7 @@ class FinalRead(Transact, frozen=True, gc=False):
 
 
 def generator(client: int, rng: random.Random) -> OpGenerator:
-    """Yield random transactions. An element is the client's number followed by six digits."""
+    """Yield random transactions. Each appended element is unique: `client` times a million, plus a counter."""
     keys = list(range(ACTIVE_KEYS))
     elements = itertools.count(client * 10**6 + 1)
     while True:
@@ -130,7 +130,7 @@ def _write(name: str, text: str) -> Transact:
 
 
 def _unread(evidence: Evidence, nodes: Collection[str], since_s: float) -> list[FinalRead]:
-    """Return reads of the lists that the nodes have not yet returned with every committed append.
+    """Return reads of the lists that `nodes` have not returned with every committed append since `since_s`.
 
     Most levels allow an old snapshot, so one incomplete response proves nothing.
     """
@@ -192,7 +192,7 @@ def transactions_are_isolated(evidence: Evidence) -> CheckResult:
 
 
 def committed_appends_survive(evidence: Evidence) -> CheckResult:
-    """Check that every committed append is in a final read. Only strict serializability implies that."""
+    """Check that every committed append is in a final read, which most isolation levels alone do not imply."""
     check = "committed_appends_survive"
     since_s = healed_s(evidence)  # An earlier recovery phase says nothing about what has survived the restart after it.
     appends: list[tuple[Operation, MicroAppend]] = []
@@ -225,7 +225,7 @@ def committed_appends_survive(evidence: Evidence) -> CheckResult:
 
 
 def _despite_other_clients(check: Check, evidence: Evidence, _: WasWritten) -> CheckResult | None:
-    """Run the check, and return its result only if it is a cycle that unrecorded clients cannot have caused.
+    """Return the check's result if it is a cycle that unrecorded clients cannot have caused, or else None.
 
     Such a cycle has no rw edge: if another client shortens a list, a later read seems to have missed an append.
     """
