@@ -38,7 +38,7 @@ FIELD_LIKE = re.compile(r"\{(\w+)[.:][\w.:]+\}")
 class LiveApplication(LiveProgram):
     """A user's application process, across restarts. Its output goes to the folder `home` and to `log`.
 
-    `new_interceptor` returns the interceptor for an incarnation. Starts and stops need the lock of `faults`.
+    `new_interceptor` returns the syscall interceptor for each start. Starts and stops need the lock of `faults`.
     """
 
     def __init__(
@@ -131,7 +131,7 @@ class LiveApplication(LiveProgram):
         )
 
     def reap(self) -> None:
-        """Record an exit that the bench has not caused."""
+        """Record an exit that the bench has not caused. After a non-zero one, the next `check` raises."""
         if self.has_exited:
             with self._faults.lock:
                 if self.has_exited:
@@ -165,7 +165,7 @@ class LiveApplication(LiveProgram):
 
 
 def resolve_launch(name: str, launch: Launch, nodes: Mapping[str, NodePlan]) -> Launch:
-    """Return `launch` with absolute paths, and node addresses for fields like ``{client:n1}``. Raises UserError."""
+    """Return `launch` with absolute paths and fields like ``{client:n1}`` filled in. Raises UserError for a bad one."""
 
     def address(node: str, port: str, part: str | None) -> str:
         plan = nodes.get(node)
@@ -203,7 +203,7 @@ def resolve_launch(name: str, launch: Launch, nodes: Mapping[str, NodePlan]) -> 
 
 
 def _find_program(name: str, program: str, folder: Path, env: Mapping[str, str]) -> str:
-    """Return the absolute path of the application's program. Raises UserError."""
+    """Find `program` in `folder` if it has a slash, or else on PATH. Return its absolute path, or raise UserError."""
     if executable := shutil.which(folder / program if "/" in program else program, path=env.get("PATH")):
         return str(Path(executable).absolute())
     if (folder / program).is_file():

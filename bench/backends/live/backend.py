@@ -231,7 +231,7 @@ class LiveBackend(Backend):
             self.processes.set_version(name, version)
 
     def stop_recording(self) -> None:
-        """Finish the run's recording, but leave the cluster running."""
+        """Record the last bypasses and versions, then end the run's recording. The cluster keeps running."""
         self.links.wait_for_scan()
         self.links.scan_bypasses()
         for node in self._nodes.values():
@@ -270,7 +270,7 @@ class LiveBackend(Backend):
     def monitor(self, speedup: int = 1) -> Prometheus:
         """Start a Prometheus that scrapes the nodes, with the durations in its alert rules divided by `speedup`.
 
-        Raises UserError, or ValueError on a second call.
+        Raises UserError if Prometheus is missing or does not start, and ValueError if it has already been started.
         """
         if self.prometheus is not None:
             raise ValueError(f"Prometheus is already monitoring the nodes: {self.prometheus}")
@@ -323,7 +323,7 @@ class LiveBackend(Backend):
         return self._received_snapshots[node]
 
     def _on_log_line(self, record: logging.LogRecord) -> bool:
-        """Look for errors, snapshots and triggers. As a logging filter, this lets every line pass."""
+        """Scan a node's log line for errors, snapshots and triggers. Returns True, because it is a logging filter."""
         node = getattr(record, "node", "")
         line = getattr(record, "printed", record.getMessage())
         if node in self.nodes:

@@ -53,7 +53,8 @@ class Bypasses:
     def scan(self, pids: Mapping[str, Collection[int]], destinations: Mapping[str, set[SocketAddress]]) -> list[Bypass]:
         """Return the bypasses that no earlier scan found, one per link and protocol.
 
-        Checks and empties the nodes' `destinations`. For a node that never had any, checks its open TCP connections.
+        `pids` has each node's processes, and `destinations` the addresses it has sent to, which this call empties.
+        The nodes' open TCP connections are checked too if the syscall interceptor has missed a node.
         """
         with self._lock:
             sent = _drain(destinations)

@@ -116,7 +116,7 @@ class LiveClientGroup:
             self._stopping.wait(pause_s)
 
     def _send(self, client: ClientState, request: Request) -> bool:
-        """Send the request, and return whether a node served it."""
+        """Send the request, and return whether a node served it. If no node has the wanted role, switch nodes."""
         try:
             operation = self._call(client.number, client.node, request)
         except NoSuchNodeError:

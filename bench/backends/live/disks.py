@@ -26,7 +26,7 @@ MAX_KEPT_BYTES = 16 << 20
 def power_loss_hits(node: str, loss: DataLoss, *, is_unused: bool) -> Hits:
     """Count the unsynced bytes that a power loss discarded, with the reason if it missed the node's data.
 
-    `is_unused` means that acknowledged writes changed no node's data folder.
+    `is_unused` means that clients have written, but no node's data folder has changed.
     """
     hits = Hits(sum(loss.lost_bytes.values()) + len(loss.undone), "unsynced byte")
     if not loss.files or is_unused:
@@ -72,7 +72,7 @@ class LiveDisks(Disks):
         return self._system.definition.compacts_after(self._plan)
 
     def state(self, node: str) -> dict[object, tuple[int, int]]:
-        """Return the size and mtime of each file. A copy preserves both."""
+        """Return (size, mtime in ns) of each file in the node's data folder, by path. A copy preserves both."""
         files = walk(self._nodes[node].plan.data).items()
         return {path: (file.st_size, file.st_mtime_ns) for path, file in files if stat.S_ISREG(file.st_mode)}
 
@@ -104,7 +104,7 @@ class LiveDisks(Disks):
         return power_loss_hits(node, loss, is_unused=is_unused)
 
     def _keep_files(self, node: str, loss: DataLoss, at_s: float) -> None:
-        """Copy the files that a power loss has changed, before the node's recovery changes them again."""
+        """Copy the files that lost bytes to ``power-loss-<at_s>`` in the node's folder, before recovery alters them."""
         plan = self._nodes[node].plan
         for name in loss.lost_bytes:
             if (plan.data / name).is_file():  # Its creation may have been lost too.

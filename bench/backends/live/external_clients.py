@@ -75,7 +75,7 @@ class ExternalClients:
     def report(self, link: Link, write: Write) -> Complete:
         """Record an external client's write, and return the callback for its outcome.
 
-        Skips a write that the test is already recording in a `Cluster.record` block.
+        The timeline omits reads, and writes that the test is already recording in a `Cluster.record` block.
         """
         blocks = list(self._history.open_blocks.values()) if link.source == CLIENT else []
         if any(_describes(request, write) for request in blocks):

@@ -23,7 +23,7 @@ NamedPorts = dict[str, Address]
 def lay_out(
     nodes: Sequence[str], system: SystemDefinition, ports: Ports, files: RunFiles
 ) -> tuple[dict[str, NodePlan], list[Route]]:
-    """Assign ports and folders, and return each node's `NodePlan` and all proxy routes. Raises UserError."""
+    """Reserve ports, and return each node's plan and the proxy routes. Raises UserError for a bad size or no port."""
     system.check_size(len(nodes))
     client_port: dict[str, str] = {}
     peer_ports: dict[str, Sequence[str]] = {}
@@ -81,7 +81,7 @@ def lay_out(
 
 
 def _client_addresses(nodes: Sequence[str], system: SystemDefinition, ports: Ports, base: int) -> dict[str, NamedPorts]:
-    """Reserve a proxy address for each client port, from port `base` up. Main ports get consecutive numbers."""
+    """Reserve a proxy address for each client port of each node, from port `base` up, the nodes' main ports first."""
     addresses = {node: {system.ports_of(node)[0]: ports.first_free(base)} for node in nodes}
     for node in nodes:
         for name in system.client_ports(node):
@@ -114,9 +114,9 @@ def lay_out_application(
 def _on_separate_hosts(
     own: Mapping[str, NamedPorts], fixed_ports: Mapping[str, int], reserved_port: int
 ) -> dict[str, NamedPorts]:
-    """Move each node to a loopback address of its own, so that all can listen on the same fixed ports.
+    """Return the addresses `own` with a loopback host for each node, so that all can listen on the same fixed ports.
 
-    The addresses derive from a port that this cluster has reserved, so no other cluster on the machine has them.
+    The hosts derive from `reserved_port`, which this cluster holds, so no other cluster on the machine has them.
     """
     high, low = divmod(reserved_port, 256)
     moved = {}

@@ -156,7 +156,7 @@ class LiveLinks(Links):
         self._timeline.record(BenchFailed(self._timeline.clock(), failure))
 
     def maintain(self) -> Iterator[str]:
-        """Adjust the links to the nodes that run, and yield the failures of Toxiproxy. Call this periodically."""
+        """Update the proxies, record link activity, and yield a message per Toxiproxy failure. Call periodically."""
         self.proxies.maintain()
         self._system.traffic.sample()
         self._record_activity()
@@ -258,7 +258,7 @@ class LiveLinks(Links):
     # Datagrams
 
     def datagram_filters(self, node: str) -> DatagramFilters:
-        """Return the filters for the node's interceptor, which drops datagrams because Toxiproxy carries no UDP."""
+        """Return, by each peer's UDP address, a function that decides whether to drop a datagram from `node`."""
         filters = {}
         for peer in self._nodes.values():
             for name, address in peer.plan.ports.items():
@@ -276,7 +276,7 @@ class LiveLinks(Links):
     # Bypasses
 
     def scan_bypasses(self) -> frozenset[Link]:
-        """Scan all nodes, and return every link whose traffic has bypassed Toxiproxy so far."""
+        """Record new bypasses, and return every link to a node whose traffic has bypassed Toxiproxy so far."""
         programs = self._programs()
         pids = {name: program.pids() for name, program in programs.items()}
         interceptors = {name: program.interceptor for name, program in programs.items()}
@@ -307,7 +307,7 @@ class LiveLinks(Links):
         return any(select(self._timeline, RoundsPlanned))
 
     def scan_in_background(self) -> None:
-        """Run `scan_bypasses` in a thread, so that it does not delay a scenario that is timing a recovery."""
+        """Run `scan_bypasses` in a thread, after the previous scan. With `scans_rarely`, skip it if that still runs."""
         is_busy = self.scans_rarely and self._last_scan and not self._last_scan.done()
         if any(node.pid for node in self._nodes.values()) and not is_busy:
             self.wait_for_scan()
@@ -319,7 +319,7 @@ class LiveLinks(Links):
             self._last_scan.result()
 
     def _scan_client_links(self, also_watch: Collection[Link] = ()) -> None:
-        """Record the clients that have bypassed a faulty link, and watch the links that are faulty now."""
+        """Record the clients that have bypassed a faulty link. Then watch the faulty links and `also_watch`."""
         faulty = {link for link, state in self.faults.states.items() if state != UP}.union(also_watch)
         watched: dict[Address, str] = {}
         for name, node in self._nodes.items():
@@ -336,7 +336,7 @@ class LiveLinks(Links):
 
 
 def _units_of(effect: LinkState) -> list[str]:
-    """Return the counters that show whether a fault affected traffic. The first that has grown is reported."""
+    """Return the units, such as "packet", in which to count the traffic that a fault affects, preferred first."""
     if effect.loss:
         return ["datagram"]
     if effect.stranded:

@@ -65,7 +65,7 @@ def reports_received_snapshot(line: str) -> bool:
 
 
 def merged_log_handler(file: Path, zero_s: float) -> logging.FileHandler:
-    """Return the handler for the merged log. Its records need a `node` attribute."""
+    """Return a handler that logs to `file`, with times since the monotonic `zero_s`. Records need a `node` field."""
     stream = logging.FileHandler(file, delay=True)
     stream.setFormatter(RunFormatter(zero_s, prefix="%(node)-4s "))
     return stream
@@ -78,7 +78,7 @@ def parse_line(text: str) -> LogLine | None:
 
 
 def last_lines(output: str, count: int = LAST_LINES) -> str:
-    """Return the end of a program's output, which usually shows why it exited."""
+    """Return the last `count` lines of a program's output, indented for an error message, or "nothing"."""
     return "\n  ".join(output.splitlines()[-count:]) or "nothing"
 
 

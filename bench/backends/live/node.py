@@ -1,4 +1,4 @@
-"""One live node through all its incarnations: its process, its version and its disk."""
+"""One live node across restarts: its process, its version and its disk. Each start is an *incarnation*."""
 
 import logging
 import signal
@@ -90,7 +90,7 @@ class LiveNode(LiveProgram):
             self._faults.lock.release()
 
     def signal_from_outside(self) -> Signalled | None:
-        """Return an external signal that has changed the node's state. Needs the lock of `faults`.
+        """Return the signal from outside the bench that ended, paused or resumed the node, or None. Hold `faults.lock`.
 
         A pause or resume counts only once two consecutive calls see it, because signal delivery takes time.
         """
@@ -125,7 +125,7 @@ class LiveNode(LiveProgram):
         return is_ready
 
     def observe_version(self) -> None:
-        """Collect the program files in use. After an upgrade, record how they differ from the previous version's."""
+        """Collect the program files in use. Once an upgraded node is ready, record what the upgrade has changed."""
         with self._faults.lock:
             new = self._footprint
             if new is None or self.pid is None:
@@ -178,7 +178,7 @@ class LiveNode(LiveProgram):
             self._old_footprint = self._old_footprint or last
 
     def _check_ports(self) -> None:
-        """Record any program that took one of the node's ports while the node was down."""
+        """Record any program that has taken one of the node's ports. Waits briefly for a busy port to become free."""
         for address in self.plan.ports.values():
             if (program := listening_program(address)) is not None:
                 self._timeline.record(PortTaken(self._timeline.clock(), self.name, str(address), program))
@@ -201,7 +201,7 @@ class LiveNode(LiveProgram):
     def kill_or_reap(self) -> Exited | None:
         """Kill the node, or record its exit if it is already dead.
 
-        Returns the `Exited` record if the node exited by itself, and None if the bench or a user's signal ended it.
+        Returns the `Exited` record if the node exited by itself, and None if it was killed, signalled or not running.
         """
         incarnation = self.incarnation
         if incarnation is None:
@@ -254,7 +254,7 @@ class LiveNode(LiveProgram):
             self.synced.assume_synced()
 
     def enforce_on_disk(self, previous: NodeState, state: NodeState) -> None:
-        """Fill the disk, or make fsync stall or fail, as `state` requires."""
+        """Make the disk full, slow, failing at its next fsync, or healthy again, as `state` requires."""
         interceptor = self.interceptor
         if interceptor is None:
             return

@@ -177,7 +177,7 @@ class LiveProcesses(Processes):
         return self._end(self[node].kill_or_reap) if self[node].incarnation else None
 
     def _end(self, stop: Callable[[], T]) -> T:
-        """Call `stop`, after checking the still open connections for traffic that bypasses the proxies."""
+        """Return `stop()`, which ends processes. Scan for bypasses before it, and update the proxies after it."""
         if not (self._state.lifecycle.is_open and self._links.scans_rarely):
             self._links.scan_bypasses()
         self._links.proxies.count_bytes()
@@ -186,7 +186,7 @@ class LiveProcesses(Processes):
         return result
 
     def close(self) -> None:
-        """Kill all nodes for good."""
+        """Kill all nodes and applications for good, and make the nodes' data files sparse to save disk space."""
         with self.faults.lock:
             try:
                 for name in self._applications:
@@ -354,7 +354,7 @@ class LiveProcesses(Processes):
             self._on_crash = previous
 
     def poll(self, condition: Callable[[], T | None], what: str) -> T | None:
-        """Return the condition's value. If that is falsy and a node has crashed, raise NodeCrashedError instead."""
+        """Return `condition()`. If it is falsy, reap exited nodes, and raise NodeCrashedError if one has crashed."""
         # Look first, so that the condition sees these exits: it may wait for one, or raise DidNotStartError.
         exited = self._exited()
         result = condition()
@@ -406,7 +406,7 @@ class LiveProcesses(Processes):
                     self._restarts[node] = restarts + 1
 
     def announcements(self) -> Iterator[str]:
-        """Describe the external signals and the unrequested exits since the last call."""
+        """Yield a message for each external signal and each unrequested exit since the last call."""
         with self.faults.lock:  # The bench holds it from its own kill until it has reaped the node.
             for name in [name for name, node in self._nodes.items() if node.has_exited]:
                 self._adopt_signal(name)

@@ -93,7 +93,7 @@ class LiveProgram:
         return failures
 
     def why_clock_jump_missed(self) -> str:
-        """Return why the clock jump could not be applied to one of the program's processes, or "" on success."""
+        """Apply any active clock jump again, with retries. Return why it missed a process, or "" if it missed none."""
         with self._faults.lock:
             failures = self._set_clock() if self.faults.clock_offset_s else {}
             for _ in range(CLOCK_ATTEMPTS):

@@ -51,7 +51,10 @@ class LiveStacks(Stacks):
             return list(threads.map(partial(self.dump_node, dump_reason), running))
 
     def dump_node(self, dump_reason: DumpReason, name: str) -> StacksDumped:
-        """Write and record one node's stack dump. Some thread must hold `processes.faults.lock` meanwhile."""
+        """Dump a node's stacks to a file, and return the timeline record, which has the problem if that fails.
+
+        Some thread must hold `processes.faults.lock` meanwhile.
+        """
         node = self._nodes[name]
         at_s = self._state.now_s
         try:

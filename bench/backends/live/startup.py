@@ -29,7 +29,8 @@ def await_formed(
 ) -> None:
     """Wait until all nodes respond and the cluster has formed.
 
-    `reasons` comes from `System.form_cluster`, and ends once the cluster has formed. Raises WaitTimeoutError.
+    `reasons` comes from `System.form_cluster`, and ends once the cluster has formed.
+    Raises DidNotStartError if a node exits, or WaitTimeoutError with the last reason and the path `log`.
     """
     why = "its nodes were slow to start"
     remark_s = backend.now_s + REMARK_EVERY_S

@@ -90,7 +90,7 @@ class StatusLog:
         self._took_s = self._polled_s - began_s
 
     def poll(self, backend: Backend, nodes: Sequence[str], *, at_once: bool = False) -> None:
-        """Query the statuses and, if due or `at_once`, the digests at the highest index that all nodes have applied."""
+        """Record the statuses of `nodes` and, if due or `at_once`, their digests at the lowest applied index."""
         since_s = backend.now_s
         statuses = [backend.status(node) for node in nodes]
         if len(nodes) == len(backend.nodes):

@@ -58,7 +58,7 @@ class Triggers:
     def on_event(self, node: str, event: FileSyscall | str) -> Breakpoint | None:
         """Fire the first armed watch that matches this syscall or log line.
 
-        For a matching syscall, returns the `Breakpoint` at which the node is to stop.
+        For a matching syscall, returns the `Breakpoint` at which the node is to stop, and otherwise None.
         """
         with self._lock:
             waiting = (watch for watch in self._armed if watch not in self._firing)

@@ -37,7 +37,7 @@ def first_versions(system: SystemSpec, nodes: Sequence[str]) -> Iterator[tuple[s
 
 
 def fetch_version(system: SystemSpec, name: str | None) -> SystemDefinition:
-    """Install and return a version of `system`, by default the last one that it lists. Raises UserError."""
+    """Install and return the version `name` of `system`, or its last one. Raises UserError for another system."""
     version = (SystemSpec.parse(name) if name else system.versions[-1]).absolute()
     definition = version.definition
     if not version.is_third_party or version.source != system.absolute().source:
@@ -86,7 +86,7 @@ class Footprint:
         return {path for path in paths if os.path.exists(path) and not path.is_relative_to(self._folder)}  # noqa: PTH110
 
     def changes_since(self, old: Footprint) -> tuple[str, ...]:
-        """Return the names of the launch settings that differ from `old`, or else the first file with new content."""
+        """Return the names of the launch settings that differ from `old`, or else the first changed file, or ()."""
         texts = tuple(name for name, text in self._texts.items() if text != old._texts.get(name))
         if texts:
             return texts

@@ -17,9 +17,9 @@ Probe = Callable[[], Iterable[str]]
 
 
 class Watchdog:
-    """A thread that checks for a full disk at `folder`, and for a lack of file descriptors.
+    """A thread, started at once, that checks for a full disk at `folder` and for a lack of file descriptors.
 
-    `probe` returns any further failures. `report` is called once per distinct failure.
+    `probe` runs at each check, and returns any further failures. `report` is called once per distinct failure.
     """
 
     def __init__(self, probe: Probe, report: Callable[[str], None], folder: Path) -> None:

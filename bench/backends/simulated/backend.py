@@ -95,7 +95,7 @@ class SimulatedBackend(Backend):
     # Inspection
 
     def status(self, node: str, key: str = "") -> NodeStatus | None:
-        """Return the status that the node would report over HTTP."""
+        """Return the status that the node would report over HTTP, or None if it is down or paused. `key` is unused."""
         simulated = self.simulator.nodes[node]
         if simulated.process is None or simulated.process.paused:
             return None

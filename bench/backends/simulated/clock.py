@@ -24,7 +24,7 @@ class DriftingClock:
         return self._global_s + (local_s - self._local_s) / self.rate
 
     def set_rate(self, rate: float, global_s: float) -> None:
-        """Change the rate without a jump in the reading. A rate of 0 stops the clock."""
+        """Change the rate at virtual time `global_s`, without a jump in the reading. A rate of 0 stops the clock."""
         assert rate >= 0, "a monotonic clock never goes back"
         self._local_s = self.at(global_s)
         self._global_s = global_s

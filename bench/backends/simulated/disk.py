@@ -80,7 +80,7 @@ class SimulatedDisk:
         """If False, a torn write stores a prefix of its entries but not its hard state. Snapshots stay atomic."""
 
     def begin(self, write: DiskWrite) -> float:
-        """Start a write and return its duration in seconds. Raises DiskError."""
+        """Start a write and return its duration in seconds. Raises DiskError if the disk is `full` or `fails_next`."""
         if self.full:
             raise DiskError(NO_SPACE)
         if self.fails_next:
@@ -102,7 +102,7 @@ class SimulatedDisk:
         return write
 
     def store_snapshot(self, snapshot: Snapshot) -> int:
-        """Persist a snapshot and return its index; no older one is kept as a fallback. Raises DiskError."""
+        """Persist a snapshot unless a newer one is stored, and return its index. Raises DiskError on a full disk."""
         if self.full:
             raise DiskError(NO_SPACE)
         stored = self._synced.snapshot
@@ -116,7 +116,8 @@ class SimulatedDisk:
     def kill(self, *, torn: bool = False) -> DiskWrite | None:
         """Interrupt the pending write as a kill does, and return the part that became durable, if any.
 
-        Without `torn`, the whole write survives with probability 1/2.
+        Without `torn`, the whole write survives with probability 1/2. With it, none does if the disk is
+        `transactional`, and otherwise a random prefix of its entries.
         """
         write, self._pending = self._pending, None
         if write is None:

@@ -46,7 +46,7 @@ class Engine:
             is_open = False
 
     def step(self, until_s: float) -> bool:
-        """Run the next event. If none is due by `until_s`, advance to that time and return False."""
+        """Run the next event and return True. If none is due by `until_s`, advance to that time and return False."""
         heap = self._heap
         if not heap or heap[0][0] > until_s:
             self.now = max(self.now, until_s)
@@ -56,7 +56,7 @@ class Engine:
         return True
 
     def run(self, until_s: float) -> None:
-        """Run all events that are due by `until_s`."""
+        """Run all events that are due by the virtual time `until_s`, and advance to that time."""
         while self.step(until_s):
             pass
 

@@ -42,7 +42,7 @@ class Environment:
         self._outstanding: dict[int, ClientCall] = {}
 
     def add_to_digest(self, at_s: float, node: str, event: object) -> None:
-        """Hash a message or record. It must contain no prose, so that rewording an error leaves digests unchanged."""
+        """Add a message or record to `run_digest`. It must have no prose, or rewording would change the digest."""
         self.run_digest.update(self._encode((at_s, node, event)))
 
     def log_line(self, node: str, line: str) -> None:

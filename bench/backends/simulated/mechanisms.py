@@ -258,7 +258,7 @@ class SimulatedProcesses(Processes):
                 raise
 
     def _crash_at(self, error: Exception) -> bool:
-        """Stop the node whose code raised the error. Return False if it came from elsewhere."""
+        """Record the error as a crash of the node whose code raised it, and kill it. Return False if no node did."""
         where = traceback.extract_tb(error.__traceback__)[-1]
         receivers = [frame.f_locals.get("self") for frame, _ in traceback.walk_tb(error.__traceback__)]
         owners = [receiver for receiver in receivers if isinstance(receiver, SimulatedProcess | SimulatedNode)]

@@ -189,7 +189,7 @@ class SimulatedLink:
         engine.at(stream.last_s, stream.arrive_tracked, sent)
 
     def drain(self) -> None:
-        """Send queued messages while there is room."""
+        """Send the queued messages that fit the limit on bytes in flight, or all of them on a healthy link."""
         waiting = self.stream.waiting
         while waiting and (not self.faulty or self._has_room(_wire_size(waiting[0]))):
             item = waiting.popleft()
@@ -275,7 +275,7 @@ class SimulatedNetwork:
                 self.from_node[link.source][link.target] = simulated
 
     def deliver_to(self, receivers: Mapping[str, Receive]) -> None:
-        """Register the callbacks for messages. A node's callback also receives its connection events."""
+        """Set the callback for messages to each node and to `CLIENT`. A node's also gets its connection events."""
         for link, simulated in self.links.items():
             simulated.receive = receivers[link.target]
             if CLIENT not in link:
@@ -302,7 +302,7 @@ class SimulatedNetwork:
                 links[node].reset(peer_down=True)
 
     def settled_s(self) -> float:
-        """Return when the last message now in flight between nodes arrives."""
+        """Return the virtual time at which the last in-order message between nodes arrives. It may be in the past."""
         arrivals_s = [simulated.stream.last_s for link, simulated in self.links.items() if CLIENT not in link]
         return max(arrivals_s, default=0.0)
 

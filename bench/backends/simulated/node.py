@@ -128,7 +128,7 @@ class SimulatedNode:
         return parts.server(raft, machine, policy=policy, process=self._incarnations, now=now, pending=parts.pending)
 
     def kill(self, *, torn: bool = False) -> None:
-        """Kill the process. Unsynced data is lost, and a pending write may be `torn`."""
+        """Kill the process and reset its connections. `SimulatedDisk.kill` decides what is left of a pending write."""
         process, self.process = self.process, None
         if process is None:
             return

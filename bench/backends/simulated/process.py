@@ -49,7 +49,7 @@ class ProcessHost(Protocol):
     def answer(self, answer: ClientResponse) -> None: ...
 
     def ended(self, reason: str) -> None:
-        """Report that the process has exited. `reason` is empty after a graceful shutdown."""
+        """Report that the process has exited. `reason` is the disk error, or "" after a graceful shutdown."""
 
 
 @dataclass(slots=True, eq=False)

@@ -37,7 +37,7 @@ class Alert(NamedTuple):
 
 
 def find_prometheus() -> Path:
-    """Return the binary that PROMETHEUS names, or the one on PATH. Raises UserError."""
+    """Return the binary that $PROMETHEUS names or, without it, the one on PATH. Raises UserError if it is missing."""
     configured = os.environ.get(BINARY_VARIABLE)
     binary = shutil.which(configured or "prometheus")
     if binary is None:
@@ -73,9 +73,10 @@ class Prometheus:
     def running(
         self, folder: Path, get_targets: GetTargets, warn: Callable[[str], None], speedup: int
     ) -> Iterator[None]:
-        """Run the server until the block ends, and then delete its `folder`. Raises UserError.
+        """Run the server until the block ends, and then delete its `folder`. Raises UserError if it cannot start.
 
         `get_targets` is polled for the nodes' addresses. `warn` gets the reason if the process exits unexpectedly.
+        `speedup` divides all durations in the configuration and the alert rules.
         """
         argv = [
             str(find_prometheus()),
@@ -133,7 +134,7 @@ class Prometheus:
     # Queries
 
     def alerts(self, timeout_s: float = RESPONSE_TIMEOUT_S) -> list[Alert]:
-        """Return the firing alerts. Raises UserError."""
+        """Return the firing alerts. Raises UserError if the server has exited or does not respond in time."""
         alerts = self._get("/api/v1/alerts", timeout_s).json()["data"]["alerts"]
         return [
             Alert(alert["labels"]["alertname"], alert["labels"]["severity"], alert["annotations"]["description"])
@@ -148,7 +149,7 @@ class Prometheus:
         return self._last_alerts if self._is_alive() else []
 
     def fires(self, name: str) -> bool:
-        """Return whether this alert is firing for any node. Raises UserError."""
+        """Return whether the alert `name` is firing for any node. Raises UserError if the server does not respond."""
         return any(alert.name == name for alert in self.alerts())
 
     def _get(self, path: str, timeout_s: float) -> HttpResponse:
