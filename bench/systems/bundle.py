@@ -28,12 +28,12 @@ class Bundle:
 
     @classmethod
     def of(cls, system: SystemSpec) -> Bundle:
-        """Bundle `system` with its config files. Its paths must be absolute. Raises OSError."""
+        """Bundle `system`, whose paths must be absolute. Raises OSError if one of its config files is unreadable."""
         file = system.config_file
         return cls(system, contents_of(file) if file and system.is_path else {})
 
     def unpack(self, folder: Path) -> SystemSpec:
-        """Write the files to `folder` unless they are already in place, and return the system with local paths."""
+        """Write the files to `folder`, and return that copy's spec. If the originals are here, return theirs."""
         if not self.files or (Path(self.system.source).exists() and Bundle.of(self.system) == self):
             return self.system
         for name, (content, is_executable) in self.files.items():

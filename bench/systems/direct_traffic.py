@@ -65,7 +65,7 @@ class DirectTraffic:
         """The watched addresses to which the test's own thread has connected."""
 
     def watch(self, nodes: Mapping[Address, str], is_relay: Callable[[int], bool]) -> dict[Address, str]:
-        """Watch the addresses in `nodes` from now on. Return the client seen at each previously watched address.
+        """Watch only the addresses in `nodes` from now on. Return the clients seen since the last call, by address.
 
         `is_relay` takes a socket's inode, and returns whether that socket is part of a link rather than a client.
         """
@@ -83,7 +83,7 @@ class DirectTraffic:
         return dict.fromkeys(dialled, THIS_PROCESS) | sampled
 
     def note_connect(self, host_name: str, port: int) -> None:
-        """Note a connection that this process is just opening, if the test's own code does so."""
+        """Note that this process is connecting to a watched address, if the caller is the test's own code."""
         address = Address(LOCALHOST, port)
         if address in self._nodes and host_name in LOCAL_NAMES and _is_in_test_code() and host.is_listening(address):
             self._dialled.add(address)

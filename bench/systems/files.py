@@ -11,7 +11,7 @@ SOURCES = (".toml", ".py", ".sh")
 
 
 def with_mentioned(first: Path) -> list[Path]:
-    """Return `first` and, recursively, the files below its folder that it mentions. Raises OSError."""
+    """Return `first` and, recursively, the files below its folder that it names. Raises OSError on a read error."""
     folder = first.parent
     files = [first]
     for source in files:  # The list grows during the loop.

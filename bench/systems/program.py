@@ -75,7 +75,7 @@ class ProgramProcess:
         self._reader.start()
 
     def printed(self) -> str:
-        """Return the tail of this incarnation's output, without colours."""
+        """Log any pending output, and return the last `TAIL_BYTES` of this process's output, without colours."""
         self._forward_available()
         return without_colours(self._tail.decode(errors="replace"))
 
@@ -102,7 +102,7 @@ class ProgramProcess:
             self._log(f"wrote no log file {pattern}; check log.files in the system config", logging.WARNING)
 
     def _forward_available(self) -> int:
-        """Copy the pending output to the node's file and the cluster log, and return the number of bytes."""
+        """Forward new output and log lines to the cluster log, and store the output. Return the output's byte count."""
         with self._pipe_lock:
             if self._pipe.closed:
                 return 0

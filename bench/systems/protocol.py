@@ -109,12 +109,12 @@ class MissingCapability(NamedTuple):
 
 
 class RunningNode(Protocol):
-    """One incarnation of a node, with its log."""
+    """One incarnation of a node: its process from one start to the exit, with its log."""
 
     process: ManagedProcess
 
     def printed(self) -> str:
-        """Return this incarnation's output."""
+        """Return this process's stdout and stderr, or their end if they are long."""
 
     def drain_log(self) -> None:
         """Collect the rest of the log once the process is dead."""
@@ -179,7 +179,7 @@ class SystemDefinition(abc.ABC):
         return False
 
     def files(self) -> Iterable[Path]:
-        """Return the files outside the bench that make up the system, its programs among them. Raises OSError."""
+        """Return the system's config, client and program files, or () for the bundled node. Raises OSError."""
         return ()
 
     def follows(self, setting: str) -> bool:
@@ -228,14 +228,14 @@ class SystemDefinition(abc.ABC):
 
     @property
     def chosen_workload(self) -> Workload | None:
-        """The workload that the user has picked or written, if any. Raises UserError."""
+        """The workload that the user has picked or written, or None. Raises UserError if the system cannot serve it."""
         return None
 
     def fetch(self, progress: ReportStep) -> None:  # noqa: B027
-        """Check that the node's programs exist, installing them if necessary. Raises UserError."""
+        """Install the node's programs if necessary, and raise UserError if they are still missing."""
 
     def installation(self, progress: ReportStep) -> str:
-        """Install the system if necessary, and describe the installation for the `doctor` command. Raises UserError."""
+        """Install the system if necessary, and describe it for `doctor`. Raises UserError if it cannot run here."""
         return "built in"
 
     def find_version(self) -> str:
@@ -322,11 +322,11 @@ class System(abc.ABC):
         return iter(())
 
     def initialise(self) -> Iterator[str]:
-        """Run the part of `form_cluster` that sets the cluster up, while a test's faults and clients may be active."""
+        """Like `form_cluster`, but run only the setup and no probes, because a test's faults may be active."""
         return self.form_cluster()
 
     def stop(self, node: NodePlan) -> bool:
-        """Request a graceful shutdown. Return False if SIGTERM is the way to request it."""
+        """Run the system's own shutdown action and return True. Return False if it has none, and needs SIGTERM."""
         return False
 
     # Client requests
@@ -359,7 +359,7 @@ class System(abc.ABC):
         return None
 
     def stacks(self, node: NodePlan) -> str | None:
-        """Return the node's stacks as text if the system has its own way to get them. Raises NoStacksError."""
+        """Return the text from the system's `stacks` action, or None without one. Raises NoStacksError if it fails."""
         return None
 
     # Data files

@@ -78,7 +78,7 @@ class SystemSpec:
 
     @property
     def options(self) -> dict[str, str]:
-        """The options of all versions."""
+        """The ``name=value`` words of all versions, by name. The last value of a name wins."""
         matches = (re.fullmatch(r"(\w+)=(.*)", word) for words in self.variants for word in words)
         return {match[1]: match[2] for match in matches if match}
 
@@ -136,7 +136,7 @@ class SystemSpec:
         return SystemSpec(source, tuple(map(_with_absolute_program, self.variants)))
 
     def with_workload(self, workload: str | None) -> SystemSpec:
-        """Return a copy that uses `workload`, if given. Raises UserError for a system without a config file."""
+        """Return a copy that uses `workload`, or self for None. Raises UserError for a system without a config file."""
         if workload is None:
             return self
         if self.source in (BUNDLED, COMMAND):
@@ -156,14 +156,14 @@ class SystemSpec:
 
     @property
     def definition(self) -> SystemDefinition:
-        """The first version's definition. A process loads it once, and again if it has changed. Raises UserError."""
+        """The first version's definition, cached until its files change. Raises UserError if it cannot be loaded."""
         first = self.absolute().versions[0]
         if first not in _definitions or _definitions[first].has_changed():
             _definitions[first] = _load(first)
         return _definitions[first]
 
     def create_adapter(self) -> System:
-        """Return a new adapter, for the nodes of one cluster. Raises UserError."""
+        """Return a new adapter for the nodes of one cluster. Raises UserError if the system is unknown or invalid."""
         factory = "config.system:ConfiguredSystem" if self.is_third_party else "bundled.konsul:KonsulSystem"
         adapter: System = _create(factory, self.definition)
         return adapter
@@ -225,5 +225,5 @@ def _load(version: SystemSpec) -> SystemDefinition:
 
 
 def _create(factory: str, *arguments: object) -> Any:
-    """Import and call a factory of this package. The late import lets the forkserver start early."""
+    """Call `factory`, a "module:name" in this package. The late import lets the forkserver start early."""
     return resolve_name(f"bench.systems.{factory}")(*arguments)

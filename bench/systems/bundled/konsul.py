@@ -121,7 +121,7 @@ class KonsulSystem(System):
     # Data files
 
     def data_files(self, node: NodePlan) -> Mapping[str, list[Path]]:
-        """Return the data files by kind. The log is the database and its journal."""
+        """Return the node's files under "log" (its SQLite database and journal) and "snapshots"."""
         paths_by_kind = {"log": node.data.glob("*"), "snapshots": (node.data / "snapshots").rglob("*")}
         return {kind: [path for path in paths if path.is_file()] for kind, paths in paths_by_kind.items()}
 

@@ -105,7 +105,7 @@ def _path(key: str) -> str:
 
 
 def _batch(action: str, request: SetAll | DeleteAll, body: Mapping[str, Any]) -> HttpRequest:
-    """Build a batch request. Either all keys have an expected index, or none has."""
+    """Build the batch request for `action`, "set" or "delete". It is conditional if any item has an expected index."""
     body = {**body, **_request_id(request)}
     expected = {item.key: item.expected_index for item in request.items if item.expected_index is not None}
     if not expected:
@@ -114,7 +114,7 @@ def _batch(action: str, request: SetAll | DeleteAll, body: Mapping[str, Any]) ->
 
 
 def _request_id(request: WriteRequest) -> dict[str, Any]:
-    """Return the request ID that makes retries of a write idempotent."""
+    """Return the ID fields that make retries of a write idempotent, or {} if it has no sequence number."""
     return {"client_id": request.client_id, "sequence": request.sequence} if request.sequence else {}
 
 
@@ -193,7 +193,7 @@ RequestBody = bytes | Mapping[str, object]
 
 
 def parse_response(request: Request, status: int, body: RequestBody, redirect: str = "") -> Response:
-    """Convert an HTTP response to the operation's outcome."""
+    """Convert an HTTP status and body to the operation's outcome. `redirect` is the node that a redirect names."""
     try:
         if status >= HTTPStatus.MULTIPLE_CHOICES:
             return _parse_error(request, status, body, redirect)

@@ -107,7 +107,7 @@ def drain_log(handler: Any, timeout_s: float) -> bool:
 
 
 def run_module(module: str, env: dict[str, str], output: Path, zero_s: float, queue: Any) -> None:
-    """Run ``python -m module`` in the child with exactly this environment. Its log goes next to `output`."""
+    """Run ``python -m module`` in this process with only `env`. It logs to `queue`, and to node.log beside `output`."""
     redirect_output(output)
     os.environ.clear()
     os.environ.update(env)

@@ -79,7 +79,7 @@ def _request(name: str) -> Requirement:
 
 
 def _has_only_commands(definition: CapabilitySource) -> bool:
-    """Return whether the cluster starts without a setup step that the bench must wait for."""
+    """Return whether the config has no client file, `put`, action or `ready`, so that no setup must be awaited."""
     config = definition.config
     return not (config.client or config.put or config.actions or config.ready)
 

@@ -40,7 +40,7 @@ class Definition(SystemDefinition):
     """A third-party system as defined by its system config and client file.
 
     `source` is a TOML file, or the working folder of a `--command`. `variants` select the `Release` and the workload.
-    Raises UserError.
+    Raises UserError for an unknown option or an invalid claim, such as a misspelt `consistency`.
     """
 
     def __init__(self, name: str, config: SystemConfig, source: Path, variants: Sequence[str] = ()) -> None:
@@ -89,7 +89,7 @@ class Definition(SystemDefinition):
 
     @cached_property
     def client(self) -> ClientFile | None:
-        """The client file. It is loaded on demand, so that reading a stored run executes no code."""
+        """The client file, or None. It is loaded on demand, so that reading a stored run executes no code."""
         config = self.config
         if not config.client:
             return None
@@ -224,7 +224,7 @@ class Definition(SystemDefinition):
         return self.config.for_node(node).commands if self.roles else self.release.commands
 
     def fetch(self, progress: ReportStep) -> None:
-        """Install the version, if one is named, and check that programs and libraries exist. Raises UserError."""
+        """Install any named version. Raises UserError if a program, library or the interceptor is missing."""
         reason = why_unavailable()
         if reason is not None:
             raise UserError(f"a third-party system runs only if its system calls can be intercepted: {reason}")
@@ -290,7 +290,7 @@ class Definition(SystemDefinition):
     # Positions for error messages
 
     def at(self, key: str, problem: str) -> str:
-        """Prefix a problem with the position of the key in the system config."""
+        """Return `problem` prefixed with the file and line of `key`, or unchanged for a system from `--command`."""
         if not self._source.is_file():
             return problem
         position = locate(self._source, f"at {key}: {problem}")
@@ -310,12 +310,12 @@ class Definition(SystemDefinition):
 
 
 def from_file(name: str, file: Path, variants: Sequence[str]) -> Definition:
-    """Return the system that a TOML file describes. Raises UserError."""
+    """Load the system in a TOML file. `variants` are the words after "@" in `name`. Raises UserError if invalid."""
     return Definition(name, read(file), file, variants)
 
 
 def from_command(name: str, options: str) -> Definition:
-    """Return the system that the encoded `--command` options describe. Raises UserError."""
+    """Load the system whose `options` are the JSON from `SystemSpec.of_command`. Raises UserError if invalid."""
     config = decode_inline(options)
     return Definition(name, config, Path(config.folder))
 
@@ -352,7 +352,7 @@ def _put_template(config: SystemConfig) -> HttpTemplate | None:
 
 
 def _template(action: NodeAction | None) -> HttpTemplate | None:
-    """Return the template of an action that is an HTTP request, without the host of a whole URL."""
+    """Return the HTTP template of an action, without the host of a whole URL, or None if it is not an HTTP request."""
     if action is None or not action.path:
         return None
     return HttpTemplate(action.method.upper(), re.sub(r"^https?://[^/]+", "", action.path), action.body)

@@ -170,7 +170,7 @@ class Diagnosis:
 
 
 def _get(address: Address, tls: Tls | None) -> int:
-    """Return the HTTP status of ``GET /``. Raises OSError."""
+    """Return the HTTP status of ``GET /``, over HTTPS if `tls` is given. Raises OSError if the request fails."""
     with contextlib.closing(HttpClient(address, PROBE_TIMEOUT_S, tls.context if tls else None)) as client:
         return client.request("GET", "/").status_code
 

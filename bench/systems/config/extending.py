@@ -17,7 +17,7 @@ MAPPINGS = ("ports", "fixed_ports", "options", "env", "files", "data_files", "ro
 
 
 def with_base(keys: Mapping[str, Any]) -> dict[str, Any]:
-    """Return a system config's keys, merged with the shipped config that it `extends`. Raises UserError."""
+    """Return a config's keys merged with the shipped one it `extends`. Raises UserError for a bad base or override."""
     name = keys.get("extends")
     if not name or not isinstance(name, str):
         return dict(keys)

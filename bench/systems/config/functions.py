@@ -47,7 +47,7 @@ class CallError(Exception):
 class ClientFile:
     """The user's Python file of client functions, such as `connect` and `put`.
 
-    `requires` is the installation advice to show if an import fails. Raises UserError.
+    `requires` is the installation advice to show if an import fails. Executes the file, or raises UserError.
     """
 
     def __init__(self, file: Path, requires: str = "") -> None:
@@ -82,7 +82,7 @@ class ClientFile:
         return f"{self.file.name}:{self.functions[function].__code__.co_firstlineno}"
 
     def describe(self, error: BaseException, function: str = "") -> str:
-        """Return an exception as one line, with its position in the file."""
+        """Return an exception as one line, with its position in the file, or else with that of `function`."""
         frames = traceback.walk_tb(error.__traceback__)  # `extract_tb` would read the sources for each failed request.
         lines = [line for frame, line in frames if frame.f_code.co_filename == str(self.file)]
         if lines:
@@ -95,7 +95,7 @@ class ClientFile:
         return without_middle(one_line.rstrip(":"), MAX_REASON_CHARS)
 
     def is_bug(self, error: BaseException) -> bool:
-        """Return whether an exception comes from a mistake in the user's code, and not from a node."""
+        """Return whether an exception is surely the user's: one of `PROGRAMMING_ERRORS` in the file, or from a mock."""
         frames = [frame for frame, _ in traceback.walk_tb(error.__traceback__)]
         modules = (frame.f_globals.get("__name__", "") for frame in frames)
         if any(f"{module}.".startswith(MOCKS) for module in modules):
@@ -154,7 +154,7 @@ class FunctionConnection:
         self._connected: Future[Any] | None = None
 
     def call(self, request: Request) -> Response:
-        """Call the function that has the request's name. It may return a `Response` in place of a result."""
+        """Call the client function of the request's name. Its failure becomes a `Response`; a bug raises UserError."""
         client = self._client
         function = request.function
         if function not in client.functions:
@@ -172,13 +172,13 @@ class FunctionConnection:
             raise UserError(f"{client.locate(function)}: {function} returned {result!r:.40}; return {error}") from None
 
     def invoke(self, function: str, *arguments: object) -> Any:
-        """Connect if necessary, and call the function. Raises CallError, or UserError for a bug in the function."""
+        """Return `function(connection, *arguments)`. Raises CallError if it fails or times out, UserError for a bug."""
         connection = self.open()
         call = self._start(function, connection, *arguments)
         return self._result(function, call, Outcome.UNKNOWN)
 
     def open(self) -> Any:
-        """Connect if necessary, and return the user's connection. Raises as `invoke` does."""
+        """Return the result of the client file's `connect`, calling it if necessary. Raises as `invoke` does."""
         self._connected = self._connected or self._start("connect", *self._address, self._timeout_s)
         return self._result("connect", self._connected, Outcome.FAILED)
 

@@ -22,9 +22,10 @@ POLL_S = 0.02
 def running(
     commands: tuple[str, ...], folder: Path, node: NodePlan, fields: Fields, where: str
 ) -> Iterator[Callable[[], list[str]]]:
-    """Run the helper `commands` during the block, once their ports listen. Raises UserError, prefixed by `where`.
+    """Run the helper `commands` in `folder` during the block, which begins once `node.helper_ports` all listen.
 
-    The block's value is a function that describes each helper that has exited.
+    The block's value is a function that describes each helper that has exited. Raises UserError, prefixed by `where`,
+    if a helper exits or does not listen in time.
     """
     node.shared.mkdir(parents=True, exist_ok=True)
     env = {**os.environ, "PATH": search_path(fields)}

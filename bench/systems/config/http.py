@@ -38,7 +38,7 @@ FIELD_OF_ITEM = re.compile(r'(?P<item>.*\[\d+\])\."?\w+"?')
 
 
 def templates_of(config: SystemConfig) -> dict[str, RequestSpec]:
-    """Return the config's HTTP request templates, keyed by "get", "put" and "cas"."""
+    """Return the HTTP request templates that the config has among "get", "put" and "cas", by that name."""
     templates = {"get": config.get, "put": config.put, "cas": config.cas}
     return {function: template for function, template in templates.items() if template}
 
@@ -52,7 +52,7 @@ def find_template(config: SystemConfig, request: Request) -> RequestSpec:
 
 
 def build_request(config: SystemConfig, request: Request) -> HttpRequest:
-    """Build the HTTP request from its template. Raises UnsupportedError."""
+    """Build the HTTP request from its template. Raises UnsupportedError if the config has none for it."""
     template = find_template(config, request)
     texts: dict[str, object] = {"key": getattr(request, "key", ""), "value": getattr(request, "value", "")}
     fields = texts | {f"{name}:base64": b64encode(str(text).encode()).decode() for name, text in texts.items()}
@@ -99,7 +99,7 @@ def _quoted(body: bytes) -> str:
 
 
 def _parse_success(template: RequestSpec, content: bytes) -> Response:
-    """Parse the body of a successful response. Raises ValueError or a decoding error."""
+    """Parse the body of a successful response. Raises ValueError or msgspec's error if it is malformed."""
     if isinstance(template, CasRequest) and template.succeeded and not extract(content, template.succeeded):
         return Response(Outcome.FAILED, MISMATCH)
     index = extract(content, template.index) if template.index else None
@@ -109,7 +109,7 @@ def _parse_success(template: RequestSpec, content: bytes) -> Response:
 
 
 def _value_in(content: bytes, template: GetRequest) -> str | None:
-    """Return the value as text, or None if the key is absent. Raises ValueError or a decoding error."""
+    """Return the value in a read's body as text, or None if the key is absent. Raises for malformed JSON or Base64."""
     value = extract(content, template.value)
     if value is None:
         in_list = FIELD_OF_ITEM.fullmatch(to_jmespath(template.value))
@@ -129,7 +129,7 @@ def extract(content: bytes, json_path: str) -> Any:
 
 
 def wrong_path(key: str, json_path: str, content: bytes) -> str:
-    """Return the message for a JSON path that finds nothing in a response."""
+    """Return the error message for a `json_path` that does not find `key`, such as "index", in the body `content`."""
     body = content.decode(errors="replace")
     return f"the JSON path `{json_path}` does not find the {key} in {body!r:.500}; correct it"
 
@@ -173,7 +173,7 @@ class ConfiguredConnection(HttpConnection):
 
     @property
     def last_body(self) -> bytes:
-        """The body of the HTTP response to the last request, if that was successful."""
+        """The body of the HTTP response to the last request if its status was 2xx, and otherwise empty."""
         response = self._last_response
         return response.content if response is not None and response.status_code in SUCCESSFUL else b""
 

@@ -47,7 +47,7 @@ Fields = Mapping[str, str]
 
 
 def node_fields(node: NodePlan, peers: Mapping[str, NodePlan]) -> dict[str, str]:
-    """Return the template fields that differ between nodes."""
+    """Return the template fields that describe `node`, such as ``data``. `peers` has all nodes, in order."""
     ordinal = list(peers).index(node.name)
     fields = {"node": node.name, "n": str(ordinal + 1), "ordinal": str(ordinal)}
     fields |= {"data": str(node.data), "folder": str(node.folder)}
@@ -61,7 +61,7 @@ def node_fields(node: NodePlan, peers: Mapping[str, NodePlan]) -> dict[str, str]
 def template_fields(
     node: NodePlan, peers: Mapping[str, NodePlan], members: Sequence[str], config: SystemConfig, common: Fields
 ) -> dict[str, str]:
-    """Return all template fields of a node, including the `common` ones."""
+    """Return all template fields of `node`, with the `common` ones. Lists such as ``{peers}`` cover only `members`."""
     roles = config.node_roles
     fields = {**common, **node_fields(node, peers)}
     for name, peer in peers.items():
@@ -86,12 +86,12 @@ def template_fields(
 
 
 def search_path(fields: Fields) -> str:
-    """Return PATH for a node. It ends with the bench's virtual environment, which may not be activated."""
+    """Return a node's PATH: the release's folder, the bench's PATH, and then the bench's virtual environment."""
     return os.pathsep.join((fields["release"], *os.get_exec_path(), str(Path(sys.executable).parent)))
 
 
 def find_program(program: str, folder: Path, fields: Fields) -> str:
-    """Return the absolute path of a program in `folder` or on PATH. Raises UserError."""
+    """Find `program` in `folder` if it has a slash, or else on `search_path`. Return its path, or raise UserError."""
     is_path = "/" in program
     executable = shutil.which(folder / program if is_path else program, path=search_path(fields))
     if executable is not None:
@@ -134,9 +134,9 @@ class PrepareError(UserError):
 
 
 class ConfiguredNode(ProgramProcess):
-    """One incarnation of a node, whose system config is in `folder`. Raises UserError.
+    """One run of a node's process, which the constructor starts. Its system config is in `folder`.
 
-    Each command of the system config's `prepare` may take `prepare_timeout_s`.
+    Raises UserError if a program is missing, or if a `prepare` command fails or exceeds `prepare_timeout_s`.
     """
 
     def __init__(
@@ -216,7 +216,7 @@ class ConfiguredNode(ProgramProcess):
     ) -> Any:
         """Run `action` on this node, bypassing the proxies, and return a function's result or the output as bytes.
 
-        Raises CallError and UserError.
+        Raises CallError if the action fails or times out, and UserError for a mistake in the system config.
 
         `target` has the fields of the node that joins, leaves or takes over, and `key` selects a shard.
         Omit `timeout_s` for a frequent query.
@@ -241,7 +241,7 @@ class ConfiguredNode(ProgramProcess):
         return FunctionConnection(self._client, self.plan.listen, self._fields, timeout_s)
 
     def invoke(self, function: str, arguments: Sequence[object] = (), timeout_s: float | None = None) -> Any:
-        """Call a client function on this node, bypassing the proxies. Omit `timeout_s` for a frequent query."""
+        """Return a client function's result on this node, bypassing the proxies. Times out and raises as `perform`."""
         if timeout_s is not None:
             with self._traffic.action(self.name), contextlib.closing(self._connect(timeout_s)) as connection:
                 return connection.invoke(function, *arguments)
@@ -337,7 +337,7 @@ class ConfiguredNode(ProgramProcess):
         return self._has_started
 
     def begin_after_start(self, action: NodeAction, timeout_s: float) -> None:
-        """Repeat the action in the background until it succeeds or the node exits. See `why_unfinished`."""
+        """Once the node has started, retry the action in a thread. `why_unfinished` becomes "" when it succeeds."""
 
         def repeat() -> None:
             while self.why_unfinished and self.process.alive:
@@ -366,7 +366,7 @@ class ConfiguredNode(ProgramProcess):
         return sorted(Address(local.host or "0.0.0.0", local.port) for _, local, remote in sockets if remote is None)
 
     def is_given(self, port: str) -> bool:
-        """Return whether the system config passes this port to the node."""
+        """Return whether the node's command, environment or files use the field of the port named `port`."""
         config = self.config
         templates = (config.command, config.prepare, config.env, config.files, config.each)
         names = [port]

@@ -61,7 +61,7 @@ def why_no_service(definition: Definition, connections: Iterable[Connection], wo
 
 
 def _why_not_served(definition: Definition, client: Connection, workload: Workload) -> str:
-    """Write a probe value and read it back, and return the error or "".
+    """Write a probe value and read it back, or else try the workload's final reads. Return the error or "".
 
     These requests are not in the history, so they must not affect any check.
     """
@@ -82,7 +82,7 @@ def _why_not_served(definition: Definition, client: Connection, workload: Worklo
 
 
 def _why_reads_fail(definition: Definition, client: Connection, workload: Workload) -> str:
-    """Probe a workload that cannot read a single write back with its final reads. Return the first error or ""."""
+    """Send the workload's final reads, as a probe that writes nothing. Return the first error, or ""."""
     for request in workload.unread(Evidence((), {}, ()), (), 0.0):
         response = client.call(request)
         if response.outcome is not Outcome.OK:

@@ -29,7 +29,8 @@ TIME_OF_DAY = re.compile(r"\d\d:\d\d:\d\d\.\d+")
 class Release:
     """The executables of one version of a system, whose config is in `folder`.
 
-    Each of `variants` is a version, the program, a folder with the programs, or ``option=value``. Raises UserError.
+    Each of `variants` is a version, the program, a folder with the programs, or ``option=value``.
+    Raises UserError for an unknown option.
     """
 
     def __init__(self, config: SystemConfig, folder: Path, variants: Sequence[str]) -> None:
@@ -53,19 +54,19 @@ class Release:
         self._named_version = "" if "/" in self.fields["release"] else self.fields["release"]
 
     def install(self, progress: ReportStep) -> None:
-        """Install the version, if one is named and not cached. Raises UserError."""
+        """Install any named version unless it is cached. Raises UserError if that fails or its folder is absent."""
         if self._named_version:
             self.fields["release"] = str(_install(self._config, self._named_version, progress))
         if not Path(self.fields["release"]).is_dir():
             raise UserError(f"{self.fields['release']} is not there; after @, name the program or its folder")
 
     def programs(self) -> list[str]:
-        """Return the paths of the programs that are the same for all nodes. Raises UserError."""
+        """Return the paths of the programs that are the same for all nodes. Raises UserError if one is missing."""
         programs = self._fill_common({command: shlex.split(command)[0] for command in self.commands})
         return [find_program(program, self._folder, self.fields) for program in programs.values()]
 
     def probe(self) -> None:
-        """Run the config's `probe` command, unless it has already succeeded. Raises UnavailableError."""
+        """Run the config's `probe` command, unless it has already succeeded. Raises UnavailableError if it fails."""
         if self._config.probe and not self._is_probed:
             self._run(fill_command(self._config.probe, self.fields))
             self._is_probed = True
@@ -98,7 +99,7 @@ class Release:
 
 
 def _install(config: SystemConfig, version: str, progress: ReportStep) -> Path:
-    """Return the version's folder in the cache, and install it first if necessary. Raises UserError."""
+    """Return the version's folder in the cache, installing it if necessary. Raises UserError if that fails."""
     source = config.install or config.go_package
     if not source:
         raise UserError(f"cannot install version {version}: the system config has no `install`; name a path after @")

@@ -470,7 +470,8 @@ class SystemConfig(_Table, frozen=True, kw_only=True):
     def with_additions(self, arguments: Iterable[str], lines: Iterable[str]) -> Self:
         """Return a copy with `arguments` added to the node command, and `lines` to the node's first config file.
 
-        The config's own `arguments` and `config` keys are added first. Raises UserError.
+        The config's own `arguments` and `config` keys are added first. Raises UserError if there is no file for the
+        lines, or if the command is a shell script that would ignore the arguments.
         """
         words = " ".join(filter(None, (self.arguments, *arguments)))
         text = "\n".join(filter(None, (self.config, *lines)))
@@ -510,7 +511,7 @@ class SystemConfig(_Table, frozen=True, kw_only=True):
         return [name for name, use in self.all_ports.items() if "udp" in use]
 
     def first_port_for(self, users: str) -> str:
-        """Return the name of the first port for "clients" or for "peers". Raises UserError."""
+        """Return the name of the first port for `users`, "clients" or "peers". Raises UserError if there is none."""
         for name, use in self.ports.items():
             if users in use:
                 return name
@@ -535,7 +536,7 @@ class SystemConfig(_Table, frozen=True, kw_only=True):
         return [f"{name}{part}" for name in ports for part in ("", ".host", ".port")]
 
     def _node_fields(self) -> list[str]:
-        """Return the template fields that have a value for each node."""
+        """Return the names of the template fields that have a value for each node."""
         public = [f"{name}.public" for name, use in self.all_ports.items() if "clients" in use]
         ports = dict.fromkeys((*self.all_ports, "client"))
         return [*FIELDS, *self._addresses([*ports, "public", *public]), *self.options]
@@ -674,7 +675,7 @@ class InlineSystemConfig(SystemConfig, frozen=True, kw_only=True):
 
 
 def _with_additions(table: T, arguments: str, lines: str) -> T:
-    """Add the arguments to the table's first command, and the lines to its first file, if it has those."""
+    """Return a copy with `arguments` at `ARGUMENTS` or after the first command, and `lines` in the first file."""
     commands = as_list(table.command)
     if any(ARGUMENTS in command for command in commands):
         commands = [command.replace(ARGUMENTS, arguments) for command in commands]
@@ -697,7 +698,7 @@ def as_list(value: str | Iterable[str]) -> list[str]:
 
 
 def read(file: Path) -> SystemConfig:
-    """Load a TOML system config. Raises UserError."""
+    """Load a TOML system config, merged with the one it `extends`. Raises UserError if it is unreadable or invalid."""
     if not file.is_file():
         problem = "not a file" if file.exists() else "not there"
         raise UserError(f"{file} is {problem}; use --system to select another file")
@@ -751,14 +752,14 @@ def _patterns_of(problem: str) -> list[str]:
 
 
 def decode_inline(text: str) -> InlineSystemConfig:
-    """Decode a command-line system config from JSON. Raises UserError."""
+    """Decode a command-line system config from JSON. Raises UserError if it is malformed or invalid."""
     with _decoding("JSON"):
         return msgspec.json.decode(text, type=InlineSystemConfig)
 
 
 @contextlib.contextmanager
 def _decoding(form: str) -> Iterator[None]:
-    """Turn a syntax or validation error in the block into a UserError that names the key."""
+    """Turn a syntax or validation error in the block into a UserError. `form` names the format, such as "TOML"."""
     try:
         yield
     except msgspec.ValidationError as error:

@@ -54,7 +54,7 @@ class StatusReader:
     def read(self, node: str, default_members: tuple[str, ...], key: str | None = None) -> NodeStatus | None:
         """Return the node's status, or None if a query fails. Raises UserError for a bug in the system config.
 
-        In a sharded system, the leader is that of `key`.
+        In a sharded system, the leader is that of `key`. `default_members` apply if the node reports no members.
         """
         running = self._running[node]
         try:
@@ -137,7 +137,7 @@ class StatusReader:
     def _leader_in(self, reported: object, node: str) -> str | None:
         """Return the leader's name, given the leader ID, address or is-leader flag that `node` has `reported`.
 
-        For False, returns the node that most recently became leader.
+        For False, returns the newest of the live nodes that claim to lead. Returns None if no node matches.
         """
         named: str | None
         if reported is True:

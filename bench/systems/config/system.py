@@ -332,7 +332,7 @@ class ConfiguredSystem(System):
         return None if table is None else Tls.of(table, self.definition.folder, self._fields(node))
 
     def _administer(self, node: str, timeout_s: float, request: AdminRequest) -> Response:
-        """Perform an operator's request with the system config's action for it."""
+        """Run the config's action for an admin request on `node`. Raises UnsupportedError if the config has none."""
         reason = self.definition.why_unsupported(request.function)
         if reason is not None:
             raise UnsupportedError(reason)

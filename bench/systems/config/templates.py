@@ -28,7 +28,7 @@ HEARTBEATS_PER_TIMEOUT = 10
 
 
 def fields_in(template: object) -> set[str]:
-    """Return the fields used in a string, list or table."""
+    """Return the names of the ``{fields}`` in a string, or in all strings of a nested list or table."""
     match template:
         case str():
             lists = {f"nodes:{role}" for role, _ in EACH.findall(template) if role}
@@ -58,7 +58,7 @@ def fill(template: str, fields: Mapping[str, object]) -> str:
 
 
 def fill_command(template: str, fields: Mapping[str, object]) -> list[str]:
-    """Return a command's arguments. Only ``{each:TEXT}`` and lists such as ``{peers...}`` give more than one."""
+    """Fill a command and split it into words. Only ``{each:TEXT}`` and lists such as ``{peers...}`` give several."""
     expanded = ARGUMENT_LIST.sub(lambda match: fill(match[0], fields), _expand_each(template, fields))
     return [fill(word, fields) for word in shlex.split(expanded)]
 

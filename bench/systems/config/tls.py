@@ -109,23 +109,23 @@ class Tls(NamedTuple):
         return options
 
     def _names_of(self, node: Address) -> tuple[object, ...]:
-        """Return the names in the node's certificate, or none unless `ca` has signed it."""
+        """Return the (type, name) pairs in the certificate at `node`, or () unless `ca` is set and has signed it."""
         with contextlib.suppress(OSError), self.connect(node) as connection:
             certificate = connection.getpeercert() or {}
             return tuple(certificate.get("subjectAltName", ()))
         return ()
 
     def connect(self, address: Address) -> ssl.SSLSocket:
-        """Return a connection whose handshake is complete. Raises OSError."""
+        """Return a TLS connection to `address`. Raises OSError if connecting or the handshake fails."""
         context = self.context()
         with socket.create_connection(address, HANDSHAKE_TIMEOUT_S) as connection:
             return context.wrap_socket(connection)
 
 
 def request_url(tls: Tls, method: str, url: str, body: object, timeout_s: float) -> HttpResponse:
-    """Send `body` as JSON unless it is None, and follow redirects. Raises OSError.
+    """Send an HTTP(S) request, follow redirects, and return the last response. Raises OSError if there is none.
 
-    `requests` cannot check a certificate's authority without its names, and warns if it checks neither.
+    This avoids `requests`, which cannot check a certificate's CA without its names, and warns if it checks neither.
     """
     for _ in range(MAX_REDIRECTS):
         parts = urlsplit(url)
@@ -148,7 +148,7 @@ def request_url(tls: Tls, method: str, url: str, body: object, timeout_s: float)
 
 
 def address_of(url: str) -> Address:
-    """Return the address of a URL. Raises OSError if it has none."""
+    """Return a URL's host and port, by default that of HTTP or HTTPS. Raises OSError if it has no valid port."""
     parts = urlsplit(url)
     try:
         return Address(parts.hostname or "", parts.port or DEFAULT_PORTS[parts.scheme])

@@ -39,7 +39,7 @@ class _Goroutine(NamedTuple):
 
 
 def goroutines(pid: int) -> list[Thread]:
-    """Return all goroutines. This stops the process for a millisecond if one is running. Raises NoStacksError."""
+    """Return all goroutines, stopping the process briefly if one runs. Raises NoStacksError for an unsupported Go."""
     with Path(f"/proc/{pid}/mem").open("rb", buffering=0) as memory:
         program = GoProgram(pid, memory.fileno())
         unwinder = _Unwinder(program)
@@ -72,7 +72,7 @@ def _thread(name: str, frames: Sequence[Frame]) -> Thread:
 
 
 def _all_goroutines(program: GoProgram) -> Sequence[int]:
-    """Return `runtime.allgs`. A stripped program does not name it, but it is the only global slice of goroutines."""
+    """Return the goroutines' addresses from `runtime.allgs`, found by shape because a stripped program lacks names."""
     words = program.words(program.bss.start, len(program.bss) // WORD.size)
     for address, length, capacity in zip(words, words[1:], words[2:], strict=False):
         if address > MAX_GOROUTINES and 1 < length <= capacity < MAX_GOROUTINES:

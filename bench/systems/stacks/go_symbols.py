@@ -146,7 +146,7 @@ class GoProgram:
         return _Function(text + self._entries[number], offset, *FUNCTION.unpack_from(self._functions, offset))
 
     def _extra_field(self, function: _Function, number: int) -> int:
-        """Return an entry of the PC data or the function data, which follow the fixed fields."""
+        """Return entry `number` of the PC data and then the function data, which follow the function's fixed fields."""
         start = function.offset + self._layout.function_bytes
         return int(UINT32.unpack_from(self._functions, start + number * UINT32.size)[0])
 

@@ -30,7 +30,7 @@ def why_no_hook() -> str:
 
 
 def with_hooks(env: Mapping[str, str], folder: Path) -> dict[str, str]:
-    """Return the environment in which Python and Node.js load the hooks, which then write to `folder`."""
+    """Return a copy of `env` that makes Python and Node.js load the stack hooks, which then write to `folder`."""
     python_path = os.pathsep.join(filter(None, [str(HOOKS), env.get("PYTHONPATH")]))
     node_options = f'--require "{HOOKS / "promises.cjs"}" {env.get("NODE_OPTIONS", "")}'.rstrip()
     return {**env, VARIABLE: str(folder), "PYTHONPATH": python_path, "NODE_OPTIONS": node_options}
@@ -39,7 +39,7 @@ def with_hooks(env: Mapping[str, str], folder: Path) -> dict[str, str]:
 def ask_hook(pid: int, request: Callable[[Path], None]) -> list[Thread]:
     """Return the stacks from the dump hook inside process `pid`.
 
-    `request` gets the hook's output folder, and must trigger the dump. Raises NoStacksError.
+    `request` gets the hook's output folder, and must trigger the dump. Raises NoStacksError without a response.
     """
     folder = psutil.Process(pid).environ().get(VARIABLE)
     if folder is None:

@@ -22,7 +22,7 @@ STANDARD = re.compile(r"(java|javax|jdk|sun|com\.sun|kotlin|scala)\b")
 
 
 def java_threads(pid: int) -> list[Thread]:
-    """Return all threads of the Java program. Raises NoStacksError and OSError."""
+    """Return the Java threads of the JVM `pid`. Raises NoStacksError if it refuses, or OSError if its socket fails."""
     address = FOLDER / f".java_pid{pid}"
     is_new = not address.exists()
     if is_new:

@@ -16,7 +16,7 @@ STANDARD = re.compile(
 
 
 def native_threads(pid: int) -> list[Thread]:
-    """Return all threads. Raises NoStacksError."""
+    """Return the threads of a process, which gdb stops meanwhile. Raises NoStacksError if gdb is missing or fails."""
     if not shutil.which("gdb"):
         raise NoStacksError("a native program needs gdb; install it")
     tracing.allow(pid)

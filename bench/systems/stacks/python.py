@@ -20,7 +20,7 @@ READ_ATTEMPTS = 3
 
 
 def py_spy() -> str:
-    """Return the path of py-spy, which is installed with the bench. Raises NoStacksError."""
+    """Return the path of py-spy, which is installed with the bench. Raises NoStacksError if it is missing."""
     found = shutil.which("py-spy", path=sysconfig.get_path("scripts")) or shutil.which("py-spy")
     if found is None:
         raise NoStacksError("py-spy is missing; run: pip install py-spy")
@@ -28,7 +28,7 @@ def py_spy() -> str:
 
 
 def threads_and_tasks(pid: int) -> list[Thread]:
-    """Return all threads, and the tasks if the hook is loaded, without stopping the process. Raises NoStacksError."""
+    """Return all threads, and the asyncio tasks if the hook is loaded. Raises NoStacksError if py-spy fails."""
     tracing.allow(pid)
     threads = _threads(pid)
     number = signal.SIGRTMIN + SIGNAL_OFFSET

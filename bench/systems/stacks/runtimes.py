@@ -51,7 +51,7 @@ BY_FILE = {r"libjvm\.so": JVM, r"(lib)?python3[\d.]*t?(\.so.*)?": PYTHON, r"node
 
 
 def runtime_of(pid: int) -> Runtime:
-    """Return the runtime of a process. Raises OSError and psutil.Error."""
+    """Return the runtime of a process, by default `NATIVE`. Raises OSError if its executable is unreadable."""
     with Path(f"/proc/{pid}/exe").open("rb") as file, mmap.mmap(file.fileno(), 0, prot=mmap.PROT_READ) as content:
         if content.rfind(go.MARK) >= 0:
             return GO
@@ -74,7 +74,7 @@ def own_processes(pids: Iterable[int]) -> list[int]:
 
 
 def attach_commands(pids: Iterable[int]) -> list[str]:
-    """Return the command that attaches a debugger to each of a node's own processes, and allow it to do so."""
+    """Return a debugger command for each of the `own_processes` among `pids`, and permit tracing them."""
     commands = []
     for pid in own_processes(pids):
         with contextlib.suppress(NoStacksError, OSError, psutil.Error):  # It has just exited.

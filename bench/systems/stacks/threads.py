@@ -74,7 +74,7 @@ def counted_stacks(threads: Iterable[Thread]) -> tuple[Stack, ...]:
 
 
 def output_of(argv: Sequence[str]) -> str:
-    """Run a tool that reads another process, and return its output. Raises NoStacksError."""
+    """Run a tool such as gdb, and return its stdout. Raises NoStacksError if it fails or exceeds `TIMEOUT_S`."""
     tool = PurePath(argv[0]).name
     try:
         done = subprocess.run(argv, stdin=subprocess.DEVNULL, capture_output=True, timeout=TIMEOUT_S, check=False)

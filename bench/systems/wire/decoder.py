@@ -54,7 +54,7 @@ class Incoming:
         self._parser = parse(self)
 
     def feed(self, chunk: bytes) -> None:
-        """Run the parser until it needs more than this chunk. Raises the parser's error."""
+        """Append `chunk`, and run the parser until it needs more bytes. Raises the parser's error."""
         self._buffer += chunk
         next(self._parser)
 
@@ -92,5 +92,5 @@ def as_key(name: bytes) -> str:
 
 
 def combined_effect(effects: set[RequestEffect]) -> RequestEffect:
-    """Return the effect of a transaction whose steps set or delete keys."""
+    """Return the effect that all steps of a transaction share, or SET_OR_DELETE if they differ or there are none."""
     return next(iter(effects)) if len(effects) == 1 else RequestEffect.SET_OR_DELETE

@@ -86,7 +86,7 @@ class GrpcDecoder:
 
 
 def _whole_message(received: bytes) -> bytes | None:
-    """Return the message, or None if a part is missing. Raises ValueError if it is compressed."""
+    """Return a gRPC message without its header, or None if a part is missing. Raises ValueError if it is compressed."""
     if len(received) < MESSAGE_HEADER.size:
         return None
     is_compressed, length = MESSAGE_HEADER.unpack_from(received)

@@ -19,7 +19,7 @@ class HttpTemplate(NamedTuple):
     body: str | dict[str, Any] | None = None
 
     def match(self, method: str, target: str, body: bytes) -> FieldValues | None:
-        """Return the field values, or None if the request does not match the template."""
+        """Return the values of the template's fields in a request's path (`target`) and body, or None on a mismatch."""
         in_path = _match(self.path, target, field="[^/?&]+")
         if method != self.method or in_path is None:
             return None

@@ -203,7 +203,7 @@ def _take_command(stream: Incoming) -> Parser[list[bytes]]:
 
 
 def _split_inline(line: bytes) -> list[bytes]:
-    """Return the words of an inline command. Its quotes are those of a shell, but its escapes are not."""
+    """Split an inline command as a shell would. Raises ValueError at a backslash, as Redis's escapes differ."""
     if b"\\" in line:
         raise ValueError("the inline command has an escape")
     return [word.encode("latin-1") for word in shlex.split(line.decode("latin-1"))]
