@@ -69,7 +69,7 @@ def brief(view: RunView, results: Sequence[CheckResult], replay: str, rows: floa
 
 
 def early_brief(folder: Path, evidence: Evidence, result: CheckResult) -> str:
-    """Return the explanation of a violation in a run that is still running, and so has no report yet."""
+    """Return the one-screen summary of the violation `result`, for the unfinished run in `folder`."""
     run = store.read(folder)
     view = RunView(run, evidence, (result,), None, list(read_log(run)))
     notes = tuple("the outage is still going on" if note == NEVER_ENDED else note for note in result.notes)
@@ -79,7 +79,7 @@ def early_brief(folder: Path, evidence: Evidence, result: CheckResult) -> str:
 
 
 def _explanation(view: RunView, results: Sequence[CheckResult]) -> Explanation | None:
-    """Return the explanation of one of these results, if the run has a violation."""
+    """Return the run's explanation if it matches one of `results`, or else explain the first. None if no violation."""
     if view.explanation is None:
         return None
     if signature(view.explanation.result) in map(signature, results):
@@ -150,7 +150,7 @@ def _evidence(view: RunView, result: CheckResult, explanation: Explanation | Non
 
 
 def events(explanation: Explanation, rows: float = math.inf) -> list[str]:
-    """Return the events before the violation. To fit into `rows`, keep the essential, cited and latest ones."""
+    """Format the events before the violation under a heading. To fit `rows`, keep the essential, cited and latest."""
     *before, violation = explanation.events
     if explanation.result.verdict is Verdict.CRASH:  # The headline is about that exit.
         before = [
@@ -174,6 +174,6 @@ def events(explanation: Explanation, rows: float = math.inf) -> list[str]:
 
 
 def _node_logs(view: RunView, result: CheckResult, rows: float) -> list[str]:
-    """Return the excerpt of the nodes' logs. A line may take two rows, because an error often ends with its cause."""
+    """Return an excerpt of the nodes' logs for about `rows` screen rows, allowing for long lines that wrap."""
     most = 0 if math.isinf(rows) else min(LINES, max(MIN_LOG_LINES, int(rows) * 2 // 3))
     return terminal.sections(node_excerpt(view.log, view.evidence, result, most).sections)

@@ -65,7 +65,7 @@ class Explanation:
 
     @property
     def final_burst_s(self) -> tuple[float, float]:
-        """The period of the final burst of events, after the last long pause."""
+        """The (start, end) times of the final burst of events before the violation, after the last long pause."""
         instants = sorted({event.at_s for event in self.events[:-1] if event.kind is not EventKind.SUMMARY})
         instants = instants or [self.events[-1].at_s]
         pauses_s = [after_s - before_s for before_s, after_s in itertools.pairwise(instants[:-1])]
@@ -127,7 +127,7 @@ def select_causes(result: CheckResult, evidence: Evidence, events: Iterable[Even
 
 
 def black_box_causes(result: CheckResult, evidence: Evidence, at_s: float) -> Explanation:
-    """Explain a violation without traces: by the operations that contradict each other, and the faults around them."""
+    """Explain a violation at `at_s` without node traces: by the operations it cites, and the faults around them."""
     cited = {(client, invoked_s) for client, invoked_s, _ in result.operations}
     events = [
         Event(op.invoked_s, (f"client {op.client}",), phrases.operation(op), EventKind.RESPONSE)
@@ -171,7 +171,7 @@ def _with_essentials(result: CheckResult, evidence: Evidence, events: list[Event
 
 
 def _relevant(result: CheckResult, events: Sequence[Event]) -> Iterator[Event]:
-    """Yield the events that concern the result's terms and indexes."""
+    """Yield the events of the terms and indexes that the module docstring describes, and those always shown."""
     indexes = set(result.indexes)
     terms = set(result.terms)
     latest_terms = {node: max(event.terms) for event in events if event.terms for node in event.who}
@@ -244,7 +244,7 @@ def _merged(events: Iterable[Event]) -> Iterator[Event]:
 
 
 def _with_summary(events: Iterable[Event], evidence: Evidence, due_s: float, now_s: float) -> Iterator[Event]:
-    """Yield the events of an outage from `due_s` to `now_s`, condensing its longest period without new faults.
+    """Yield `events`, condensing the longest period without new faults in the outage from `due_s` to `now_s`.
 
     In that period, each node keeps only its first election, and gets one event that summarises its activity.
     """
@@ -272,7 +272,7 @@ def _with_summary(events: Iterable[Event], evidence: Evidence, due_s: float, now
 
 
 def _activity(trace: Iterable[TraceRecord], since_s: float, until_s: float, leaders: Mapping[int, str]) -> str:
-    """Describe the role that a node held for most of the period, or else its repeated elections."""
+    """Describe a node's role in the period's second half, or its elections if that changed. `leaders` is by term."""
     role = "Follower"
     term = 0
     stable_since_s = since_s
@@ -295,7 +295,7 @@ def _activity(trace: Iterable[TraceRecord], since_s: float, until_s: float, lead
 
 
 def _unserved_request(history: Sequence[Operation]) -> Iterator[Event]:
-    """Yield an event for the last request if no attempt succeeded."""
+    """Yield an event for the last request in `history` if none of its attempts succeeded."""
     if not history:
         return
     last = max(history, key=lambda operation: operation.invoked_s)

@@ -112,7 +112,7 @@ def _violation_window(
     from_s: float,
     to_s: float,
 ) -> tuple[float, float] | None:
-    """Return the period to zoom to: from the first cited operation to the violation, or else `final_burst_s`."""
+    """Return the padded period to zoom to: from the earliest of `invoked_s` to the first pin, else `final_burst_s`."""
     if not pins:
         return None
     if invoked_s:
@@ -129,7 +129,7 @@ def _violation_window(
 def _idle_periods(
     evidence: Evidence, lanes: Sequence[Lane], pins: Iterable[Pin], to_s: float
 ) -> Iterator[tuple[float, float]]:
-    """Yield the long periods without an acknowledged operation, and without a change of a node or link."""
+    """Yield (start, end) of each long period without an acknowledged operation or a change of a node or link."""
     busy_s = [0.0, to_s, *(pin.at_s for pin in pins), *(op.completed_s for op in evidence.history if op.ok)]
     for lane in lanes:
         if lane.group in (Group.NODES, Group.APPLICATIONS, Group.FAULTS, Group.EVIDENCE):

@@ -103,7 +103,7 @@ class ClientLanes:
             yield _latency_lane(buckets)
 
     def _longest_gap(self) -> tuple[Span, ...]:
-        """Return the longest period without an acknowledged write, unless it is short."""
+        """Return one bar for the longest period without an acknowledged write, or () if under `phrases.SLOW_S`."""
         gap = next(iter(gaps_of(self._evidence)), None)
         if gap is None or gap.lasted_s < phrases.SLOW_S:
             return ()
@@ -155,7 +155,7 @@ def _format_duration(seconds: float) -> str:
 
 
 def _scripted(operations: Sequence[Operation]) -> list[Operation]:
-    """Return the operations of clients that issue only a few, or none if they need too many lanes."""
+    """Return the operations of clients that issue at most `MAX_LISTED`, or [] if they total over `MAX_OWN_LANES`."""
     counts = Counter(op.client for op in operations)
     scripted = [op for op in operations if counts[op.client] <= MAX_LISTED]
     return scripted if len(scripted) <= MAX_OWN_LANES else []
@@ -177,7 +177,7 @@ def _key(op: Operation | OperationRef) -> tuple[int, float]:
 
 
 def _style(op: Operation) -> str:
-    """Return the CSS class for an operation. A refusal by the state machine is not drawn as a failure."""
+    """Return the operation's CSS class: its outcome, or "refused" if the state machine rejected it, as for a CAS."""
     return "refused" if op.outcome is Outcome.FAILED and op.is_final else op.outcome.value
 
 
@@ -190,7 +190,7 @@ def _row_label(row: Iterable[Operation]) -> str:
 
 
 def _rows(operations: Iterable[Operation]) -> Iterator[list[Operation]]:
-    """Pack the clients into as few rows as possible."""
+    """Yield the operations of each chart row. Clients share a row if one finishes before the next begins."""
     by_client: dict[int, list[Operation]] = defaultdict(list)
     for op in operations:
         by_client[op.client].append(op)

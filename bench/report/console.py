@@ -45,7 +45,7 @@ def console(*, stderr: bool = False) -> Console:
 
 
 def print_lines(out: Console, lines: str, *, beside: str = "") -> None:
-    """Print the lines, with the markup `beside` in front of the first.
+    """Print each line of `lines` as plain text, with the rich markup `beside` in front of the first.
 
     On a terminal, long lines wrap with a hanging indent, except for paths and commands.
     """
@@ -104,7 +104,7 @@ NUMERIC_COLUMNS = ("pid", "term", "commit", "applied")
 
 
 def cluster_table(status: Mapping[str, Any], *, with_events: bool = False) -> RenderableType:
-    """Render a row per node, then further addresses, applications, faults, alerts and, optionally, recent events."""
+    """Render a response of the `status` command: nodes, applications, faults, alerts and, optionally, recent events."""
     rows = status["nodes"]
     parts: list[RenderableType] = [_node_table(rows)]
     if split_brain := describe_split_brain(status):
@@ -172,7 +172,7 @@ def _event_line(at_s: float, subject: str, text: str) -> Text:
 
 
 def _role_of(row: Mapping[str, Any]) -> str:
-    """Return the node's role, or its process state if it reported no role."""
+    """Return the node's reported role, or else "no response" if it runs, or else its process state."""
     if row["role"]:
         return str(row["role"])
     return "no response" if row["state"] == "running" else str(row["state"])

@@ -196,7 +196,7 @@ class _Drawing:
                 yield f'<text class="level" x="{LEFT - 8}" y="{y:g}">{_text(level.label)}</text>'
 
     def _legend(self) -> tuple[str, int]:
-        """Return the legend and the total height of the picture."""
+        """Return the legend's SVG, with the chart's notes on omissions, and the total height of the picture."""
         drawn = []
         x = float(LEFT)
         y = self.bottom + LINE_HEIGHT
@@ -336,7 +336,7 @@ class _Drawing:
         yield "</g>"
 
     def _message_window_s(self) -> float:
-        """Return the widest zoom window that still shows message arrows."""
+        """Return the length of the longest zoom window that shows message arrows, or 0 if there are no messages."""
         latencies_s = [message.arrived_s - message.sent_s for message in self.chart.messages]
         if not latencies_s:
             return 0.0
@@ -365,7 +365,7 @@ class _Drawing:
             yield self._label(span, top + baseline, free=LANE_STYLES[lane.group].above > 0)
 
     def _label(self, span: Span, y: int, *, free: bool) -> str:
-        """Draw the span's label at its start, within the plot. Unless `free`, hide a label wider than its span."""
+        """Return the SVG for the span's label, at its start. Unless `free`, a label wider than its span is hidden."""
         x = self.position(span.from_s)
         width = len(span.label) * CHAR_WIDTH + 6
         left = max(0.0, min(x, WIDTH - width))

@@ -43,7 +43,10 @@ PRIVATE_KEY = re.compile(rb"-----BEGIN [A-Z ]*PRIVATE KEY-----")
 
 
 def export(run: StoredRun, folder: Path) -> list[str]:
-    """Write a redacted bug report for the run into `folder`, and list its files. Raises UserError and OSError."""
+    """Write a redacted bug report for the run into `folder`, and return display lines that list its files.
+
+    Raises UserError if the folder is not empty or the run cannot be read, and OSError.
+    """
     if folder.exists() and any(folder.iterdir()):
         raise UserError(f"cannot export to {folder}: it is not empty; name a new folder")
     run, case = _smallest(run)
@@ -77,7 +80,7 @@ def export(run: StoredRun, folder: Path) -> list[str]:
 
 
 def _export_evidence(view: RunView, folder: Path) -> list[str]:
-    """Write only the report and the logs, for a run that has no violation or cannot be replayed."""
+    """Write only the report and logs, for a run without a violation or a replay. Return the files' relative paths."""
     names = {view.run.folder.absolute(): "RUN"}
     texts = _evidence_texts(_with_redacted_log(replace(view, case=None), names))
     store.unpack(folder, {file: redact(text, names).encode() for file, text in texts.items()})
@@ -111,7 +114,7 @@ def _portable_view(view: RunView, case: Case | None, system: str, own: Path | No
 
 
 def _with_redacted_log(view: RunView, names: Mapping[Path, str]) -> RunView:
-    """Redact the lines before a report escapes and shortens them, which would disguise a secret."""
+    """Return `view` with its log passed through `redact`, before escaping or shortening can disguise a secret."""
     messages = redact("\n".join(line.message for line in view.log), names).split("\n")
     return replace(view, log=[line._replace(message=text) for line, text in zip(view.log, messages, strict=False)])
 
@@ -126,14 +129,14 @@ def _evidence_texts(view: RunView) -> dict[str, str]:
 
 
 def _without_applications(text: str, names: Collection[str]) -> str:
-    """Remove the lines with an application's output or command, because they cannot be redacted reliably."""
+    """Remove the output of the applications in `names`, and all spawned commands: they cannot be redacted reliably."""
     prefixes = tuple(f"{name} " for name in names)
     kept = (line for line in text.split("\n") if not (line.startswith(prefixes) or WITH_COMMAND.search(line)))
     return "\n".join(kept)
 
 
 def _smallest(run: StoredRun) -> tuple[StoredRun, Case | None]:
-    """Return the smallest case, with a run in which it failed if one is still stored."""
+    """Return (run, smallest case). The run is a stored one in which the shrunk case failed, or else `run`."""
     if not (run.folder / store.SMALLEST).exists():
         return run, run.case()
     smallest = case_file.read(run.folder / store.SMALLEST)

@@ -59,7 +59,10 @@ class GeneratedTest(NamedTuple):
 
 
 def find_source(name: str, runs: Path) -> tuple[StoredRun, Path]:
-    """Return the run and the case file for a test. `name` is a run or a file in a run's folder. Raises UserError."""
+    """Return the run and the case file for a test. Raises UserError if there is no such run.
+
+    `name` is a run, or a file in its folder. "last" selects the newest run that can become a test.
+    """
     if Path(name).is_file():
         return store.find(runs, str(Path(name).absolute().parent)), Path(name)
     run = store.find(runs, name)
@@ -89,9 +92,9 @@ def _last_with_test(runs: Sequence[StoredRun]) -> StoredRun | None:
 
 
 def as_test(run: StoredRun, file: Path | None = None) -> GeneratedTest:
-    """Generate a pytest file from the run's failing case, or else from its recorded steps. Raises UserError.
+    """Generate a pytest file from the run's failing case, or else from its recorded steps.
 
-    `file` is the case file to use. The default is the run's smallest case.
+    `file` is the case file, by default the run's smallest. Raises UserError if there are no steps and no failed rounds.
     """
     manifest = run.manifest
     file = file or _best_file(run)

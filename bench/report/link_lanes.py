@@ -93,7 +93,7 @@ def link_clues(results: Iterable[CheckResult], evidence: Evidence) -> dict[str, 
 
 
 def _silences(evidence: Evidence, since_s: float, at_s: float) -> Iterator[str]:
-    """Describe the links that fell silent, although their source had requests and no fault affected them."""
+    """Describe links that fell silent in the outage from `since_s` to `at_s`, despite client requests and no fault."""
     silent_since_s = at_s - MIN_SILENT_SHARE * (at_s - since_s)
     faulty = {period.target for period in disturbances(evidence) if period.overlaps(silent_since_s, at_s)}
     busy = {op.node for op in evidence.history if silent_since_s <= op.invoked_s <= at_s}
@@ -108,7 +108,7 @@ def _silences(evidence: Evidence, since_s: float, at_s: float) -> Iterator[str]:
 
 
 def _dead_connections(evidence: Evidence, at_s: float) -> Iterator[str]:
-    """Describe the connections that have outlasted a power loss of their target, which closes none of them."""
+    """Describe the connections still open at `at_s` from before their target's power loss, which closes none."""
     losses = (period for period in fault_periods(evidence.timeline) if isinstance(period.fault, PowerLoss))
     lost_s = {period.target: period.since_s for period in losses if period.until_s < at_s}
     for link, uses in _uses(evidence, 0.0, at_s).items():

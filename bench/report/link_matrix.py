@@ -18,7 +18,7 @@ CORNER = "from/to"
 
 
 def groups_of(nodes: Sequence[str], cut: Collection[Link]) -> tuple[tuple[str, ...], ...]:
-    """Return the sides of the partition, or () if the cuts are not exactly a partition. Ignores other endpoints."""
+    """Return the sides of the partition that `cut` forms among `nodes`, or () if it is not exactly a partition."""
     between = {link for link in cut if set(link).issubset(nodes)}
     remaining = list(nodes)
     groups = []
@@ -49,7 +49,7 @@ def link_label(state: LinkState, *, bypassed: bool = False) -> list[str]:
 
 
 def summarize_links(nodes: Sequence[str], faulty: Mapping[Link, Sequence[str]], width: int) -> Iterator[str]:
-    """Yield the partition, if any, and a matrix of the rest. `faulty` has the `link_label` of each faulty link.
+    """Yield lines for the partition, if any, and a matrix of other faults. `faulty` maps links to their `link_label`.
 
     Applications and `CLIENT` appear only if one of their links is faulty.
     """

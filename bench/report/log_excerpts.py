@@ -121,7 +121,7 @@ def _shown(line: LogLine) -> str:
 
 
 def _around_panic(lines: list[LogLine], count: int) -> list[str]:
-    """Return `count` lines: the first panic with its stack, or else the last ones."""
+    """Format up to `count` lines: the panic near the end of `lines` with its stack, or else the last lines."""
     panic = _position_of_panic(lines)
     if panic is None:
         return _readable_lines(lines[-LINES:])[-count:]

@@ -86,7 +86,7 @@ def log_panel(
 
 
 def _closest_lines(log: Sequence[LogLine], instants: Sequence[float]) -> list[LogLine]:
-    """Return the lines nearest in time to the sorted `instants`, in log order, up to the report's size limits."""
+    """Return the lines nearest in time to the sorted `instants`, in log order, up to `MAX_LINES` and `MAX_CHARS`."""
     kept = []
     chars = 0
     for index in closest([line.at_s for line in log], instants, MAX_LINES):

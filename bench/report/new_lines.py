@@ -41,7 +41,10 @@ class NewLine(NamedTuple):
 
 
 def suspected_fault_s(evidence: Evidence, result: CheckResult | None, until_s: float) -> float | None:
-    """Return the start of the first fault in the result's round, or else in the run. None if there was no fault."""
+    """Return the start of the earliest fault that may have caused `result`, or None if no fault began by `until_s`.
+
+    In a run with rounds, faults that ended before `causes_since_s` or the unfinished round count only if all did.
+    """
     periods = [period for period in fault_periods(evidence.timeline) if period.since_s <= until_s]
     rounds = list(evidence.records(RoundEnded))
     if result and rounds:

@@ -218,7 +218,7 @@ def _marks(trace: Sequence[TraceRecord]) -> Iterator[Mark]:
 
 
 def _operator_marks(node: str, evidence: Evidence, to_s: float) -> Iterator[Mark]:
-    """Yield the graceful stops and version changes, which would otherwise look like kills."""
+    """Yield chart dots for the node's graceful stops and version changes, which would otherwise look like kills."""
     for record in evidence.timeline:
         if isinstance(record, ShutDown | VersionSet) and record.node == node and record.at_s <= to_s:
             yield Mark(record.at_s, "order", record.phrase)

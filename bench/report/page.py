@@ -64,7 +64,7 @@ class CheckResultView(NamedTuple):
 
 
 def write(run: StoredRun) -> RunView:
-    """Write the report and return its data. Raises UserError and OSError."""
+    """Write the run's report.html and return its data. Raises UserError if the run cannot be read, and OSError."""
     view = view_of(run)
     store.write_atomically(run.report, page(view).encode())
     return view
@@ -132,7 +132,7 @@ def _by_subject(rows: list[ChecklistRow]) -> dict[str, dict[RecoveryCheck, Check
 
 
 def _next_commands(view: RunView, attached: Path | None) -> Iterator[tuple[str, str]]:
-    """Yield (purpose, command) pairs."""
+    """Yield (purpose, shell command) to suggest. `attached` names the case file that the page embeds, if any."""
     run = view.run
     manifest = run.manifest
     repeat = terminal.replay_command_for(attached, manifest) if attached else terminal.repeat_command(run)
@@ -184,7 +184,7 @@ def styles() -> str:
 
 @cache
 def template(name: str) -> jinja2.Template:
-    """Return a page's template, with the CSS, the script, and its digest for the content security policy."""
+    """Load the Jinja template `name` of this package, with the globals `style`, `script` and `digest`, its hash."""
     script = "\n".join((STATIC / file).read_text(encoding="utf-8") for file in ("chart.js", "page.js"))
     digest = base64.b64encode(hashlib.sha256(script.encode()).digest()).decode()
     environment = jinja2.Environment(

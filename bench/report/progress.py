@@ -55,7 +55,10 @@ def _duration(seconds: float) -> str:
 
 @contextmanager
 def showing(out: Console, done: str, limit_s: float = math.inf) -> Iterator[Progress]:
-    """Show the progress until the block ends: redrawn on a terminal, and otherwise as lines on stderr."""
+    """Yield a `Progress` to update, and show it during the block: redrawn on a terminal, or else as lines on stderr.
+
+    `done` is its first text. `limit_s` is the work's time limit, which is only displayed.
+    """
     progress = Progress(done, time.monotonic() + limit_s)
     errors = console(stderr=True)
     status = out.status(Text(done))

@@ -33,7 +33,7 @@ class RunView:
 
     @cached_property
     def explanation(self) -> Explanation | None:
-        """The explanation of the first violation."""
+        """The explanation of the most severe violation, or None if the run has no violation."""
         violation = first_violation(self.results)
         return self.explain(violation) if violation else None
 

@@ -39,7 +39,7 @@ def stuck_nodes(
 
 
 def _dumps_of(result: CheckResult, evidence: Evidence) -> list[StacksDumped]:
-    """Return each node's first dump from the time of an outage or of a stop that hung."""
+    """Return each node's first stack dump from around the result's outage or hung shutdown. [] for other results."""
     if result.at_s is None or result.verdict not in (Verdict.OUTAGE, Verdict.CRASH):
         return []
     deadline_s = evidence.settings.deadline_s
@@ -98,7 +98,7 @@ def _is_usual(stack: Stack, at_s: float, healthy: Iterable[StacksDumped]) -> boo
 
 
 def _is_idle(stack: Stack, dumps: Sequence[StacksDumped]) -> bool:
-    """Return whether the stack is an event loop waiting for work.
+    """Return whether the stack is an idle event loop, with at most `CROWD` threads or identical in all `dumps`.
 
     Healthy dumps cannot rule these out: a run may have none, and they never include a Raft candidate's loop.
     """

@@ -45,7 +45,10 @@ HEAD_LINES = 10
 
 
 def explain(run: StoredRun, *, whole: bool = False) -> str:
-    """Describe the run, its failure first. `whole` adds the other checks and the full timeline. Raises UserError."""
+    """Describe the run, its failure first. Raises UserError if its files cannot be read.
+
+    `whole` adds the other checks and the full timeline.
+    """
     stored = run.results()
     evidence = run.evidence()
     system = system_of(run.manifest)
@@ -147,7 +150,7 @@ def header(manifest: Manifest) -> list[str]:
 
 
 def faults(case: Case, failed: RoundEnded | None = None) -> str:
-    """List the case's faults or rounds. If a round has `failed`, list only that one."""
+    """Return a heading and the case's steps, faults or rounds. Given the round that `failed`, list only that round."""
     nodes = listed(case.plan.nodes)
     match case.body:
         case Steps(steps=steps):
@@ -217,7 +220,7 @@ def results(items: Iterable[CheckResult], evidence: Evidence | None = None, syst
 
 
 def _without_repeats(items: Iterable[CheckResult], system: str) -> list[CheckResult]:
-    """Drop violations with a duplicate reason if `system` is set, because they would print identical headlines."""
+    """For a third-party `system`, drop violations with a duplicate reason, because their headlines would be equal."""
     distinct: dict[str | int, CheckResult] = {}
     for item in items:
         key = item.reason if system and item.verdict.is_violation else id(item)
@@ -230,9 +233,10 @@ def waivers(counts: Mapping[str, int]) -> list[str]:
 
 
 def result(result: CheckResult, evidence: Evidence | None = None, system: str = "") -> Iterator[str]:
-    """Yield the display lines of a check result. If `system` is set, a violation shows it instead of the check's name.
+    """Yield the display lines of a check result.
 
-    With `evidence`, add the faults that were active in the bundled node's cluster.
+    A violation shows `system`, a third-party system's name, instead of the check's name. Without `system`, `evidence`
+    adds the faults that were active at the violation.
     """
     indent = " " * 8
     if not result.verdict.is_violation:
@@ -271,21 +275,21 @@ def repeat_command(run: StoredRun) -> str:
 
 
 def replay_command_for(file: Path, manifest: Manifest) -> str:
-    """Return the command that replays the case with the manifest's backend, system and visibility."""
+    """Return the shell command that replays the case in `file` with the manifest's backend, system and visibility."""
     if manifest.has_invariants:
         return f"{FUZZER} {shlex.quote(str(relative_path(file)))}"
     return replay_command(file, manifest.backend, manifest.system, manifest.visibility, _round_file(manifest))
 
 
 def shrink_command_for(file: Path, manifest: Manifest) -> str:
-    """Return the command that shrinks the case with the manifest's system and visibility."""
+    """Return the shell command that shrinks the case in `file` with the manifest's system and visibility."""
     return command("shrink", file, *_case_options(manifest.system, manifest.visibility, _round_file(manifest)))
 
 
 def replay_command(
     file: Path, backend: str, system: SystemSpec, visibility: Visibility, round_file: Path | None
 ) -> str:
-    """Return the command that replays the case. `round_file` has the user's own rounds."""
+    """Return the shell command that replays the case in `file`. `round_file` defines the user's own rounds."""
     options = ["--backend", "live"] if backend == "live" and system == DEFAULT_SYSTEM else []
     return command("replay", file, *options, *_case_options(system, visibility, round_file))
 
@@ -349,7 +353,7 @@ def interactive_result(run: StoredRun) -> list[str]:
 
 
 def _interactive_notes(run: StoredRun) -> Iterator[str]:
-    """Yield a line for each signal from outside, and for each application's last exit with an error."""
+    """Yield a note for each signal that the bench did not send, and for each background application that failed."""
     case = run.case()
     if case is None:
         return
