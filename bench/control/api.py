@@ -104,7 +104,7 @@ def control_app(token: str, commands: Mapping[str, CommandHandler], *blueprints:
 
 
 def _authorize(token: str, keys: set[str]) -> None:
-    """Reject a cross-origin request, and a request that has neither the token nor one of the single-use `keys`."""
+    """Raise 403 for another origin, and 401 without the token. At `TOKEN_PATH`, one of `keys` works too, once."""
     offered = request.headers.get("Authorization", "").removeprefix("Bearer ")
     if offered in keys and request.path == TOKEN_PATH:
         keys.remove(offered)

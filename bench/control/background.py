@@ -24,7 +24,7 @@ class BackgroundWorkload:
         self._lock = threading.Lock()
 
     def start(self, workload: str, clients: int, rate_per_s: float) -> None:
-        """Start the clients; `rate_per_s` is per client. Raises UserError for an unknown workload."""
+        """Start or replace the clients; `rate_per_s` is per client. Raises UserError for an unknown workload."""
         group = self._cluster.start_clients(workload, clients=clients, rate=Rate(rate_per_s=rate_per_s))
         with self._lock:
             if self._group is not None:

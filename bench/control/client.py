@@ -19,7 +19,7 @@ TIMEOUT_S = 30
 
 
 def find(cluster: str) -> RegistryEntry:
-    """Return the registry entry of a running cluster. Raises UserError."""
+    """Return the registry entry of the cluster with this name. Raises UserError if it is not running yet, or at all."""
     entry = registry.look_up(cluster)
     if entry is None:
         if cluster in registry.starting():
@@ -31,7 +31,10 @@ def find(cluster: str) -> RegistryEntry:
 
 
 def send_command(cluster: str, command: str, /, **arguments: object) -> dict[str, Any]:
-    """Send a command to a running cluster and return its result. Prints warnings to stderr. Raises UserError."""
+    """Send a command to the cluster with this name, and return its JSON result. Prints its warnings to stderr.
+
+    Raises UserError if the cluster is not running, does not respond, or reports an error.
+    """
     entry = find(cluster)
     try:
         _post(entry, "nodes", {}, TIMEOUT_S)  # The kernel accepts connections even for a frozen process.

@@ -29,7 +29,10 @@ class ExternalCommands:
         self._count = itertools.count()
 
     def record(self, node: str, request: Request, number: int) -> bool:
-        """Record a request before `node` receives it, and return whether the generated test will repeat the request."""
+        """Record a request on the timeline before `node` receives it, so that the generated test repeats it.
+
+        Returns False and records nothing if it names an unknown node or address, or after `MAX_EXTERNAL_COMMANDS`.
+        """
         if next(self._count) >= MAX_EXTERNAL_COMMANDS or not self._is_repeatable(request):
             return False
         command: Command
@@ -43,7 +46,7 @@ class ExternalCommands:
         return True
 
     def _is_repeatable(self, request: Request) -> bool:
-        """Return whether the request names only this cluster's nodes, at their own addresses."""
+        """Return True, unless a join, leave or transfer names an unknown node, or a join has another address."""
         match request:
             case Join(node, address):
                 return node in self._cluster.nodes and address == str(self._cluster.backend.processes[node].plan.peer)
@@ -68,7 +71,7 @@ def recording_commands(cluster: Cluster) -> Iterator[list[Command]]:
 
 
 def record_last_state(cluster: Cluster) -> None:
-    """Record the cluster's state after the last command."""
+    """Record the current leader and followers on the timeline, as the state that followed the user's last command."""
     cluster.timeline.record(_state(cluster))
 
 

@@ -69,7 +69,7 @@ class Commands:
         self.table = {name: self._command(name) for name in NAMES}
 
     def _command(self, name: str) -> CommandHandler:
-        """Wrap the method with this name as a command. Its parameters become the fields of the request."""
+        """Return a request type with the parameters of the method `name`, and a handler that calls that method."""
         method = getattr(self, name.replace("-", "_"))
         fields = []
         for parameter in inspect.signature(method, eval_str=True).parameters.values():
@@ -199,7 +199,7 @@ class Commands:
         }
 
     def spawn(self, name: str, waits: bool = False) -> dict[str, Any]:
-        """Start an application. Its command, environment and folder come from a `handover` file, not the request.
+        """Start an application and return its status row. Its command, environment and folder come from `handover`.
 
         With `waits`, the caller follows its `output` until it exits, and so does the generated test.
         """
@@ -216,7 +216,7 @@ class Commands:
         return self._application_row(name)
 
     def output(self, name: str, first_line: Annotated[int, msgspec.Meta(ge=0)] = 0) -> dict[str, Any]:
-        """Return an application's output from `first_line` on, and its exit status if it has exited."""
+        """Return an application's `lines` from `first_line` on, and `exit_code` or None. That exit fails no check."""
         applications = self._backend.processes.applications
         application = applications[require_known("application", name, applications)]
         exit_code = application.exit_code  # First, so that no line can follow.
@@ -230,7 +230,7 @@ class Commands:
         clients: Annotated[int, msgspec.Meta(ge=1, le=64)] = 3,
         rate_per_s: Annotated[float, msgspec.Meta(gt=0, le=10_000)] = 10.0,
     ) -> dict[str, Any]:
-        """Start or replace the background clients, or stop them if `workload` is None."""
+        """Start or replace the background clients, or stop them if `workload` is None. Return their new state."""
         stop = [steps.StopClients()] if self._workload.state()["workload"] else []
         with recording_commands(self._cluster) as commands:
             if workload is None:
@@ -374,7 +374,7 @@ class Commands:
         return {"node": node}
 
     def _call(self, node: str | None, request: Get | Put | Delete) -> Operation:
-        """Send a request, following redirects. Raises ValueError unless it succeeds."""
+        """Send a request, following redirects, and record it as a command. Raises ValueError unless it succeeds."""
         with recording_commands(self._cluster) as commands:
             operation = self._cluster.client(self._first_node(node, request.key), follow_redirects=True).call(request)
             stored = Invoke(request.function, request.arguments, request.access)
@@ -403,7 +403,10 @@ class Commands:
     def heal(
         self, nodes: tuple[str, ...] = (), links: tuple[Link, ...] = (), only: str | None = None
     ) -> dict[str, Any]:
-        """End the faults on `links`, or those of `nodes` and their links, or else all. `only` names a fault class."""
+        """End the faults on `links`, or those of `nodes` and their links, or else all. `only` names a fault class.
+
+        Returns the healed `nodes` and `links`, the `cancelled` triggered faults, and details on those links.
+        """
         cluster = self._cluster
         injector = cluster.injector
         kind = FAULT_CLASSES[require_known("fault", only, FAULT_CLASSES)] if only else Fault

@@ -82,7 +82,7 @@ def replay_until_kept(
 
 @contextlib.contextmanager
 def kept(cluster: Cluster, failure: CheckResult, stop_requests: "StopRequests") -> Iterator[None]:
-    """Stop recording a failed run, print the failure, and let other terminals control the cluster during the block."""
+    """Stop a failed run's clients and recording, print the failure, and serve the control API during the block."""
     from bench.control.serving import serving
 
     assert isinstance(cluster, LiveCluster)

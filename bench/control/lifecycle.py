@@ -56,7 +56,7 @@ def setup_problems(cluster: "LiveCluster", writer: str) -> Iterator[str]:
 def start_detached(argv: Sequence[str], name: str) -> tuple[registry.RegistryEntry | None, str]:
     """Run `argv` in the background, and wait until it registers the cluster `name`.
 
-    Returns the registry entry, or None if the process exits first, and the process's output.
+    Returns (registry entry, output). If the process exits first, the entry is None; a silent exit raises UserError.
     """
     # An unlinked file needs no cleanup, however the processes end.
     with tempfile.TemporaryFile() as output:
@@ -88,7 +88,10 @@ def _wait_until_registered(child: subprocess.Popen[bytes], name: str) -> registr
 
 
 def stop_cluster(name: str, by: str) -> tuple[store.StoredRun, list[str]]:
-    """Stop the cluster and wait. Return its run and the programs that ended. Raises UserError and WaitTimeoutError."""
+    """Stop the cluster and wait. Return its run and the names of the nodes and applications that were stopped.
+
+    `by` names the caller. Raises UserError if the request fails, and WaitTimeoutError after `DOWN_DEADLINE_S`.
+    """
     entry = registry.look_up(name)
     response = send_command(name, "down", by=by)
     run = store.read(Path(response["folder"]))

@@ -42,7 +42,7 @@ class RegistryEntry:
 
 
 def state_folder() -> Path:
-    """Return BENCH_STATE_DIR, or the user's default state folder. Raises UserError."""
+    """Return BENCH_STATE_DIR, or the user's default state folder. Raises UserError if that needs an unknown home."""
     return Path(os.environ.get(STATE_DIR_VARIABLE) or user_folder(platformdirs.user_state_path))
 
 
@@ -122,7 +122,7 @@ def is_taken(name: str) -> bool:
 
 
 def starting() -> list[str]:
-    """Return the names of the clusters that do not take commands yet, sorted."""
+    """Return the sorted names of the clusters that are `announced`, but have not registered yet."""
     files = (state_folder() / "clusters").glob("*.starting")
     return sorted(file.stem for file in files if _would_block(file, fcntl.LOCK_EX))
 

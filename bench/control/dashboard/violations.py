@@ -33,7 +33,7 @@ class RunningChecks:
         self._violation: CheckResult | None = None
 
     def violation(self) -> CheckResult | None:
-        """Return the first violation or ERROR so far, if any, or else UNKNOWN if the run cannot be checked."""
+        """Return the worst violation so far, an ERROR or None. If checks cannot run, the last finding or UNKNOWN."""
         size = store.read(self._folder).evidence_bytes
         if size > MAX_BYTES:
             return self._violation or self._not_checked("the run has become too long")
