@@ -79,11 +79,11 @@ def run_rounds(
     file: str | None = None,
     **options: Any,
 ) -> None:
-    """Run the rounds on new clusters until the decisive round has met its precondition `attempts` times.
+    """Run the rounds on new clusters until the decisive round has met its precondition `attempts` times, or one fails.
 
     The decisive round is `decisive`, or else the last. With `needs_precondition=False`, it only has to complete.
-    If too few attempts qualify, the test is skipped as inconclusive. `file` defines your own rounds, and
-    `options` are passed to `_body`.
+    If too few attempts qualify, the test is skipped as inconclusive. `file` defines your own rounds. `options` are
+    `repeat`, `writers`, `value_bytes` and `left_out`.
     """
     with runs.as_test_outcome():
         case, precondition = _case_of_marker(item, marker, _body(rounds, **options))

@@ -37,7 +37,7 @@ OPTIONS = pytest.StashKey[Options]()
 
 
 def read(config: pytest.Config) -> Options:
-    """Return the options, with absolute paths. Raises pytest.UsageError."""
+    """Return the options from the command line or ini file, with absolute paths. A wrong one raises UsageError."""
 
     def value_of(name: str) -> Any:
         return config.getoption(f"cluster_{name}") or config.getini(f"cluster_{name}")

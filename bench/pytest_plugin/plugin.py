@@ -123,7 +123,7 @@ def cluster_system(_raft_bench: Options) -> str | Path:
 
 @pytest.fixture(scope="module")
 def cluster_seed(request: pytest.FixtureRequest, _raft_bench: Options) -> int:
-    """The test's seed, from --cluster-seeds."""
+    """The test's seed, from --cluster-seeds, or 0 without that option."""
     first = next(iter(_raft_bench.seeds), 0)
     return getattr(request, "param", first)
 
@@ -196,7 +196,7 @@ def _marked(
 
 
 def pytest_sessionfinish(session: pytest.Session) -> None:
-    """Fail the session if every test was skipped and the cause is a capability that this machine lacks."""
+    """Exit with status 5 if no test passed or failed, and tests were skipped for a capability this machine lacks."""
     reporter = session.config.pluginmanager.get_plugin("terminalreporter")
     if reporter is None or session.exitstatus or reporter.stats.get("passed"):
         return

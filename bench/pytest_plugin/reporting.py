@@ -34,7 +34,7 @@ def replay_command(owner: pytest.Item | pytest.Module, seed: int) -> str:
 
 
 def attach(item: pytest.Item, folder: Path, result: CheckResult, *, has_headline: bool = True) -> None:
-    """Add the run's verdict to the test's properties. Unless it passed, add a report that begins with `result`.
+    """Add `result`'s verdict to the test's properties. Unless VALID or SKIPPED, add a report on the run in `folder`.
 
     Pass `has_headline=False` if the test's failure already shows the result's first line.
     """

@@ -90,7 +90,10 @@ def spec_of_marker(
     precondition: Precondition | None = None,
     **unknown: object,
 ) -> RunSpec:
-    """Build a `RunSpec` from the `cluster` marker and pytest's options, and install the system. Raises UserError."""
+    """Build a `RunSpec` from the `cluster` marker and pytest's options, and install the system.
+
+    Raises UserError for an invalid argument, and UnsupportedError if the test must be skipped.
+    """
     if unknown:
         raise UserError(f"the cluster marker has no argument {', '.join(unknown)}; see: pytest --markers")
     options = owner.config.stash[OPTIONS]
@@ -122,7 +125,7 @@ def spec_of_marker(
 
 
 class ClusterRun:
-    """The cluster and checks of one test. The keyword arguments are those of the `cluster` marker. Raises UserError."""
+    """The cluster and checks of one test. It takes the `cluster` marker's arguments; wrong ones raise UserError."""
 
     def __init__(self, owner: pytest.Item | pytest.Module, *, skip_inconclusive: bool = False, **marker: Any) -> None:
         self._spec = spec_of_marker(owner, **marker)
@@ -144,7 +147,7 @@ class ClusterRun:
 
     @contextlib.contextmanager
     def started(self) -> Iterator[Self]:
-        """Start the cluster, and stop it when the block ends at the latest. Raises UserError."""
+        """Start the cluster, and stop it when the block ends at the latest. Raises UserError if it cannot start."""
         # With --pdb, a failure callback only leaves the faults active. `after_test` keeps the cluster for the prompt.
         on_failure = (lambda *_: None) if self._is_for_pdb else self._keep_cluster
         with mute_drivers(), self._life:
@@ -232,7 +235,7 @@ class ClusterRun:
         return self._skip_inconclusive
 
     def _keep_for_prompt(self) -> CheckResult | None:
-        """If the run has failed, keep its cluster running for --pdb until the teardown, and return the failure."""
+        """Run the recovery phase, and return the run's failure or None. A failed cluster stays up for --pdb."""
         from bench.control.keep import kept  # Slow to import.
         from bench.control.serving import StopRequests
 
@@ -266,7 +269,7 @@ class SharedClusterRun(ClusterRun):
         """The failures and warnings of the earlier tests."""
 
     def before_test(self, item: pytest.Item) -> None:
-        """Also fail the test if its marker asks for another cluster."""
+        """Fail the test if its marker asks for another cluster, and skip it if this one lacks a capability it needs."""
         with as_test_outcome():
             self._marker_of(item)
         super().before_test(item)
@@ -314,9 +317,9 @@ class SharedClusterRun(ClusterRun):
 
 @contextlib.contextmanager
 def announcing(owner: pytest.Item | pytest.Module, backend: str) -> Iterator[Announce | None]:
-    """Yield a function that explains a violation on stderr, bypassing pytest's capture, also under xdist.
+    """Yield a function that explains a violation on stderr at once, bypassing pytest's capture, also under xdist.
 
-    A simulated test ends soon enough without it, and a test that is expected to fail needs no explanation.
+    Yields None for a simulated test, which ends soon enough, and for a test that is expected to fail.
     """
     if backend != "live" or owner.get_closest_marker("xfail"):
         yield None
@@ -355,7 +358,7 @@ def parse_system(config: pytest.Config, system: str | Path) -> SystemSpec:
 
 
 def chosen_system(config: pytest.Config, system: str | Path) -> SystemSpec:
-    """Return the system from --cluster-system if given, or else the test's `system`.
+    """Return the system from the command line's --cluster-system if given, or else the test's `system`.
 
     The two may differ only in version and options. Otherwise raises UnsupportedError.
     """
@@ -385,7 +388,7 @@ def _as_list(needs: Sequence[str]) -> list[str]:
 
 @existing_folder()
 def fetch(config: pytest.Config, system: SystemSpec, backend: str) -> None:
-    """Install what the system needs. Raises UserError."""
+    """Install the system and Toxiproxy for a live run. Raises UnsupportedError if `backend` cannot run it here."""
     _ = system.definition  # A mistake in the name must fail the test, and not skip it.
     if backend == "simulated" and system.why_not_simulated:
         raise UnsupportedError(system.why_not_simulated)
@@ -406,7 +409,7 @@ def _print_step(step: InstallStep) -> None:
 
 
 def report(item: pytest.Item, folder: Path, results: Sequence[CheckResult], *, may_fail: bool) -> None:
-    """Attach the worst result to the test's report. With `may_fail`, also fail the test or warn accordingly."""
+    """Attach the worst result to the test's report. With `may_fail`, a failure fails the test, and UNKNOWN warns."""
     decisive = by_precedence(results)[0]
     fails = may_fail and decisive.verdict.is_failure
     if not may_fail and (decisive.check, decisive.rule) == (OUTCOME, CRASHED):
