@@ -98,7 +98,7 @@ TRIGGERS = [
 
 
 def _inject(cluster: str, fault: AnyFault) -> dict[str, Any]:
-    """Send a fault to the running cluster, and print where it has taken effect."""
+    """Inject a fault, or arm it with the command's `TRIGGERS` option. Print that, and return the cluster's response."""
     fault = msgspec.structs.replace(fault, on=click.get_current_context().meta.get("trigger"))
     response = send_command(cluster, "inject", fault=msgspec.to_builtins(fault))
     targets = response["targets"]
@@ -120,7 +120,7 @@ def _print_hits(amounts: Mapping[str, int]) -> None:
 
 
 def _heal_node(cluster: str, node: str, kind: type[Fault]) -> str:
-    """End a node's faults of one kind, and return the node's name."""
+    """End a node's faults of one kind. `node` may be a role such as "leader"; return the name it resolves to."""
     name: str = send_command(cluster, "resolve", node=node)["node"]
     send_command(cluster, "heal", nodes=[name], only=kind.__name__)
     return name
@@ -456,7 +456,7 @@ def _with_named_followers(cluster: str, groups: Sequence[str]) -> list[list[str]
 
 
 def _resolved(cluster: str, groups: Sequence[str]) -> list[str]:
-    """Resolve roles and groups to node names now, before a fault changes the leader. Raises UserError."""
+    """Resolve roles, groups and "all" to distinct names now, before a fault changes the leader. "any" is kept."""
     nodes: list[str] = []
     for name in chain(*_with_named_followers(cluster, groups)):
         if name == ALL:

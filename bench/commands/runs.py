@@ -131,7 +131,7 @@ def _table(runs: tuple[StoredRun, ...]) -> Table:
 
 
 def _outcome(run: StoredRun) -> str:
-    """Return the run's verdict as markup, or its state if it has not ended."""
+    """Return rich markup for the run's verdict, or "-" if it ended without one, or else its state."""
     if verdict := run.manifest.verdict:
         return f"[{VERDICT_COLOURS[verdict]}]{verdict}[/]"
     state = run.state

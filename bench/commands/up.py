@@ -80,7 +80,7 @@ class UpOptions(NamedTuple):
 
 
 def _listen_address(text: str) -> Address:
-    """Parse the value of --listen. The page accepts only requests for loopback, so other hosts are of no use."""
+    """Parse --listen. Raises ValueError for a host other than 127.0.0.1 or 0.0.0.0, which the page would reject."""
     address = Address.parse(text)
     if address.host not in (LOCALHOST, ALL_INTERFACES):
         raise ValueError(f"cannot listen on {address.host!r}; use {LOCALHOST}, or {ALL_INTERFACES} in a container")
@@ -197,7 +197,7 @@ def _prepare(system: SystemSpec) -> float:
 
 
 def _listen(address: Address) -> socket.socket:
-    """Open the live page's socket early, so that a busy port fails before the cluster starts. Raises UserError."""
+    """Open the live page's socket before the cluster starts. Raises UserError if that fails, as for a busy port."""
     try:
         listener = socket.create_server(address)
     except OSError as error:
@@ -240,7 +240,7 @@ def _run(spec: RunSpec, runs: Path, options: UpOptions, fetch_s: float) -> None:
 
 
 def _print_result(run: store.StoredRun) -> None:
-    """Store the run's case and its report, unless the run is too large, and print its result."""
+    """Print the run's result. Store its steps as a case if it was checked, and its report unless it is too large."""
     if run.manifest.verdict:
         interactive.store_case(run)
     print_last("\n".join(map(printable, interactive_result(run))))
@@ -252,7 +252,7 @@ def _print_result(run: store.StoredRun) -> None:
 
 
 def _serve(cluster: LiveCluster, options: UpOptions, stop_requests: StopRequests, out: Console, fetch_s: float) -> str:
-    """Serve the control API and display the cluster's status until shutdown. Return the reason for the shutdown.
+    """Make a first write, then serve the control API and show the status until shutdown. Return why it shut down.
 
     `fetch_s`, the time spent installing programs, is subtracted from the startup time shown.
     """
@@ -319,7 +319,7 @@ def _announce_exits(cluster: LiveCluster, out: Console) -> None:
 
 
 def _watch(out: Console, commands: Commands, stop_requests: StopRequests, meanwhile: Callable[[], None]) -> None:
-    """Redraw the status table on a terminal until shutdown is requested."""
+    """Redraw the status table on a terminal until shutdown is requested. Calls `meanwhile` before each redraw."""
     with Live(console=out, auto_refresh=False) as live:
         while stop_requests.empty():
             meanwhile()

@@ -62,7 +62,10 @@ def case_options(function: Callable[..., None]) -> Callable[..., None]:
 
 
 def prepare_runner(options: CaseOptions, name: str, round_file: str | None = None) -> CaseRunner:
-    """Return the runner for cases with these options, after fetching the programs that it needs. Raises UserError."""
+    """Fetch the programs that these options need, and return a runner that stores its runs under `name`.
+
+    Raises UserError if a program cannot be fetched, or the runs folder is unusable.
+    """
     system = options.system or DEFAULT_SYSTEM
     visibility = options.visibility or Visibility.TRACES
     runs = runs_folder().absolute()

@@ -12,7 +12,7 @@ from faults.install.go_build import InstallStep
 
 
 def fetch_programs(system: SystemSpec) -> Path:
-    """Fetch the system's program and toxiproxy-server if needed. Return toxiproxy-server's path. Raises UserError."""
+    """Fetch the system's program and toxiproxy-server if needed, or raise UserError. Return toxiproxy-server's path."""
     if system.is_third_party:
         discard_library_logs()
     out = console(stderr=True)

@@ -97,7 +97,7 @@ def _cells(row: Prerequisite, missing_colour: str) -> tuple[str, str, str]:
 
 
 def _probe(item: str, find: Callable[[], object]) -> Prerequisite:
-    """Check the prerequisite named `item` by calling `find`, which raises UserError if it is missing."""
+    """Return the row for `item`: ok with the result of `find`, or missing with the UserError that `find` raises."""
     try:
         return Prerequisite(item, True, str(find()))
     except UserError as error:

@@ -33,7 +33,7 @@ skipped: partitions, so a node that never rejoins can pass these steps; and data
 
 
 def print_checkup(system: SystemSpec, timeout_scale: float | None) -> bool:
-    """Try the system config of `system`, print the steps, and return whether none has failed. Raises UserError."""
+    """Try the system config on a cluster and print each step. Return whether all passed; if so, also time failovers."""
     fetch_programs(system)
     out = console()
     with out.status("starts") as spinner:
@@ -114,6 +114,6 @@ def _print_replay(out: Console, replay: Replay) -> None:
 
 
 def _relative(text: str) -> str:
-    """Shorten the paths in the working folder. The bench makes all paths absolute."""
+    """Return `text` with each absolute path below the working folder made relative."""
     folder = Path.cwd()
     return text if folder == folder.parent else text.replace(f"{folder}{os.sep}", "")

@@ -125,7 +125,7 @@ def explore_command(
 def _prepare(
     options: CaseOptions, nodes: int | None, seeded_bug: str | None, faults: list[str], rounds: str
 ) -> tuple[SearchSpace, CaseRunner]:
-    """Return the search space that the options select, and the runner for its cases. Raises UserError."""
+    """Return the search space that the options select, and the runner for its cases. A wrong name raises UserError."""
     system = options.system or DEFAULT_SYSTEM
     settings = system.definition.effective_settings(Settings(), timeout_scale=options.timeout_scale)
     space = SearchSpace(
@@ -160,7 +160,7 @@ def _describe_resumption(search: Search) -> str:
 def _run(
     search: Search, dask: str | None, limit_ms: int | None, *, shrinks: bool, verbose: bool, wants_json: bool
 ) -> None:
-    """Explore, shrink, and print the result even after Ctrl-C."""
+    """Run the search, shrink its failures, and print the result even after Ctrl-C. `limit_ms` covers both phases."""
     out = console(stderr=wants_json)
     began_s = time.monotonic()
     ended_s = None
@@ -179,7 +179,7 @@ def _run(
 
 
 def _file_and_names(rounds: str) -> tuple[str | None, list[str]]:
-    """Split --rounds into the user's file and the names. ``FILE.py::NAME`` gives both. Raises UserError."""
+    """Split --rounds into (FILE.py or None, names); ``FILE.py::NAME`` gives both. Two files raise UserError."""
     words = _names(rounds.replace("::", ","))
     files = list(dict.fromkeys(word for word in words if word.endswith(".py")))
     if len(files) > 1:

@@ -1,7 +1,7 @@
 """The result of a search as text for one screen, and its whole summary as an HTML page and as JSON.
 
-After --resume, the verdict, the violations and the skipped faults and rounds cover the whole search. All other figures
-count only the cases that this command ran.
+A `kind` of violation is a failure signature. After --resume, the verdict, the violations and the skipped faults and
+rounds cover the whole search. All other figures count only the cases that this command ran.
 """
 
 import math
@@ -51,7 +51,7 @@ INDENT = " " * 8
 
 
 def result_text(search: Search, seconds: float, page: Path, *, verbose: bool = False) -> str:
-    """Return each kind of violation, and then the summary. The worst violation gets the remaining screen rows."""
+    """Return the text for each kind of violation, worst first, then the totals and the path of the summary `page`."""
     summary = summary_text(search, seconds, verbose=verbose)
     summary += f"\nsummary: {terminal.relative_path(page)}"
     if not search.result.kinds:
@@ -65,7 +65,7 @@ def result_text(search: Search, seconds: float, page: Path, *, verbose: bool = F
 
 
 def summary_text(search: Search, seconds: float, *, verbose: bool = False) -> str:
-    """Return the totals of a search and its suggestions. With `verbose`, list every round and all that was skipped."""
+    """Return the totals and suggestions of a search that took `seconds`. `verbose` lists all rounds and all skips."""
     headline, *totals = _totals(search, seconds, is_whole=verbose)
     lines = [f"{search.result.verdict:8}{headline}"]
     lines += [INDENT + line for line in totals]

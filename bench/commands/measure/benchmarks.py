@@ -51,14 +51,14 @@ LEADER_FAULTS: dict[str, InjectOnLeader] = {
 
 
 def failover(cluster: LiveCluster, fault: InjectOnLeader) -> Samples:
-    """Yield the longest gap between acknowledged writes when the leader is lost."""
+    """Fail the leader repeatedly, and yield each failover's longest gap between acknowledged writes, in ms."""
     while True:
         acknowledged_s = _lose_leader(cluster, fault)
         yield 1000 * max(later - earlier for earlier, later in itertools.pairwise(acknowledged_s))
 
 
 def election(cluster: LiveCluster, fault: InjectOnLeader) -> Samples:
-    """Yield the time from the first pre-vote or candidacy to the new leader's first commit."""
+    """Fail the leader repeatedly. Yield the ms from the first pre-vote or candidacy to the new leader's commit."""
     while True:
         cluster.wait_until_converged()
         old = cluster.wait_for_leader()
@@ -79,14 +79,14 @@ def _election_s(traces: Mapping[str, Sequence[TraceRecord]], old_leader: str, si
 
 
 def start(cluster: LiveCluster, _: InjectOnLeader) -> Samples:
-    """Yield the time from starting the first process to the first acknowledged write."""
+    """Yield one sample: the milliseconds from starting the first process to the first acknowledged write."""
     with _writing(cluster, cluster.nodes, PROBES, PROBE_RATE) as done:
         first = cluster.wait_until(lambda: next((op for op in done if op.ok), None), "a write succeeds", DEADLINE_S)
     yield 1000 * first.completed_s
 
 
 def writes(cluster: LiveCluster, _: InjectOnLeader) -> Samples:
-    """Yield the latency of each write of a single client, through Toxiproxy."""
+    """Yield the latency in ms of each write of a single client to the leader, through Toxiproxy, after a warm-up."""
     with closing(_leader_writes(cluster, clients=1)) as done:
         yield from (1000 * (op.completed_s - op.invoked_s) for op in done)
 
@@ -110,7 +110,7 @@ MEASUREMENTS = {
 def sample_interleaved(
     measurement: Measurement, systems: Sequence[SystemSpec], profile: str, fault: InjectOnLeader, trials: int
 ) -> Generator[tuple[SystemSpec, float], None, None]:
-    """Yield `trials` samples for each system, on three nodes or as many as it needs. Raises UserError."""
+    """Yield (system, milliseconds) `trials` times for each system that supports `measurement`, alternating clusters."""
     measurable = [system for system in systems if not any(map(system.definition.why_unsupported, measurement.needs))]
     for done in range(0, trials, measurement.trials_per_cluster):
         count = min(measurement.trials_per_cluster, trials - done)
@@ -131,7 +131,7 @@ def _new_cluster(system: SystemSpec, profile: str) -> Iterator[LiveCluster]:
 
 
 def _lose_leader(cluster: LiveCluster, fault: InjectOnLeader) -> list[float]:
-    """Inject the fault on the leader, and return the times of the acknowledgements around the failover."""
+    """Fail the leader under load until another node acknowledges a write. Return the sorted ack times around that."""
     cluster.wait_until_converged()
     with closing(_leader_writes(cluster, PROBES)) as warm_up:
         latency_s = statistics.median(op.completed_s - op.invoked_s for op in itertools.islice(warm_up, PROBES))

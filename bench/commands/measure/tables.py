@@ -29,7 +29,7 @@ class Series(NamedTuple):
 
 
 def svg(results: Sequence[Series]) -> str:
-    """Draw each series as a row of dots. The rows of a measurement share a scale that begins at zero."""
+    """Return an SVG with a row of dots for each series. The rows of a measurement share a scale that begins at zero."""
     rows = [series for series in results if series.samples_ms]
     shapes = ['<rect width="100%" height="100%" fill="white"/>']
     for number, series in enumerate(rows, 1):

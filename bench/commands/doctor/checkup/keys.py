@@ -111,7 +111,7 @@ class KeyProbe:
         return f"{write.node} acknowledged {self.key} = {short(value)}"
 
     def try_reads(self) -> str:
-        """Test reading the key on every node, reading a missing key, and reading back a large value."""
+        """Test reading the key on every node, a missing key and a large value. Return a summary, or raise StepError."""
         readers = self._expect(self.value, self._misread)
         self._read_missing_key()
         self._write_large_value()
@@ -122,7 +122,7 @@ class KeyProbe:
         return f"{summary}; a missing key and a large value are right too"
 
     def try_compare_and_set(self) -> str:
-        """Write with the key's version, which must succeed, and then with the same version again, which must not."""
+        """Verify that a compare-and-set accepts the key's version once, and then refuses it. Return a summary."""
         exchanges = self._until_served(self._read(self.key), "no node served a read")
         read = next(exchange for exchange in exchanges if exchange.ok)
         version = read.response.modify_index
@@ -197,7 +197,7 @@ class KeyProbe:
         raise _failure(problem, _limit_advice(limit), [write])
 
     def _try_size(self, size: int) -> Exchange:
-        """Write `size` bytes to a node that has just accepted a small write. Retries once, in case of an election."""
+        """Write a small value, then `size` bytes to the same node, and return the latter. Retries a failure once."""
         problem = f"no node acknowledges even a small write, in the test of values of {size} bytes"
         for _ in range(2):
             small = self._until_served(Put(self.key, SMALL_VALUE), problem)[-1]
@@ -249,7 +249,7 @@ class KeyProbe:
         return [exchange.node for exchange in exchanges if exchange.ok]
 
     def _look_again(self, nodes: Sequence[str], value: str) -> Exchange:
-        """Poll the key on `nodes` for up to `LOOK_AGAIN_S`. Return a read of `value`, or else prefer any OK read."""
+        """Poll `nodes` for up to `LOOK_AGAIN_S`. Return a read of `value`, or else an OK read, or else any."""
 
         def has_value(exchange: Exchange) -> bool:
             return bool(exchange.response.result == value)
@@ -328,7 +328,7 @@ class KeyProbe:
         return self._definition.at_action(function, advice)
 
     def _why_not_served(self, function: str, exchanges: Sequence[Exchange]) -> str:
-        """Return the mistake in the system config that these failures show, or ""."""
+        """Return the config mistake that these failures point to. "" if none, or if `function` has ever succeeded."""
         if function in self._served_functions:
             return ""
         for exchange in exchanges:
@@ -340,7 +340,7 @@ class KeyProbe:
         return ""
 
     def _wrong_after_kill(self, advice_without_value: str, problem: str, wrong: Exchange) -> StepError:
-        """Write another key and read again, to distinguish a lost write from a log that is not yet applied."""
+        """Return the error for a `wrong` read. Writes another key first, to tell a lost write from a stale read."""
         other = Put(f"{self.key}-other", SMALL_VALUE)
         *_, write = self._repeat(other, self._nodes, _has_success, SERVING_TIMEOUT_S)
         if not write.ok:

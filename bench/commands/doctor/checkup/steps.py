@@ -214,7 +214,7 @@ class _Steps:
         return [f"last lines of {node}'s log:", *(f"  {without_middle(line, MAX_LOG_CHARS)}" for line in lines)]
 
     def _await_stage(self, stage: Stage) -> None:
-        """Wait for a stage of the cluster's first start, with the ordinary wait timeout."""
+        """Wait until the new cluster reaches `stage`. Raises StepError with the last obstacle if the wait times out."""
         reasons = self._system.form_cluster([stage])
         reason = ""
 
@@ -250,7 +250,7 @@ class _Steps:
         return f"{listed(backend.nodes)} are running"
 
     def _await_service(self) -> str:
-        """Wait until some node of the new cluster serves a client's probe request."""
+        """Wait until some node serves a client's probe request. Return a summary, or raise StepError."""
         if reason := self._system.definition.why_nothing_to_check():
             raise StepError("the system config has no writes and reads, so nothing can be checked", reason)
         self._await_stage("service")
@@ -342,7 +342,7 @@ class _Steps:
             ) from None
 
     def _load(self) -> str:
-        """Run the most varied workload that the run's checks support, until `LOAD_WRITES` writes are acknowledged."""
+        """Run the most varied workload that the checks support until `LOAD_WRITES` writes succeed. Return a summary."""
         self._backend.await_started()  # Its probe is not recorded, and could later take a message from a queue.
         checks = default_workload(self._system.definition).checks
         workload = [other for other in supported_workloads(self._system.definition) if other.checks == checks][-1]
@@ -360,7 +360,7 @@ class _Steps:
         return f"the nodes acknowledged {LOAD_WRITES} writes of the workload {workload.name}"
 
     def _check(self) -> str:
-        """Run the recovery phase, which reads every write back, and run all checks. A stall is reported at once."""
+        """Run the recovery phase, which reads the data back, and all checks. Return a summary, or raise StepError."""
         RecoveryPhase(self._backend, self._cluster.injector).run()
         self._backend.links.scan_bypasses()
         results = checking.check_all(self._checks, self._backend.evidence())
@@ -391,7 +391,7 @@ class _Steps:
         return [self._backend.disks.state(node) for node in self._cluster.nodes]
 
     def _locate_data(self) -> str:
-        """Verify that the nodes store their data in their {data} folder, the only one that disk faults affect."""
+        """Verify that the nodes keep their data in {data}, the only folder that faults affect. Return a summary."""
         self._backend.state.require("restart")
         if self._copied_value is not None:
             return self._roll_back(self._copied_value)
