@@ -87,7 +87,7 @@ class Recorded:
 
 @contextmanager
 def recording(backend: Backend, client: int, node: str, request: Invoke) -> Iterator[Recorded]:
-    """Record the block as one operation, for `Cluster.record`. Raises UserError for a value of the wrong type."""
+    """Record the block as one operation in the history. Raises UserError if an argument or the result is invalid."""
     declared = _as_workload_request(request, backend)
     recorded = Recorded()
     number = backend.history.invoked(client, node, declared, backend.now_s)
@@ -116,7 +116,7 @@ def recording(backend: Backend, client: int, node: str, request: Invoke) -> Iter
 
 
 def _as_workload_request(request: Invoke, backend: Backend) -> Request:
-    """Convert a generic call to the matching request of a built-in workload, such as `Get`, if there is one.
+    """Return the built-in workload's request that matches a generic call, such as `Get`, or else the call itself.
 
     Raises UserError if the call would match except for the type of an argument.
     """

@@ -363,8 +363,8 @@ class Cluster:
     def start(self, nodes: Nodes, *, wait: bool = True) -> Nodes:
         """Make `nodes` run: start those that are down, resume those that are paused, and repair their disks.
 
-        Link faults, clock faults, slow disks and armed faults remain. All start before the
-        wait, because some systems respond only once a majority runs.
+        Link faults, clock faults, slow disks and armed faults remain. All nodes start before the wait, because
+        some systems respond only once a majority runs.
 
         With `wait`, wait up to 60 s until they respond, and raise DidNotStartError if one exits. A node that cannot
         reach a majority, or has a damaged file, need not respond.
@@ -433,7 +433,7 @@ class Cluster:
         self.backend.processes.set_version(self.resolve(node), system)
 
     def _resolve_program(self, name: str) -> str:
-        """Return the node or application that a name means. Raises NoSuchNodeError."""
+        """Return the node or application that `name` means. Raises NoSuchNodeError for `CLIENT` or an unknown name."""
         if name == CLIENT:
             raise NoSuchNodeError(
                 f"{CLIENT} has links, but no process of its own; start the program with cluster.spawn"
@@ -901,7 +901,7 @@ class Cluster:
         return probes
 
     def _wait_for_election(self, condition: Callable[[], T | None], what: str, timeout_s: float | None) -> T:
-        """Wait as `wait_until` does, and probe the nodes if no request has completed meanwhile."""
+        """Wait as `wait_until` does. If no request completes by half of the timeout, send the nodes probe writes."""
         since_s = self.now_s
         probes = self._late_probes(timeout_s)
 
@@ -943,7 +943,7 @@ class Cluster:
     def wait_under_load(self, seconds: float, writes: int) -> None:
         """Wait for `seconds`, and on a slower system until the background clients have also made `writes` writes.
 
-        If their writes stop succeeding, the wait ends without an error as soon as that can be an outage.
+        If no write succeeds for long enough to prove an outage, the wait ends without an error.
         """
         has_written = self.writes_condition(writes)
         self.wait(seconds)

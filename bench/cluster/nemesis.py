@@ -47,7 +47,7 @@ class Nemesis:
         """The cluster's `awake_s` at schedule time 0. A stall of the machine thus shortens no fault."""
 
     def run(self, *, start_nodes: bool = True) -> None:
-        """Start the nodes and run the schedule. A live node that crashes is restarted. Raises ViolationError."""
+        """Run the schedule to its end, and restart live nodes that crash. `start_nodes` starts the nodes at time 0."""
         schedule = self._case.schedule
         self._began_s = self._backend.clock.awake_s
         with self._backend.processes.supervised(), ExitStack() as active:
@@ -127,7 +127,7 @@ class Nemesis:
             self._cluster.injector.heal(targets, lambda active: isinstance(active, DamagedFile))
 
     def _halt_simultaneous_crashes(self, action: AnyAction) -> None:
-        """Before the first of several simultaneous kills, freeze all their nodes."""
+        """If `action` is the first of several kills at one schedule time, freeze the nodes of all these kills."""
         crashes = [other for other in self._case.schedule.faults if isinstance(other, Kill) and not other.during_fsync]
         by_name = [other for other in crashes if ROLES.keys().isdisjoint(other.named())]
         together = [other for other in by_name if other.at_s == action.at_s and not other.on]
@@ -135,9 +135,9 @@ class Nemesis:
             self._backend.processes.halt([node for other in together for node in other.named()], spare_helpers=True)
 
     def _resolve(self, name: str, among: Sequence[str] = ()) -> str:
-        """Resolve "leader" or "follower" to a node. Without a leader, pick at random from `among` (default: all).
+        """Return the node that `name` means. "follower" is a random node of `among` (default: all) but the leader.
 
-        In a sharded system, "leader" is the leader of the most recently written key.
+        So is "leader" if no node leads. In a sharded system, the leader is that of the most recently written key.
         """
         if name not in ROLES:
             return name

@@ -53,7 +53,10 @@ class Network:
     def partitioned(
         self, *groups: Collection[str], mode: Mode = Mode.BLACKHOLE, port: str = ""
     ) -> AbstractContextManager[object]:
-        """Cut the groups off from one another until the block ends. A group may have applications and `CLIENT`."""
+        """Cut the groups off from one another until the block ends. A group may have applications and `CLIENT`.
+
+        A node in no group keeps all its links. Raises UserError unless at least two groups are not empty.
+        """
         if sum(map(bool, groups)) < 2:
             raise UserError("a partition needs two groups of nodes; write it as partitioned(['n1'], ['n2', 'n3'])")
         names = iter(self._injector.name_followers([name for group in groups for name in group]))

@@ -16,10 +16,10 @@ MINORITY_UP_S = 10.0
 
 
 def await_restarted(backend: Backend, nodes: Sequence[str]) -> None:
-    """Wait until the nodes respond, except those a fault keeps down. Raises WaitTimeoutError and DidNotStartError.
+    """Wait until `nodes` respond, except those that a fault keeps down. Raises DidNotStartError if one exits.
 
-    A node that has a damaged file or cannot reach a majority may stay silent, which the timeline then records.
-    Raises UserError if nodes have to be added again, and no majority remains to add them.
+    A node that has a damaged file or cannot reach a majority may stay silent, which the timeline then records. For
+    others, that raises WaitTimeoutError. Raises UserError if wiped nodes must be added again, but no majority remains.
     """
     membership = backend.membership()
     if set(nodes).intersection(membership.held_back) and membership.lacks_majority():

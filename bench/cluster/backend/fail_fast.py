@@ -27,7 +27,7 @@ CALM_BEFORE_HEAL_S = 0.2
 
 @dataclass(frozen=True)
 class FailFastPolicy:
-    """The checks to run, and how to react to their violations."""
+    """The checks that a `FailFastMonitor` runs, and its reaction to violations that no later event can refute."""
 
     find: Callable[[Evidence, float], list[CheckResult]] = lambda *_: []
     """Returns the violations, the worst first. It may assume that there was none before the given time."""
@@ -72,7 +72,7 @@ class FailFastMonitor:
 
     @property
     def has_failed(self) -> bool:
-        """Whether the last check found a violation that decides the verdict."""
+        """Whether the last check found a certain violation for which the policy's `decides` is true."""
         return any(map(self._policy.decides, self.certain))
 
     def raise_if_wanted(self) -> None:

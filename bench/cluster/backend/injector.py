@@ -51,7 +51,7 @@ OnError = Callable[[BaseException], bool]
 
 @dataclass(eq=False)
 class Injection:
-    """An active fault, or one that waits for its trigger on the nodes `targets`."""
+    """An injected fault, which is active or waits for its trigger. `number` identifies it in the timeline."""
 
     number: int
     fault: Fault
@@ -65,7 +65,7 @@ class Injection:
 class Injector:
     """The active faults of one cluster. Thread-safe.
 
-    `on_error` gets each exception that ends the block of a fault, while that fault is still active.
+    `on_error` gets each exception that exits a fault's ``with`` block, and returns whether to leave the faults active.
     """
 
     def __init__(self, backend: Backend, on_error: OnError | None = None) -> None:
@@ -82,14 +82,14 @@ class Injector:
         return self._on_error is not None and self._on_error(error)
 
     def resolve(self, name: str) -> str:
-        """Return the endpoint that a name means now: a node, an application or `CLIENT`. Raises NoSuchNodeError."""
+        """Return the node, application or `CLIENT` that `name` means now. Raises NoSuchNodeError if there is none."""
         is_outside = name == CLIENT or name in self._backend.processes.applications
         return name if is_outside else self._backend.resolve(name)
 
     def name_followers(self, names: Collection[str], key: str = "") -> tuple[str, ...]:
-        """Replace each "follower" with a node that is not otherwise named. Raises NoSuchNodeError.
+        """Return `names` with each "follower" replaced by a different follower of the shard of `key`.
 
-        A single "follower" stays unresolved if it cannot collide with another name.
+        A single "follower" stays unresolved if `names` has no node's name. Raises NoSuchNodeError if too few are left.
         """
         wanted = list(names).count("follower")
         named = set(names).intersection(self._backend.nodes)
@@ -123,7 +123,7 @@ class Injector:
         return [injection.fault for injection in self._injections if injection.fault.on and not _has_hit(injection)]
 
     def hits(self, targets: Collection[Target], kind: type[Fault] = Fault) -> Counter[str]:
-        """Count the traffic or syscalls that active faults of class `kind` have affected on `targets`, by unit."""
+        """Return how much traffic or how many syscalls the active `kind` faults have affected on `targets`, by unit."""
         amounts = Counter[str]()
         for injection in self.active():
             if not isinstance(injection.fault, kind):
@@ -198,7 +198,7 @@ class Injector:
         self._add(Injection(number, fault, nodes, handle, by_command=True))
 
     def heal(self, targets: Collection[Target], selects: Callable[[Fault], bool]) -> None:
-        """End the selected faults on these nodes and links, even those of open ``with`` blocks."""
+        """End the faults on `targets` for which `selects` is true, even those of open ``with`` blocks."""
         self.keep_on_failure.run_deferred()
         self._validate(targets)
         # Restart stopped nodes last, after all other faults have ended.
@@ -207,7 +207,7 @@ class Injector:
                 self._end(injection, targets)
 
     def nodes_to_heal(self) -> list[str]:
-        """Return all nodes, except removed ones, unless the system claims that those can start again."""
+        """Return all nodes but the removed members. Those count too if the system guarantees that they keep running."""
         backend = self._backend
         if backend.guarantees.get("removed_nodes") == "keep-running":
             return list(backend.nodes)
@@ -311,7 +311,7 @@ class Injector:
         return injection
 
     def _arm(self, fault: Fault, trigger: Trigger, resolve: Resolve) -> Injection:
-        """Set the fault to begin when `trigger` first fires. Names such as "leader" are resolved now."""
+        """Make the fault begin when `trigger` first fires. Names such as "leader" are resolved now."""
         backend = self._backend
         begun: list[Injection] = []
         seen_calls: dict[str, None] = {}
@@ -381,7 +381,7 @@ class Injector:
             raise UserError(f"cannot damage a file of {node}: {problem}; damage fewer nodes, or use more")
 
     def _validate(self, targets: Collection[Target]) -> None:
-        """Raise ValueError for a link that does not exist."""
+        """Raise ValueError if a link among `targets` does not exist."""
         for link in targets:
             if isinstance(link, Link) and link not in self._backend.links.faults.states:
                 endpoints = ", ".join((*self._backend.nodes, *self._backend.processes.applications, CLIENT))

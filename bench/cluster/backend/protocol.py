@@ -108,7 +108,7 @@ class Watch:
     accepts: Callable[[str, FileSyscall | str], bool]
     fire: Callable[[str], None]
     holds: bool = True
-    """Whether the call first waits for the program's other threads (`faults.syscalls.breakpoints`)."""
+    """Whether the syscall is first held briefly, while the node's other threads run (`faults.syscalls.breakpoints`)."""
 
 
 class Recorder(Protocol):
@@ -129,7 +129,10 @@ def new_history_and_timeline(recorder: Recorder | None, clock: Callable[[], floa
 
 
 class DeadlineClock:
-    """The clock for deadlines. `read` returns a backend's `now_s`, and the total seconds of machine stalls."""
+    """A clock that stands still while the host machine stalls, so that a stall makes no deadline expire.
+
+    The argument `read` returns the backend's `now_s`, and the total seconds of stalls so far.
+    """
 
     def __init__(self, read: Callable[[], tuple[float, float]]) -> None:
         self._read = read
@@ -151,7 +154,7 @@ class Stacks:
     """Stack dumps of the nodes. Simulated nodes have none."""
 
     def dump(self, dump_reason: DumpReason, nodes: Sequence[str] = ()) -> list[StacksDumped]:
-        """Dump the stacks of the running nodes among `nodes` (default: all). HEALTH is dumped once per run."""
+        """Dump and return the stacks of the running `nodes` (default: all). A HEALTH dump is taken once per run."""
         return []
 
 
@@ -162,13 +165,13 @@ class DeferredStart:
         self._backend = backend
 
     def begin(self) -> None:
-        """Prepare an open cluster for the test to start its nodes."""
+        """Mark the cluster as not yet formed, so that the test can start its nodes. `finish` ends that state."""
         self._backend.state.is_forming = True
 
     def finish(self) -> None:
         """Start the members that the test has left down, and wait for the cluster to form.
 
-        Does nothing unless `begin` was called. The faults must be healed. Raises WaitTimeoutError.
+        Does nothing unless `begin` was called. Heal the faults first. Raises WaitTimeoutError if the setup fails.
         """
         backend = self._backend
         if not backend.state.is_forming:
@@ -181,14 +184,13 @@ class DeferredStart:
         backend.state.is_forming = False
 
     def _wait(self) -> None:
-        """Give the running nodes the time to form their cluster. Raises WaitTimeoutError only if its setup fails."""
+        """Wait for the running nodes to form a cluster. Raises WaitTimeoutError only if its setup fails."""
 
 
 class Backend(abc.ABC):
     """The nodes, links, clients and clock of one cluster.
 
-    A new backend reports its plan, its capabilities and its evidence. Nodes, links and clients work only while it is
-    `opened`.
+    Its plan, capabilities and evidence are always available. Nodes, links and clients work only inside `opened`.
     """
 
     operations: Sequence[str] = ()
@@ -261,11 +263,11 @@ class Backend(abc.ABC):
 
     @abc.abstractmethod
     def pass_time(self, until_s: float) -> None:
-        """Let the cluster run until `until_s`."""
+        """Let the cluster run until `now_s` reaches `until_s`."""
 
     @abc.abstractmethod
     def wait_until(self, condition: Callable[[], T | None], what: str, timeout_s: float = 20.0) -> T:
-        """Return the condition's first truthy value. Raises WaitTimeoutError with `what` and the last statuses."""
+        """Poll `condition`, and return its first truthy value. On timeout, raises WaitTimeoutError naming `what`."""
 
     @abc.abstractmethod
     def repeating(self, interval_s: float, action: Callable[[], None]) -> AbstractContextManager[None]:
@@ -306,7 +308,7 @@ class Backend(abc.ABC):
         return 0.0
 
     def check_final_state(self) -> None:  # noqa: B027
-        """Check the invariants that need a converged cluster. Raises ViolationError."""
+        """Raise ViolationError if the converged cluster breaks an invariant. Only the fuzzer has such invariants."""
 
     # Node status
 
@@ -333,7 +335,7 @@ class Backend(abc.ABC):
         return self.views.note(self.statuses().values(), since_s)
 
     def resolve(self, name: str, key: str = "") -> str:
-        """Return the node that a name or role means now, with `key` as for `status`. Raises NoSuchNodeError."""
+        """Return the node that a name or role means now, or raise NoSuchNodeError. `key` selects the shard."""
         if name in self.nodes:
             return name
         if of_role := [node for node, role in self.roles.items() if role == name]:
@@ -369,14 +371,15 @@ class Backend(abc.ABC):
 
     @abc.abstractmethod
     def call(self, client: int, node: str, request: Request) -> Operation:
-        """Send a request as `client` and wait for the outcome."""
+        """Send `request` to `node` as the client with this number, and return the operation once it has completed."""
 
     def client_group(
         self, generators: Iterable[ClientGenerator], nodes: Sequence[str], rate: Rate = FULL_SPEED, timeout_s: float = 0
     ) -> ClientGroup:
-        """Create one background client per generator. Each runs until it is stopped or its generator ends.
+        """Return a group, not yet started, of one background client per generator.
 
         Unless a response is final, the client moves to the next of `nodes`. Roles are resolved for each request.
+        A nonzero `timeout_s` replaces the request timeout of live clients.
         """
         by_number = {next(self.client_numbers): generator for generator in generators}
         if timeout_s:
@@ -434,6 +437,6 @@ def running(group: ClientGroup) -> Iterator[ClientGroup]:
 
 
 def requesting(backend: Backend, target: str, request: Request, until_s: float) -> AbstractContextManager[object]:
-    """Send a request now, and retry until it succeeds, the block ends, or `awake_s` is near `until_s`."""
+    """Retry `request` in the background until it succeeds, the block ends, or `clock.awake_s` nears `until_s`."""
     generator = until_done(request, lambda: backend.clock.awake_s + RETRY_RATE.pause_s < until_s)
     return running(backend.client_group([generator], [target], RETRY_RATE))

@@ -14,7 +14,7 @@ SAMPLE = tuple(f"probe-{number}" for number in range(64))
 
 
 def find_shards(backend: Backend) -> None:
-    """Record one key for each node that leads a shard. Call it before any fault can give one node two shards."""
+    """In a sharded system, record one key per shard leader. Call it before a fault can give one node two shards."""
     if backend.supports("one_leader") or not backend.supports("leader"):
         return
     first_node, *_ = backend.state.with_clients(backend.nodes)
@@ -34,12 +34,12 @@ def find_shards(backend: Backend) -> None:
 
 
 def shard_leaders(backend: Backend) -> dict[str, str | None]:
-    """Return the present leader of one key of each shard. The result is empty for a system without shards."""
+    """Map one key of each shard to the shard's present leader, or to None. The result is empty without shards."""
     return {key: _leader_of(backend, key) for found in select(backend.timeline, ShardsFound) for key in found.keys}
 
 
 def shard_keys(timeline: Iterable[Record], workload: Workload) -> list[str]:
-    """Return one key of each shard, if the workload can choose the key of a write."""
+    """Return one key of each shard that `find_shards` recorded, or [] if the workload cannot write a chosen key."""
     keys = (key for found in select(timeline, ShardsFound) for key in found.keys)
     return [key for key in keys if workload.write and key in workload.write(key, "").objects]
 

@@ -34,7 +34,7 @@ class Lifecycle(Enum):
         return self in (Lifecycle.STARTING, Lifecycle.READY)
 
     def require_open(self) -> None:
-        """Raise ClusterStoppedError unless the cluster is open."""
+        """Raise ClusterStoppedError unless the stage is STARTING or READY."""
         if not self.is_open:
             raise ClusterStoppedError("the cluster has been stopped and accepts no more requests")
 
@@ -92,5 +92,5 @@ class ClusterState:
         return Membership(tuple(self.timeline), list(self.history.admin.values()), self.plan.spares)
 
     def with_clients(self, nodes: Iterable[str]) -> list[str]:
-        """Return those of the nodes to which clients connect."""
+        """Return the nodes among `nodes` to which clients connect."""
         return [node for node in nodes if node not in self.without_clients]

@@ -53,7 +53,7 @@ class StallError(WaitTimeoutError):
 
 
 def new_recovery(backend: Backend, workload: Workload, *, precedes_restart: bool = False) -> RecoveryBegan:
-    """Return the record of a recovery phase that begins now."""
+    """Return the record of a recovery phase that begins now. With `precedes_restart`, all nodes restart after it."""
     lacks = [need for need in OPTIONAL if not backend.supports(need)]
     if not all(map(backend.supports, workload.needs)):
         lacks.append("workload")
@@ -68,7 +68,7 @@ def new_recovery(backend: Backend, workload: Workload, *, precedes_restart: bool
 class RecoveryAttempt:
     """One attempt to pass the recovery checks, by writing and reading on a healed cluster.
 
-    The cluster must make progress every `timeout_s` seconds.
+    The cluster must serve a new read or pass a check every `timeout_s` seconds, by default the recovery deadline.
     """
 
     def __init__(self, backend: Backend, workload: Workload, began: RecoveryBegan, timeout_s: float = 0) -> None:
@@ -97,7 +97,7 @@ class RecoveryAttempt:
         return Probes(self._backend, None if "workload" in self._began.lacks else self._workload)
 
     def run(self) -> float:
-        """Send requests until no recovery check is pending, and return the finish time. Raises StallError."""
+        """Send requests until no recovery check is open, and return that time. Raises StallError without progress."""
         backend = self._backend
         has_checked_state = False
         earlier_progress = 0
@@ -300,7 +300,7 @@ class RecoveryAttempt:
     # Writes
 
     def _write(self, nodes: Sequence[str], key: str = "") -> bool:
-        """Send each node a new write, all at once, and return whether one was acknowledged. `key` picks a shard."""
+        """Send each node a new write, all at once, and return whether any was acknowledged. `key` picks a shard."""
         write = self._workload.write
         assert write is not None
         self._convergence = Convergence(self._backend, self._new_probes())  # Its goal must include these writes.
@@ -376,7 +376,7 @@ class RecoveryAttempt:
             self._backend.pass_time(self._backend.now_s + POLL_S)
 
     def _read(self, reads: Mapping[str, Sequence[Request]]) -> None:
-        """Send each node the requests in ``reads[node]``, and give up on a node that refuses them."""
+        """Send each node the requests in ``reads[node]``, and give up on a node once it serves none of a batch."""
         if self._workload.next_read is not None:
             for node, requests in reads.items():
                 for request in requests:
@@ -403,7 +403,7 @@ class RecoveryAttempt:
             self._run([read_until_refused(node) for node in nodes], nodes)
 
     def _follow(self, node: str, request: Request | None, next_read: NextRead) -> None:
-        """Keep reading until the node has no more data, refuses, or returns nothing new for a whole timeout."""
+        """Send `request` and each `next_read`, until the data ends, a read fails, or none is new for a timeout."""
         backend = self._backend
         until_s = backend.clock.awake_s + self._timeout_s
         while request is not None and backend.clock.awake_s < until_s:
@@ -421,7 +421,7 @@ class RecoveryAttempt:
             request = next_read(op)
 
     def _run(self, clients: Sequence[OpGenerator], nodes: Sequence[str]) -> int:
-        """Run each client on its node until all have ended, and count the acknowledged writes."""
+        """Run ``clients[i]`` on ``nodes[i]`` until all have ended, and return the number of acknowledged writes."""
         finished: list[OpGenerator] = []
 
         def until_finished(client: OpGenerator) -> OpGenerator:

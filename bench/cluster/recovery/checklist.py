@@ -160,7 +160,7 @@ class RecoveryChecklist:
         return [key for key in shard_keys(self._evidence.timeline, self._workload) if key not in written]
 
     def unread(self, *nodes: str) -> Sequence[Request]:
-        """Return the reads that none of these nodes has served yet."""
+        """Return the workload's final reads that none of `nodes` has served in this recovery phase."""
         if "workload" in self._began.lacks:
             return ()
         if nodes not in self._unread:
@@ -168,7 +168,7 @@ class RecoveryChecklist:
         return self._unread[nodes]
 
     def unread_by_cluster(self) -> Sequence[Request]:
-        """Return the reads that no node has served yet. At least one of the final reads must be linearizable."""
+        """Return the final reads that no node has served. If none is left and none was linearizable, return one."""
         unread = self.unread(*self.servers)
         has_fresh = any(op.ok and op.request.access is Access.LINEARIZABLE_READ for op in self._reads)
         if unread or has_fresh or self._workload.read is None:
@@ -211,7 +211,7 @@ class RecoveryChecklist:
         return CheckState.MET, "some node served each read"
 
     def _views(self, part: str, compare: Callable[[ViewsPolled, Sequence[str]], Iterable[Disagreement]]) -> Result:
-        """Check that the members' views have agreed for long enough on `part`: "leader" or "members"."""
+        """Return the state and detail of the check that all members agree on `part`: "leader" or "members"."""
         evidence = self._evidence
         if part in self._began.lacks:
             return CheckState.SKIPPED, f"the system config has no `{part}`"
@@ -383,8 +383,8 @@ class RecoveryChecklist:
 def agreement_s(evidence: Evidence, began: RecoveryBegan) -> float:
     """Return for how many seconds the nodes must agree on the members and the leader, to rule out flapping.
 
-    Without data, it also covers the time that nodes take to notice a fault. In a store whose members are a fixed
-    configuration, one poll suffices, because a new write shows that the links work.
+    In a system without a workload, it also covers the time that nodes take to notice a fault. Otherwise it is 0 unless
+    a node has dropped a member from its list, because a new write shows that the links work.
     """
     if "workload" in began.lacks and any(evidence.records(timeline.FaultBegan)):
         return max(AGREEMENT_S, evidence.settings.deadline_s / 2)
@@ -429,9 +429,9 @@ def _function_rows(evidence: Evidence, membership: Membership) -> Iterator[Check
 
 
 def _is_broken(failures: Sequence[Operation], evidence: Evidence) -> bool:
-    """Return whether the `failures` of a client function occurred on nodes that were in service.
+    """Return whether a client function that never succeeded has enough unexplained `failures` to count as broken.
 
-    Other failures prove nothing: a test may call the function only on the minority side of a partition.
+    An error on a node that was out of service proves nothing: a test may call the function only on a minority.
     """
     served_s: dict[tuple[str, Access], list[float]] = defaultdict(list)
     for op in sorted(evidence.history, key=lambda op: op.completed_s):
@@ -455,7 +455,7 @@ def _is_broken(failures: Sequence[Operation], evidence: Evidence) -> bool:
 
 
 def _cause_of_early_end(evidence: Evidence) -> str:
-    """Return the failure that made the bench skip the rest of the run, or ""."""
+    """Return a phrase for the failure that stopped the rounds early, such as "an INVALID", or "" if none did."""
     causes = (stopped.cause for stopped in evidence.records(timeline.RoundsStopped) if stopped.cause)
     return next((STOP_CAUSES[cause] for cause in causes), "")
 

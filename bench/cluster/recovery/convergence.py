@@ -14,7 +14,7 @@ def has_converged(backend: Backend) -> bool:
     """Return whether all running members follow one leader and have applied its whole log.
 
     If so, they have every write acknowledged before the call; the timeline records this for checking later reads.
-    Nodes that report no applied index only need to respond and agree on the leader, and nothing is recorded.
+    Nodes that report no applied index only need to respond and agree on the leader, if any. Nothing is recorded then.
     """
     since_s = backend.now_s
     statuses = running_statuses(backend)
@@ -44,7 +44,7 @@ def differing_views(backend: Backend) -> list[Disagreement]:
 
 
 def running_statuses(backend: Backend) -> dict[str, NodeStatus | None]:
-    """Return the status of each node that is neither down nor paused."""
+    """Return the status of each node that is neither down nor paused, by name. None means no response."""
     return {node: backend.status(node) for node in backend.nodes if backend.processes.is_running(node)}
 
 

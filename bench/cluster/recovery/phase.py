@@ -85,7 +85,7 @@ class RecoveryPhase:
         """Run the whole recovery phase, record its result, and return whether the cluster is back in service.
 
         With `precedes_restart`, the caller restarts all nodes next.
-        Raises ViolationError for an invariant of the fuzzer, and FailFastError.
+        Raises FailFastError if a violation stops the run, and ViolationError if an invariant of the fuzzer breaks.
         """
         backend = self._backend
         for group in backend.client_groups:
@@ -124,7 +124,7 @@ class RecoveryPhase:
             injector.heal(nodes, lambda _: True)
 
     def _run_checks(self, factor: int = 1) -> Stall | None:
-        """Run the recovery checks, and return the stall if the cluster makes no progress for `factor` deadlines."""
+        """Run the recovery checks. Return None if they pass, or the stall after `factor` deadlines without progress."""
         backend = self._backend
         delays_s = sum(began.fault.delay_s for began in select(backend.timeline, FaultBegan))
         # Without reads of single keys, data counts as lost only once it has been missing for a while.
@@ -141,7 +141,7 @@ class RecoveryPhase:
         return None
 
     def _attempt(self, factor: int = 1) -> Stall | None:
-        """Run the recovery checks. After a stall, read at once: later steps could erase evidence of a wrong value."""
+        """Return `_run_checks`. After a stall, first read what nodes serve: a remedy could erase a wrong value."""
         stall = self._run_checks(factor)
         if stall:
             self._last_attempt.read_what_is_served()
@@ -186,7 +186,7 @@ class RecoveryPhase:
         return any(check(self._backend.evidence()).verdict is Verdict.INVALID for check in checks)
 
     def _diagnose(self) -> StallOutcome:
-        """Wait longer, and then restart all nodes, until one of these steps ends the stall."""
+        """Try to end a stall by waiting longer, and then by restarting all nodes. Return which step helped, if any."""
         backend = self._backend
         since_s = backend.now_s
         backend.timeline.record(Remark(since_s, "waited longer, because the cluster had stalled"))
@@ -210,7 +210,7 @@ class RecoveryPhase:
         return StallOutcome.RESTART_DID_NOT_HELP if stall else StallOutcome.SERVED_AFTER_RESTART
 
     def _await_write(self, nodes: Sequence[str] = ()) -> bool:
-        """Keep a client on each node (by default, all) until a write is acknowledged. Return False at the deadline."""
+        """Write on `nodes` (default: all), and return whether any acknowledges a write before the recovery deadline."""
         backend = self._backend
         workload = self._workload
         if not all(map(backend.supports, workload.needs)):

@@ -57,7 +57,7 @@ class Probes:
         return all(group.idle for group in self._last.values())
 
     def send(self, nodes: Iterable[str]) -> None:
-        """Send a probe write to each of `nodes` that has none in flight, without waiting for the responses."""
+        """Send a write per shard to the `probe_targets` among `nodes` that have none in flight, without waiting."""
         backend = self._backend
         self.postpone()
         if self._workload is None:
@@ -83,7 +83,7 @@ class Probes:
 
 
 def probe_targets(backend: Backend, nodes: Iterable[str], key: str = "") -> list[str]:
-    """Return the nodes among `nodes` that are safe to probe. In a sharded system, `key` selects the shard.
+    """Return the running `nodes` that are neither cut off nor a replaced leader. `key` selects the shard.
 
     With asynchronous replication, a partitioned or deposed primary acknowledges a write and then loses it. A probe sent
     there would fail a test that avoids such writes.
@@ -104,7 +104,7 @@ def probe_targets(backend: Backend, nodes: Iterable[str], key: str = "") -> list
 
 
 def _most_followed(statuses: Collection[NodeStatus]) -> str | None:
-    """Return the leader, or None if several nodes tie."""
+    """Return the name of the leader that `leader_among` picks, or None if there is none or several nodes tie."""
     leader = leader_among(statuses)
     return leader.name if leader and leader is leader_among(reversed(list(statuses))) else None
 
@@ -138,9 +138,9 @@ def single_write(
 
 
 def new_writer(backend: Backend, workload: Workload, key: str = "") -> OpGenerator:
-    """Yield writes of `key`, or of new keys, until one succeeds.
+    """Yield writes of `key`, or of new keys if `key` is "", until one succeeds.
 
-    If the workload has no `write`, yield the requests of its ordinary client instead.
+    If the workload has no `write`, yield its ordinary client's requests instead, which do not stop at a success.
     """
     number = next(backend.client_numbers)
     if workload.write is None:

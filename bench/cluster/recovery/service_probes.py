@@ -55,7 +55,7 @@ class ServiceProbes:
         backend.timeline.listeners.append(self._on_record)
 
     def _restart(self, at_s: float) -> None:
-        """Disregard the requests that are sent before `at_s`."""
+        """Reset the record of served and unserved requests, and from now on ignore those sent before `at_s`."""
         self._began_s = at_s
         self._served_s: dict[tuple[Access, str], float] = {}
         """The last success, by kind and shard."""

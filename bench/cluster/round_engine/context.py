@@ -58,7 +58,7 @@ class Sides(NamedTuple):
 
 @dataclass
 class CrashPoints:
-    """The kinds of file syscalls, such as ``rename snap/*.tmp snap/*.snap``, at which a round can begin its fault."""
+    """A round's chosen, tried and seen crash points: file syscall patterns such as ``rename *.tmp *.snap``."""
 
     chosen: str
     """The syscall pattern chosen for this round. The case stores it, so that a replay uses the same one."""
@@ -212,7 +212,7 @@ class RoundContext:
         return cluster.wait_until(find_leader, "a node leads")
 
     def divide(self, shared: str = "") -> Sides:
-        """Wait for a leader, and divide the nodes at random into two bare majorities that overlap.
+        """Wait for a leader, and return a random division of the nodes into two bare majorities. It cuts no link.
 
         The node `shared` belongs to both, unless it is the leader. In a system with several roles, only the nodes of
         the leader's role take part.
@@ -276,7 +276,7 @@ class RoundContext:
     def wait_for_failover(self, away: Collection[str]) -> str:
         """Wait until the nodes other than `away` serve, as in `wait_for_service`, and return their leader.
 
-        The time that this takes goes into `election_s`.
+        The duration of the wait counts as one measurement of `election_s`.
         """
         since_s = self._cluster.backend.clock.awake_s
         others = self._cluster.others(*away)

@@ -140,7 +140,7 @@ def fault_round(
 
 
 def gather(module: ModuleType) -> dict[str, Round]:
-    """Return the rounds that a module defines (not imports), in order. Raises UserError for duplicate names."""
+    """Return the rounds that a module defines (not imports), by name. Raises UserError for duplicate names."""
     functions = [value for value in vars(module).values() if inspect.isfunction(value)]
     own = dict.fromkeys(function for function in functions if function.__module__ == module.__name__)
     rounds: dict[str, Round] = {}
@@ -177,7 +177,7 @@ def _value_for(option: T | Callable[..., T], arguments: Mapping[str, Any]) -> T:
 
 
 def _description_of(function: Callable[..., None]) -> str:
-    """Return the first line of the docstring, or the words of a pytest test's name. Raises UserError."""
+    """Return the docstring's first line, or else the words of a ``test_`` name. Raises UserError with neither."""
     name = function.__name__
     if summary := inspect.cleandoc(function.__doc__ or "").strip().partition("\n")[0]:
         return summary

@@ -61,7 +61,7 @@ class Keys:
         backend.timeline.listeners.append(self._retire_at_fault)
 
     def writer(self, value_bytes: int = 0) -> OpGenerator:
-        """Yield writes for ever. The first is of a new key. Values are small or large, unless `value_bytes` is set."""
+        """Yield writes of new and pooled keys for ever, and reads that verify them. `value_bytes` is as for `_text`."""
         while True:
             key: _Key | None = yield from self._create(value_bytes)
             while key:
@@ -112,7 +112,7 @@ class Keys:
         return None
 
     def _create(self, value_bytes: int) -> Generator[Request, Operation, _Key]:
-        """Write a new key until that succeeds.
+        """Yield writes of a new key until one succeeds, and return that key.
 
         Only the first attempt is conditional, because it may have taken effect.
         """
@@ -169,7 +169,7 @@ class Keys:
         return f"key-{next(self._numbers)}"
 
     def _text(self, value_bytes: int) -> str:
-        """Return a unique text. Its padding is random, so that it does not compress."""
+        """Return a unique value with `value_bytes` of random padding. With 0, only `LARGE_SHARE` of them are padded."""
         if not value_bytes and self._rng.random() < LARGE_SHARE:
             value_bytes = self._large_bytes
         text = f"{next(self._numbers)}.{self._rng.randbytes(value_bytes // 2).hex()}"

@@ -91,7 +91,10 @@ class Load:
         return [key for write in writes for key in write.objects]
 
     def overwrite(self, node: str, keys: Iterable[str]) -> None:
-        """Read each of the keys of a `burst` on the node, and write it once more. Waits for the responses."""
+        """Read and then overwrite each of `keys`, such as those of a `burst`, on `node`, and wait for the responses.
+
+        The background writers stop using these keys. Does nothing if the workload cannot read a single key.
+        """
         self._clients.overwrite(self._cluster.resolve(node), keys)
 
     def read_on(self, nodes: Collection[str]) -> None:
@@ -103,7 +106,7 @@ class Load:
         self._clients.read_newest(map(self._cluster.resolve, nodes))
 
     def compare_replicas(self) -> None:
-        """Compare the running nodes' own copies of this round's writes, by digests or by local reads.
+        """Record each running node's digest and its own copies of this round's writes, for the checks to compare.
 
         This follows every round. Call it earlier if a snapshot could repair a node before the round ends.
         """
@@ -156,7 +159,7 @@ class Load:
             yield group
 
     def slowed(self) -> AbstractContextManager[None]:
-        """Reduce the load during the block to the slow clients, which each send about one request a second."""
+        """Stop the fast clients during the block. The few slow clients, which have the full timeout, keep running."""
         return self._clients.mixed(fast=False)
 
     def paused(self) -> AbstractContextManager[None]:
@@ -191,7 +194,7 @@ class _Group(NamedTuple):
 
 
 class BackgroundClients:
-    """The clients behind the `Load` of each round. None runs before `restart`."""
+    """The background clients that all rounds of a case share, and that `Load` controls. `restart` starts them."""
 
     def __init__(self, cluster: Cluster, workload: Workload, size: LoadSize) -> None:
         backend = cluster.backend
@@ -233,7 +236,7 @@ class BackgroundClients:
 
     @contextlib.contextmanager
     def mixed(self, **changes: Any) -> Iterator[None]:
-        """Change these fields of the `_Mix` of clients until the block ends."""
+        """Change which clients run until the block ends. `changes` sets `slow`, `fast` or `read_only` of `_Mix`."""
         previous = self._mix
         self._mix = previous._replace(**changes)
         self._follow_mix()
@@ -271,7 +274,7 @@ class BackgroundClients:
                 self._running[group] = self._start_fast(group) if group.is_fast else self._start_slow(group)
 
     def _groups(self) -> Iterator[_Group]:
-        """Yield a writer and a reader of each speed for each node, and the clients that move between the nodes."""
+        """Yield the groups that the current `_Mix` runs: each node's writers and readers, and the roaming clients."""
         if not self._backend.supports("workload"):
             return
         can_read = self._workload.read is not None
@@ -312,7 +315,7 @@ class BackgroundClients:
     # Single requests
 
     def overwrite(self, node: str, keys: Iterable[str]) -> None:
-        """Read and then overwrite each key on `node`. The background writers no longer use these keys."""
+        """If the workload has a `read`, read and overwrite each key on `node`. The writers then stop using the key."""
         if read := self._workload.read:
             for key in keys:
                 self._backend.call(self._reader, node, read(key))

@@ -142,7 +142,7 @@ def then_snapshot(cluster: RoundCluster, context: RoundContext) -> Iterator[None
 
 
 def _heal_and_catch_up(cluster: RoundCluster, context: RoundContext) -> None:
-    """Heal all faults, and give the nodes the time of a few elections to get the leader's log."""
+    """Heal all faults, and wait until every node has caught up, but for at most three election times."""
     cluster.end_faults()
 
     def have_caught_up() -> bool:

@@ -58,7 +58,7 @@ class NeverServedError(UserError):
 
 
 class RoundRunner:
-    """The runner of rounds on a started cluster. Raises UserError if the cluster acknowledges no write."""
+    """The runner of rounds on one cluster. Creating it starts the load, and raises UserError if the writes stall."""
 
     def __init__(self, cluster: Cluster, workload: Workload, size: LoadSize) -> None:
         self._backend = cluster.backend
@@ -110,7 +110,7 @@ class RoundRunner:
     # A case
 
     def run_case(self, body: Rounds, rounds: Mapping[str, Round]) -> None:
-        """Run the case's rounds and its recovery phase."""
+        """Run the rounds that `body` plans, and then the recovery phase. `rounds` has their definitions, by name."""
         why_stop = ""
         why_skipped = ""
         for planned in self._plan_rounds(body):
@@ -154,7 +154,7 @@ class RoundRunner:
         return is_incomplete and self._fail_fast.has_failed and self._verdict is not Verdict.CRASH
 
     def _end_case(self, why_skipped: str) -> None:
-        """Run the whole recovery phase, or only its reads if the run is already INVALID."""
+        """Run `end`, or only one recovery phase if the run is INVALID. `why_skipped` says why rounds were left out."""
         if self._verdict is Verdict.INVALID:
             self._record_stop(f"the run was already {self._verdict}", StopCause.INVALID)
             # The reads tell a stale read from a lost write. A diverged cluster would stall every further step.
@@ -168,7 +168,7 @@ class RoundRunner:
         self._backend.timeline.record(RoundsStopped(self._cluster.now_s, why, cause))
 
     def end(self) -> None:
-        """Run the recovery phase, restart all nodes, and run it again to expose damage on disk."""
+        """Run the recovery phase. If it passes and all nodes can restart, restart them and repeat it to test disks."""
         is_allowed = set(RESTART_OF_ALL).isdisjoint(self._backend.left_out)
         can_restart = is_allowed and all(map(self._backend.supports, RESTART_OF_ALL))
         is_in_service = self._recovery.run(precedes_restart=can_restart)
@@ -183,7 +183,7 @@ class RoundRunner:
     def run(self, planned: PlannedRound, round_: Round) -> str:
         """Run one round and heal its faults. Return why it did not complete, or "".
 
-        Any error of the round ends the case, unless it only means that the round's precondition was not met.
+        A timeout, a missing capability or an absent node only leaves the round incomplete. Other errors are re-raised.
         """
         cluster = self._cluster
         starts_nodes = self._backend.state.is_forming
@@ -314,7 +314,7 @@ class RoundRunner:
 
 
 def _why_missed(error: Exception) -> str:
-    """Return why the precondition was not met, or "" if the error is a test failure or a bug in the round."""
+    """Return the message of an error that only leaves a round incomplete, such as a timeout, or "" for any other."""
     if isinstance(error, WaitTimeoutError):
         return error.problem
     is_absent = isinstance(error, UnsupportedError | NoSuchNodeError) and not isinstance(error, UnknownNodeError)
