@@ -45,7 +45,10 @@ def test_split_brain(cluster: Cluster) -> None:
 
 
 def split_brain(cluster: Cluster, followers: int, direction: str, mode: Mode) -> None:
-    """Cut the leader and this many followers off from the other nodes, write on both sides, and heal the cut."""
+    """Cut the leader and this many followers off, assert that only a majority acknowledges writes, and heal.
+
+    `direction` is "both_ways", "nothing_out" or "nothing_in", as seen from the leader's side.
+    """
     old = write_on_leader(cluster, "before")
     leader_side = [old, *cluster.others(old)[:followers]]
     other_side = cluster.others(*leader_side)

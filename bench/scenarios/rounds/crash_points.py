@@ -244,7 +244,7 @@ def kill_all_while_compacting(cluster: Cluster, context: RoundContext) -> None:
 def fall_behind(cluster: Cluster, context: RoundContext, node: str, restart_chance: float = 0.25) -> Lag:
     """Cut `node` off until the others have compacted the entries that it lacks. The cut stays active.
 
-    With the probability `restart_chance`, the others then restart.
+    With the probability `restart_chance`, the others then restart. The result detects whether `node` gets a snapshot.
     """
     others = cluster.others(node)
     context.mode = Mode.REFUSE  # Held appends would make the snapshot needless.
@@ -262,7 +262,7 @@ def fall_behind(cluster: Cluster, context: RoundContext, node: str, restart_chan
 
 
 def rejoin(cluster: Cluster, node: str, has_fired: Callable[[], bool]) -> None:
-    """Start a node that the majority needs, and wait until the majority serves or the trigger fires."""
+    """Start `node`, and wait until ten new writes are acknowledged or `has_fired` reports the crash point's fault."""
     cluster.start(node, wait=False)
     has_written = cluster.writes_condition(10)
     cluster.wait_until(lambda: has_fired() or has_written(), "a bare majority serves")

@@ -22,7 +22,7 @@ ELECTS = ("cut", "leader", "one_leader")
 
 
 def wait_for_victory(cluster: Cluster, context: RoundContext, among: Sequence[str]) -> str:
-    """Wait until one of these nodes names itself as leader, even before its first commit, and return it."""
+    """Wait up to four election times until one of `among` claims to lead, even before a commit, and return it."""
 
     def find_winner() -> str | None:
         return next((node for node in among if status_of(cluster, node).leader == node), None)
@@ -31,14 +31,14 @@ def wait_for_victory(cluster: Cluster, context: RoundContext, among: Sequence[st
 
 
 def depose(cluster: Cluster, context: RoundContext, leader: str) -> None:
-    """Wait until a leader without a majority steps down, and restart it if it does not."""
+    """Wait up to two election times for `leader`, which lacks a majority, to step down. Otherwise restart it."""
     has_stepped_down = cluster.wait(2 * context.election_s, until=lambda: status_of(cluster, leader).leader != leader)
     if not has_stepped_down:
         context.hard_stop(leader, restart=True)
 
 
 def cut_at_vote(cluster: Cluster, candidates: list[str], voters: list[str]) -> None:
-    """Arm a cut that blocks the candidates' first append. It fires when a voter fsyncs its vote."""
+    """If triggers work, arm a cut that blocks the candidates' first append when ``voters[0]`` fsyncs its vote."""
     if cluster.supports("file_syscalls"):
         vote = Trigger("sync", node=voters[0])
         cluster.begin(Cut(sources=tuple(candidates), targets=tuple(voters), both_ways=False, on=vote))

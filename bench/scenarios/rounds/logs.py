@@ -10,7 +10,7 @@ LARGE_VALUE = 9000
 
 
 def leave_tail(cluster: Cluster, context: RoundContext) -> Sides:
-    """Partition the leader into a minority, leave it with uncommitted entries, and wait for a new leader."""
+    """Cut the leader's side off with uncommitted entries, wait for a new leader, and return the `Sides` of the cut."""
     sides = context.divide()
     context.partition(sides.near)
     cut_s = cluster.now_s

@@ -80,9 +80,9 @@ def draw_schedule(cluster: Cluster, rng: random.Random, node: str, election_s: f
 
 
 def draw_each_kind(rng: random.Random, nodes: Sequence[str], node: str, for_s: float) -> dict[str, AnyAction]:
-    """Return one fault of each kind, mostly on `node` or the leader.
+    """Return one fault or admin request of each kind, by name, mostly on `node` or the leader. `for_s` sets latencies.
 
-    None changes the members. None is a graceful stop, which blocks the schedule while another fault delays it.
+    There is no membership change, and no graceful stop, which blocks the schedule while another fault delays it.
     """
     target = rng.choice((node, "leader", rng.choice(nodes)))
     peer = rng.choice([other for other in nodes if other != node])

@@ -100,7 +100,7 @@ def _resolved(nodes: str | tuple[str, ...], resolve: Resolve) -> str | list[str]
 
 
 def _injection(fault: AnyFault, resolve: Resolve) -> MethodCall:
-    """Return the shortest call that begins the fault."""
+    """Return the call that begins the fault: a shortcut such as `kill` if there is one, or else `begin`."""
     match fault:
         case Kill(nodes, during_fsync=False, on=None):
             return _call("kill", _resolved(nodes, resolve))

@@ -189,7 +189,7 @@ class _Writer:
         return _call(f"{owner}.{call.method}", *map(self._argument, call.arguments), **keywords)
 
     def _argument(self, value: object) -> object:
-        """Return the code for a non-literal argument. Aliases in faults and links become variables."""
+        """Return source code for a call, fault, rate, class or links, with aliases as variables, or else `value`."""
         match value:
             case MethodCall():
                 return _Code(f"lambda: {self._code_of(value)}")
@@ -242,7 +242,7 @@ class _Writer:
             self._add(code, comment=comment)
 
     def _due_write(self, step: steps.Send, read: Request) -> _Write | None:
-        """Return the write whose value any correct system returns for this read, if both succeed."""
+        """Return the write whose value a correct system must return for `read`, or None if nothing can be asserted."""
         is_fresh = isinstance(read, Get) and read.freshness is not Freshness.STALE
         if not (self._asserts and is_fresh and self._writes[read.objects[0]]):
             return None
@@ -322,5 +322,5 @@ def _docstring(paragraphs: Sequence[str]) -> str:
 
 
 def _names_in(source: str, use: type[ast.Load | ast.Store]) -> set[str]:
-    """Return the names that the source reads, or those that it assigns."""
+    """Return the variable names that `source` reads (`ast.Load`) or assigns (`ast.Store`)."""
     return {node.id for node in ast.walk(ast.parse(source)) if isinstance(node, ast.Name) and isinstance(node.ctx, use)}

@@ -100,7 +100,7 @@ def _as_command(signalled: Signalled, evidence: Evidence) -> UserCommand:
 
 
 def with_state(record: UserCommand, evidence: Evidence, known_s: float) -> UserCommand:
-    """Annotate a synthesized command with the leader, according to the statuses up to `known_s`."""
+    """Return `record` with the leader known at `known_s`, or with none if faults keep that node from leading."""
     membership = Membership.of(evidence.until(known_s))
     faults = _Faults(disturbances(evidence), record.since_s, membership.members)
     leader = membership.leader.node if membership.leader and faults.may_lead(membership.leader.node) else None
@@ -150,7 +150,7 @@ class _Faults:
         return node not in self._halted and self._is_majority(reached)
 
     def is_unaffected(self, node: str) -> bool:
-        """Return whether the node, its clients and its links with a majority are free of faults."""
+        """Return whether the node, its client links and its links with a majority are free of faults."""
         healthy = [peer for peer in self._members if not {peer, Link(node, peer), Link(peer, node)} & self.targets]
         return not {node, *cuts.between(CLIENT, node)} & self.targets and self._is_majority(healthy)
 
@@ -282,7 +282,7 @@ class _Derivation:
             self._steps.append(steps.Wait(round(pause_s, 1), writes=self._writes_due(record, faults, pause_s)))
 
     def _writes_due(self, record: UserCommand, faults: _Faults, pause_s: float) -> int:
-        """Return how many of the writes during the pause any correct system must eventually acknowledge."""
+        """Return how many background writes a replay waits for in the pause before `record`, or 0 if none are due."""
         if self._load is None or not any(map(faults.is_unaffected, self._plan.members)):
             return 0
         made = sum(self._previous.at_s <= op.invoked_s and op.completed_s <= record.since_s for op in self._writes)

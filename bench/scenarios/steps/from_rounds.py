@@ -86,7 +86,7 @@ def candidate_steps(result: CheckResult, evidence: Evidence, case: Case) -> Iter
 
 
 def _faults(evidence: Evidence) -> Iterator[UserCommand]:
-    """Yield the start and the end of each fault. A triggered fault starts at the time that its trigger fired."""
+    """Yield a command for the start and the end of each fault. A triggered fault starts when its trigger fired."""
     began: dict[int, AnyFault] = {}
     periods = fault_periods(evidence.timeline)
     for record in evidence.timeline:
@@ -159,7 +159,7 @@ def _ends(fault: AnyFault, targets: Sequence[str | Link]) -> tuple[Command, ...]
 
 
 def _operators(evidence: Evidence) -> Iterator[UserCommand]:
-    """Yield the admin requests. A failed one is kept, because it may have had an effect, but its retries are not."""
+    """Yield a command for each admin request. Of a series of equal requests that failed, only the first is kept."""
     requests = (op for op in evidence.history if isinstance(op.request, AdminRequest))
     for _, same in itertools.groupby(requests, key=lambda op: (op.request, op.ok)):
         first, *retries = same
@@ -191,7 +191,7 @@ def _clients(result: CheckResult, evidence: Evidence, case: Case, since_s: float
 
 
 def _steps(commands: Sequence[UserCommand], until_s: float, evidence: Evidence, case: Case) -> tuple[Step, ...]:
-    """Convert commands to steps, without trailing heals and restarts, which the recovery phase makes anyway."""
+    """Return `_timed_steps` without the trailing heals and restarts, which the recovery phase makes anyway."""
     ordered = sorted(commands, key=lambda record: record.since_s)
     while ordered and all(isinstance(command, steps.Heal | steps.Restart) for command in ordered[-1].commands):
         until_s = ordered.pop().since_s

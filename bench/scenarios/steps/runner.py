@@ -12,7 +12,7 @@ from faults.errors import UserError
 
 
 def run_steps(cluster: Cluster, all_steps: Iterable[Step]) -> None:
-    """Run the steps on a running cluster. Raises WaitTimeoutError if it never reaches a recorded state."""
+    """Run the steps. Raises WaitTimeoutError if a wait times out, and UserError for a step that spawns a program."""
     objects: dict[str, object] = {"cluster": cluster}
     nodes: dict[str, str] = {}
     for step in all_steps:
