@@ -25,7 +25,7 @@ T = TypeVar("T")
 class ActiveFaults(Generic[T, S]):
     """The effects of the active faults on some nodes or links. Thread-safe.
 
-    `enforce` applies a change. It gets the previous states of the changed targets, and never runs concurrently.
+    `healthy` is the state without faults. `enforce` applies each change under `lock`, given its targets' old states.
     """
 
     def __init__(self, targets: Iterable[T], healthy: S, enforce: Callable[[Mapping[T, S]], None]) -> None:
@@ -45,7 +45,7 @@ class ActiveFaults(Generic[T, S]):
             self.states = {**self.states, **dict.fromkeys(new, self._healthy)}
 
     def add(self, targets: Sequence[T], effect: S) -> None:
-        """Add an effect to the targets. If it cannot be enforced, it is removed again."""
+        """Add an effect to the targets. If `enforce` raises, remove the effect again and re-raise."""
         try:
             self._change(targets, lambda effects: effects.append(effect))
         except BaseException:

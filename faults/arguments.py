@@ -48,12 +48,12 @@ class _MismatchError(Exception):
 
 
 def convert(value: object, annotation: Any, name: str, owner: str) -> Any:
-    """Return the argument `name` of the function or class `owner` as its annotated type. Raises UserError."""
+    """Convert `value` to the type `annotation`, or raise a UserError that calls it the argument `name` of `owner`."""
     return _apply(_converter(annotation), value, name, owner)
 
 
 def converts_arguments(function: Callable[P, T]) -> Callable[P, T]:
-    """Make a function convert each annotated argument, or raise UserError before its body runs."""
+    """Make a function convert each argument to its annotated type, or raise UserError for one that does not fit."""
     signature = inspect.signature(function)
     owner = function.__name__
 
@@ -81,7 +81,7 @@ def converts_method_arguments(kind: type[T]) -> type[T]:
 
 
 def convert_fields(instance: Any) -> None:
-    """Convert the fields of a new struct or dataclass, from its `__post_init__`. Raises UserError."""
+    """Convert a struct's or dataclass's fields to their annotated types in place, or raise UserError for a mismatch."""
     kind: type = type(instance)
     defaults = _field_defaults(kind)
     for name, converter in _field_converters(kind).items():
@@ -183,7 +183,7 @@ def _require_instance(kind: type, value: T) -> T:
 
 
 def _to_string(value: object) -> str:
-    """Return a plain `str`, because records cannot serialize a subclass such as `Process`."""
+    """Return a string as a plain `str`, because records cannot serialize a subclass. Refuse any other value."""
     if type(value) is str:
         return value
     return str.__str__(_require_instance(str, value))

@@ -39,7 +39,7 @@ def printable(line: str) -> str:
 
 
 def require_known(kind: str, name: str, known: Collection[str]) -> str:
-    """Return the name if it is known. Otherwise raise a UserError that suggests similar names."""
+    """Return `name` if it is in `known`, or raise a UserError with suggestions. `kind` is its noun, such as "port"."""
     if name in known:
         return name
     if similar := difflib.get_close_matches(name, known):

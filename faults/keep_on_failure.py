@@ -45,7 +45,7 @@ class KeepOnFailure:
             end()
 
     def run_deferred(self) -> None:
-        """Run the deferred cleanups. Call this before each scenario action.
+        """Heal the faults that an exception has left active, in reverse order. Call this before each scenario action.
 
         Does nothing while the exception is still propagating, or on another thread.
         """

@@ -25,7 +25,7 @@ class Address(NamedTuple):
 
     @classmethod
     def parse(cls, text: str) -> Address:
-        """Parse host:port. Raises ValueError."""
+        """Parse ``host:port``. Raises ValueError without a host, or without a port from 1 to 65535."""
         host, _, port = text.rpartition(":")
         is_port = port.isascii() and port.isdigit() and 0 < int(port) <= MAX_PORT
         if not host or not is_port:
@@ -55,13 +55,13 @@ class Link(NamedTuple):
         return Link(self.target, self.source)
 
     def renamed(self, rename: Callable[[str], str]) -> Link:
-        """Return the link with `rename` applied to each end that is a node."""
+        """Return the link with `rename` applied to each end except `CLIENT`."""
         return Link(*(end if end == CLIENT else rename(end) for end in self))
 
 
 @dataclass(frozen=True)
 class Route:
-    """The addresses of one proxy. A link has a route for each port of its target."""
+    """The addresses of one proxy, which forwards from `listen` to `upstream`. A link has one per port of its target."""
 
     link: Link
     listen: Address
@@ -187,7 +187,7 @@ class LinkState:
         return sum(cuts, UP)
 
     def on_port(self, name: str) -> LinkState:
-        """Return the state of the traffic to one port of the link's target."""
+        """Return the state of the traffic to the target's port `name`: the link's faults plus that port's cuts."""
         return self + self.cut_of_port(name) if self.port_cuts else self
 
     @property

@@ -32,7 +32,7 @@ def describe_target(name: str) -> str:
 
 
 def some_of(names: Sequence[str]) -> str:
-    """Return the first three names, and the number of the others."""
+    """Join the first three names and count the rest, as in ``n1, n2, n3 and 2 more``."""
     shown = ", ".join(names[:MAX_NAMES])
     if len(names) > MAX_NAMES:
         return f"{shown} and {len(names) - MAX_NAMES} more"

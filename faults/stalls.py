@@ -82,7 +82,7 @@ def awake_s() -> float:
 
 
 def stalled_s() -> float:
-    """Return the total seconds for which this process was stalled, as by Ctrl-Z or a paused virtual machine."""
+    """Return the total seconds for which this process was stalled, as by Ctrl-Z, while it was `watched`."""
     _, lost_s = CLOCK.read()
     return lost_s
 

@@ -101,7 +101,7 @@ def now() -> datetime:
 
 
 def new_session(*, use_proxies: bool = False) -> requests.Session:
-    """Return a session that reaches the network although `requests` is mocked."""
+    """Return a session that works even if `requests` is mocked. `use_proxies` applies the environment's proxies."""
     session: requests.Session = _sessions().Session()
     session.trust_env = use_proxies
     return session

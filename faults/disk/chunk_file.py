@@ -14,7 +14,7 @@ CHUNK_BYTES = 1 << 20
 
 
 class ChunkFile:
-    """An anonymous file in `folder`, with a slot for each chunk. It lasts as long as its chunks. Raises OSError."""
+    """An anonymous temporary file in `folder` that stores chunks of bytes. It is closed once nothing refers to it."""
 
     def __init__(self, folder: Path) -> None:
         self._file = tempfile.TemporaryFile(dir=folder, buffering=0)  # noqa: SIM115

@@ -20,7 +20,7 @@ class DamagedRange(NamedTuple):
 
 
 def damage_file(folder: Path, damage: Damage, pattern: str, rng: random.Random) -> DamagedRange | None:
-    """Damage one file whose name, or path within `folder`, matches the wildcard. Return None if none has any data.
+    """Damage one file whose name, or path in `folder`, matches the glob `pattern`. Return None if no match has data.
 
     The damage always hits a byte that is not zero, because most of a preallocated log is never read. Larger files are
     more likely to be chosen. Raises OSError.

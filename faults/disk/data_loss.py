@@ -12,7 +12,7 @@ DiskModel = Literal["ext4", "posix"]
 
 
 class TornWrite(NamedTuple):
-    """The unsynced bytes of one file, of which a part has reached the disk."""
+    """An unsynced write at the file offset `start`, of which only a part has survived a power loss."""
 
     start: int
     written_bytes: int

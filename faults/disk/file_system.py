@@ -12,7 +12,7 @@ from pathlib import Path
 
 
 def why_unsuitable(folder: Path) -> str | None:
-    """Return how the folder mishandles open files, or None if it behaves like a local disk. Raises OSError."""
+    """Return how the folder mishandles open files, or None if it does not. Raises OSError if it is not writable."""
     with tempfile.TemporaryDirectory(prefix=".probe-", dir=folder, ignore_cleanup_errors=True) as name:
         old = Path(name, "old")
         old.mkdir()

@@ -46,7 +46,7 @@ def walk(root: Path) -> dict[Path, os.stat_result]:
 
 
 def synced_tree(present: Tree, listings: Listings) -> Tree:
-    """Return the tree after a power loss, in which each folder has only the entries from its last sync (`listings`)."""
+    """Return the tree after a power loss: each folder's synced `listings`, minus the old names of synced renames."""
     listed: Tree = {}
 
     def descend(path: Path, inode: Inode) -> None:

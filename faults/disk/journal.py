@@ -119,7 +119,7 @@ class Journal:
         self._add(change)
 
     def record_truncation(self, path: Path, size: int, descriptors: Path) -> None:
-        """Record a new size. `descriptors` is the folder in /proc with the caller's open files."""
+        """Record a coming truncation of the file to `size`. `descriptors` is the calling process's /proc/PID/fd."""
         file = self._track(path)
         before = path.stat()
         file.allocated_bytes = min(file.allocated_bytes, round_up(size, BLOCK_BYTES))
@@ -177,7 +177,7 @@ class Journal:
         self._keep(self._count_until(file_clock_ns() - COMMIT_NS))
 
     def lose_power(self, rng: random.Random | None, committed_ns: int) -> list[PendingChange]:
-        """Return the changes that a power loss undoes, newest first.
+        """Commit the changes that survive a power loss, and return the others for the caller to undo, newest first.
 
         Changes up to the time `committed_ns`, or older than `COMMIT_NS`, survive. With `rng`, a few more may survive.
         """
@@ -217,7 +217,7 @@ class Journal:
                 del self._rewritten[file]
 
     def _removal(self, path: Path) -> PendingChange:
-        """Return the change that unlinks the file at this path, if there is one."""
+        """Return a change whose `undo` restores the file, folder or symbolic link that is now at `path`."""
         link = path.readlink() if path.is_symlink() else None
         file = self._track(path) if not link and (path.is_file() or path.is_dir()) else None
 

@@ -82,7 +82,7 @@ class SyncTracker:
         self._prune_at_files = 0
 
     def close(self) -> None:
-        """Drop all records. Whatever the folder holds at the next start counts as synced."""
+        """Close the tracked files and drop their records. The folder's content at the next start counts as synced."""
         with self._lock:
             for inode in list(self._files):
                 self._drop(inode)
@@ -94,7 +94,7 @@ class SyncTracker:
     # The node's file operations. These methods raise OSError.
 
     def record_start(self) -> None:
-        """Treat changes made while the node was down as synced, because other programs' syncs are invisible."""
+        """Record the node's start. Changes since its exit count as synced, as other programs' syncs are invisible."""
         with self._lock:
             previous = self._stamps
             self._stamps = self._read_stamps()
@@ -169,7 +169,10 @@ class SyncTracker:
             return True
 
     def record_bypass(self, path: Path, interface: str, *, is_durable: bool) -> None:
-        """Record that writes to a file can reach the disk without a sync, by an interface such as O_DIRECT."""
+        """Record that writes to a file can reach the disk without a sync, by an `interface` such as O_DIRECT.
+
+        `is_durable` means that they always do, as with O_SYNC. A power loss leaves the file's content alone.
+        """
         with self._lock:
             if stat.S_ISREG(path.stat().st_mode):  # The caller needs the error for a file that does not exist yet.
                 file = self._track(path)
@@ -220,7 +223,7 @@ class SyncTracker:
             self._sizes = {file: os.fstat(file.descriptor).st_size for file in self._files.values()}
 
     def record_unknown_sync(self, why: str) -> None:
-        """Record a sync of an unidentified file. The next power loss leaves all files alone."""
+        """Record a sync that the error `why` has hidden from the tracker. The next power loss then loses nothing."""
         self._why_blind = self._why_blind or why
         self.not_followed["a call that the bench cannot follow"] = f"the next power loss loses nothing ({why})"
 
@@ -308,7 +311,7 @@ class SyncTracker:
                     self._track(path / name)
 
     def _track(self, path: Path) -> TrackedFile:
-        """Return the tracked file at this path. Open it if it is new."""
+        """Return the tracked file at this path, opening it if it is new. Raises OSError, also beyond `MAX_FILES`."""
         info = path.stat()
         file = self._files.get(inode_of(info))
         if file is None:
@@ -352,7 +355,7 @@ class SyncTracker:
     # The power loss
 
     def lose_power(self, rng: random.Random | None = None) -> DataLoss:
-        """Discard the stopped node's unsynced data. With `rng`, a random part may survive. Raises OSError."""
+        """Discard the stopped node's unsynced data, and `close` the tracker. With `rng`, a random part may survive."""
         # A node that syncs nothing loses everything. A lost write is better evidence than a node that does not start.
         if self.model == "ext4" and not self._has_synced:
             rng = None
@@ -460,7 +463,7 @@ class SyncTracker:
 
 
 def prefix(rng: random.Random, sectors: Sequence[int]) -> Sequence[int]:
-    """Choose which unsynced `sectors` survive a power loss: none, or a prefix of at most half of them.
+    """Return the offsets of the unsynced `sectors` that survive a power loss: a random prefix of at most half.
 
     Keeping more could let a node that never syncs pass.
     Scattered changes are lost as a whole: their offsets say nothing about the order in which they were written.
@@ -484,7 +487,7 @@ def size_without_data(rng: random.Random, synced: int, present: int) -> int:
 
 
 def any_blocks(rng: random.Random, sectors: Sequence[int]) -> Sequence[int]:
-    """Choose which unsynced `sectors` survive a power loss: random whole blocks, but never all of them."""
+    """Return the offsets of the unsynced `sectors` that survive a power loss: random whole blocks, but never all."""
     blocks = [list(block) for _, block in itertools.groupby(sectors, lambda offset: offset // BLOCK_BYTES)]
     count = rng.randrange(len(blocks) or 1)
     return list(itertools.chain.from_iterable(rng.sample(blocks, count)))

@@ -15,7 +15,7 @@ PUNCH_HOLE = 2
 
 
 def copy_data(source: Path, target: Path, max_bytes: int) -> None:
-    """Copy a file without its holes, unless it has more than `max_bytes` of data."""
+    """Copy a sparse file and keep its holes. Do nothing if it has more than `max_bytes` of data."""
     with source.open("rb", buffering=0) as original:
         size = os.fstat(original.fileno()).st_size
         spans = data_spans(original.fileno(), size)
@@ -29,7 +29,7 @@ def copy_data(source: Path, target: Path, max_bytes: int) -> None:
 
 
 def punch_holes(folder: Path) -> None:
-    """Deallocate all-zero blocks in the files under `folder`, where supported. Contents do not change."""
+    """Deallocate each all-zero megabyte of the files under `folder`, where supported. Contents do not change."""
     if "punched_holes" in host.LACKS:
         return
     for path in folder.rglob("*"):

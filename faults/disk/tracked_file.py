@@ -33,7 +33,7 @@ Tear = Callable[[Sequence[int]], Sequence[int]]
 
 
 class TrackedFile:
-    """A file or folder with a saved copy of its synced content. Raises OSError.
+    """A file or folder with a saved copy of its synced content. Raises OSError if `path` cannot be opened.
 
     It is held open, so that it can be restored after deletion and no other file reuses its inode.
     """
@@ -104,12 +104,12 @@ class TrackedFile:
         self.memory_bytes = sum(map(len, chunks.values()))
 
     def _updated(self, old: Chunk, base: int, start: int, stop: int) -> bytes:
-        """Return the chunk at the offset `base`, with the file's present bytes from `start` to `stop`."""
+        """Return `old`, the saved chunk at file offset `base`, with its slice ``[start:stop]`` reread from the file."""
         new = os.pread(self.descriptor, stop - start, base + start)
         return old[:start].ljust(start, b"\0") + new + old[stop:]
 
     def _stored(self, content: bytes, base: int, file: ChunkFile) -> StoredChunk:
-        """Return the content as a chunk in the file. Most chunks are unchanged, and need no write."""
+        """Store `content` in `file` and return its chunk. Reuse the chunk saved for offset `base` if it is equal."""
         old = self._chunks.get(base)
         if isinstance(old, StoredChunk) and len(old) == len(content) and old[:] == content:
             return old
@@ -131,7 +131,7 @@ class TrackedFile:
             self._chunks[last] = self._chunks[last][: size - last]
 
     def extend_without_data(self, size: int) -> None:
-        """Let a new size reach the disk before the appended data does, so that the file ends in zeros."""
+        """Pad the synced content with zeros up to `size`, as if an append's size had reached the disk but no data."""
         self._zeros_from = self.size
         self.resize_copy(size)
 
@@ -153,13 +153,13 @@ class TrackedFile:
         return any(ZEROS.startswith(self._synced(block, BLOCK_BYTES)) for block in blocks)
 
     def is_opened_by(self, descriptor: Path) -> bool:
-        """Return whether another descriptor in /proc leads to this file, and allows writing."""
+        """Return whether `descriptor`, an entry of /proc/PID/fd, has this file open for writing."""
         with contextlib.suppress(OSError):
             return bool(descriptor.lstat().st_mode & stat.S_IWUSR) and descriptor.samefile(self.path)
         return False
 
     def restore(self, path: Path) -> None:
-        """Create `path` as a copy of the file, or as an empty folder."""
+        """Create `path` as a copy of the file's present content, even if it was deleted, or as an empty folder."""
         with writable(path.parent):
             if self.path.is_dir():
                 path.mkdir(stat.S_IMODE(self.path.stat().st_mode))
@@ -187,7 +187,10 @@ class TrackedFile:
         return bool(result == 0 and dirty > 0)
 
     def revert(self, tear: Tear | None = None, *, keep_size: bool = False) -> int:
-        """Restore the file's synced content, but keep the sectors that `tear` selects. Return the bytes lost."""
+        """Restore the file's synced content, except in the sectors that `tear` selects. Return how many bytes are lost.
+
+        With `keep_size`, lost appends become zeros instead of being cut off.
+        """
         size = os.fstat(self.descriptor).st_size
         changed = self._changed_sectors()
         # No file system mixes the content from before a truncation with the content after it.
@@ -209,7 +212,7 @@ class TrackedFile:
         return abs(size - new_size) + overwritten
 
     def _torn_write(self, changed: Sequence[int], kept: Collection[int], size: int, new_size: int) -> TornWrite | None:
-        """Describe a partial write, in which only the `kept` of the `changed` sectors survived, or return None."""
+        """Describe a write of which only the `kept` of the `changed` sectors survived, or return None if none tore."""
         synced_size = self.size if self._zeros_from is None else self._zeros_from
         if not changed or len(kept) == len(changed) or not (kept or synced_size < self.size):
             return None
@@ -253,7 +256,6 @@ def writable(path: Path) -> Iterator[None]:
 
 
 def round_up(size: int, unit: int) -> int:
-    """Return the smallest multiple of `unit` that is at least `size`."""
     return size + -size % unit
 
 

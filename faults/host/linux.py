@@ -43,7 +43,7 @@ def cores() -> float:
 
 
 class CpuMeter:
-    """A meter for the load of the `cores`. Only one thread may read it."""
+    """A meter for the load of the cores that this process may use. Only one thread may read it."""
 
     def __init__(self, clock: Callable[[], float] = time.monotonic) -> None:
         self._clock = clock
@@ -127,7 +127,7 @@ def reserve(address: Address) -> Iterator[None]:
 
 
 def is_listening(address: Address) -> bool:
-    """Return whether a program listens at `address`.
+    """Return whether a program listens for TCP connections at `address`.
 
     Binds instead of connecting, because many servers log aborted connections. A port from `reserve` is bound but not
     listening, so it does not count.

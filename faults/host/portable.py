@@ -126,7 +126,7 @@ def connections(_to: Collection[Address]) -> Iterator[tuple[tuple[Address, int],
 
 @contextlib.contextmanager
 def reserve(address: Address) -> Iterator[None]:
-    """Reserve the port with a lock file during the block. On BSD, a bound socket would block the node's own bind."""
+    """Lock the port during the block, or raise OSError if it is taken. On BSD, a bound socket would block the node."""
     folder = Path(tempfile.gettempdir(), f"raft-bench-ports-{os.getuid()}")
     folder.mkdir(mode=0o700, exist_ok=True)
     claim = os.open(folder / str(address.port), os.O_CREAT | os.O_NOFOLLOW, 0o600)

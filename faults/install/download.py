@@ -49,7 +49,10 @@ def cached_server() -> Path:
 
 
 def find_server(progress: ReportStep) -> Path:
-    """Return the path of toxiproxy-server, installing it if necessary. Raises UserError."""
+    """Return the path of toxiproxy-server, which is downloaded or built into the cache if it is not installed.
+
+    Raises UserError if both fail, or if TOXIPROXY_SERVER is invalid.
+    """
     target = cached_server()
     try:
         return installed_server()
@@ -127,7 +130,7 @@ def _download(target: Path, report: ReportProgress) -> None:
 
 
 def _checksum_of(asset: str, checksums: str) -> str:
-    """Return the asset's checksum from lines of the form ``CHECKSUM  NAME``. Raises UnavailableError."""
+    """Return the asset's checksum from ``CHECKSUM  NAME`` lines, or raise UnavailableError if it is not listed."""
     for line in checksums.splitlines():
         words = line.split()
         if words[1:] == [asset]:

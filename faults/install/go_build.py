@@ -48,12 +48,12 @@ class UnavailableError(Exception):
 
 
 def default_cache() -> Path:
-    """Return the bench's cache folder. Raises UserError."""
+    """Return the bench's cache folder. Raises UserError if the user has no home folder."""
     return user_folder(platformdirs.user_cache_path)
 
 
 def user_folder(find: Callable[[str], Path]) -> Path:
-    """Return the bench's per-user folder, given a platformdirs function. Raises UserError."""
+    """Return the bench's folder according to the platformdirs function `find`. Raises UserError without a home."""
     try:
         return find("raft-bench")
     except RuntimeError as error:
@@ -82,7 +82,7 @@ Installer = Callable[[ReportProgress], None]
 def try_installers(
     program: str, target: Path, installers: Mapping[str, Installer], progress: ReportStep
 ) -> Iterator[tuple[str, UnavailableError]]:
-    """Try the installers in order until `target` exists, and yield each failure.
+    """Unless `target` exists, try the installers in order until one succeeds. Yield each failure's name and error.
 
     Failures are not reported to `progress`, because they matter only if no installer succeeds.
     """
@@ -121,9 +121,9 @@ def _install_lock(program: str, target: Path, progress: ReportStep) -> contextli
 
 
 def build_with_go(recipe: Recipe, target: Path, report: ReportProgress, toolchain: str | None = None) -> None:
-    """Run the recipe with all of Go's output and caches in a temporary folder. Raises UnavailableError.
+    """Build the recipe's binary in a temporary folder, and move it to `target`. `report` gets Go's output lines.
 
-    Without a `toolchain`, the user's settings for Go choose one.
+    Without a `toolchain`, the user's settings for Go choose one. Raises UnavailableError if Go is missing or fails.
     """
     go = shutil.which("go")
     if go is None:

@@ -38,7 +38,7 @@ NODE = "node"
 
 
 def combined_hits(each: Iterable[Hits | None]) -> Hits | None:
-    """Add up what one fault has affected on each target. If it missed some targets, keep the most serious reason."""
+    """Add up a fault's hits on its targets, keeping the most serious reason for a miss. Return None if all are None."""
     counted = [hits for hits in each if hits is not None]
     if not counted:
         return None
@@ -245,7 +245,7 @@ class Fault(Action, frozen=True, kw_only=True):
         raise NotImplementedError
 
     def replaces(self, earlier: "Fault") -> bool:
-        """Return whether beginning this fault ends `earlier` on shared targets. Applies to faults that await a heal."""
+        """Return whether `Cluster.begin` of this fault ends `earlier`, from a previous `begin`, on shared targets."""
         return type(earlier) is type(self)
 
     def check(self, cluster: Mechanisms, targets: Sequence[Any]) -> None:

@@ -36,7 +36,7 @@ class Launch(NamedTuple):
 
 
 class RunningProgram(Protocol):
-    """An application or a node through all its restarts."""
+    """The process of an application or a node, followed across all its restarts."""
 
     @property
     def pid(self) -> int | None: ...
@@ -73,11 +73,11 @@ class Processes(abc.ABC):
         return {}
 
     def program(self, name: str) -> RunningProgram:
-        """Return an application or a node that is a real process."""
+        """Return the program of the application or node `name`. Only the live backend implements this."""
         raise NotImplementedError
 
     def add_application(self, name: str, launch: Launch) -> None:
-        """Register an application and its links without starting it, replacing any of that name. Raises UserError."""
+        """Register an application and its links without starting it. It replaces an earlier one of that name."""
         raise NotImplementedError
 
     def finish_application(self, name: str) -> None:
@@ -113,7 +113,7 @@ class Processes(abc.ABC):
         """Start the node, unless it is already running or a fault keeps it down."""
 
     def restart(self, nodes: Sequence[str]) -> None:
-        """Kill all of these nodes, and then start them."""
+        """Kill all of these nodes, and then start those that no other fault keeps down."""
         self.faults.add(nodes, DOWN)
         self.faults.remove(nodes, DOWN)
 
@@ -190,7 +190,7 @@ class Disks(abc.ABC):
         """Delete all of the node's data."""
 
     def prepare_full_disk(self, node: str) -> None:  # noqa: B027
-        """Make sure that the node's disk can become full. That may take a restart."""
+        """Prepare the node for a `FullDisk`. A real node restarts if its writes are not intercepted yet."""
 
     def expect_power_loss(self, node: str) -> None:  # noqa: B027
         """Note the synced state of a running node's files, which `discard_unsynced` will need."""
@@ -212,7 +212,7 @@ class Disks(abc.ABC):
         raise NotImplementedError
 
     def damage(self, node: str, damage: Damage, pattern: str) -> int:
-        """Corrupt one of the node's files that matches the glob `pattern`, and return the number of damaged bytes."""
+        """Corrupt a file of the node that matches the glob `pattern`. Return the number of damaged bytes, or 0."""
         raise NotImplementedError
 
 
@@ -260,7 +260,7 @@ class Links(abc.ABC):
     def client_routes(self, node: str, *, recorded: bool = False) -> dict[str, tuple[Address, Address]]:
         """Map each port name to the node's own address and the address for clients, with the main client port first.
 
-        Raises UnsupportedError.
+        With `recorded`, the bench does not inspect the clients' traffic. Raises UnsupportedError in the simulator.
         """
 
 

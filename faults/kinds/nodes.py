@@ -242,7 +242,10 @@ class DiskLoss(Stop, frozen=True):
             yield lambda: hits
 
     def _prepare(self, cluster: Mechanisms, node: str) -> Callable[[], None]:
-        """Return the function that loses the data. Raises ValueError for a missing copy or unknown files."""
+        """Return the function that loses the data. Raises ValueError for a missing copy or an unknown kind of files.
+
+        A node that is to lose all its data is removed from `Processes.founders` at once.
+        """
         if self.without:
             return cluster.disks.prepare_deletion(node, self.without)
         if not self.older:

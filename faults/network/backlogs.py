@@ -74,7 +74,7 @@ class Backlogs:
         return {route: Streams(*states) for route, states in steps.items() if Streams(*states) != targets[route]}
 
     def _measure(self, streams: Collection[Stream]) -> dict[Stream, _Backlog]:
-        """Return the byte counters of each stream that has at least `BACKLOG_BYTES` undelivered."""
+        """Return the byte counters of the `streams` that have `BACKLOG_BYTES` undelivered, or a congested socket."""
         if not streams:
             return {}
         ends = list(host.open_connections((socket.AF_INET, socket.AF_INET6)))
@@ -100,7 +100,7 @@ class Backlogs:
         }
 
     def _find_stuck(self, backlogs: Mapping[Stream, _Backlog]) -> set[Stream]:
-        """Return the streams with a congested socket whose receiver has not been seen to read enough."""
+        """Return the streams with a congested socket whose receiver has not read `PROGRESS_BYTES` lately."""
         now_s = time.monotonic()
         recent = {inode: mark for inode, mark in self._marks.items() if now_s - mark[0] < PROGRESS_S}
         self._marks = {}
@@ -124,7 +124,7 @@ class Backlogs:
 
 
 def _streams_through(server: ToxiproxyServer, end: TcpEntry) -> tuple[Stream, Stream] | None:
-    """Return the stream that enters the proxy through this socket, and the one that leaves it."""
+    """Return the streams that enter and leave a proxy through the socket `end`, or None if it is not a proxy's."""
     local, remote = end.addresses()
     if route := server.routes_by_listener.get(local):
         return (route, 0), (route, 1)

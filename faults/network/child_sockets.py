@@ -93,11 +93,11 @@ class TcpSocket(socket.socket):
         return int(dropped)
 
     def set_deaf(self, is_deaf: bool) -> None:
-        """Make the kernel drop all incoming packets before TCP sees them, by requiring the highest TTL (RFC 5082)."""
+        """Start or stop dropping all incoming packets before TCP sees them, by requiring the highest TTL (RFC 5082)."""
         self.setsockopt(socket.IPPROTO_IP, IP_MINTTL, MAX_TTL if is_deaf else 0)
 
     def set_keepalive(self, idle_s: int | None) -> None:
-        """Probe the other end after this idle time, or never."""
+        """Send TCP keepalive probes after `idle_s` seconds without traffic. None turns them off."""
         if idle_s is not None:
             self.setsockopt(socket.IPPROTO_TCP, socket.TCP_KEEPIDLE, idle_s)
         self.setsockopt(socket.SOL_SOCKET, socket.SO_KEEPALIVE, idle_s is not None)
@@ -162,7 +162,7 @@ def _borrow_sockets(pid: int) -> Iterator[TcpSocket]:
 
 
 def _adopt_if_tcp(descriptor: int) -> TcpSocket | None:
-    """Return the TCP socket behind the descriptor. Close a descriptor of any other kind."""
+    """Return a socket that owns the descriptor if it is TCP. Otherwise close the descriptor and return None."""
     try:
         borrowed = TcpSocket(fileno=descriptor)
     except OSError:
@@ -175,7 +175,7 @@ def _adopt_if_tcp(descriptor: int) -> TcpSocket | None:
 
 
 def reset_on_exit(pids: Iterable[int]) -> None:
-    """Apply `TcpSocket.reset_on_close` to all sockets of these processes. Raises OSError.
+    """Make the TCP connections of these processes end with an RST instead of a FIN when they close.
 
     Skips a process that has forbidden access to itself (PR_SET_DUMPABLE). Its peers get a FIN once packets pass again.
     """

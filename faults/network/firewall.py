@@ -134,9 +134,9 @@ class Firewall:
             self._release()
 
     def stand_in_for(self, routes: Collection[Route]) -> None:
-        """Drop connection attempts to exactly these disabled proxies, by listening there. Raises ToxiproxyError.
+        """Make the disabled proxies of `routes`, and no others, drop connection attempts, by listening in their place.
 
-        Enabling a proxy instead would let connections pass until its new listener drops packets.
+        An enabled proxy would pass connections until its listener is deaf. Raises ToxiproxyError if a port is taken.
         """
         for route in self._stand_ins.keys() - routes:
             with self._stand_ins.pop(route) as listener:
@@ -176,7 +176,7 @@ class Firewall:
     # Upkeep
 
     def count(self, routes: Iterable[Route]) -> None:
-        """Update these routes' counts of `dropped` packets, and note in `leaks` if data has crossed a cut."""
+        """Update `dropped` for these routes, and add to `leaks` any route on which data has crossed a cut."""
         for source in _sources(route for route in routes if route in self.rules):
             self._scan(source)
         for route, listener in self._stand_ins.items():
@@ -358,7 +358,7 @@ class Firewall:
                 _deafen(end)
 
     def _release(self) -> None:
-        """Stop dropping packets on sockets that no fault affects any more, and close their duplicates."""
+        """Stop dropping packets on sockets that no fault affects any more, send due resets, and close duplicates."""
         uncut = [end for end in self._held.values() if not self.rules.get(end.route)]
         released = [end for end in uncut if end.is_reset or not end.strands]
         _relay_half_open([end for end in released if not (end.is_reset or end.is_dialling)])
@@ -417,7 +417,7 @@ def _old_acknowledgements(then: TcpInfo, now: TcpInfo) -> int:
 
 
 def _identify(server: ToxiproxyServer, borrowed: TcpSocket) -> _End | None:
-    """Return the route and node to which a Toxiproxy socket belongs, or None if it is not a proxied connection."""
+    """Return a Toxiproxy socket with its route and node, or None if it is not part of a proxied connection."""
     local = borrowed.local_address()
     remote = borrowed.remote_address()
     if not remote.port:
@@ -430,7 +430,7 @@ def _identify(server: ToxiproxyServer, borrowed: TcpSocket) -> _End | None:
 
 
 def _may_be_dialling(server: ToxiproxyServer, to_source: list[TcpInfo], to_target: list[TcpInfo]) -> bool:
-    """Return whether a proxy may have accepted a connection for which it has not yet reached the target."""
+    """Return whether a proxy's sockets to each side suggest an accepted connection that awaits its target."""
     unanswered = [info for info in to_source if info.segments_sent == 0]
     if not any(info.sent_ms_ago < 1000 * BUSY_SETTLE_S for info in unanswered):
         return False
@@ -442,7 +442,7 @@ def _may_be_dialling(server: ToxiproxyServer, to_source: list[TcpInfo], to_targe
 
 
 def _received_s(connection: TcpSocket) -> float:
-    """Return the time at which the connection last received data."""
+    """Return the monotonic time at which the connection last received data, or minus infinity if it never has."""
     now_s = time.monotonic()
     info = connection.info()
     if not info.segments_received:

@@ -109,7 +109,7 @@ class ResponseReader:
         self._parts: list[bytes] = []
 
     def read(self, connection: socket.socket, count: int) -> list[HttpResponse]:
-        """Wait for `count` responses. Raises OSError and HttpParserError."""
+        """Wait for `count` responses. Raises OSError if the connection ends, or HttpParserError if it is not HTTP."""
         while len(self._responses) < count:
             if data := stalls.again_after_stall(lambda: connection.recv(RECV_BYTES)):
                 self._parser.feed_data(data)

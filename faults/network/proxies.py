@@ -121,7 +121,7 @@ class ToxiproxyNetwork:
         return list(self._servers.values())
 
     def close(self) -> None:
-        """Stop the servers for good."""
+        """Stop all Toxiproxy servers for good, and clear the firewall."""
         with self.faults.lock:
             stop_servers(self.servers)
             self._firewall.clear()
@@ -191,7 +191,7 @@ class ToxiproxyNetwork:
         return release
 
     def reset(self, links: Collection[Link]) -> int:
-        """Reset the links' open connections, lose the bytes on their way, and return the number of connections."""
+        """Reset the links' open connections, discard the bytes in flight, and return the number of connections."""
         routes = self._routes_of(links)
         with self.faults.lock:
             if self._drops_packets:
@@ -207,7 +207,7 @@ class ToxiproxyNetwork:
     # Measurements
 
     def traffic(self, links: Collection[Link], unit: str, port: str = "") -> Counter[Link]:
-        """Return a running traffic total for each link, or for one `port`. Subtract two readings to measure a fault.
+        """Return each link's traffic so far, only on the named `port` if given. Two readings measure a fault.
 
         The `unit` is ``packet`` for dropped packets, ``byte`` for bytes that entered a proxy, or ``connection``.
         """
@@ -237,7 +237,7 @@ class ToxiproxyNetwork:
         return Counter(route.link if route.link in links else route.link.reverse for route in routes.elements())
 
     def activity(self) -> list[Activity]:
-        """Return each link's traffic since the last call, except for `CLIENT` links. Call this from one thread."""
+        """Return the traffic of each link that has had any since the last call, except `CLIENT`'s. Not thread-safe."""
         return self._meter.read([route for route in self.routes if route.link.source != CLIENT])
 
     def count_bytes(self) -> None:
@@ -263,7 +263,7 @@ class ToxiproxyNetwork:
         return [route for route in self.routes if route.link in links and port in ("", route.port_name)]
 
     def _routes_each_way(self, links: Collection[Link], port: str) -> tuple[list[Route], list[Route]]:
-        """Return the routes that the links' sources dial, and those that their targets dial."""
+        """Return the routes that the links' sources dial, and those that their targets dial. An empty `port` is any."""
         own = self._routes_of(links, port)
         reverse = self._routes_of([link.reverse for link in links], port)
         if port:  # Between nodes, the cut of a port concerns only the connections that the link's source opens.
@@ -307,7 +307,7 @@ class ToxiproxyNetwork:
                 self._call_with_restart(self._apply)
 
     def admits(self, port: int) -> bool:
-        """Prepare the proxy on `port` for a connection. Return False to refuse it, if the target is not listening.
+        """Prepare the proxy on `port` for a connection. Return False if it would accept one that its target refuses.
 
         Running nodes open and close ports, and the next poll can come too late. In Galera, a peer connects as soon as
         a port opens. ZooKeeper listens for followers only while it leads, and they retry a refused connection but not
@@ -445,7 +445,7 @@ class ToxiproxyNetwork:
         self._is_applied = is_complete
 
     def _apply_once(self) -> bool:
-        """Change rules and toxics, and return whether no change has to wait.
+        """Bring firewall rules and toxics in line with the faults. Return False if some change has to wait.
 
         Drops begin first and end last, so nothing leaks when one cut replaces another.
         """
@@ -481,7 +481,7 @@ class ToxiproxyNetwork:
         return frozenset(self._buffering(healing | waiting))
 
     def _call_with_restart(self, request: Callable[[], T]) -> T:
-        """Make the request. On failure, restart Toxiproxy, restore the faults and retry once."""
+        """Return `request()`. On a ToxiproxyError, restart all servers, restore the faults and retry once."""
         try:
             return request()
         except ToxiproxyError as error:

@@ -96,7 +96,7 @@ class Relay(TcpServer):
 
 
 def _copy(source: socket.socket, target: TcpSocket, observe: Callable[[bytes], None]) -> None:
-    """Forward bytes until either end closes or resets the connection, and then end its other direction too."""
+    """Pass each chunk from `source` to `observe` and on to `target`. When either end closes, shut `target` down."""
     with contextlib.suppress(OSError):
         try:
             target.setsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY, 1)

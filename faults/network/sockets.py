@@ -133,7 +133,7 @@ class TcpEntry(NamedTuple):
         return int.from_bytes(self.message[6:8])
 
     def ends(self) -> tuple[SocketAddress, SocketAddress]:
-        """Return the local and the remote end."""
+        """Return the local and the remote address, with their protocol."""
         family, local_host, remote_host, _ = SOCKET.unpack_from(self.message)
         host_bytes = 4 if family == socket.AF_INET else 16
         local = _ip_endpoint("TCP", local_host[:host_bytes], self.local_port)
@@ -141,7 +141,7 @@ class TcpEntry(NamedTuple):
         return local, remote
 
     def addresses(self) -> tuple[Address, Address]:
-        """Return the local and the remote address."""
+        """Return the local and the remote address as plain host and port."""
         local, remote = self.ends()
         return Address(local.host, local.port), Address(remote.host, remote.port)
 
@@ -150,7 +150,7 @@ class TcpEntry(NamedTuple):
         return QUEUES.unpack_from(self.message)
 
     def bytes_received(self) -> int:
-        """Return the bytes of data that the socket has received. A server that closes an idle connection sends none."""
+        """Return how many bytes of data the socket has received, not counting a FIN."""
         received = self.counter(RECEIVED)
         state = self.message[1]
         if state == CLOSE_WAIT:  # The kernel has counted the FIN as a byte.
@@ -180,12 +180,12 @@ def protocol_of(pid: int, descriptor: int) -> str:
 
 
 def inode_of(pid: int, descriptor: int) -> int:
-    """Return the inode of a process's socket. Raises OSError."""
+    """Return the inode of a process's socket. Raises OSError if the process or the descriptor is gone."""
     return Path(f"/proc/{pid}/fd/{descriptor}").stat().st_ino
 
 
 def has_own_udp_port(pid: int, descriptor: int) -> bool:
-    """Return whether a process has bound its UDP socket to a port of its choice. Raises OSError."""
+    """Return whether a process's UDP socket is bound below the ephemeral ports, so presumably on purpose."""
     owners = {f"socket:[{inode_of(pid, descriptor)}]": pid}
     return any(bound.local.port < FIRST_EPHEMERAL_PORT for bound in _ip_sockets_in_table("UDP", owners))
 
@@ -231,7 +231,7 @@ def _ip_endpoint(protocol: str, packed: bytes, port: int) -> SocketAddress:
 
 
 def _table_endpoint(protocol: str, field: str) -> SocketAddress:
-    """Parse an address in /proc/net, whose host consists of 32-bit numbers."""
+    """Parse a hexadecimal ``HOST:PORT`` field of a table in /proc/net."""
     host, port = field.split(":")
     words = struct.unpack(f"!{len(host) // 8}I", bytes.fromhex(host))
     return _ip_endpoint(protocol, struct.pack(f"={len(words)}I", *words), int(port, 16))
@@ -308,7 +308,7 @@ def connections(to: Collection[Address]) -> Iterator[tuple[tuple[Address, int], 
 
 
 def socket_owners(inodes: Collection[int]) -> dict[int, list[int]]:
-    """Return the processes that have each of these sockets open, as far as this user can see them."""
+    """Map each socket inode to the pids that have it open, as far as this user can see them."""
     owners: dict[int, list[int]] = {inode: [] for inode in inodes}
     for folder in Path("/proc").glob("[0-9]*"):
         pid = int(folder.name)
@@ -365,7 +365,7 @@ def dialled_ports() -> set[int]:
 
 
 def keepalives_due_s() -> dict[tuple[int, int], float]:
-    """Return the time until each TCP socket's next keepalive probe, or infinity, by its local and remote port."""
+    """Map each TCP socket's local and remote port to the seconds until its next keepalive probe, or to infinity."""
     due_s = {}
     for entry in _tcp_sockets(ALL_BUT_TIME_WAIT):
         timer, expires_ms = TIMER.unpack_from(entry.message)
@@ -376,7 +376,7 @@ def keepalives_due_s() -> dict[tuple[int, int], float]:
 def _tcp_sockets(
     states: int, extensions: int = 0, families: Iterable[int] = tuple(HOST_SLICE), local_ports: Collection[int] = ()
 ) -> Iterator[TcpEntry]:
-    """Yield each TCP socket that is in one of these states, or nothing if the kernel lacks sock_diag."""
+    """Yield the TCP sockets in the bit mask `states`, with the data that `extensions` requests. Empty on an error."""
     with contextlib.suppress(OSError), socket.socket(socket.AF_NETLINK, socket.SOCK_RAW, SOCK_DIAG) as kernel:
         for family in families:
             request = struct.pack("=BBBxI48x", family, socket.IPPROTO_TCP, extensions, states)
@@ -387,7 +387,7 @@ def _tcp_sockets(
 
 
 def _port_filter(ports: Collection[int]) -> bytes:
-    """Return the attribute that restricts a request to these local ports.
+    """Return the netlink attribute that restricts a sock_diag request to these local ports.
 
     It holds a program, which accepts a socket by jumping exactly to its end, and rejects it by jumping further.
     """

@@ -70,7 +70,7 @@ def settings(streams: Streams) -> set[str]:
 
 
 def refusing(streams: Streams) -> Streams:
-    """Return `streams` with the proxy disabled. Custom `toxics` stay, so that the user can still remove them."""
+    """Return the state of a disabled proxy, with only the custom `toxics` of `streams`, which the user may remove."""
     if not (streams.up.toxics or streams.down.toxics):
         return REFUSING_STREAMS
     return Streams(LinkState(cut=Mode.REFUSE, toxics=streams.up.toxics), LinkState(toxics=streams.down.toxics))
@@ -91,7 +91,7 @@ def place_toxics(streams: Streams, route: Route, own: LinkState) -> Streams:
 
 
 def duplex_streams(forward: LinkState, reverse: LinkState) -> Streams:
-    """Return the streams of a proxy that carries a link and its reverse. A refused reverse becomes a blackhole."""
+    """Return the streams of a proxy that carries a link and its reverse. Refusing only `reverse` blackholes it."""
     if forward.cut is Mode.REFUSE:
         return Streams(forward, UP)
     if reverse.cut is Mode.REFUSE:
@@ -137,7 +137,6 @@ class Toxics:
         return streams != CLEAR and not is_refused(streams)
 
     def buffering(self) -> list[Route]:
-        """Return the routes whose toxics may have undelivered bytes."""
         return [route for route in self.applied if self.may_buffer(route)]
 
     def deviations(self) -> dict[Link, LinkState]:
@@ -154,7 +153,10 @@ class Toxics:
         return {route.link: state for route, state in actual.items() if state != self.applied[route].up}
 
     def read_user_changes(self, server: ToxiproxyServer) -> list[UserChange]:
-        """Return the changes that the user has made directly through this server's API, and update `applied`."""
+        """Return the changes that the user has made directly through this server's API, and update `applied`.
+
+        A proxy that the user has deleted, disabled or redirected is recreated, and reported as a REFUSE cut.
+        """
         proxies = server.proxies()
         changes = []
         for route in server.routes:
@@ -209,8 +211,8 @@ class Toxics:
     ) -> None:
         """Change the proxies to the wanted state, but leave blackholes to the firewall.
 
-        The `filtered` routes keep their listener, because a new one would not be deaf. The targets of the `closed`
-        routes do not listen, and the sources of the `abandoned` ones have just exited.
+        The `filtered` routes have firewall rules, so they keep their listener, which drops packets. The targets of the
+        `closed` routes do not listen, and the sources of the `abandoned` ones have just exited.
         """
         discarded = {route for route in closed if is_held(wanted[route])}
         redirected = (discarded ^ self._discarded) - filtered
@@ -232,7 +234,7 @@ class Toxics:
             self._finish(server, [changes[route] for route in server.routes if route in changes])
 
     def _release_held(self, changes: Mapping[Route, ProxyChange]) -> None:
-        """Release held bytes on all links before any other change."""
+        """Remove the holds that these changes end, and wait `DELIVERY_S` for their bytes to drain."""
         has_released = False
         for route, change in changes.items():
             for toxic in released_holds(change.previous, change.wanted):
@@ -302,7 +304,7 @@ def defer_while_cut(previous: Streams, wanted: Streams) -> Streams:
 
 
 def new_cuts(changes: Iterable[ProxyChange]) -> list[ProxyCall]:
-    """Return the calls that add cuts. They may be pipelined.
+    """Return the Toxiproxy calls that add the HOLD and REFUSE cuts of these changes. They may be pipelined.
 
     They go first so that nothing leaks when one cut replaces another, and are interleaved so that all proxies are cut
     at nearly the same time.

@@ -156,7 +156,7 @@ class ToxiproxyServer:
                 self._program.wait(ORPHAN_EXIT_S)
 
     def call(self, request: Callable[[], T]) -> T:
-        """Run `request`, a toxiproxy-python call, against this server. Raises ToxiproxyError."""
+        """Return the result of the toxiproxy-python call `request`. Raises ToxiproxyError if this server fails."""
         if self.is_stopped:  # Its port may already belong to another cluster's Toxiproxy.
             raise ToxiproxyError(f"Toxiproxy at {self.api} was stopped")
         if self.has_crashed:
@@ -173,7 +173,7 @@ class ToxiproxyServer:
                 raise ToxiproxyError(f"Toxiproxy at {self.api} does not respond correctly: {reason}") from error
 
     def call_pipelined(self, requests: Iterable[Callable[[], object]]) -> None:
-        """Pipeline these calls in order. Raises ToxiproxyError."""
+        """Send these toxiproxy-python calls in order on one connection, and only then wait for their responses."""
 
         def send_all() -> None:
             with _REQUESTS.pipeline(self.api):
@@ -192,7 +192,7 @@ class ToxiproxyServer:
         return b""
 
     def proxies(self) -> dict[str, dict[str, Any]]:
-        """Fetch all proxies with their toxics."""
+        """Fetch Toxiproxy's JSON description of each proxy, with its toxics, by the proxy's name."""
         return dict(self.call(lambda: APIConsumer.get("/proxies").json()))
 
     def reset(self) -> None:
@@ -246,7 +246,7 @@ class ToxiproxyServer:
         return self._process is not None and self._process.paused
 
     def _wait_until_listening(self, process: ManagedProcess) -> None:
-        """Wait until this process listens on the API port.
+        """Wait until `process` listens on the API port. If it exits or times out, kill it and raise ToxiproxyError.
 
         If the port is taken, Toxiproxy logs an error and keeps running, so an HTTP check could reach another process.
         """
@@ -265,7 +265,7 @@ class ToxiproxyServer:
 
 
 def start_servers(servers: Collection[ToxiproxyServer]) -> None:
-    """Start the servers concurrently. Raises ToxiproxyError, after which the caller must still stop all of them."""
+    """Start the servers concurrently. Raises ToxiproxyError if one fails; the caller must still stop all of them."""
     for server in servers:
         server.launch()
     for server in servers:

@@ -52,7 +52,7 @@ class ByteCounter:
                     self.from_target[route] += growth
 
     def count_if_due(self, routes: Collection[Route]) -> None:
-        """Count these routes at growing intervals, to see the connections that close during a fault."""
+        """Call `count` if it is due. Its intervals grow up to `MAX_PAUSE_S`, and start over when `routes` changes."""
         now_s = time.monotonic()
         if routes != self._watched:
             self._watched = routes
@@ -64,7 +64,7 @@ class ByteCounter:
 
 
 class _Reading(NamedTuple):
-    """The counters of one connection."""
+    """The bytes that one connection has carried in each direction."""
 
     link: Link
     from_source: int = 0

@@ -77,7 +77,7 @@ def allow_open_files(number: int) -> Iterator[None]:
 
 
 def preload(modules: Sequence[str]) -> None:
-    """Start the forkserver unless it runs, importing `modules`; does not wait for it."""
+    """Start the forkserver without waiting for it, and have it import `modules`. Does nothing if it already runs."""
     CONTEXT.set_forkserver_preload([*CHILD_MODULES, *modules])
     with allow_open_files(DEFAULT_OPEN_FILES):  # Children inherit the forkserver's limit.
         start_forkserver()
@@ -119,7 +119,7 @@ def launch_program(
     folder: Path | None = None,
     shares_memory: bool = True,
 ) -> ManagedProcess:
-    """Run a program in `folder` (default: the current one) and append its output to `output`."""
+    """Start a program in `folder` (default: the current one), appending its output to `output`. See `launch`."""
     arguments = (list(argv), dict(env), folder or Path.cwd(), output)
     return launch(_execute, arguments, name=name, interceptor=interceptor, shares_memory=shares_memory)
 
@@ -127,7 +127,7 @@ def launch_program(
 def run_program(
     argv: Sequence[str], *, env: Mapping[str, str], folder: Path, timeout_s: float
 ) -> subprocess.CompletedProcess[bytes]:
-    """Run a program to completion, capture its output, and kill leftover processes. Raises TimeoutError."""
+    """Run a program, capture its output, and kill leftover processes. Raises TimeoutError after `timeout_s`."""
     with tempfile.NamedTemporaryFile() as output, tempfile.NamedTemporaryFile() as errors:
         arguments = (list(argv), dict(env), folder, Path(output.name), Path(errors.name))
         process = launch(_execute, arguments, name=argv[0])
@@ -236,7 +236,7 @@ class ManagedProcess:
             self._senders.disregard(sent)
 
     def ending_signal(self, output: str) -> signal.Signals | None:
-        """Return the external signal that ended the program, or None if there is no evidence of one."""
+        """Return the external signal that ended the program, judging by its exit status and its `output`, or None."""
         code = self.exit_code
         assert code is not None
         if sent := self._senders.sent_from_here(self._supervisor.pid):
@@ -284,7 +284,7 @@ class ManagedProcess:
         return self._tree
 
     def pids(self) -> list[int]:
-        """Return the program and all its descendants, parents first."""
+        """Return the pids of the program and all its descendants, parents first, or none once they have exited."""
         _ = self.pid  # This waits until the supervisor has forked.
         return supervisor.descendants(self._supervisor.pid) if self.alive else []
 
@@ -299,7 +299,7 @@ class ManagedProcess:
             self._control.shutdown(socket.SHUT_WR)
 
     def pause(self) -> None:
-        """Send SIGSTOP and wait until no process runs any more of its code. Raises ProcessLookupError."""
+        """Send SIGSTOP to all processes and wait until they stop. Raises ProcessLookupError on an exit or a timeout."""
         if self._is_paused_by_user:
             return
         deadline = stalls.awake_s() + STOP_DEADLINE_S
@@ -341,7 +341,7 @@ class ManagedProcess:
     ) -> bool:
         """Send SIGTERM to all processes, and SIGKILL after `grace_s`. Return whether SIGKILL was needed.
 
-        If `request_exit` returns True, the program first gets another `grace_s` to exit by itself.
+        `request_exit` runs first. If it returns True, the program gets another `grace_s` to exit before SIGTERM.
         """
         with contextlib.suppress(OSError):  # The processes may be gone.
             self._control.sendall(supervisor.DRAIN)
@@ -363,7 +363,7 @@ class ManagedProcess:
         return forced
 
     def join(self, timeout_s: float | None = None) -> None:
-        """Wait until all processes are gone, and then close the interceptor."""
+        """Wait up to `timeout_s`, or for ever, until all processes are gone. If they are, close the interceptor."""
         self.wait(timeout_s)
         if not self.alive and self._close_control.still_active():
             _ = self.pid  # It cannot be read from a closed socket.
@@ -372,7 +372,7 @@ class ManagedProcess:
                 self.interceptor.close()
 
     def wait(self, timeout_s: float | None) -> None:
-        """Wait for the supervisor to exit, without reading its status."""
+        """Wait up to `timeout_s`, or for ever, until all processes are gone. Unlike `join`, this closes nothing."""
         if self.alive:
             _wait_for(self._supervisor.sentinel, timeout_s)
 
@@ -424,7 +424,7 @@ def _is_at_breakpoint(pid: int) -> bool:
 
 
 def _is_halted(pid: int) -> bool:
-    """Return whether a process that has got SIGSTOP runs no more of its code."""
+    """Return whether a process that got SIGSTOP runs no more of its code. In disk sleep, signal each thread again."""
     state = host.state(pid)
     if state != proc.DISK_SLEEP:
         return state in proc.HALTED

@@ -41,7 +41,7 @@ def start_forkserver() -> None:
 
 
 def _spawn_interpreter(program: bytes, argv: Sequence[str], descriptors: Sequence[int]) -> int:
-    """Start ``python -c CODE`` so that it prefers the bench and the libraries to a user's node.py or signal.py."""
+    """Start ``python -c CODE`` and return its pid. It prefers the bench's modules to a user's node.py or signal.py."""
     *python, option, code = argv
     packages = str(Path(__file__).parents[__name__.count(".")])
     set_path = f"import sys; sys.path[:] = [{packages!r}, *sys.path, *{list(map(str, sys.path))}]"

@@ -21,7 +21,7 @@ PF_EXITING = 4
 
 
 def read(name: str) -> bytes:
-    """Return the content of a file below /proc, or nothing if its process has exited."""
+    """Return the content of /proc/`name`, or no bytes if the file is missing, as after its process has exited."""
     try:
         with io.FileIO(f"/proc/{name}") as file:
             return file.readall()
@@ -30,7 +30,7 @@ def read(name: str) -> bytes:
 
 
 def threads(pid: int) -> list[str]:
-    """Return the folders of a process's threads below /proc, or nothing if it has exited."""
+    """Return a path such as ``PID/task/TID``, relative to /proc, for each thread of a process. Empty if it exited."""
     try:
         return [f"{pid}/task/{thread}" for thread in os.listdir(f"/proc/{pid}/task")]  # noqa: PTH208
     except (FileNotFoundError, ProcessLookupError):
@@ -38,7 +38,7 @@ def threads(pid: int) -> list[str]:
 
 
 def state(process: int | str) -> str:
-    """Return the state of a process or of one of its `threads`, as the letter that `ps` shows."""
+    """Return the state of a process or of one of its `threads`, as the letter that `ps` shows, or `GONE`."""
     _, _, after_name = read(f"{process}/stat").rpartition(b") ")
     return after_name[:1].decode() or GONE
 
@@ -59,7 +59,7 @@ def oom_kills() -> int:
 
 
 def vdso(pid: int) -> range:
-    """Return the addresses of the library that the kernel maps into each process. Raises ProcessLookupError."""
+    """Return the address range of a process's vDSO. Raises ProcessLookupError if it has none, as after its exit."""
     for line in read(f"{pid}/maps").splitlines():
         if line.endswith(b"[vdso]"):
             start, end = line.split()[0].split(b"-")

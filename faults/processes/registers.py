@@ -21,7 +21,7 @@ class Registers(NamedTuple):
 
 @contextlib.contextmanager
 def stopped(process: psutil.Process) -> Iterator[list[Registers]]:
-    """Stop the process during the block, and yield the registers of each thread, or nothing if one keeps running."""
+    """Stop the process during the block. Yield each thread's registers, or an empty list if one keeps running."""
     was_paused = process.status() == psutil.STATUS_STOPPED
     deadline_s = stalls.awake_s() + STOP_DEADLINE_S
     process.suspend()

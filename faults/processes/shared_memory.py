@@ -21,7 +21,7 @@ IPC_RMID = 0
 
 
 class Segment(NamedTuple):
-    """A System V shared memory segment."""
+    """A System V shared memory segment: the pid of its creator, and the number of attachments."""
 
     creator: int
     attachments: int

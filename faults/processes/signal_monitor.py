@@ -57,7 +57,7 @@ class SignalMonitor:
         return sent if sent and sent.at_s > self._since_s else None
 
     def disregard(self, sent: SentSignal) -> None:
-        """Discard a signal that the program survived, so that a later exit is not attributed to it."""
+        """Ignore `sent`, which the program has survived, and all earlier signals, so that no exit is blamed on them."""
         self._since_s = sent.at_s
 
     def infer(
@@ -65,7 +65,7 @@ class SignalMonitor:
     ) -> signal.Signals | None:
         """Return the external signal that the process's exit status and output prove, if any.
 
-        The last two arguments are the program's own signals, as `SyscallInterceptor` has seen them.
+        `own_signals` and `to_descendants` are those that the program has sent to itself and to its descendants.
         """
         relayed = exit_code - SIGNAL_EXIT_BASE
         if relayed in to_descendants:

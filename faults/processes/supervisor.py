@@ -85,7 +85,7 @@ class _Supervisor:
         os.set_blocking(self._wakeup, False)
 
     def run(self) -> int:
-        """Return the program's exit code, once no process and no shared memory is left."""
+        """Wait for the program to end, kill its descendants, remove their shared memory, and return its exit code."""
         self._send(self._program.to_bytes(PID_BYTES))
         try:
             self._wait()

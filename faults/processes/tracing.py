@@ -38,7 +38,7 @@ SYSCALL = b"\x0f\x05"
 
 
 def allow(pid: int) -> None:
-    """Let any process of the same user trace a descendant. If that fails, the debugger reports the refusal."""
+    """Try to let any process of the same user trace the descendant `pid` despite Yama. Works only on x86-64."""
     is_restricted = proc.read("sys/kernel/yama/ptrace_scope").strip() == b"1" and os.geteuid() != 0
     if is_restricted and platform.machine() == "x86_64":
         with contextlib.suppress(OSError):
@@ -46,7 +46,7 @@ def allow(pid: int) -> None:
 
 
 def call_prctl(pid: int, option: int, value: int) -> None:
-    """Make the main thread of a descendant call `prctl`, and then continue where it was. Raises OSError."""
+    """Make a descendant's main thread call `prctl` and then continue. Raises OSError if it cannot be traced."""
     instruction = _find_syscall(pid)
     _ptrace(SEIZE, pid)
     pending: list[int] = []

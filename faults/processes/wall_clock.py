@@ -109,7 +109,7 @@ PROBE_OFFSET_S = 3600
 
 
 def set_offset(process: psutil.Process, offset_s: int) -> bool:
-    """Move the wall clock of a descendant by whole seconds. Its forks inherit the offset, but an exec clears it.
+    """Set a descendant's wall clock to the true time plus `offset_s`. Its forks inherit that, but an exec clears it.
 
     Return False if the process is at a point where it cannot be patched; try again later. Raises OSError and
     psutil.Error, for example if it has exited.
@@ -132,7 +132,7 @@ def set_offset(process: psutil.Process, offset_s: int) -> bool:
 
 
 def _is_within_jump(position: int, jumps: Mapping[int, bytes]) -> bool:
-    """Return whether a thread at this position in the vDSO would resume in the middle of a new jump instruction."""
+    """Return whether the vDSO offset `position` falls inside one of `jumps`, the instructions to write, by offset."""
     return any(entry < position < entry + len(jump) for entry, jump in jumps.items())
 
 

@@ -48,7 +48,7 @@ class AioErrors:
         """The thread, the original flags and `TARGET`, and the new `TARGET`, by the address of the request."""
 
     def inject(self, listener: int, call: Syscall, request: AioRequest, error: int) -> None:
-        """Make a request complete with EIO or EAGAIN once the call runs. Raises OSError."""
+        """Rewrite `request` in the caller's memory, so that it completes with the errno `error`: EIO or EAGAIN."""
         operation = IOCB_CMD_PWRITE if request.is_sync else request.operation
         replacement = TARGET.pack(operation, self._failing_descriptor(listener, call, error))
         original = read_memory(call, request.address + TARGET_OFFSET, TARGET.size)

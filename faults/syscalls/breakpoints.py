@@ -68,7 +68,7 @@ class Breakpoint:
 
 
 class FileWatcher:
-    """An observer of a node's file syscalls in the folder `data`, across restarts."""
+    """An observer of a node's file syscalls in the folder `data`, across restarts. `on_call` can set breakpoints."""
 
     def __init__(self, data: Path) -> None:
         self.on_call: Callable[[FileSyscall], Breakpoint | None] | None = None

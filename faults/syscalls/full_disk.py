@@ -70,7 +70,7 @@ class DiskSpace:
         """Whether a write has been cut short since the disk became full."""
 
     def refuses(self, call: Syscall) -> bool:
-        """Return whether the call needs more space than there is."""
+        """Return whether the disk `is_full` and the call needs more space on it, so that it must fail or write less."""
         if not self.is_full:
             self._has_refused = False
             self._has_cut = False
@@ -130,12 +130,11 @@ class DiskSpace:
         return not path.exists() and path.parent.exists()
 
     def _holds(self, path: Path) -> bool:
-        """Return whether the path is on the full disk."""
+        """Return whether the path is in the data folder, and is not one of the exempt logs."""
         return path.is_relative_to(self._data) and not any(fnmatchcase(str(path), log) for log in self._logs)
 
 
 def _creates_file(call: Syscall, path: Path) -> bool:
-    """Return whether a call that opens `path` creates a file."""
     flags = open_flags(call)
     if flags & os.O_TMPFILE == os.O_TMPFILE:
         return True
@@ -151,7 +150,7 @@ def _allocates(call: Syscall, file: Path) -> bool:
 
 
 def _place(call: Syscall, file: Path) -> tuple[int, int]:
-    """Return the offset at which the call writes, and the number of bytes."""
+    """Return the actual offset at which the call writes to `file`, also for an append, and the number of bytes."""
     offset, length = _written_range(call)
     position, flags = position_and_flags(file)
     if flags & os.O_APPEND or (call.name == "pwritev2" and call.arguments[5] & RWF_APPEND):
@@ -162,7 +161,7 @@ def _place(call: Syscall, file: Path) -> tuple[int, int]:
 
 
 def _write_part(call: Syscall, length: int) -> int:
-    """Write the first bytes of the call through the caller's own descriptor, which moves its position."""
+    """Perform the first `length` bytes of the intercepted write on the caller's own descriptor. Return the count."""
     descriptor, pointer, count, offset, _, flags = call.arguments
     buffers = read_vectors(call, pointer, count) if "writev" in call.name else [(pointer, count)]
     data = b"".join(read_memory(call, start, min(size, length)) for start, size in buffers)[:length]
@@ -199,7 +198,7 @@ def _written_range(call: Syscall) -> tuple[int, int]:
 
 
 def _readable_bytes(call: Syscall, descriptor: int, offset_pointer: int, length: int) -> int:
-    """Return how many of `length` bytes the source of a copy has. Programs often ask for far more."""
+    """Return how many of `length` bytes the source of a copy has left. Programs often ask for far more."""
     source = descriptor_path(call, descriptor)
     status = source.stat()
     if not stat.S_ISREG(status.st_mode):

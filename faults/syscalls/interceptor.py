@@ -95,7 +95,7 @@ DatagramFilters = Mapping[Address, Callable[[], bool]]
 
 
 def _install(bench: socket.socket, *, allocations: bool, datagrams: bool) -> None:
-    """Install the filter in the child, and send its listener to the bench. Exit on failure."""
+    """In the child, run `seccomp.install` and send its listener to the bench. On failure, send the error and exit."""
     with bench:
         try:
             listener = seccomp.install(allocations=allocations, datagrams=datagrams)
@@ -241,7 +241,7 @@ class SyscallInterceptor:
             self.own_signals.add(number)
 
     def _next_release_ms(self) -> float | None:
-        """Return the time until the next held or delayed call is due, or None if there is none."""
+        """Return the milliseconds until the next held or delayed call is due, or None if there is none."""
         if not self._held and not self._delayed:
             return None
         deadlines_s = [point.due_s for point, _ in self._held.values()]
@@ -249,7 +249,7 @@ class SyscallInterceptor:
         return max(0.0, min(deadlines_s) - time.monotonic()) * 1000
 
     def _breakpoint_of(self, call: Syscall) -> Breakpoint | None:
-        """Return the breakpoint that the call meets. A call that a signal has restarted keeps its breakpoint."""
+        """Return the breakpoint at which the call must stop, or None. A call that a signal restarts keeps its own."""
         if call.thread in self._held:
             point, _ = self._held[call.thread]
             return point
@@ -284,7 +284,7 @@ class SyscallInterceptor:
             self._allow(listener, call)
 
     def _allow(self, listener: int, call: Syscall) -> None:
-        """Record the call and let it run. In the other order, the caller's next write could count as synced."""
+        """Let the call run, unless it is in `REFUSED`. Record it first, or the next write could count as synced."""
         if self._recorder and seccomp.is_always_intercepted(call):
             self._recorder.record(call)
         try:
@@ -297,7 +297,7 @@ class SyscallInterceptor:
             seccomp.skip(listener, call, result)
 
     def _follow_synchronous_files(self, listener: int, call: Syscall) -> int | None:
-        """Perform an O_SYNC or O_DSYNC open for the program. Return its result, or None. Raises OSError."""
+        """If the call opens an O_SYNC or O_DSYNC data file, open it for the caller and return the result, else None."""
         if not self._synced or not self._data:
             return None
         if synchronous.is_synchronous_duplication(call, self._data):
@@ -367,7 +367,7 @@ class SyscallInterceptor:
             self.destinations.add(destination)
 
     def _redirected(self, call: Syscall, protocol: str, sockaddr: bytes) -> bytes:
-        """Return the sockaddr to which a `connect` must go. Raises OSError."""
+        """Return the proxy's sockaddr for a `connect` to a peer, or `sockaddr` unchanged for any other destination."""
         if protocol == "TCP":
             return redirect_sockaddr(sockaddr, self._dial)
         if protocol == "UDP" and self._datagram_dial and not has_own_udp_port(call.thread, call.arguments[0]):
@@ -375,7 +375,7 @@ class SyscallInterceptor:
         return sockaddr
 
     def _admit(self, call: Syscall, port: int) -> None:
-        """Note a TCP connection. Raises ConnectionRefusedError if it must not proceed, or another OSError."""
+        """Note the `port` of a new TCP connection. Raises ConnectionRefusedError if `admits` rejects it."""
         if not self.admits(port):
             raise ConnectionRefusedError
         descriptor = call.arguments[0]
@@ -434,14 +434,14 @@ class SyscallInterceptor:
             self.hits["failed"] -= 1
 
     def _delay(self, call: Syscall, *, is_hit: bool = True) -> None:
-        """Hold the call for `extra_s`. A restarted call keeps its deadline, or frequent signals would starve it."""
+        """Hold the call for `extra_s`, and count it in `hits` if `is_hit`. A restarted call keeps its deadline."""
         if self.extra_s and is_hit:
             self.hits["slow"] += 1
         until_s = time.monotonic() + self.extra_s
         if call.thread in self._delayed:
             previous_s, previous = self._delayed[call.thread]
             if previous.name == call.name and previous.arguments == call.arguments:
-                until_s = previous_s
+                until_s = previous_s  # Otherwise frequent signals would starve the call.
         self._delayed[call.thread] = (until_s, call)
 
     def _release_due(self, listener: int) -> None:

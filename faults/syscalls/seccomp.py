@@ -207,7 +207,7 @@ class _Program(ctypes.Structure):
 
 
 def build_filter(*, allocations: bool = False, datagrams: bool = False) -> bytes:
-    """Return the BPF filter. It allows all calls made for another architecture."""
+    """Return the BPF program that selects the calls to intercept. `install` explains the options."""
     architecture = _architecture()
     by_call = [(LOAD, 0, 0, NUMBER_OFFSET)]
     for number, name in architecture.names.items():
@@ -221,7 +221,7 @@ def build_filter(*, allocations: bool = False, datagrams: bool = False) -> bytes
 
 
 def _decision(name: str, *, allocations: bool, datagrams: bool) -> list[Instruction]:
-    """Return the instructions that decide by its arguments whether to intercept this call."""
+    """Return the BPF code that intercepts or allows the syscall `name`, depending on its arguments."""
     if allocations and name in ALLOCATING_CALLS:
         return [RETURN_NOTIFY]
     if name in FLAG_CONDITIONS:
@@ -268,9 +268,9 @@ def is_always_intercepted(call: Syscall) -> bool:
 
 
 def install(*, allocations: bool = False, datagrams: bool = False) -> int:
-    """Install the filter permanently on this thread and its future children, with or without `ALLOCATING_CALLS`.
+    """Install the filter permanently on this thread and its future children, and return the listener descriptor.
 
-    With `datagrams`, it also stops `sendmsg` with MSG_NOSIGNAL. Return the listener descriptor. Raises OSError.
+    `allocations` adds `ALLOCATING_CALLS`, and `datagrams` adds `sendmsg` with MSG_NOSIGNAL. Raises OSError if refused.
     """
     libc = ctypes.CDLL(None, use_errno=True)
     if libc.prctl(PR_SET_NO_NEW_PRIVS, 1, 0, 0, 0) != 0:

@@ -113,7 +113,7 @@ class SyncRecorder:
         self._tracker.record_exit()
 
     def record(self, call: Syscall) -> None:
-        """Record a call that is about to run."""
+        """Report to the tracker how a call that is about to run syncs or changes files."""
         self._resolve_opens()  # Before a rename, or this thread's next open.
         if call.name in PARTLY_FOLLOWED:
             interface, consequence = PARTLY_FOLLOWED[call.name]
@@ -135,7 +135,7 @@ class SyncRecorder:
                     self._record_open(call)
 
     def record_failure(self, call: Syscall) -> bool:
-        """Record a sync that is about to fail. Return False if it must succeed, and the next one fail instead."""
+        """Discard the data of a sync that is to fail. Return False if it must succeed, and the next fail instead."""
         self._resolve_opens()
         with self._following():
             can_fail = [self._tracker.record_failed_sync(path, span) for path, span in synced_files(call)]
@@ -232,12 +232,11 @@ def _bypasses_sync(call: Syscall) -> bool:
 
 
 def _allows_writing(descriptor: Path) -> bool:
-    """Return whether a descriptor in /proc is open for writing."""
     return bool(descriptor.lstat().st_mode & stat.S_IWUSR)
 
 
 def kind_and_paths(call: Syscall) -> tuple[str, list[Path]]:
-    """Return the kind of the call and the real paths of its files, or no paths if it changes nothing."""
+    """Return the call's kind, such as "rename", or "", and its files' real paths, or none if it changes nothing."""
     if call.name == "msync":
         files = synced_files(call)
         if not files:
@@ -309,7 +308,7 @@ def position_and_flags(descriptor: Path) -> tuple[int, int]:
 
 
 def status_field(call: Syscall, name: str) -> str:
-    """Return a value from the caller's status in /proc. Raises OSError."""
+    """Return the field `name`, such as "Umask", of the caller's /proc/PID/status. Raises OSError if it has exited."""
     _, found, rest = os.fsdecode(Path(f"/proc/{call.thread}/status").read_bytes()).partition(f"\n{name}:")
     if not found:
         raise ProcessLookupError("the caller has exited")
@@ -317,7 +316,7 @@ def status_field(call: Syscall, name: str) -> str:
 
 
 def descriptor_path(call: Syscall, descriptor: int) -> Path:
-    """Return a path that leads to the caller's open file."""
+    """Return the /proc/PID/fd path of the calling process's `descriptor`."""
     return Path(f"/proc/{call.thread}/fd/{descriptor & INT_MASK}")
 
 
