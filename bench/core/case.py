@@ -212,14 +212,14 @@ _fields_of = cache(msgspec.structs.fields)  # It evaluates all annotations of th
 
 
 def changed_fields(value: msgspec.Struct) -> dict[str, Any]:
-    """Return the fields that differ from their defaults. `omit_defaults` alone would keep a float that was parsed."""
+    """Return the fields that differ from their defaults, by name. Unlike `omit_defaults`, it compares by value."""
     kind: type = type(value)
     fields = _fields_of(kind)
     return {field.name: getattr(value, field.name) for field in fields if getattr(value, field.name) != field.default}
 
 
 class Plan(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True):
-    """The specification of a cluster."""
+    """The specification of a cluster: its system, nodes, settings and seed."""
 
     nodes: tuple[Name, ...]
     """All nodes to start, including non-members."""
@@ -312,7 +312,7 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, tag_field="version", tag=V
         return found.with_timeout_scale(self.settings.timeout_scale).with_disk(self.settings.disk)
 
     def shrunk_from(self, larger: Case) -> Case:
-        """Return a copy that embeds the original, unshrunk case, unless the two run identically."""
+        """Return a copy whose `found` is the unshrunk original of `larger`, or None if that runs just like `self`."""
         found = larger.found or larger
         is_same = found.body == self.body and found.plan == self.plan
         return msgspec.structs.replace(self, found=None if is_same else found)
@@ -384,7 +384,7 @@ class Case(msgspec.Struct, frozen=True, kw_only=True, tag_field="version", tag=V
 
     @classmethod
     def from_json(cls, data: bytes) -> Case:
-        """Parse a case. Raises UserError, also for another version of the format."""
+        """Parse a case. Raises UserError for invalid JSON, an invalid field or another version of the format."""
         try:
             fields = msgspec.json.decode(decode(data), type=dict[str, Any])
             _require_version(fields.get("version"))

@@ -40,7 +40,7 @@ class Coverage:
     injected: Counter[str] = field(default_factory=Counter)
     hit: Counter[str] = field(default_factory=Counter)
     misses: dict[str, str] = field(default_factory=dict)
-    """The reason for one miss of each kind."""
+    """For each kind of fault that once had no effect, one reason why."""
     rounds: tuple[RoundEnded, ...] = ()
     longest_outage: tuple[float, str] = (0.0, "")
     """The longest time in seconds in which a healthy majority acknowledged no write, and the name of its round."""

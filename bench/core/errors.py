@@ -30,7 +30,7 @@ class NodeCrashedError(UserError):
 
 
 class ViolationError(Exception):
-    """A violated invariant of a simulated run. `fields` are further fields of its `CheckResult`."""
+    """A violated invariant of a simulated run. Its `result` is an INVALID `CheckResult` with the further `fields`."""
 
     def __init__(self, check: str, reason: str, **fields: Any) -> None:
         super().__init__(check, reason)
@@ -41,7 +41,7 @@ class ViolationError(Exception):
 
 
 class FailFastError(BaseException):
-    """Stops a replay, or a run with `--keep`, as soon as a violation is found. Bypasses ``except Exception``."""
+    """The signal that ends a replay, or a run with `--keep`, at its violation. It bypasses ``except Exception``."""
 
     def __init__(self, result: CheckResult) -> None:
         super().__init__(f"{result.verdict} {result.check}: {result.reason}")

@@ -76,7 +76,7 @@ class History:
         return number
 
     def completed(self, number: int, response: Response, at_s: float) -> Operation:
-        """Record the final outcome of a request. Call this once per request."""
+        """Record the response to the request whose `number` came from `invoked`, once. Return the whole operation."""
         if self._write is not None:
             self._write(Completed(at_s, number, *response))
         operation = msgspec.structs.replace(self._pending[number], response=response, completed_s=at_s)
@@ -106,12 +106,12 @@ class History:
         return list(self._pending.values())
 
     def __iter__(self) -> Iterator[Operation]:
-        """Yield completed operations in completion order, then those in flight."""
+        """Yield completed operations in completion order, then those in flight. The retries of a write are merged."""
         pending = self._pending.values()  # A call between the two copies would let a request complete unseen.
         return merge_retries([*self._finished, *pending])
 
     def replay(self, record: HistoryRecord, types: Sequence[type[Request]]) -> None:
-        """Add a stored record. Raises ValueError if it contradicts the earlier ones."""
+        """Add a stored record, converting its request to one of `types`. Raises ValueError if it is inconsistent."""
         number = record.number
         at_s = record.at_s
         pending = self._pending.get(number)
@@ -130,7 +130,7 @@ class History:
 
 
 def parse_lines(lines: Iterable[bytes], types: Sequence[type[Request]] = ()) -> tuple[Operation, ...]:
-    """Rebuild the operations from JSON lines. Raises UserError.
+    """Rebuild the operations from a history's JSON lines, merging retries. Raises UserError for an invalid line.
 
     A request gets the class in `types` that declares its function and arguments. Any other request stays an `Invoke`.
     """

@@ -74,7 +74,7 @@ AnyAction = AnyFault | Clients | Admin
 
 
 class Schedule(Body, frozen=True, kw_only=True):
-    """A list of faults, ordered by start time. Raises UserError if it is inconsistent."""
+    """A case's body of timed faults. Raises UserError for invalid node names, or a fault that outlasts `length_s`."""
 
     nodes: Annotated[tuple[Name, ...], msgspec.Meta(min_length=1, max_length=MAX_NODES)]
     members: tuple[Name, ...]
@@ -85,7 +85,7 @@ class Schedule(Body, frozen=True, kw_only=True):
     rate_per_s: Annotated[float, msgspec.Meta(gt=0, le=10_000)] | None = None
     """Request rate per client. With None, a client pauses about 0.25 s after each response."""
     retries: bool = True
-    """Whether clients retry each request until its outcome is known. Retried writes are idempotent."""
+    """Whether clients retry each request until it succeeds or the state machine rejects it. Retries are idempotent."""
 
     ENTRY: ClassVar[str] = "fault"
 

@@ -48,7 +48,7 @@ class NodeStatus:
     advertised_leader: str | None = None
     """The node to which this node directs clients, or the raw value if that matches no node.
 
-    None if the system config has no action of this name.
+    None if the system config has no ``advertised_leader`` action.
     """
     replicas: tuple[str, ...] = ()
     """In a sharded system, the nodes that follow `leader` for the requested key, according to this node."""
@@ -102,7 +102,7 @@ def leader_among(statuses: Iterable[NodeStatus | None]) -> NodeStatus | None:
 
 
 def elected_leader(statuses: Iterable[NodeStatus | None]) -> str | None:
-    """Return the leader's name if a majority follows it in its term."""
+    """Return the leader's name if a majority of its members follows it in its term, and otherwise None."""
     responding = [status for status in statuses if status is not None]
     leader = leader_among(responding)
     if leader is None:
@@ -205,7 +205,7 @@ def members_of(statuses: Iterable[NodeStatus | None]) -> dict[str, str]:
 def view_of(status: NodeStatus, *, has_leader: bool, member_lists: str) -> View:
     """Return the part of a status that must agree with the other nodes.
 
-    `member_lists` says whose list counts: "all", "leader" or "none".
+    `has_leader` says whether the system has a leader, and `member_lists` whose list counts: "all", "leader" or "none".
     """
     counts = member_lists == "all" or (member_lists == "leader" and status.role == "Leader")
     has_members = counts and "addresses" not in status.inferred
@@ -215,7 +215,7 @@ def view_of(status: NodeStatus, *, has_leader: bool, member_lists: str) -> View:
 
 
 def to_record(node: str, status: NodeStatus, since_s: float, at_s: float, *, always_has_term: bool) -> Status:
-    """Return the timeline's record of a polled status. Term 0 counts as unknown, unless `always_has_term`."""
+    """Return the record of a status polled from `since_s` to `at_s`. Term 0 becomes None unless `always_has_term`."""
     term = status.term if status.term or always_has_term else None
     return Status(
         at_s, node, since_s, status.role, term, status.applied_index, status.log_digest, status.voters, status.learners

@@ -164,7 +164,7 @@ class AwaitConvergence(_Step, frozen=True):
 
 
 class AwaitDeadline(_Step, frozen=True):
-    """A step that waits until the outage deadline has passed."""
+    """A step that waits long enough for a lack of service to count as an outage."""
 
 
 class Wait(_Step, frozen=True):

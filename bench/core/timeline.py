@@ -52,7 +52,7 @@ class FaultBegan(Record, frozen=True):
 
 
 class FaultArmed(Record, frozen=True):
-    """A fault began to wait for its trigger. The matching `FaultEnded` has a hit if the trigger fired."""
+    """The start of a fault's wait for a syscall or log line. Its `FaultEnded` has a hit if that trigger fired."""
 
     number: int
     fault: AnyFault
@@ -106,14 +106,14 @@ class RoundsStopped(Record, frozen=True):
 
 
 class RoundEnded(Record, frozen=True):
-    """The end of a round that began at `since_s`, once its faults are healed."""
+    """The end of a round (one short fault scenario) that began at `since_s`, recorded once its faults are healed."""
 
     since_s: float
     round: PlannedRound
     missed: str = ""
-    """Why it did not complete."""
+    """Why the round did not complete, or "" if it did."""
     points: tuple[str, ...] = ()
-    """The crash points that it saw."""
+    """The crash points that the round saw: file syscalls at which it could have stopped a node."""
     observations: tuple[tuple[str, bool], ...] = ()
     """Each condition of the round's precondition, and whether it was observed."""
     needs: tuple[str, ...] = ()
@@ -271,7 +271,7 @@ class Exit(Stopped, frozen=True):
     exit_code: int | None = None
     """Negative for a signal. None for a simulated node."""
     printed: str = ""
-    """The end of its output."""
+    """The last part of the process's output."""
     at_first_start: bool = False
     """Whether the cluster had not been ready yet."""
 
@@ -542,7 +542,7 @@ class AddressDiscovered(NodeRecord, frozen=True):
 
 
 class KeysShared(Record, frozen=True):
-    """The test's declaration that requests which the bench cannot decode write only these keys, or patterns of keys."""
+    """A call of `Cluster.share_keys`: requests that the bench cannot decode write only keys that match `patterns`."""
 
     patterns: tuple[str, ...]
 
@@ -741,7 +741,7 @@ class ScenarioEnded(Record, frozen=True):
 
 
 def _concrete(kind: type[Record]) -> Any:
-    """Return the union of the leaf classes of `kind`."""
+    """Return the union type of all descendants of `kind` that have no subclasses, or `kind` itself if it has none."""
     subclasses = kind.__subclasses__()
     if not subclasses:
         return kind
@@ -798,6 +798,6 @@ class Timeline(list[Record]):
 
 
 def select(timeline: Iterable[Record], kind: type[R]) -> Iterator[R]:
-    """Yield the records of one class."""
+    """Yield the records that are instances of `kind`, in order."""
     # With the metaclass of msgspec, `isinstance` looks this method up again for each record, which is slow.
     return cast("Iterator[R]", filter(kind.__instancecheck__, timeline))

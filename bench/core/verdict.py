@@ -207,7 +207,7 @@ def signature(result: CheckResult) -> FailureSignature:
 
 
 def passed(check: str, examined: int, reason: str, why_skipped: str) -> CheckResult:
-    """Return the result of a check that saw no violation in `examined` items: VALID, or SKIPPED if there were none."""
+    """Return VALID with `reason` for a check that passed `examined` items, or SKIPPED with `why_skipped` for none."""
     return CheckResult(check, Verdict.VALID, reason) if examined else CheckResult(check, Verdict.SKIPPED, why_skipped)
 
 
@@ -231,10 +231,10 @@ def first_violation(results: Iterable[CheckResult]) -> CheckResult | None:
 
 
 def distinct_violations(results: Iterable[CheckResult], ignored: Collection[str] = ()) -> list[CheckResult]:
-    """Return the first violation of each failure signature.
+    """Return the first violation of each failure signature, the worst first.
 
-    All INVALID results count as one, because one bug often fails several checks. An `ignored` result does not hide the
-    others.
+    All INVALID results count as one, because one bug often fails several checks. One whose signature is in `ignored` is
+    still returned, but does not hide the next. A secondary result counts only if no other violation precedes it.
     """
     first: dict[str, CheckResult] = {}
     has_proof = False
@@ -270,5 +270,5 @@ Check = Callable[[Evidence], CheckResult]
 
 
 def combined(results: Iterable[CheckResult]) -> Verdict:
-    """Return the worst verdict of the results."""
+    """Return the worst verdict of the results, or UNKNOWN if there are none."""
     return worst(result.verdict for result in results)

@@ -75,7 +75,7 @@ class Precondition(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
 
 
 class StoredViolation(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fields=True, omit_defaults=True):
-    """The violation that a live case found, and how often it reproduced."""
+    """The violation that a case stores for its replays to look for, and how often it has reproduced."""
 
     verdict: Literal["INVALID", "CRASH", "OUTAGE", "FAILED"]
     signature: FailureSignature

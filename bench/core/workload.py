@@ -162,7 +162,7 @@ def retrying(generator: OpGenerator, client_id: str) -> OpGenerator:
 
 
 def until_done(request: Request, may_retry: Callable[[], bool]) -> OpGenerator:
-    """Yield the request until it succeeds, or `may_retry` returns false."""
+    """Yield the request once, and then again after each failure or timeout while `may_retry` returns true."""
     operation = yield request
     while operation.outcome is not Outcome.OK and may_retry():
         operation = yield request

@@ -76,7 +76,7 @@ def _backoff(silence: Period) -> Period:
 
 
 def _lasting_strands(periods: Sequence[Period]) -> Iterator[Period]:
-    """Yield the periods in which connections that a permanent `Strand` silenced stay silent after the heal.
+    """Yield the periods after a heal in which the connections that a permanent `Strand` silenced stay silent.
 
     Each ends when the link is reset, or at the latest `ABANDON_S` after the fault began.
     """

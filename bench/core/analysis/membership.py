@@ -99,7 +99,7 @@ class Membership(dict[str, MemberState]):
         return any(2 * count >= sizes[role] for role, count in missing.items())
 
     def was_asked_to_leave(self, node: str, at_s: float) -> bool:
-        """Return whether the node may have been removed by this time, with no confirmed join since."""
+        """Return whether a leave that did not fail was sent for the node by `at_s`, with no confirmed join since."""
         periods = removals(self._requests)
         return any(other == node and since_s <= at_s < until_s for other, since_s, until_s in periods)
 
@@ -122,7 +122,7 @@ class Membership(dict[str, MemberState]):
         return is_undone or is_confirmed or self.get(node) is not MemberState.MEMBER
 
     def _is_removed_before_joins(self, node: str) -> bool:
-        """Return whether the bench removes the node before it adds it again (`bench.backends.live.joins`)."""
+        """Return whether the bench ever left the node down, as it does to re-add one (`bench.backends.live.joins`)."""
         return any(record.node == node for record in select(self._timeline, StartSuppressed))
 
     def _member_state(self, node: str, *, is_held_back: bool) -> MemberState:
@@ -190,7 +190,7 @@ def _other_removals(timeline: Sequence[Record]) -> Iterator[tuple[str, float, fl
 
 
 def _last_leader(timeline: Sequence[Record]) -> Status | None:
-    """Return the status of the leader with the highest term. A node that still leads takes precedence."""
+    """Return the latest leader status of the highest term, or None. A node that still leads takes precedence."""
     statuses = list(select(timeline, Status))
     newest_of_each_node = {status.node: status for status in statuses}.values()
     for candidates in (newest_of_each_node, statuses):

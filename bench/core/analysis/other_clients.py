@@ -81,7 +81,7 @@ class UnrecordedWrites:
         return self._writes[0].request.at_s if self._writes else math.inf
 
     def until(self, at_s: float) -> list[UnrecordedRequest]:
-        """Return the requests that had arrived by this time."""
+        """Return the requests of the unrecorded writes that had arrived by `at_s`, in order of arrival."""
         return [write.request for write in self._writes if write.request.at_s <= at_s]
 
     def shared_as(self, key: str) -> list[str]:
@@ -113,7 +113,7 @@ class UnrecordedWrites:
 
 
 def unrecorded_writes(evidence: Evidence) -> UnrecordedWrites:
-    """Return the possible writes that built-in checks cannot model: other clients' requests and unknown calls."""
+    """Return the cached index of writes that built-in checks cannot model: other clients' and undeclared calls."""
     return evidence.derive(UnrecordedWrites)
 
 
@@ -177,7 +177,7 @@ def _unknown_calls(evidence: Evidence) -> Iterator[UnrecordedWrite]:
 
 
 def stop_requests(exited: Exit, evidence: Evidence) -> list[UnrecordedRequest]:
-    """Return the shutdown requests that the process received before this exit and did not refuse."""
+    """Return the shutdown requests from other clients that the exited process received and did not refuse."""
     started_s = process_start_s(exited, evidence)
     refused = {response.number for response in evidence.records(UnrecordedResponse) if response.is_refusal}
     stops = [request for request in evidence.records(UnrecordedRequest) if request.effect is RequestEffect.STOP]

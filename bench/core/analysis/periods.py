@@ -41,7 +41,7 @@ class Period(NamedTuple):
     fault: Fault | None = None
     """None for a node that was down, for whatever reason."""
     hits: Hits | None = None
-    """The fault's hits on all the targets on which it ended at that moment."""
+    """How much the fault affected, such as packets, on all the targets on which it ended at that moment."""
 
     @property
     def kind(self) -> str:
@@ -117,7 +117,7 @@ def down_periods(evidence: Evidence) -> Iterator[Period]:
 
 
 def process_start_s(record: NodeRecord, evidence: Evidence) -> float:
-    """Return the time at which the record's process started."""
+    """Return the time of the last start of the record's node up to the record, or 0 if there is none."""
     starts_s = (start.at_s for start in evidence.records(Started) if start.node == record.node)
     return max((at_s for at_s in starts_s if at_s <= record.at_s), default=0.0)
 
@@ -141,7 +141,7 @@ def stall_periods(evidence: Evidence) -> Iterator[Period]:
 
 
 def after_awake(timeline: Iterable[Record], since_s: float, seconds: float) -> float:
-    """Return the time `seconds` after `since_s`, not counting the bench's stalls."""
+    """Return `since_s` plus `seconds`, postponed by the time for which the bench's process stalled in between."""
     due_s = since_s + seconds
     for stall in select(timeline, BenchStalled):
         if since_s < stall.at_s and stall.since_s < due_s:
@@ -156,9 +156,9 @@ def awake_between(timeline: Iterable[Record], since_s: float, until_s: float) ->
 
 
 def disturbances(evidence: Evidence) -> list[Period]:
-    """Return the periods in which an endpoint or link was not healthy.
+    """Return the periods in which a node, application or link had a fault, or a node was down.
 
-    Faults that stop a node count while it is down.
+    A fault that stops a node has no period of its own: the node's downtime stands for it.
     """
     faults = [
         period
@@ -169,7 +169,7 @@ def disturbances(evidence: Evidence) -> list[Period]:
 
 
 def active_faults(evidence: Evidence, at_s: float) -> list[str]:
-    """Return a line for each fault that was active at `at_s`.
+    """Return a line, such as "since 1.5000 n1 is paused", for each fault or downtime that was active at `at_s`.
 
     An error in the scenario ends its faults. At the instant of the error they still count as active.
     """
@@ -205,7 +205,7 @@ def reproduces_in_recovery(result: CheckResult, rounds: Sequence[RoundEnded]) ->
 
 
 def round_of(result: CheckResult, rounds: Iterable[RoundEnded]) -> RoundEnded | None:
-    """Return the round to report for a violation, or None if it appeared in the recovery phase."""
+    """Return the `likely_round` of a violation, or None if it appeared before the first round or after the last."""
     executed = list(rounds)
     return None if reproduces_in_recovery(result, executed) else likely_round(result, executed)
 
@@ -244,9 +244,9 @@ def _suspects(begun: Sequence[RoundEnded], shown_s: float) -> Sequence[RoundEnde
 
 
 def last_right_s(result: CheckResult, default_s: float) -> float:
-    """Return when the last correct operation that a violation cites was invoked. The cause comes after that time.
+    """Return when the violation's second-to-last cited operation, taken as the last correct one, was invoked.
 
-    If the result cites only one operation, return the time of that. If it cites none, return `default_s`.
+    The cause comes after that time. With only one cited operation, return its time, and with none `default_s`.
     """
     invoked_s = sorted(cited.invoked_s for cited in result.operations)
     if len(invoked_s) > 1:

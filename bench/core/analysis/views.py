@@ -39,7 +39,7 @@ def of_members(polled: ViewsPolled, members: Collection[str]) -> Iterator[Disagr
 
 
 def of_leader(polled: ViewsPolled, members: Collection[str]) -> Iterator[Disagreement]:
-    """Yield a disagreement unless all nodes report and advertise the same leader, and that leader responded."""
+    """Yield one disagreement unless the members agree on a leader that responded, or the system has no leader."""
     if not polled.has_leader:
         return
     by_leader: dict[str, list[str]] = defaultdict(list)
@@ -80,7 +80,7 @@ def leaders(polled: ViewsPolled, members: Collection[str]) -> set[str]:
 
 
 def have_dropped_a_member(evidence: Evidence) -> bool:
-    """Return whether a member list ever omitted a node that was a member throughout."""
+    """Return whether a node's member list ever omitted an initial member for which no `Leave` was sent."""
     removed = {op.request.node for op in evidence.history if isinstance(op.request, Leave)}
     started = {start.node for start in evidence.records(Started) if start.has_clients}
     members = started.difference(removed, evidence.spares)
@@ -106,7 +106,7 @@ def _distinct_views(evidence: Evidence) -> set[View]:
 
 
 def _is_partition(cut_pairs: Collection[frozenset[str]], nodes: set[str]) -> bool:
-    """Return whether some nodes have no path to the others."""
+    """Return whether the `cut_pairs` of nodes split `nodes` into groups with no path between them."""
     reached = {min(nodes)}
     while more := {far for far in nodes - reached for near in reached if frozenset((near, far)) not in cut_pairs}:
         reached |= more

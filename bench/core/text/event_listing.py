@@ -14,7 +14,7 @@ from bench.core.text.events import Event, event_of, of_member_lists, of_reported
 from bench.core.timeline import ScenarioEnded, Started
 
 MAX_LISTED = 4
-"""Limit on consecutive operations listed singly. For a client with at most this many, only repeats are folded."""
+"""More consecutive operations than this become one summary, unless their client sent at most this many in all."""
 LOG_LINES = 2000
 """The most lines that `log` returns. It keeps the last ones, since a violation ends a simulated run."""
 
@@ -65,7 +65,7 @@ def _rows(evidence: Evidence) -> list[_Row]:
 
 
 def log(evidence: Evidence, logged: Iterable[Event]) -> list[str]:
-    """Return the last lines of a simulated run's log: faults, state transitions and what the nodes have `logged`."""
+    """Return the last `LOG_LINES` of a simulated run's log: faults, state transitions and the `logged` events."""
     kinds = {record["event"] for trace in evidence.traces.values() for record in trace} - {"applied", "lease"}
     events = sorted([*_events(evidence, *kinds), *logged], key=lambda event: round(event.at_s, DECIMALS))
     return [_line(event) for event in events[-LOG_LINES:]]

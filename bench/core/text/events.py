@@ -184,7 +184,7 @@ def of_timeline(records: Iterable[Record], faults: Mapping[int, FaultBegan] | No
 
 
 def _of_fault(record: FaultBegan | FaultEnded, began: FaultBegan) -> Iterator[Event]:
-    """Yield the event for a fault's start or end. Skips faults such as kills, which node stop events already show."""
+    """Yield any event for the start or end of the fault `began`. Skips kills and the like, which stop events show."""
     fault = began.fault
     is_start = record is began
     if fault.IS_INSTANT and is_start:
@@ -275,7 +275,7 @@ def _restart(record: TraceRecord, term: int, vote: str | None, committed: int) -
 
 
 def of_states(traces: Mapping[str, Iterable[TraceRecord]], records: Iterable[Record] = ()) -> Iterator[Event]:
-    """Yield the first divergence between the nodes' digests, if there is one."""
+    """Yield an event for the first time that two nodes had different digests at one index, in `traces` or `records`."""
     applied = []
     for node, trace in traces.items():
         applied += [{**record, "node": node} for record in trace if record["event"] == "applied"]
@@ -306,7 +306,7 @@ def of_faults(records: Iterable[Record]) -> Iterator[Event]:
 
 
 def of_operators(history: Iterable[Operation], since_s: float = 0.0) -> Iterator[Event]:
-    """Yield the operators' requests that had not ended by `since_s`. Of repeated refusals, yield only the first."""
+    """Yield an event for each admin request that had not ended by `since_s`. Consecutive equal refusals get one."""
     requests = (op for op in history if op.request.access is Access.ADMIN and op.completed_s >= since_s)
     refused = None
     for op in sorted(requests, key=lambda op: op.invoked_s):
@@ -349,7 +349,7 @@ def of_reported_leaders(records: Iterable[Record]) -> Iterator[Event]:
 
 
 def of_member_lists(records: Iterable[Record]) -> Iterator[Event]:
-    """Yield each change in a node's list of the members."""
+    """Yield an event whenever a poll shows that a node has added names to its member list, or dropped some."""
     last: dict[str, set[str]] = {}
     for polled in select(records, timeline.ViewsPolled):
         for view in polled.views:

@@ -30,7 +30,7 @@ def operation(op: Operation) -> str:
 
 
 def outcome(response: Response, *, with_result: bool = False) -> str:
-    """Describe an outcome and its reason. `with_result` adds the value read and the log index."""
+    """Return "ok", or the outcome with its reason. `with_result` adds the result and the log index to an "ok"."""
     if response.outcome is not Outcome.OK:
         reason = f" ({response.reason})" if response.reason else ""
         return f"{response.outcome.value}{reason}"
@@ -55,7 +55,7 @@ def short(value: str) -> str:
 
 
 def without_middle(text: str, limit: int) -> str:
-    """Shorten the text to `limit` characters. Keeps mostly the end, where an error usually names its cause."""
+    """Shorten the text to `limit` characters with " ... ". Keeps mostly the end, where an error names its cause."""
     if len(text) <= limit:
         return text
     beginning = f"{text[: limit // 3]} ... "

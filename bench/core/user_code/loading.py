@@ -17,7 +17,7 @@ LOAD_TIMEOUT_S = 60.0
 
 
 def execute_file(path: Path) -> ModuleType:
-    """Execute the file and return it as a module. Raises UserError and UserCodeError."""
+    """Execute the file as a module. Raises UserError if it is unreadable, and UserCodeError if it raises or hangs."""
     if not path.is_file():
         problem = "is not a file" if path.exists() else "does not exist"
         raise UserError(f"{path} {problem}")

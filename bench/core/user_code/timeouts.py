@@ -80,7 +80,7 @@ class _TimedBlock:
         self.is_late = False
 
     def spent_s(self) -> float:
-        """Return the elapsed seconds. Holding the GIL for long looks like a stall, so CPU time counts too."""
+        """Return the elapsed seconds without stalls, or the CPU time if more: holding the GIL looks like a stall."""
         busy_s = min(time.process_time() - self._began_cpu_s, time.monotonic() - self._began_s)
         return max(stalls.awake_s() - self._began_awake_s, busy_s)
 

@@ -40,7 +40,7 @@ def line_of(error: BaseException) -> str:
 
 
 def headline(error: BaseException) -> str:
-    """Return the error's location and the first line of its message. Without a message, use the source line."""
+    """Return the user's "file:line" and the first line of the error's message, or of its source if it has none."""
     code = [line.strip() for line in _source_lines(error)]
     lines = _message_lines(error) or code or [type(error).__name__]
     if isinstance(error, WaitTimeoutError):
@@ -109,7 +109,7 @@ def user_traceback(error: BaseException) -> str:
 
 
 def drop_own_frames(error: BaseException) -> None:
-    """Trim the traceback of a timeout or a usage error to the user's last frame.
+    """Cut the traceback of a UserError or TimeLimitError, in place, so that it ends at the user's last frame.
 
     Other errors may be bugs in the bench, and keep all their frames.
     """
