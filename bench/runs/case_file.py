@@ -53,7 +53,7 @@ def _trusted(case: Case, file: Path, system: SystemSpec | None) -> Case:
 
 
 def read(file: Path) -> Case:
-    """Parse a case file for inspection only; `load` checks that it is safe to run. Raises UserError and OSError."""
+    """Parse a case file without `load`'s check that it is safe to run. Raises OSError, and UserError if invalid."""
     try:
         case = Case.from_json(file.read_bytes())
         require_known("workload", case.workload, [*WORKLOADS, OWN])
@@ -68,7 +68,11 @@ def read(file: Path) -> Case:
 
 
 def find(source: str, system: SystemSpec | None, runs: Path) -> tuple[Case, str, Visibility]:
-    """Load a case from a file or a run under `runs`. Return it with its name and visibility. Raises UserError."""
+    """Load the case of `source`, a file or a run's ID under `runs`, as `load` does.
+
+    Returns the case, the name for its runs, and the visibility for its checks. Raises UserError if there is no such
+    case, or if only the fuzzer can check it.
+    """
     if source.endswith(".json") or Path(source).is_file():
         file = Path(source)
     else:
@@ -91,7 +95,7 @@ def find(source: str, system: SystemSpec | None, runs: Path) -> tuple[Case, str,
 
 
 def live_run_of(source: str, runs: Path) -> store.StoredRun | None:
-    """Return the finished live run for `source`, a run ID or a file in a run's folder, or None. Raises UserError."""
+    """Return the run of `source`, a run's ID or a file in its folder, if it is finished and live. Otherwise None."""
     folder = Path(source).parent if Path(source).is_file() else store.find(runs, source).folder
     run = store.read(folder) if (folder / store.VERDICT).exists() else None
     return run if run and run.manifest.backend == "live" else None

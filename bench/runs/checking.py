@@ -132,7 +132,7 @@ def check_last_test(checks: Iterable[AnyCheck], evidence: Evidence, since_s: flo
 
 
 def violations_so_far(checks: Iterable[AnyCheck], evidence: Evidence, since_s: float) -> list[CheckResult]:
-    """Return the violations of an unfinished run that had none before `since_s`, the worst first."""
+    """Return an unfinished run's violations, the worst first, or [] if the part after `since_s` looks correct."""
     checks = [check for check in checks if not needs_traces(check) and check not in NEED_RECOVERY]
     try:
         if not _is_suspicious_since(checks, evidence, since_s):
@@ -194,7 +194,7 @@ def _despite_other_clients(violation: CheckResult, check: AnyCheck, evidence: Ev
 def name_of(check: AnyCheck) -> str:
     """Return the check's name in a stored run.
 
-    User checks get a prefix, so they cannot shadow built-in ones. `recheck` matches same-named ones by order.
+    That is the function's name. A user's check gets the prefix "own:", so that it cannot shadow a built-in one.
     """
     name = getattr(check, "__name__", type(check).__name__)
     is_built_in = name in BUILT_IN_CHECKS and BUILT_IN_CHECKS[name].check is check
@@ -202,14 +202,14 @@ def name_of(check: AnyCheck) -> str:
 
 
 def find(name: str, own: Iterable[AnyCheck] = ()) -> AnyCheck | None:
-    """Return the check with this stored name: a built-in one, or one of the user's `own`."""
+    """Return the check with this stored name: a built-in one, the first of the user's `own`, or None."""
     if name in BUILT_IN_CHECKS:
         return BUILT_IN_CHECKS[name].check
     return next((check for check in own if name_of(check) == name), None)
 
 
 def _other_workloads(evidence: Evidence, checks: Collection[AnyCheck]) -> Iterator[CheckResult]:
-    """Check the requests of workloads that `checks` do not cover. The recovery phase sent no final reads for those."""
+    """Yield results for each workload that ran but is not in `checks`, plus an UNKNOWN: it had no final reads."""
     checked = [workload for workload in WORKLOADS.values() if any(check in checks for check in workload.all_checks)]
     if not checked:
         return
@@ -225,7 +225,7 @@ def _other_workloads(evidence: Evidence, checks: Collection[AnyCheck]) -> Iterat
 
 
 def run_check(check: AnyCheck, evidence: Evidence, limit: Limit = lambda: time_limit(LIMIT_S)) -> list[CheckResult]:
-    """Run the check. Its result is ERROR if it raises or times out."""
+    """Run the check within the time `limit`, and return its results. If it raises or times out, return one ERROR."""
     name = name_of(check).removeprefix(USER_PREFIX)
     try:
         with limit():
@@ -270,7 +270,10 @@ class Recheck:
 
 
 def recheck(run: StoredRun, own: Collection[Check] = ()) -> Recheck:
-    """Repeat a stored run's offline checks, taking user checks from `own`. Raises UserError."""
+    """Check a stored run's evidence again, and return the new results with the stored ones. Writes nothing.
+
+    A user's check must be in `own`; a check that is not found is UNKNOWN. Raises UserError for an unreadable file.
+    """
     stored = run.results()
     if stored is not None and stored.all and not stored.offline:  # The run was skipped.
         return Recheck(stored, stored)
@@ -308,7 +311,7 @@ def _run_without_recovery(check: AnyCheck, evidence: Evidence, *, is_running: bo
 
 
 def _stored_check(name: str, own: Iterable[Check]) -> AnyCheck:
-    """Return the named check. A missing check reports UNKNOWN."""
+    """Return the check with this stored name or, if there is none, a stand-in that reports UNKNOWN."""
     if check := find(name, own):
         return check
     if name.startswith(USER_PREFIX):

@@ -11,7 +11,7 @@ RUNS = "BENCH_RUNS"
 
 
 def runs_folder() -> Path:
-    """Create and return the runs folder: BENCH_RUNS, or ./runs. Raises UserError."""
+    """Create and return the runs folder: BENCH_RUNS, or ./runs. Raises UserError if it is not writable."""
     return require_writable(runs_path(), RUNS)
 
 
@@ -21,7 +21,7 @@ def runs_path() -> Path:
 
 
 def require_writable(folder: Path, variable: str) -> Path:
-    """Create the folder and test it with a write. Raises UserError.
+    """Create and return the folder. If a test write fails, raise UserError with the advice to set `variable`.
 
     Checking permissions is not enough: writes to a read-only disk or /proc fail despite them.
     """

@@ -23,7 +23,7 @@ def store_case(run: StoredRun) -> None:
 
 
 def case_of(run: StoredRun) -> Case:
-    """Return the steps of an interactive run, or of its replay, even if it has not ended. Raises UserError."""
+    """Return the case of an interactive run, even a running one, or of its replay. Raises UserError without steps."""
     case = run.case()
     if case is None and run.manifest.kind is RunKind.UP:
         case = _derive_case(run, checking.recheck(run).results)

@@ -130,7 +130,7 @@ def _error(cluster: Cluster, error: BaseException) -> CheckResult:
 
 
 def _violation(cluster: Cluster, error: ViolationError) -> CheckResult:
-    """Return a result for the first violation, citing related operations. Later violations usually follow from it."""
+    """Return the result of the cluster's first violated invariant, or else of `error`, citing related operations."""
     result = (cluster.backend.state.violation or error).result
     acknowledged = [op for op in cluster.history if op.outcome is Outcome.OK and op.modify_index in result.indexes]
     pending = [op for op in cluster.history if math.isinf(op.completed_s)][-MAX_PENDING_SHOWN:]

@@ -63,7 +63,7 @@ class ReplayOutcome(StrEnum):
 
 
 def stored_violation(result: CheckResult, coverage: Coverage, ignored: Collection[str] = ()) -> StoredViolation:
-    """Convert a violation, found in a run with this coverage, to the form that a case stores."""
+    """Convert a violation of a run with this `coverage` to the form that a case stores."""
     likely = likely_round(result, coverage.rounds)
     name = likely.round.name if likely else ""
     verdict: Any = result.verdict.value
@@ -112,7 +112,7 @@ def _has_cause(result: CheckResult, wanted: FailureSignature) -> bool:
 
 
 def with_rate(case: Case, runs: Sequence[Run]) -> Case:
-    """Return the case with its reproduction rate in `runs`, and the repeat count that their failures needed."""
+    """Return the case with its reproduction rate in `runs`, and the repeat count and precondition of the failures."""
     wanted = case.violation
     assert wanted is not None
     failed = [(run, check_result) for run in runs if (check_result := find_in(run, wanted))]
@@ -170,7 +170,7 @@ def _passes_until(result: CheckResult, run: Run, body: Rounds) -> int:
 def why_inconclusive(run: Run, round_name: str, *, needs_precondition: bool = True) -> str:
     """Return why the run is no evidence that a bug is fixed, or "" if it is.
 
-    The round `round_name`, if given, must have met its precondition, or only completed without `needs_precondition`.
+    Unless `round_name` is "", that round must have completed and, with `needs_precondition`, met its precondition.
     """
     executions = _executions(run.coverage, round_name)
     reasons = [result.unmet_precondition if needs_precondition else result.ended.missed for result in executions]
@@ -209,7 +209,10 @@ class Reproduction:
         return run
 
     def settle(self, run_once: Callable[[Case], Run], *, at_least: int = 1) -> Iterator[Run]:
-        """Replay the case with `run_once`, yielding each run, until it is reproduced, fixed or inconclusive."""
+        """Replay the case with `run_once`, yielding each run, until it is reproduced, fixed or inconclusive.
+
+        `at_least` is the minimum number of attempts that must pass.
+        """
         if self.failed:
             return
         yield from retry(
@@ -237,7 +240,7 @@ class Reproduction:
 
     @property
     def others(self) -> Counter[str]:
-        """Run counts of the failures other than the stored violation, by failure signature or "ERROR <check>"."""
+        """The number of runs that failed in another way than the stored one, by signature or "ERROR <check>"."""
         names = Counter[str]()
         for run in self.runs:
             if run not in self.failed:

@@ -13,7 +13,10 @@ from faults.errors import UserError
 
 
 def load(path: Path) -> dict[str, Round]:
-    """Return the file's rounds by name, in definition order. Raises UserError and UserCodeError."""
+    """Execute the file, and return its rounds by name, in definition order.
+
+    Raises as `execute_file` does, and UserError if the file has no round, or two with one name.
+    """
     module = execute_file(path)
     try:
         rounds = gather(module)

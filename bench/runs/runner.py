@@ -159,7 +159,7 @@ class Run:
 
     @classmethod
     def of_stored(cls, stored: StoredRun) -> Run:
-        """Return the result of a finished run. Raises UserError."""
+        """Rebuild the result of a run from its folder. Raises UserError if it has no results or a damaged file."""
         results = stored.results()
         if not (results and results.all):
             raise UserError(f"{stored.id} has no result; check it with: {PROGRAM} check {stored.id}")
@@ -342,7 +342,7 @@ class Session:
             self._spec.announce(self.folder, replace(evidence, timeline=(*evidence.timeline, *dumps)), found)
 
     def _stacks_at(self, found: CheckResult) -> list[StacksDumped]:
-        """Return the nodes' stack dumps since the outage `found` began, dumping now if needed. [] if no outage."""
+        """Return the stack dumps since the outage `found` was detected, dumping now if needed. [] if not an outage."""
         backend = self._backend
         if found.verdict is not Verdict.OUTAGE:
             return []
@@ -358,7 +358,7 @@ class Session:
     # The test
 
     def execute(self, test: Test) -> None:
-        """Call `test` with the cluster, within the run's time limit."""
+        """Call `test` with the cluster, if that started, within the time limit. Record its outcome, even an error."""
         if self._start_error:
             return
         self._is_recovery_due = True
@@ -455,7 +455,7 @@ class Session:
             self._running.close()
 
     def abort(self, error: BaseException) -> None:
-        """Add the outcome of an exception that has cut the run short. No recovery phase follows."""
+        """Record an exception that has cut the run short as the test's outcome. No recovery phase follows."""
         self._is_recovery_due = False
         if error is not self._start_error:
             self._add_error(error, Phase.TEST)

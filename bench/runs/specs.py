@@ -58,7 +58,7 @@ Announce = Callable[[Path, Evidence, CheckResult], None]
 
 @dataclass(frozen=True, kw_only=True)
 class Requirements:
-    """The cluster and the checks that a pytest test or a command requires. Raises UserError."""
+    """The cluster and the checks that a pytest test or a command requires. Raises UserError for an invalid field."""
 
     name: str
     nodes: ClusterSize
@@ -133,9 +133,9 @@ def spec_of(
     disk: DiskModel | None = None,
     command: str | None = None,
 ) -> RunSpec:
-    """Return the specification of a run on `system`. Raises UserError.
+    """Return the `RunSpec` of a test or command on `system`. Raises UserError for an invalid config or setting.
 
-    `nodes`, `timeout_scale` and `disk` override what is `required`. The pytest `command` repeats the run.
+    `nodes`, `timeout_scale` and `disk` override what is `required`. `command` is the pytest call that repeats the run.
     """
     definition = system.definition
     settings = definition.effective_settings(required.settings, profile=profile, timeout_scale=timeout_scale, disk=disk)

@@ -91,7 +91,7 @@ class CheckResults(msgspec.Struct, frozen=True, kw_only=True, forbid_unknown_fie
 
 
 def require_local_disk(runs: Path, variable: str = "BENCH_RUNS", example: str = "/var/tmp/runs") -> Path:
-    """Create the folder that the environment `variable` sets, and return it.
+    """Create and return the folder `runs`. The error advises setting the environment `variable`, as to `example`.
 
     Raises UserError if its file system could make correct nodes crash, and OSError.
     """
@@ -186,11 +186,11 @@ class Recording:
         return StoredRun(self.folder, self.manifest).evidence_bytes
 
     def evidence(self) -> Evidence:
-        """Read the evidence back from disk, exactly as `check` will later. Raises UserError."""
+        """Read the evidence back from disk, exactly as `check` will later. Raises UserError for a damaged file."""
         return StoredRun(self.folder, self.manifest).read_evidence()
 
     def finish(self, results: CheckResults, digest: str | None = None) -> None:
-        """Store the results and mark the run as finished."""
+        """Store the results, the evidence's checksums and a simulated run's event `digest`, and end the run."""
         self.end_writes()
         _write_json(self.folder / VERDICT, results)
         ended_s = self._ended_s or time.monotonic()
@@ -416,7 +416,7 @@ def _manifest(content: bytes) -> Manifest:
 
 
 def read(folder: Path) -> StoredRun:
-    """Return the run in this folder. Raises UserError."""
+    """Return the run in this folder. Raises UserError if its manifest is missing, damaged or of another format."""
     return StoredRun(folder, _load(folder / MANIFEST, _manifest))
 
 
@@ -433,7 +433,10 @@ class Listing(NamedTuple):
 
 
 def runs_in(folder: Path) -> Listing:
-    """Return the runs under `folder`, newest first. Skips symbolic links, so that pruning stays inside the folder."""
+    """Return the runs under `folder`, newest first, and an error for each unreadable one.
+
+    Skips symbolic links, so that pruning stays inside the folder.
+    """
     runs: list[StoredRun] = []
     unreadable: list[UserError] = []
     for manifest in folder.glob(f"*/*/{MANIFEST}"):
@@ -448,7 +451,7 @@ def runs_in(folder: Path) -> Listing:
 
 
 def find(folder: Path, name: str) -> StoredRun:
-    """Return the run with this ID or path; `last` is the newest run under `folder`. Raises UserError."""
+    """Return the run with this ID or path, or the newest for "last". Raises UserError unless exactly one matches."""
     runs = runs_in(folder).runs
     matching = runs[:1] if name == "last" else [run for run in runs if run.id == name]
     match matching:
@@ -475,7 +478,7 @@ def prune(folder: Path, keep: int) -> Iterator[tuple[StoredRun, int]]:
 
 
 def pack(run: Path, system: str, round_file: Path | None) -> dict[str, bytes]:
-    """Return the files of a finished run, without the nodes' data, to send them to another machine.
+    """Return the contents of a finished run's files by relative path, without the nodes' data, for another machine.
 
     First rewrites the run's case and manifest with `system` and `round_file`, which are that machine's names for them.
     """

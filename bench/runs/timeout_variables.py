@@ -17,7 +17,7 @@ FIELDS = {
 
 
 def settings_from_environment(system: SystemDefinition, profile: str) -> Settings | None:
-    """Return the profile with the variables' timeouts, or None if no variable applies. Raises UserError."""
+    """Return the profile with the variables' timeouts, or None if none applies. Raises UserError for bad values."""
     variables = _followed(system)
     if not variables:
         return None
