@@ -13,7 +13,7 @@ from bench.search.context import CaseEvent
 
 @dataclass
 class CaseAttempt:
-    """One attempt's failure events and its result. On Dask, they can arrive in any order."""
+    """One run of a seed's case: its violation events and its result, which on Dask can arrive in any order."""
 
     events: list[CaseEvent] = field(default_factory=list)
     result: CaseResult | None = None

@@ -29,7 +29,7 @@ def most_clusters() -> int:
 
 
 def busy_share(meter: host.CpuMeter) -> float:
-    """Return how busy the usable cores have been since the meter's last reading.
+    """Return the share of the usable cores that was busy since the meter's last reading, where 1 means all.
 
     A high load average counts as busy too, and so does a lack of memory. Both can give more than 1.
     """
@@ -43,7 +43,7 @@ def busy_share(meter: host.CpuMeter) -> float:
 class ClusterCount:
     """A callable that returns how many clusters to run at once, adjusted to the CPU load every `WINDOW_S`.
 
-    It serves as `WorkerPool.capacity`. A slot beyond one cluster per core lasts for a single case.
+    It takes the number of running clusters, and returns at most `most`. A slot beyond one per core lasts for one case.
     """
 
     def __init__(

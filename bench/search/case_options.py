@@ -25,7 +25,7 @@ class CaseOptions(NamedTuple):
 
 
 def find_case(source: str, options: CaseOptions, round_file: str | None) -> tuple[Case, str, CaseOptions]:
-    """Load the case that `source` (a file or a run) names, and apply `options` to it. Raises UserError.
+    """Load the case of `source`, a file or a run, and apply `options` to it. Raises UserError if it has no valid one.
 
     Returns the case, its name, and `options` with the system and visibility filled in from the source.
     """

@@ -1,4 +1,4 @@
-"""The result of one case."""
+"""The result of one case in a search, in shrinking or in a replay, and its split by failure signature."""
 
 from __future__ import annotations
 

@@ -79,7 +79,7 @@ class CaseRunner:
             self.explain(text)
 
     def run(self, case: Case) -> CaseResult:
-        """Run the case in this process. A passed or skipped run is deleted, unless `keep_all`."""
+        """Run the case in this process. Delete the folder of a passed or skipped run, unless `keep_all`."""
         with interrupting():
             if _terminated.is_set():
                 raise KeyboardInterrupt
@@ -126,7 +126,7 @@ class CaseRunner:
     def shrink(
         self, failed: CaseResult, is_time_up: Callable[[], bool] | None = None
     ) -> Generator[ShrinkProgress, None, None]:
-        """Shrink rounds or steps that have failed, and yield the progress after each attempt. Raises TimeUpError."""
+        """Shrink a failed case, and yield the progress after each attempt. Raises TimeUpError once `is_time_up()`."""
         runner = replace(self, wanted=failed.wanted)
         yield from shrink_case(failed, partial(runner.run_all, is_time_up=is_time_up))
 

@@ -59,7 +59,7 @@ class SearchSpace(NamedTuple):
     def with_selection(
         self, names: Sequence[str], known: Mapping[str, Round], faults: Sequence[str], nodes: int | None
     ) -> SearchSpace:
-        """Return a copy with the rounds and modifiers that --rounds (`names`) and --faults select. Raises UserError."""
+        """Return a copy with the `known` rounds that --rounds (`names`) and --faults select, as `with_rounds` does."""
         promised = [*faults, *CHECKSUM_ROUNDS] if self.system.definition.checksummed_files else faults
         excluded = [name for name in MODIFIERS if f"-{name}" in names]
         round_names = [name for name in names if not (name.startswith("-") and name[1:] in excluded)]
@@ -72,10 +72,10 @@ class SearchSpace(NamedTuple):
         excluded: Collection[str] = (),
         named: Collection[str] = (),
     ) -> SearchSpace:
-        """Return a copy with the rounds and modifiers that the system supports here. Raises UserError.
+        """Return a copy with the `rounds` and modifiers that can run here. Raises UserError if no round can.
 
-        The modifiers that are `excluded` are left out too. A round or a family that the user has `named` runs
-        even if the system config lists it as unsupported.
+        `nodes` fixes the cluster size. The modifiers in `excluded` are left out. A round or a family that the user has
+        `named` runs even if the system config lists it as unsupported.
         """
         system = self.system.definition
         without = unsupported_here(self.system)

@@ -95,7 +95,7 @@ def measured_failovers_s(rounds: Iterable[RoundEnded]) -> list[float]:
 
 
 def snapshots_seen(rounds: Iterable[RoundEnded]) -> list[bool]:
-    """Return, for each node that has lagged, whether it was seen to receive a snapshot."""
+    """Return, for each time that a round let a node fall behind, whether that node was seen to get a snapshot."""
     return [is_seen for ended in rounds for what, is_seen in ended.observations if what == GETS_SNAPSHOT]
 
 
@@ -152,7 +152,7 @@ def impossible_features(system: SystemSpec) -> Iterator[Skipped]:
 
 
 def impossible(system: SystemSpec, name: str, needs: Collection[str], left_out: Collection[str] = ()) -> Skipped | None:
-    """Return why the round, fault or feature `name` cannot run, or None if all capabilities in `needs` exist.
+    """Return a `Skipped` for the round, fault or feature `name` if a capability in `needs` is missing, else None.
 
     `left_out` has the faults that --faults excludes.
     """

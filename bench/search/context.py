@@ -88,7 +88,7 @@ class SearchContext:
     ends_at: float = math.inf
     """The time after which only a case's first round begins, in seconds since the epoch."""
     points: tuple[tuple[str, str], ...] = ()
-    """The (round, crash point) pairs that earlier cases have tried."""
+    """The (round, syscall) pairs at which earlier cases have crashed a node."""
     events: list[CaseEvent] = field(default_factory=list)
     """The queue that all cases on this machine append to. They also read it, so that they run different rounds."""
     position: int = 0
@@ -105,7 +105,7 @@ class SearchContext:
         self.events.append(CaseEvent(seed, f"no round ({why})"))
 
     def report_if_new(self, seed: int, found: CheckResult, evidence: Evidence) -> bool:
-        """Send a proven violation to the search, unless it is known or may be ignored. Return whether it was sent."""
+        """Report a proven violation unless the search has its signature or may ignore it. Return whether it did."""
         name = str(found.signature)
         # The recovery phase may rename an anomaly.
         may_be_ignored = found.anomaly and any(other.startswith(tuple(Anomaly)) for other in self.ignored)

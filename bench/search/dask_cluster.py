@@ -45,7 +45,7 @@ Dask's defaults wait five minutes for a frozen worker, and spend 2 to 3% of a co
 def dask_workers(address: str, jobs: int | None, report: Callable[[str], None]) -> Iterator[WorkerPool]:
     """Connect to a scheduler, or start one with `jobs` workers on loopback if `address` is `LOCAL`.
 
-    `report` receives the dashboard's address and changes among the workers. Raises UserError.
+    `report` receives progress messages. Raises UserError if Dask is missing, or its scheduler is unusable or lost.
     """
     try:
         from distributed import Client, KilledWorker
@@ -128,7 +128,7 @@ class _CompatibleWorkers(Executor):
         return future
 
     def poll(self) -> int:
-        """Return the number of usable workers, after checking the new ones. Raises UserError.
+        """Check the new workers, and return the number of usable ones. Raises UserError if the scheduler is lost.
 
         Also cancels each task whose permitted workers have all been lost.
         """

@@ -46,7 +46,7 @@ MAX_UNKNOWN_AT_START = 10
 
 
 class Search:
-    """A random search that runs one generated case for each of `seeds`. Raises UserError and OSError.
+    """A random search that runs one generated case for each of `seeds`. Creating it saves its initial result.
 
     It records each kind of crash and outage, and ends at the first INVALID unless `keep_going`. The `ignored` failure
     signatures are only counted. It replaces the stored result of the same search, or with `resume` adds to it. `result`
@@ -98,7 +98,7 @@ class Search:
 
     @cached_property
     def known_rounds(self) -> dict[str, Round]:
-        """The built-in rounds and the user's own, chosen or not. Raises UserError and UserCodeError."""
+        """The built-in rounds and the user's own, chosen or not, by name. Raises as `round_files.load` does."""
         return round_files.known_rounds(self.runner.round_file)
 
     @property
@@ -135,13 +135,13 @@ class Search:
         return sum(seed in ended and not attempt.result for (seed, _), attempt in self._attempts.items())
 
     def workers(self, dask: str | None, report: Callable[[str], None]) -> AbstractContextManager[WorkerPool]:
-        """Start workers on this machine, or use the Dask cluster at this address (`dask_workers`)."""
+        """Return a context manager for local workers or, if `dask` is an address, for those of `dask_workers`."""
         if dask is None or not self.to_run:
             return self.runner.workers()
         return dask_workers(dask, self.runner.jobs, report)
 
     def run(self, workers: WorkerPool, limit_s: float = math.inf) -> Generator[list[CaseResult], None, None]:
-        """Run the seeds, and yield the results of the new cases at least every `POLL_S`.
+        """Run the seeds. At least every `POLL_S`, yield the results of the cases that have just ended, if any.
 
         After `limit_s` no case begins, and those in flight get one deadline to finish their round and their recovery
         phase. The result is saved every `SAVE_EVERY_S`, at each new kind of violation, and when the generator ends.
@@ -187,7 +187,7 @@ class Search:
                 self.totals.note_found(event.result)
 
     def _penalties(self, result: CaseResult) -> list[CaseEvent]:
-        """Return time penalties for the round families that found a bug, so that other rounds run first.
+        """Return events that add run time to the round families that found a bug, so that other rounds run first.
 
         The penalty is divided by the round's number of crash points, because the next run tries another point.
         """
@@ -202,7 +202,7 @@ class Search:
         ]
 
     def _dispatch(self, workers: WorkerPool, limit_s: float) -> Iterator[list[CaseResult]]:
-        """Keep the workers busy, and add their results. A seed that the executor cancels is submitted again."""
+        """Keep the workers busy, and add and yield each poll's results. A cancelled seed is submitted again."""
         deadline_s = time.monotonic() + limit_s
         ends_at = time.time() + limit_s
         grace_s = recovery_deadline_s(Settings(timeout_scale=max(1.0, self.space.timeout_scale)))
@@ -260,19 +260,19 @@ class Search:
         return RemoteRunner(runner, self._bundle, self.space.without, workers.dask_topic, own_rounds)
 
     def stored_failure(self, kind: str) -> CaseResult | None:
-        """Return the smallest stored run with this kind of violation, if any."""
+        """Return this command's failed result with the smallest case for the failure signature `kind`, or None."""
         matching = [failure for failure in self.totals.failed if failure.kind == kind]
         return min(matching, key=lambda failure: size(failure.case), default=None)
 
     def smallest_case(self, kind: str) -> Case:
-        """Return the smallest case of this kind of violation. Raises UserError."""
+        """Load the saved smallest case for the failure signature `kind`. Raises as `case_file.load` does."""
         # A stored result may come from anybody, so its case is loaded like any other file, for the user's system.
         return case_file.load(self.result.case_file(self.runner.runs, kind), self.space.system)
 
     def replay(self, kind: str, is_time_up: Callable[[], bool] | None = None) -> Iterator[CaseResult]:
-        """Rerun the smallest case with this kind of violation, and yield the result of each attempt.
+        """Rerun the smallest case for the failure signature `kind` until it reproduces, and yield each result.
 
-        Failed attempts are added to `totals.failed`.
+        Gives up after `REPRODUCTION_ATTEMPTS`. Failed attempts are added to `totals.failed`.
         """
         case = self.smallest_case(kind)
         for tried in self.runner.reproduce(case, is_time_up):
@@ -281,7 +281,7 @@ class Search:
             yield result
 
     def keep_smallest(self, kind: str, smallest: CaseResult, replay_command: str) -> None:
-        """Store the smallest case of this kind of violation. After shrinking, a different check may detect it."""
+        """Save `smallest` as the case for the failure signature `kind`, even if shrinking changed its signature."""
         self.result.failures[kind] = smallest
         self.replay_commands[kind] = replay_command
         self.result.save(self.runner.runs)

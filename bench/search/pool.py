@@ -95,7 +95,7 @@ def shared_events() -> Iterator[list[CaseEvent]]:
 
 @contextmanager
 def processes(jobs: int, initializer: Callable[[], None], capacity: Callable[[int], int]) -> Iterator[WorkerPool]:
-    """Start a process pool. Leaving the block terminates its workers. Raises UserError if one dies earlier."""
+    """Yield a pool of up to `jobs` processes, which the block's end terminates. Raises UserError if one dies."""
     earlier_children = set(multiprocessing.active_children())
     with ProcessPoolExecutor(jobs, _WorkerContext(), initializer) as pool:
         try:

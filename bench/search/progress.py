@@ -25,7 +25,7 @@ class RoundProgress:
         """The current activity of each running case by seed, with the monotonic time at which it was read."""
 
     def read(self, queue: list[CaseEvent], running: Collection[int]) -> list[CaseEvent]:
-        """Read the new events of the queue, and return them. `running` are the seeds whose cases have not ended."""
+        """Count and return the queue's events since the last call. `running` has the seeds of unfinished cases."""
         events = queue[self.position :]
         self.position += len(events)
         self.executions = with_events(self.executions, events)
@@ -88,6 +88,6 @@ class Totals:
         return [executed.run for executed in self.executed if executed.run and executed.is_decided == decided]
 
     def overhead_s(self) -> float:
-        """Return the mean time of a case's start and recovery phase so far, or 0."""
+        """Return the mean seconds that a finished case spent on its start plus its recovery phase, or 0."""
         times_ms = [executed.run.coverage.milliseconds for executed in self.executed if executed.run]
         return sum(parts["starts"] + parts["recoveries"] for parts in times_ms) / 1000 / max(1, len(times_ms))

@@ -22,7 +22,7 @@ from faults.errors import UserError
 
 @dataclass(frozen=True)
 class RemoteRunner:
-    """A callable that runs one case on a Dask worker. Pass its result to `receive`. Raises UserError."""
+    """A callable that runs one case on a Dask worker. Pass its result to `receive`, which stores the run's files."""
 
     runner: CaseRunner
     bundle: Bundle
@@ -83,7 +83,7 @@ def _run(runner: CaseRunner, case: Case, system: SystemSpec, without: frozenset[
 
 
 def receive(result: CaseResult) -> CaseResult:
-    """Store the files that came with the result, if any, in this machine's runs folder. Raises OSError."""
+    """Write a remote result's `files` to its run's folder here, and return it without them. Raises OSError."""
     if result.run is not None:
         store.unpack(result.run.folder, result.files)
     return replace(result, files={})

@@ -59,7 +59,10 @@ class ReplayKind(Enum):
 
 
 def systems_to_replay(source: str, chosen: SystemSpec | None, *, keep: bool) -> list[SystemSpec | None]:
-    """Return the `chosen` system or, without one, the affected and the fixed version of a third-party bug."""
+    """Return ``[chosen]`` or, if that is None and `source` names a third-party bug, its affected and fixed version.
+
+    With `keep`, the fixed version is left out. None stands for the case's own system.
+    """
     bug = THIRD_PARTY_BUGS.get(source)
     if chosen or not bug:
         return [chosen]
@@ -67,7 +70,7 @@ def systems_to_replay(source: str, chosen: SystemSpec | None, *, keep: bool) -> 
 
 
 class Replay:
-    """The replay on one system of `source`, which names a case file, a run or a known bug. Raises UserError."""
+    """The replay on one system of `source`: a case file, a run or a known bug. Raises UserError for any other."""
 
     def __init__(self, source: str, case_options: CaseOptions, options: ReplayOptions) -> None:
         self._bug = THIRD_PARTY_BUGS.get(source)
@@ -115,7 +118,7 @@ class Replay:
         return ReplayKind.VERIFY
 
     def run(self, out: Console, prepare_runner: PrepareRunner, replay_until_kept: ReplayUntilKept) -> Iterator[Run]:
-        """Yield the run of each attempt. The caller supplies the two functions, which belong to higher layers."""
+        """Yield each attempt's run. `prepare_runner` builds a live runner, and `replay_until_kept` serves --keep."""
         if self.kind is ReplayKind.SCENARIO:
             yield from self._run_scenario()
         elif self.kind is ReplayKind.SIMULATE:
@@ -205,7 +208,7 @@ def stack_hooks(out: Console, case: Case, earlier: Verdict | None) -> Iterator[b
 def decide(
     out: Console, runner: CaseRunner, case: Case, reproduction: Reproduction, attempts: int | None
 ) -> Iterator[Run]:
-    """Yield replay attempts until the outcome is reproduced, fixed or inconclusive.
+    """Replay the case `attempts` times or, with None, until `reproduction` has an answer. Add and yield each run.
 
     Stack hooks change the timing and so cannot confirm a fix. Only an extra first attempt uses them.
     """
@@ -250,7 +253,7 @@ def follow(out: Console, results: Iterable[CaseResult]) -> Iterator[CaseResult]:
 
 
 def print_case_result(out: Console, result: CaseResult) -> None:
-    """Print a line for the result's run."""
+    """Print one line with the run's verdict, duration, ID and size, and its failure signature or reason."""
     run = result.run
     assert run is not None
     executed = run.as_run(result.case).body.size

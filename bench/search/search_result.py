@@ -59,7 +59,7 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
     unknown: Ranges = ()
     """The seeds that are neither VALID nor have a violation. A resumed search tries them again."""
     violated: Ranges = ()
-    """The seeds with an attempt that `CaseAttempt.is_inconclusive`. No later pass removes them."""
+    """The seeds that reported a violation which their final checks did not confirm. No later pass removes them."""
     error: str = ""
     """The seed and the reason of the first ERROR. No later pass removes it, because a failure need not recur."""
     failures: dict[str, CaseResult] = {}
@@ -252,7 +252,7 @@ class SearchResult(msgspec.Struct, kw_only=True, forbid_unknown_fields=True):
 
 
 def read(file: Path) -> SearchResult:
-    """Return the result in this file. Raises UserError and OSError."""
+    """Return the search result in this file. Raises OSError, and UserError if the file is damaged."""
     try:
         return msgspec.json.decode(file.read_bytes(), type=SearchResult)
     except store.DECODE_ERRORS as error:

@@ -14,7 +14,7 @@ Ranges = tuple[tuple[int, int], ...]
 
 
 def parse_seeds(text: str) -> Sequence[int]:
-    """Return the seeds in ascending order, each once. Raises UserError."""
+    """Return the seeds of a text such as "0,5,7-9" in ascending order, each once. Raises UserError if malformed."""
     ranges = []
     for part in text.split(","):
         match = re.fullmatch(r"(\d{1,18})(?:-(\d{1,18}))?", part.strip(), re.ASCII)
@@ -26,7 +26,7 @@ def parse_seeds(text: str) -> Sequence[int]:
 
 
 def select_seeds(text: str) -> Sequence[int]:
-    """Return the seeds that an option selects: a lone number is a count, from seed 0. Raises UserError."""
+    """Parse seeds like `parse_seeds`, but take a lone number N as seeds 0 to N - 1. Raises UserError for "0"."""
     seeds = parse_seeds(text)
     if text.strip().isdigit():
         seeds = range(seeds[0])

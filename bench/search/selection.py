@@ -62,9 +62,10 @@ def faults_of(rounds: Iterable[Round | RoundSpec]) -> list[str]:
 
 
 def select_rounds(names: Sequence[str], known: Mapping[str, Round], promised: Collection[str] = ()) -> list[Round]:
-    """Return the rounds that --rounds selects by name, family or pattern, with a minus to exclude. Raises UserError.
+    """Return the `known` rounds that `names` select by name, family or glob. A leading minus excludes.
 
-    By default, a round of weight 0 runs only if the system has `promised` to survive it, or a fault that it needs.
+    If `names` select none, return all but those of weight 0, which need their name or one of their faults to be in
+    `promised`. Raises UserError for a name that matches no round.
     """
     wanted = _matching([name for name in names if not name.startswith("-")], known)
     excluded = _matching([name.removeprefix("-") for name in names if name.startswith("-")], known)

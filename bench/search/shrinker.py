@@ -57,7 +57,7 @@ def failure_to_shrink(out: Console, runner: CaseRunner, case: Case, source: str)
 
 
 def shrink_failures(out: Console, search: Search, limit_s: float) -> None:
-    """Shrink one case per failure signature, smallest first. If `limit_s` runs short, save the rest unshrunk."""
+    """Shrink one case per failure signature, smallest first, for `limit_s` or `SHRINK_S` in all, whichever is less."""
     deadline_s = time.monotonic() + min(limit_s, SHRINK_S)
     failures = search.result.failures
     for kind in sorted(search.result.kinds, key=lambda kind: size(failures[kind].case)):
@@ -66,7 +66,7 @@ def shrink_failures(out: Console, search: Search, limit_s: float) -> None:
 
 
 def _shrink_kind(out: Console, search: Search, kind: str, deadline_s: float) -> None:
-    """Shrink a stored run with this kind of violation. Without such a run, replay its case first."""
+    """Shrink and save a case for the signature `kind` by the monotonic `deadline_s`. Replay it if no run is stored."""
     shrinks = deadline_s - time.monotonic() > QUICK_S
     if search.stored_failure(kind) is None:
         if not shrinks:  # Replays take too long for an explanation alone.
@@ -120,7 +120,7 @@ class Shrinker:
         store.write_atomically(_file_of(self._found), self._smallest.case.to_json())
 
     def _reduce(self, failed: CaseResult, limit_s: float, *, is_quick: bool) -> ShrinkProgress:
-        """Save ever smaller cases until the time limit."""
+        """Save ever smaller cases until none is left or `limit_s` has passed, and return the last progress."""
         best = ShrinkProgress(failed)
         began_s = time.monotonic()
 

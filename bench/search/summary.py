@@ -131,7 +131,7 @@ def where_it_reproduced(failure: CaseResult) -> str:
 
 
 def skip_reasons(search: Search) -> dict[str, str]:
-    """Return the reason for each skipped item. Items with the same reason share one comma-separated key."""
+    """Map the names of skipped rounds, faults and checks to the reason. Names with one reason are joined by commas."""
     chosen = {spec.name for spec in search.space.rounds}
     are_most_chosen = 2 * len(chosen) > len(search.known_rounds)
     by_reason: dict[str, list[str]] = {}
