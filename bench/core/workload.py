@@ -148,8 +148,8 @@ def retrying(generator: OpGenerator, client_id: str) -> OpGenerator:
     write as one operation, and only the last attempt of a read. `client_id` must be unique in the cluster.
     """
     sequence = 0
-    request = next(generator)
-    while True:
+    request = next(generator, None)
+    while request is not None:
         is_write = request.access is Access.WRITE
         if is_write:
             sequence += 1
@@ -158,7 +158,10 @@ def retrying(generator: OpGenerator, client_id: str) -> OpGenerator:
         while not operation.is_final:
             retry = yield request
             operation = merge_attempts(operation, retry) if is_write else retry
-        request = generator.send(operation)
+        try:
+            request = generator.send(operation)
+        except StopIteration:
+            return
 
 
 def until_done(request: Request, may_retry: Callable[[], bool]) -> OpGenerator:

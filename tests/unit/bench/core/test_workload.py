@@ -175,6 +175,12 @@ def test_retries_keep_the_sequence_number_and_reads_have_none() -> None:
     assert [(op.outcome, len(op.merged_attempts)) for op in seen] == [(Outcome.OK, 4)]
 
 
+def test_a_retrying_client_ends_with_its_generator() -> None:
+    client = ClientState(0, retrying(until_done(Put("k", "v"), may_retry=lambda: False), "me"), ["n1"])
+    client.on_response(completed(client.next_request, DONE))
+    assert client.next_request is None
+
+
 def test_cas_mismatch_is_not_retried() -> None:
     seen: list[Operation] = []
     generator = retrying(three_puts(seen), "me")
