@@ -564,6 +564,7 @@ class Cluster:
             ...
             write = cluster.wait_until(response, "the old leader responds")
         """
+        request = request.renamed(self.resolve)
         completed: list[Operation] = []
 
         def send_once() -> OpGenerator:

@@ -13,6 +13,7 @@ from bench.cluster.cluster import Cluster
 from bench.cluster.recovery.convergence import has_converged
 from bench.core.case import NodeSettings, Settings
 from bench.core.errors import NoSuchNodeError, ViolationError, WaitTimeoutError
+from bench.core.operations import Transfer
 from bench.core.status import NodeStatus, leader_among, members_of
 from bench.core.timeline import Killed, Remark, Started, select
 from faults.cuts import between
@@ -270,3 +271,10 @@ def test_restarted_node_that_reaches_a_majority_must_respond(monkeypatch: pytest
         monkeypatch.setattr(cluster.backend, "status", lambda *_: None)
         with pytest.raises(WaitTimeoutError, match="n1 responds"):
             cluster.restart("n1")
+
+
+def test_send_resolves_the_node_that_a_request_names() -> None:
+    with SimulatedCluster(plan(3)) as cluster:
+        old = cluster.wait_for_leader()
+        transfer = cluster.wait_until(cluster.send(old, Transfer("follower")), "the leader responds")
+        assert transfer.ok
