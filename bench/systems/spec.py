@@ -206,8 +206,7 @@ def _is_path(source: str) -> bool:
 
 
 def _with_absolute_program(words: tuple[str, ...]) -> tuple[str, ...]:
-    is_program = bool(words) and "/" in words[0].partition("=")[0]
-    return (str(Path(words[0]).absolute()), *words[1:]) if is_program else words
+    return tuple(str(Path(word).absolute()) if "/" in word.partition("=")[0] else word for word in words)
 
 
 def _load(version: SystemSpec) -> SystemDefinition:

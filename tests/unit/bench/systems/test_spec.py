@@ -104,3 +104,8 @@ def test_the_digest_covers_the_files_and_programs(
     digest = system.digest()
     (tmp_path / changed).write_text("# changed")
     assert system.digest() != digest
+
+
+def test_a_program_after_an_option_gets_an_absolute_path() -> None:
+    system = SystemSpec.parse("nats@sync=always@./bin/nats-server").absolute()
+    assert str(system) == f"nats@sync=always@{Path.cwd()}/bin/nats-server"
