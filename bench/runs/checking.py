@@ -277,7 +277,8 @@ def recheck(run: StoredRun, own: Collection[Check] = ()) -> Recheck:
     stored = run.results()
     if stored is not None and stored.all and not stored.offline:  # The run was skipped.
         return Recheck(stored, stored)
-    checks = [_stored_check(name, own) for name in run.manifest.checks]
+    unused = list[AnyCheck](own)
+    checks = [_take_check(name, unused) for name in run.manifest.checks]
     offline = check_run(run.manifest.kind, checks, run.evidence(), is_running=run.state is RunState.RUNNING)
     if stored is not None and stored.all:
         online = stored.online
@@ -310,9 +311,11 @@ def _run_without_recovery(check: AnyCheck, evidence: Evidence, *, is_running: bo
     return results
 
 
-def _stored_check(name: str, own: Iterable[Check]) -> AnyCheck:
-    """Return the check with this stored name or, if there is none, a stand-in that reports UNKNOWN."""
-    if check := find(name, own):
+def _take_check(name: str, unused: list[AnyCheck]) -> AnyCheck:
+    """Return the named check, and remove it from `unused`, since checks can share a name. A missing one is UNKNOWN."""
+    if check := find(name, unused):
+        if check in unused:
+            unused.remove(check)
         return check
     if name.startswith(USER_PREFIX):
         hint = "pass its system config with --system, or run its test again"

@@ -521,3 +521,12 @@ def test_the_probe_after_a_failed_wait_skips_a_node_that_is_out(
     result = run(waiting_in_vain(fault), tmp_path, name="waits", checks=[no_writes])
     history = result.stored.evidence().history
     assert {op.node for op in history if op.request.describe().startswith("put probe-")} == {"n2", "n3"}
+
+
+def test_checks_with_one_name_are_all_checked_again(tmp_path: Path) -> None:
+    checks: list[Check] = [
+        lambda _: CheckResult("first", Verdict.VALID, "holds"),
+        lambda _: CheckResult("second", Verdict.INVALID, "is violated"),
+    ]
+    run = run_test(lambda cluster: cluster.put("a", "1"), tmp_path, backend="simulated", checks=checks, name="two")
+    assert recheck(run.stored, checks).verdict is Verdict.INVALID
