@@ -146,7 +146,8 @@ class Load:
     @contextlib.contextmanager
     def flooded(self, writers: int, value_bytes: int = 0, on: Collection[str] = ()) -> Iterator[None]:
         """Add full-speed writers during the block, `on` these nodes (default: the one that served the last write)."""
-        nodes = list(map(self._cluster.resolve, on)) or [self._cluster.history.writes[-1].node]
+        last_served = [write.node for write in self._cluster.history.writes[-1:]]
+        nodes = list(map(self._cluster.resolve, on)) or last_served or self.nodes
         generators = [self._clients.writer(value_bytes) for _ in range(writers)]
         with running(self._cluster.backend.client_group(generators, nodes, FLOOD_RATE)):
             yield
