@@ -34,7 +34,7 @@ class LogFiles:
             self._last_read[inode] = file.readall()
 
     def read(self) -> Iterator[tuple[int, bytes]]:
-        """Yield the file descriptor and the new bytes of each file that has any."""
+        """Yield (file descriptor, chunk) for the bytes written since the last read. A file may yield several chunks."""
         self._open_new()
         for inode, file in self._files.items():
             last = self._last_read.get(inode, b"")

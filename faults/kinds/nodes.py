@@ -69,7 +69,7 @@ class NodeFault(Fault, frozen=True):
 
 
 class Stop(NodeFault, frozen=True):
-    """A fault that stops nodes. Its end starts them, unless another fault keeps them down."""
+    """The base class of the faults that take nodes down, such as `Kill`. The nodes start again when the fault ends."""
 
     effect = DOWN
 

@@ -284,7 +284,10 @@ class Firewall:
         return route
 
     def _block_dial(self, server: ToxiproxyServer, dialling: TcpSocket) -> Route | None:
-        """Stall Toxiproxy's outgoing connection attempt if its route is cut. Return the route if stalled, else None."""
+        """If this connecting Toxiproxy socket's route is cut, hold the socket and make it drop all incoming packets.
+
+        Returns the route, or None if it is not cut or the attempt to connect has already ended.
+        """
         remote = dialling.dialled_address()
         route = server.routes_by_upstream.get(remote)
         if route is None or not self.rules.get(route):

@@ -51,9 +51,9 @@ class LiveStacks(Stacks):
             return list(threads.map(partial(self.dump_node, dump_reason), running))
 
     def dump_node(self, dump_reason: DumpReason, name: str) -> StacksDumped:
-        """Dump a node's stacks to a file, and return the timeline record, which has the problem if that fails.
+        """Dump a node's stacks to a file, record that in the timeline, and return the record.
 
-        Some thread must hold `processes.faults.lock` meanwhile.
+        The caller, or a thread that waits for it, must hold `processes.faults.lock`.
         """
         node = self._nodes[name]
         at_s = self._state.now_s
