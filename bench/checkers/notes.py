@@ -157,7 +157,7 @@ def _cause_of_stall(stall: CheckResult, results: Sequence[CheckResult], evidence
 
 
 def with_unread_data(results: Sequence[CheckResult], evidence: Evidence) -> list[CheckResult]:
-    """If the recovery phase gave up, add a note to the worst violation that data loss may have gone undetected."""
+    """If a stalled recovery phase ended early, note on the worst violation that data loss may have gone undetected."""
     ended = max(evidence.records(RecoveryFinished), key=lambda ended: ended.at_s, default=None)
     worst = first_violation(results)
     if worst is None or ended is None or ended.stall is None or ended.outcome not in EARLY_OUTCOMES:

@@ -130,7 +130,7 @@ def _role_changes(node: str, evidence: Evidence) -> Iterator[NodeChange]:
     statuses = (status for status in evidence.records(Status) if status.node == node and not status.key)
     for before, after in itertools.pairwise(statuses):
         if after.role == "Leader" and (before.role, before.term) != (after.role, after.term):
-            yield NodeChange(after.at_s, f"won term {after.term}" if after.term else "became the leader")
+            yield NodeChange(after.at_s, f"became leader (term {after.term})" if after.term else "became the leader")
         elif before.role == "Leader" and after.role != "Leader":
             yield NodeChange(after.at_s, "stopped leading")
 

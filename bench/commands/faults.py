@@ -116,7 +116,7 @@ def _inject(cluster: str, fault: AnyFault) -> dict[str, Any]:
 def _print_hits(amounts: Mapping[str, int]) -> None:
     if amounts:
         hits = [counted(amount, unit) for unit, amount in amounts.items()]
-        click.echo(f"affected by the faults: {listed(hits)}")
+        click.echo(f"dropped, delayed or failed by the faults: {listed(hits)}")
 
 
 def _heal_node(cluster: str, node: str, kind: type[Fault]) -> str:

@@ -284,6 +284,8 @@ class Operation(msgspec.Struct, frozen=True, gc=False):
 
     def __repr__(self) -> str:
         reason = f" ({self.reason})" if self.reason else ""
+        if self.ok and self.request.access is Access.STALE_READ:
+            reason = " (a local read, which may be stale)"
         return f"<client {self.client} to {self.node}: {self.request}: {self.outcome.value}{reason}>"
 
     @property

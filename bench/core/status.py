@@ -179,7 +179,7 @@ def divergence(statuses: Iterable[NodeStatus | None]) -> str:
         return f"{listed(claimants)} {quantifier} claim to lead"
     leader = leader_among(responding)
     if leader is None:
-        return "there is no leader after all faults were healed"
+        return "there is no leader, although no fault is active"
     for status in responding:
         named = status.leader or status.unknown_leader
         if status.name in leader.members and named not in ("", leader.name):

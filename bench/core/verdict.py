@@ -212,9 +212,9 @@ def passed(check: str, examined: int, reason: str, why_skipped: str) -> CheckRes
 
 
 def by_precedence(results: Iterable[CheckResult]) -> list[CheckResult]:
-    """Sort the results from the worst verdict to the best, and then by time. The first one explains a run's verdict.
+    """Sort the results by verdict, the worst first. Within a verdict, secondary ones come last, and the rest by time.
 
-    A failure of the bench precedes the other errors, because it is their likely cause.
+    The first one explains a run's verdict. A failure of the bench precedes the other errors, as their likely cause.
     """
 
     def precedence(result: CheckResult) -> tuple[int, bool, bool, float]:

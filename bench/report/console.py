@@ -109,7 +109,7 @@ def cluster_table(status: Mapping[str, Any], *, with_events: bool = False) -> Re
     parts: list[RenderableType] = [_node_table(rows)]
     if split_brain := describe_split_brain(status):
         parts.append(split_brain)
-    parts += [f"for {found['for_s']} s, {found['words']}" for found in status.get("disagreements", ())]
+    parts += [f"{found['words']} (for {found['for_s']} s so far)" for found in status.get("disagreements", ())]
     if shards := status.get("shards"):
         leaders = ", ".join(f"{leader or 'nobody'} leads {key}" for key, leader in shards.items())
         parts.append(f"shard leaders, by a sample key: {leaders}")

@@ -80,7 +80,8 @@ def find(source: str, system: SystemSpec | None, runs: Path) -> tuple[Case, str,
         file = run.folder / store.CASE
         if not file.exists():
             if run.manifest.kind is not RunKind.UP:
-                raise UserError(f"{run.id} has no case file; `show {source}` prints the command that repeats it")
+                advice = f"`{PROGRAM} show {run.id}` prints the command that repeats it"
+                raise UserError(f"cannot replay {run.id}: it comes from pytest or doctor; {advice}")
             case = _trusted(interactive.case_of(run), run.folder, system)
             return case, run.manifest.name, run.manifest.visibility
     case = load(file, system)

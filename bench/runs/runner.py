@@ -376,7 +376,7 @@ class Session:
         return self._outcomes[-1]
 
     def _confirm_success(self) -> None:
-        """Record the test as VALID, or raise a violation or background error that the test swallowed or missed."""
+        """Record the test as VALID, or raise an error for a missed violation, background error or unused fault."""
         if self._backend.state.violation:
             raise self._backend.state.violation
         self._backend.check_clients()

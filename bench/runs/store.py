@@ -462,7 +462,7 @@ def find(folder: Path, name: str) -> StoredRun:
         case [] if unlisted := [file.parent for file in folder.glob(f"*/*/{MANIFEST}") if file.parent.name == name]:
             return read(unlisted[0])  # This raises the reason why it is not listed.
         case []:
-            hint = f"pytest keeps passing runs only with --cluster-runs; see: {PROGRAM} runs"
+            hint = f"`{PROGRAM} runs` lists the runs; pytest stores a passed test's run only with --cluster-runs"
             raise UserError(f"there is no run {name!r} in {folder.absolute()}; {hint}")
         case several:
             raise UserError(f"{name} is ambiguous: {' or '.join(str(run.folder) for run in several)}; name one of them")

@@ -50,7 +50,7 @@ class Skipped(NamedTuple):
 
 
 class Change(NamedTuple):
-    """An instruction, such as "add [leader] or a function leader", with the skipped items that it enables."""
+    """An instruction, such as "add term to [leader]", with the skipped items that it enables."""
 
     advice: str
     skips: tuple[Skipped, ...]

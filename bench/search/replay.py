@@ -94,6 +94,8 @@ class Replay:
             origin = str(self._bug.file)
         elif source in BUGS:
             origin = str(BUGS[source].case_file)
+        elif source.isidentifier() and source != "last" and not (Path(source).exists() or (FINDINGS / source).exists()):
+            raise UserError(f"there is no bug or run {source!r}; `list --bugs` lists the bugs, and `runs` the runs")
         case, name, self._case_options = find_case(origin, self._case_options, self._options.round_file)
         self._name = source if self._bug else name
         self._case = with_repeat(case, self._options.repeat) if self._options.repeat else case

@@ -82,7 +82,8 @@ class OnLinks(LinkFault, frozen=True, kw_only=True):
         if self.links:
             which = describe_links(self.links)
         elif self.both_ways:
-            which = f"between {_describe_side(self.sources)} and {_describe_side(self.targets)}"
+            named, other = (self.sources, self.targets) if self.sources else (self.targets, self.sources)
+            which = f"between {_describe_side(named)} and {_describe_side(other)}"
         else:
             which = f"from {_describe_side(self.sources)} to {_describe_side(self.targets)}"
         return f"links {which} are {self.state}"

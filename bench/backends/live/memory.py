@@ -23,10 +23,9 @@ class MemoryLimit:
         self._discarded_s = 0.0
 
     def apply(self, kept_s: float) -> None:
-        """Keep only the last `kept_s` seconds of evidence in memory, and move power-loss file copies to disk.
+        """Make `maintain` drop evidence older than `kept_s` from memory, and keep new copies of synced data on disk.
 
-        The stored evidence stays complete. No test or recovery phase may follow, because these read the evidence in
-        memory.
+        The stored evidence stays complete. No test or recovery phase may follow, because these read it in memory.
         """
         self._kept_s = kept_s
         for node in self._nodes.values():

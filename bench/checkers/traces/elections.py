@@ -13,7 +13,7 @@ OVERLAP = "any overlap matters: a leader with a lease serves reads by itself, an
 
 
 def one_leader_at_a_time(evidence: Evidence) -> CheckResult:
-    """Check that two nodes never hold a leader's lease at once, even in different terms."""
+    """Check that two nodes never hold a leader's lease at once, even in different terms, unless clocks drift."""
     check = "one_leader_at_a_time"
     bounded_s = drift_bounded_until_s(evidence)
     # A lease starts with the vote requests, so a slow candidate can win with an expired lease and never lead.

@@ -189,7 +189,7 @@ class RoundRunner:
         starts_nodes = self._backend.state.is_forming
         load = Load(cluster, self._clients)
         context = RoundContext(cluster, load, planned, round_.declared_needs, self._tried_points[planned.name])
-        cluster.annotate(f"the round {planned.pair} begins")
+        cluster.annotate(f"the round `{planned.pair}` begins")
         missed = STOPPED_AT_VIOLATION
         self._fail_fast.open_round = lambda: self._end_of(planned, context, missed)
         try:

@@ -26,7 +26,7 @@ MARKS = {"ok": "[green]ok[/]      ", "skipped": "[dim]skipped[/] ", "failed": "[
 INDENT = " " * 8
 """The width of the marks."""
 SKIPPED = """
-skipped: partitions, power loss and the loss of the leader
+skipped: partitions, power loss and the loss of the leader, which `explore` tests
   so stale reads, and writes that are not synced or not replicated, can pass these steps"""
 SKIPPED_WITHOUT_DATA = """
 skipped: partitions, so a node that never rejoins can pass these steps; and data, because there are no writes"""

@@ -291,7 +291,7 @@ def _cases_and_rounds(search: Search, seconds: float) -> str:
     rows = round_rows(search)
     executed = sum(row.executed for row in rows)
     met = sum(row.preconditions_met for row in rows)
-    line = f"{cases} in {seconds:.0f} s"
+    line = f"ran {cases} in {seconds:.0f} s"
     if executed:
         line += f"; rounds that met their precondition: {met} of {executed}"
     if search.totals.interrupted:

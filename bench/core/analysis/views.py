@@ -71,7 +71,7 @@ def _misdirecting(polled: ViewsPolled, members: Collection[str], leader: str) ->
 
 def _names(nodes: Sequence[str], leader: str) -> str:
     verb = "name" if len(nodes) > 1 else "names"
-    return f"{listed(nodes)} {verb} {leader or 'none'}"
+    return f"{listed(nodes)} {verb} {leader or 'no leader'}"
 
 
 def leaders(polled: ViewsPolled, members: Collection[str]) -> set[str]:

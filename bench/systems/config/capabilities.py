@@ -92,7 +92,7 @@ def _may_drop_peers(definition: CapabilitySource) -> bool:
     return "members" in definition.covered and not (has_workload and "leader" in definition.covered)
 
 
-_LEADER = _keys("leader", "leader", "finding the leader", "add [leader] or a function leader")
+_LEADER = _keys("leader", "leader", "finding the leader", "add [leader], or leader() in a client file")
 
 REQUIREMENTS = (
     Requirement(

@@ -133,8 +133,8 @@ def batch_reads_are_atomic(evidence: Evidence) -> CheckResult:
         if read.first > read.last:
             newer = max(read.spans, key=lambda key: read.spans[key].first)
             older = min(read.spans, key=lambda key: read.spans[key].last)
-            reason = f"{read.operation.node} returned {newer} as written {_at(read.first, evidence)}, "
-            reason += f"but {older} as last valid {_at(read.last, evidence)}"
+            reason = f"{read.operation.node} returned a value of {newer!r} written {_at(read.first, evidence)}, "
+            reason += f"together with a value of {older!r} that was last current {_at(read.last, evidence)}"
             result = violation(check, reason, read.operation)
             return _as_skipped_write(result, read, older, evidence) or result.named(Anomaly.FRACTURED_READ)
     count = sum(read.first > 0 and len(read.spans) > 1 for read in reads)

@@ -161,7 +161,7 @@ def test_faults_are_injected_and_healed_from_another_terminal(up: Terminal) -> N
     first, second = map(" ".join, status["groups"])
     assert f"\npartition: {{{first}}} | {{{second}}}\n" in up.run("status").stdout
     wait_until(lambda: up.status()["leader"] not in (None, old), "another leader")
-    assert "affected by the faults: " in up.run("heal").stdout
+    assert "dropped, delayed or failed by the faults: " in up.run("heal").stdout
     assert up.status()["links"] == {}
     assert len({line.split()[0] for line in up.succeed("logs", "follower").splitlines()} - {"-"}) == 1
     killed = up.succeed("kill", "follower").split()[0]

@@ -49,7 +49,8 @@ def test_strand_silences_an_open_connection_and_reset_ends_it(terminal: Terminal
         old.request("lost")
         assert old.is_silent()
         assert re.fullmatch(
-            r"reset: n1->n2, n2->n1\saffected by the faults: \d+ connections?", bench(terminal, "reset n1")
+            r"reset: n1->n2, n2->n1\sdropped, delayed or failed by the faults: \d+ connections?",
+            bench(terminal, "reset n1"),
         )
         assert old.response() == "ConnectionResetError"
     assert terminal.status()["links"] == {}

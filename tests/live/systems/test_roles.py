@@ -76,7 +76,7 @@ WRONG_REPORTS = [
     ("n3", "advertised_leader", "open('missing')", "but n3 directs clients to no node (client.py:"),
     ("n1", "advertised_leader", "'127.0.0.1:9'", "but n1 directs clients to 127.0.0.1:9"),
     ("n2", "leader", "'127.0.0.1:9'", "n2 names 127.0.0.1:9"),
-    ("n2", "leader", "0", "n2 names none"),
+    ("n2", "leader", "0", "n2 names no leader"),
 ]
 
 

@@ -377,7 +377,7 @@ class _Steps:
         return "every acknowledged write was read back, and all checks pass"
 
     def _failed_requests(self) -> list[str]:
-        """Describe the last request of each function that has never succeeded."""
+        """Return two lines, the last request and its response, for each type of client request that never succeeded."""
         history = [op for op in self._cluster.history if op.request.access is not Access.ADMIN]
         served = {op.request.function for op in history if op.ok}
         failed = {op.request.function: op for op in history if op.request.function not in served}

@@ -42,9 +42,12 @@ def notes(anomaly: Anomaly, *timeline: Record) -> tuple[str, ...]:
 @pytest.mark.parametrize(
     ("timeline", "note"),
     [
-        (N3_LEADS, "n3 won term 3 during this read"),
-        ((*FIRST_TERM, status(19.3, "n3", "Leader", 3)), "n3 won term 3 0.50 s before this read"),
-        ((*FIRST_TERM, status(20.3, "n3", "Leader", 3)), "n3 won term 3 at about the time of this read"),
+        (N3_LEADS, "n3 became leader (term 3) during this read"),
+        ((*FIRST_TERM, status(19.3, "n3", "Leader", 3)), "n3 became leader (term 3) 0.50 s before this read"),
+        (
+            (*FIRST_TERM, status(20.3, "n3", "Leader", 3)),
+            "n3 became leader (term 3) at about the time of this read",
+        ),
         ((Started(0, "n3"), Started(19, "n3")), "n3 restarted 0.80 s before this read"),
         (active(Pause("n3"), 10, 19.9), "n3 resumed from a pause during this read"),
         (FIRST_TERM, "at this read, n3 had last reported the role Follower in term 2, and n1 was the leader in term 2"),
@@ -71,7 +74,7 @@ def test_an_acknowledgement_without_a_majority_is_the_first_note() -> None:
 
 
 def test_a_stale_read_on_a_new_leader_leaves_out_the_faults_of_other_nodes() -> None:
-    assert notes(Anomaly.STALE_READ, *N3_LEADS, *BYSTANDERS) == ("n3 won term 3 during this read",)
+    assert notes(Anomaly.STALE_READ, *N3_LEADS, *BYSTANDERS) == ("n3 became leader (term 3) during this read",)
     evidence = Evidence((WRITE, READ), {}, in_order(*N3_LEADS, *BYSTANDERS))
     assert "n2" not in "".join(black_box_causes(proof(Anomaly.STALE_READ), evidence, 20).lines())
 

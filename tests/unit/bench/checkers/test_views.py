@@ -39,7 +39,7 @@ def leaders(*names: str | None) -> ViewsPolled:
         (leaders("n2", "n2", "n2"), ""),
         (leaders(None, "n2", None), ""),
         (leaders("n1", "n2", "n2"), "n2 and n3 name n2 as the leader, but n1 names n1"),
-        (leaders("n1", "n1", ""), "n1 and n2 name n1 as the leader, but n3 names none"),
+        (leaders("n1", "n1", ""), "n1 and n2 name n1 as the leader, but n3 names no leader"),
         (leaders(None, None, None), "no node names a leader"),
         (leaders("n3", "n3"), "n1 and n2 name n3 as the leader, which does not respond"),
     ],

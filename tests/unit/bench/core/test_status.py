@@ -49,7 +49,7 @@ def test_entry_beyond_commit_index_prevents_convergence() -> None:
 def test_divergence_names_the_cause() -> None:
     other, behind = replace(FOLLOWER, log_digest="cd"), replace(FOLLOWER, applied_index=8)
     assert divergence([LEADER, other, None]) == "different logs are applied up to index 9"
-    assert divergence([replace(LEADER, role="Follower"), FOLLOWER]) == "there is no leader after all faults were healed"
+    assert divergence([replace(LEADER, role="Follower"), FOLLOWER]) == "there is no leader, although no fault is active"
     assert divergence([LEADER, behind]).endswith("n2 did not catch up with leader n1")
 
 

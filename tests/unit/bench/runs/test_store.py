@@ -305,7 +305,7 @@ def test_invalid_node_name_gets_no_folder(name: str, tmp_path: Path) -> None:
 
 
 def test_missing_run_names_the_option_that_keeps_passing_runs(tmp_path: Path) -> None:
-    with pytest.raises(UserError, match="pytest keeps passing runs only with --cluster-runs"):
+    with pytest.raises(UserError, match="pytest stores a passed test's run only with --cluster-runs"):
         store.find(tmp_path, "last")
 
 

@@ -101,7 +101,7 @@ SHOWN = {
     ),
     "an operation in a line": (
         "write = cluster.client('n1').get('k'); assert write.outcome is Outcome.FAILED",
-        ["= <client 0 to n1: Get(key='k'): ok>.outcome"],
+        ["= <client 0 to n1: Get(key='k'): ok (a local read, which may be stale)>.outcome"],
     ),
     "all lines of an assertion": (
         "assert (\n        cluster.nodes\n        == ()\n    )",

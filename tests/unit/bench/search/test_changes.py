@@ -33,7 +33,7 @@ def test_the_best_change_enables_exactly_the_rounds_that_it_promises(tmp_path: P
     best, *_ = config_changes(before)
     enabled = runnable(after) - runnable(before)
     assert {skip.name for skip in best.skips} == enabled
-    assert str(best) == f"add [leader] or a function leader: tests {len(enabled)} more rounds"
+    assert str(best) == f"add [leader], or leader() in a client file: tests {len(enabled)} more rounds"
     assert best.advice not in [change.advice for change in config_changes(after)]
 
 

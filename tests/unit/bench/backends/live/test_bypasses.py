@@ -160,5 +160,5 @@ def test_heal_reports_bypassed_links_and_affected_traffic(
     monkeypatch.setattr("bench.commands.faults.send_command", lambda *_, **__: response)
     assert CliRunner().invoke(cli, ["heal"]).output.splitlines() == [
         "healed: ada->bo, cy->bo (bypassed)",
-        "affected by the faults: 1 packet and 20 bytes",
+        "dropped, delayed or failed by the faults: 1 packet and 20 bytes",
     ]
