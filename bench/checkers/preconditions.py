@@ -58,6 +58,8 @@ def precondition_of(result: CheckResult, evidence: Evidence, since_s: float, at_
         during = active_at(at_s) if load else ()
         return Precondition(faults=faults, requests=load, during=during, deadline_s=evidence.settings.deadline_s)
     cited = cited_operations(result, evidence)
+    if cited and result.anomaly is None and active_at(cited[-1].completed_s):
+        cited = cited[-1:]  # Only an anomaly says that the first operation matters more than the wrong response.
     during = active_at(cited[0].completed_s) if cited else ()
     plain = Precondition(faults=faults)
     candidates = (replace(plain, requests=kind, during=during) for kind in _strictest_first(result, cited, evidence))
