@@ -28,7 +28,7 @@ RECEIVED_SNAPSHOT = re.compile(
 )
 NOT_RECEIVED = re.compile(
     r"\b(no|not|cannot|\w+n't|unable|fail|failure|error|abort|timeout|timed out|ignore?|reject|discard|chunk"
-    r"|wait|request|response|reply|status|ack)(ed|ing)?\b"
+    r"|wait|request|response|reply|status|ack|send|sent|skipp?|dropp?|refuse?|stale)(s|d|ed|ing)?\b"
 )
 """Words that mark a failed snapshot transfer, the sending side, or an operator's snapshot request."""
 

@@ -14,8 +14,8 @@ SLOW_WRITE_S = 0.75
 COMPACTION_DELAY_S = 0.7
 """Many systems check only periodically whether a compaction is due."""
 GETS_SNAPSHOT = "the lagging node gets a snapshot"
-TERM_AND_INDEX = re.compile(r"(?<![\da-z])([\da-f]+[-_][\da-f]+)(?![\da-z])")
-"""The two decimal or hexadecimal numbers in a snapshot's file name. A timestamp may follow them."""
+INDEX_IN_NAME = re.compile(r"(?<![\da-z])0*([1-9a-f][\da-f]{2,4})(?![\da-z])")
+"""A decimal or hexadecimal log index, or a high term. A counter of files is shorter, and a timestamp longer."""
 
 
 def status_of(cluster: Cluster, node: str) -> NodeStatus:
@@ -91,8 +91,8 @@ class Lag:
     def got_snapshot(self) -> bool:
         """Return whether the node has installed a snapshot from a peer.
 
-        Either the node reports that, or its first new snapshot file has the term and index of a peer's newest. A
-        node that replays the log takes its own snapshot at another index.
+        Either the node reports that, or its first new snapshot file has the index of a peer's newest. A node that
+        replays the log takes its own snapshot at another index.
         """
         snapshots = self._snapshots(self._node, self._ended_s)
         has_copy = bool(snapshots) and snapshots[0] in self._newest
@@ -101,9 +101,9 @@ class Lag:
     def observe_snapshot(self) -> None:
         self._context.observe(GETS_SNAPSHOT, self.got_snapshot())
 
-    def _snapshots(self, node: str, since_s: float) -> list[str]:
-        """Return the term and index, such as "2-300", of each snapshot file completed since `since_s`."""
+    def _snapshots(self, node: str, since_s: float) -> list[tuple[str, ...]]:
+        """Return, for each snapshot file completed since `since_s`, the numbers in its name that may be its index."""
         calls = file_syscalls(self._context, [node], since_s)
         paths = [PurePath(call.paths[-1].lower()) for call in calls if call.kind == "rename"]
-        matches = [TERM_AND_INDEX.search(path.name) for path in paths if "snap" in str(path)]
-        return [match[1] for match in matches if match]
+        numbers = [INDEX_IN_NAME.findall(path.name) for path in paths if "snap" in str(path)]
+        return [tuple(found) for found in numbers if found]

@@ -23,6 +23,9 @@ from bench.scenarios.rounds.observations import Lag
         ("failed to read the snapshot from the leader", False),
         ("Abort install snapshot from Leader", False),
         ("received snapshot chunk 1 of 9", False),
+        ("sending snapshot from leader n1 to n3", False),
+        ("skipping stale snapshot from leader", False),
+        ("node rejects snapshot from leader", False),
         ("ignore the snapshot from the leader", False),
         ("can't load the snapshot from the leader", False),
         ("timeout in reading the snapshot from leader n1", False),
@@ -40,14 +43,16 @@ def test_only_the_log_line_of_a_receiver_counts(line: str, *, is_received: bool)
         (["2-100", "2-200", "2-300"], ["2-100", "2-200", "2-300"], False),
         (["2-300"], ["2-300"], False),
         (["120-100", "121-200"], ["121-203"], False),
+        (["200", "300"], ["300"], True),
+        (["1-2-200", "1-3-300"], ["1-3-303"], False),
     ],
-    ids=["copy", "own index", "replayed log", "single compaction", "same long term"],
+    ids=["copy", "own index", "replayed log", "single compaction", "same long term", "only an index", "shard"],
 )
 def test_a_silent_node_must_skip_to_the_snapshot_of_a_peer(
     on_peer: list[str], on_node: list[str], *, is_received: bool
 ) -> None:
-    def snapshot(term_and_index: str, at_s: int) -> FileSyscall:
-        return FileSyscall("rename", ("tmp", f"snapshot-{term_and_index}-{1798776559000 + at_s}"))
+    def snapshot(numbers: str, at_s: int) -> FileSyscall:
+        return FileSyscall("rename", ("tmp", f"snapshot-{numbers}-{1798776559000 + at_s}"))
 
     cluster = Mock(now_s=2, others=lambda _: ["n1"])
     context = Mock(received_snapshots=lambda _: 0, file_syscalls=[(1, "n1", snapshot(name, 1)) for name in on_peer])
