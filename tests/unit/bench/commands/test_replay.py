@@ -78,6 +78,7 @@ def test_repeat_runs_the_schedule_again(tmp_path: Path) -> None:
         ("replay CASE --system etcd --backend simulated", "add --backend live"),
         ("replay gone.json", "gone.json: No such file"),
         ("replay last", "there is no run 'last'"),
+        ("replay forget_vot", "`list --bugs` lists the bugs"),
     ],
 )
 def test_bad_input_is_refused_in_one_line(arguments: str, message: str, tmp_path: Path) -> None:
