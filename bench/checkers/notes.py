@@ -263,7 +263,7 @@ def _recent_fault_notes(result: CheckResult, evidence: Evidence, since_s: float,
         elif period.target not in stopped:
             event = f"the power loss of {subject}" if isinstance(period.fault, PowerLoss) else state
             verb = "happened" if result.since_s is None else "began"
-            notes[state] = f"it {verb} {gap_s:.1f} s after {event}"
+            notes[state] = f"it {verb} {began_s - period.since_s:.1f} s after {event}"
             stopped += targets
     return list(notes.values())
 

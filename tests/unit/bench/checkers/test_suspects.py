@@ -111,7 +111,7 @@ def test_an_outage_leaves_out_a_fault_after_which_its_node_served_if_another_cam
 
     assert "n1->n3 was cut" in notes_on_outage(*cut)
     power_loss = active(PowerLoss(("n3",)), 20.2, 20.5)
-    assert notes_on_outage(*cut, *power_loss) == "it began 0.5 s after the power loss of n3"
+    assert notes_on_outage(*cut, *power_loss) == "it began 0.8 s after the power loss of n3"
 
 
 def test_a_fault_that_a_failed_assertion_heals_was_active_at_the_failure() -> None:
