@@ -22,6 +22,7 @@ from bench.report.log_excerpts import LINES, application_excerpts, node_excerpt,
 from bench.report.run_view import RunView
 from bench.report.stacks import MAX_STACKS, stuck_nodes
 from bench.runs import store
+from bench.runs.manifest import RunKind
 from bench.runs.outcomes import STOPPED
 from bench.systems.stacks import hook_files
 
@@ -130,7 +131,8 @@ def _paths(view: RunView, replay: str) -> list[str]:
     if view.run.manifest.has_stack_hooks:
         lines.insert(0, hook_files.NOTE)
     if any(result.rule == STOPPED for result in view.results):
-        lines.insert(0, "the run stopped at this violation, without a recovery phase; --diagnose runs it to its end")
+        option = "--cluster-diagnose" if view.run.manifest.kind is RunKind.TEST else "--diagnose"
+        lines.insert(0, f"the run stopped at this violation, without a recovery phase; {option} runs it to its end")
     if replay:
         lines.append(f"replay: {replay}")
     return lines
