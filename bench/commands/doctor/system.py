@@ -14,6 +14,7 @@ from bench.commands.doctor.checkup.steps import REPLAY_ATTEMPTS, Replay, check_u
 from bench.core.verdict import Verdict
 from bench.report import terminal
 from bench.report.console import console, print_lines, write_report
+from bench.report.progress import showing
 from bench.runs import store
 from bench.runs.folders import runs_folder
 from bench.runs.runner import Run
@@ -55,7 +56,7 @@ def print_checkup(system: SystemSpec, timeout_scale: float | None) -> bool:
         if checkup.replay:
             _print_replay(out, checkup.replay)
         return False
-    with out.status("measuring failovers and snapshots"):
+    with showing(out, "measuring failovers and snapshots"):
         probe = probe_settings(system, runs_folder(), timeout_scale)
     if probe:
         _print_probe(out, probe)
