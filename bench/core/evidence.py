@@ -57,7 +57,7 @@ class Evidence:
     """The nodes that were not members at the start."""
 
     def records(self, kind: type[R]) -> Iterator[R]:
-        """Yield the timeline's records that are instances of `kind`, a class of `bench.core.timeline`, in order."""
+        """Yield the timeline's records that are instances of `kind`, a class of `core.timeline`, in order."""
         if kind not in self._derived:
             self._derived[kind] = list(select(self.timeline, kind))
         return iter(self._derived[kind])
