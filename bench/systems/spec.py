@@ -206,7 +206,9 @@ def _is_path(source: str) -> bool:
 
 
 def _with_absolute_program(words: tuple[str, ...]) -> tuple[str, ...]:
-    return tuple(str(Path(word).absolute()) if "/" in word.partition("=")[0] else word for word in words)
+    # Only the first path: any later one is the rest of a path that has an "@" in it.
+    program = next((word for word in words if "/" in word.partition("=")[0]), None)
+    return tuple(str(Path(word).absolute()) if word == program else word for word in words)
 
 
 def _load(version: SystemSpec) -> SystemDefinition:
