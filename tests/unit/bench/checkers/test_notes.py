@@ -61,7 +61,7 @@ def notes(verdict: Verdict, *timeline: Record, reason: str = "it failed") -> str
     ("related", "note", "unrelated"),
     [
         ([STALL], "at 10.0000 Toxiproxy was restarted", [BenchFailed(60, STALL.detail)]),
-        (active(PowerLoss(("n1",)), 16, 17), "3.0 s after the power loss of n1", active(PowerLoss(("n1",)), 1, 2)),
+        (active(PowerLoss(("n1",)), 16, 17), "4.0 s after the power loss of n1", active(PowerLoss(("n1",)), 1, 2)),
         (active(ClockJump("n1", 3600), 19), "while n1 was", active(ClockJump("n1", 3600), 21)),
         (active(DiskLoss("n3"), 1, 2), "at 1.0000 n3 was left with an empty disk", active(DiskLoss("n3"), 21)),
         (active(DamagedFile("n3"), 1, 2), "Raft assumes that synced data survives", active(Kill("n3"), 1, 2)),

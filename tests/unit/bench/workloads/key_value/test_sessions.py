@@ -266,7 +266,7 @@ def test_a_replica_that_has_skipped_a_write_differs_from_the_others(*, has_index
     reads = [read(4, "x", "later", "n2"), read_all(5, {"x": "later", "k": "old"}, "n2")]
     reads.append(read_all(6, {"x": "later", "k": "new"}, "n1"))
     result = batch_reads_are_atomic(as_evidence([*three_writes(has_indexes=has_indexes), *reads]))
-    assert result.reason.startswith("replicas differ: n2 returned x")
+    assert result.reason.startswith("replicas differ: n2 returned a value of 'x'")
     assert result.reason.endswith("so it has skipped a write, unlike n1")
 
 
