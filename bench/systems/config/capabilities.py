@@ -186,7 +186,7 @@ REQUIREMENTS = (
     _keys("konsul_metrics", "prometheus", "Konsul's metrics, which the alerts need"),
     _keys("data_files", "lost_files", "data files", "add data_files"),
     Requirement(("traces",), "it writes no trace, so only black-box checks apply"),
-    Requirement(("seeded_bugs",), "it has no seeded bugs"),
+    Requirement(("seeded_bugs",), "only the bundled node has seeded bugs"),
     Requirement(("deduplication",), "the system config does not cover idempotent retries"),
 )
 """A capability needs every row that names it. The first unmet row gives the advice."""
