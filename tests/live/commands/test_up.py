@@ -188,7 +188,7 @@ def test_clusters_with_different_names_run_together(terminal: Terminal) -> None:
     assert [row.split()[0] for row in rows] == ["default", "other"]
     down = terminal.run("down", "--all")
     assert down.returncode == 0, down.stderr
-    assert [line for line in down.stdout.splitlines() if "is down" in line] == [
+    assert [line for line in down.stdout.splitlines() if line.startswith("stopped")] == [
         "stopped the cluster default: n1, n2, n3, Toxiproxy",
         "stopped the cluster other: n1, Toxiproxy",
     ]
