@@ -130,8 +130,9 @@ def lose_responses(cluster: Cluster, node: str, mode: Mode) -> None:
     """Cut the link from `node` to the clients until that has hit a response."""
     responses = [Link(node, CLIENT)]
     with cluster.network.cutting(responses, mode):
-        cluster.send(node, Put("probe", "1"))  # The other clients may have moved to a new leader.
-        cluster.wait_until_faults_hit(responses)
+        probe = cluster.send(node, Put("probe", "1"))  # The other clients may have moved to a new leader.
+        # Only Linux counts a refused connection as a hit. Elsewhere, the end of the probe shows it.
+        cluster.wait_until(lambda: cluster.has_hit(responses) or probe(), "the cut hits a response")
         cluster.network.reset([Link(CLIENT, node)])  # Otherwise TCP would deliver the response after the cut.
 
 
