@@ -317,7 +317,7 @@ class Session:
         )
         backend.fail_fast.watch(policy)
         if spec.manifest.backend == "live" and (spec.announce or spec.is_wanted or self._keeps_faults):
-            self._running.enter_context(backend.repeating(fail_fast.POLL_S, backend.fail_fast.look_if_due))
+            self._running.enter_context(backend.repeating(fail_fast.POLL_S, backend.fail_fast.check_if_due))
         self._running.callback(backend.fail_fast.stop)
 
     def _find(self, evidence: Evidence, since_s: float) -> list[CheckResult]:
@@ -407,7 +407,7 @@ class Session:
                 elif self._probes and not outcome.verdict.exit_status:
                     self._probes.wait_past_deadline()
                 if not backend.diagnoses:  # A certain failure shortens the recovery phase.
-                    backend.fail_fast.look()
+                    backend.fail_fast.check()
                 recovery.run()
             backend.check_clients()
         # A recovery phase that has raised an error is not tried again.

@@ -207,7 +207,7 @@ class SearchRoundRunner(RoundRunner):
         return bool(names and names.issubset(self._search.ignored))
 
     def _on_long_wait(self) -> None:
-        self._fail_fast.look_if_due()
+        self._fail_fast.check_if_due()
         may_have_failed = self._verdict or not self._cluster.injector.active()
         if may_have_failed and not self._is_ignored and time.time() >= self._search.ends_at:
             # No round follows. A search that is overdue interrupts a round, but no recovery phase.

@@ -156,7 +156,7 @@ class ModelBackend(Backend):
 
     def pass_time(self, until_s: float) -> None:
         self.engine.run(max(until_s - self._stalled_s, self.engine.now + TICK_S))
-        self.fail_fast.raise_if_wanted()
+        self.fail_fast.raise_if_stopping()
 
     def wait_until(self, condition: Callable[[], T | None], what: str, timeout_s: float = 20.0) -> T:
         deadline_s = self.deadline_s(timeout_s * self.plan.settings.wait_factor)

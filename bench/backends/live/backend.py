@@ -419,7 +419,7 @@ class LiveBackend(Backend):
         time.sleep(max(0.0, until_s - self.now_s))
         self.deferred_start.poll()
         self.processes.reap()
-        self.fail_fast.raise_if_wanted()
+        self.fail_fast.raise_if_stopping()
 
     def wait_until(self, condition: Callable[[], T | None], what: str, timeout_s: float = 20.0) -> T:
         def describe_nodes() -> str:
@@ -428,7 +428,7 @@ class LiveBackend(Backend):
             return "".join(f"\n  {name}: {state}" for name, state in states.items())
 
         def poll() -> T | None:
-            self.fail_fast.raise_if_wanted()
+            self.fail_fast.raise_if_stopping()
             self.deferred_start.poll()
             result = self.processes.poll(condition, what)
             # During a deferred start, the test's faults would look like mistakes in the system config.

@@ -16,7 +16,7 @@ from bench.core.verdict import CheckResult, Verdict
 from faults.unpatched import time
 
 POLL_S = 1.0
-"""The interval at which a live run calls `look_if_due` in the background."""
+"""The interval at which a live run calls `check_if_due` in the background."""
 CPU_SHARE = 0.05
 """The fraction of a core spent on checks, unless that would leave more than `LONG_PAUSE_S` between two of them."""
 LONG_PAUSE_S = 2.0
@@ -31,11 +31,11 @@ class FailFastPolicy:
 
     find: Callable[[Evidence, float], list[CheckResult]] = lambda *_: []
     """Returns the violations, the worst first. It may assume that there was none before the given time."""
-    is_wanted: Callable[[Sequence[CheckResult]], bool] = lambda _: False
+    should_stop: Callable[[Sequence[CheckResult]], bool] = lambda _: False
     """Returns whether the run stops at these certain violations."""
     announce: Callable[[Evidence, CheckResult], None] = lambda *_: None
     """Called once per certain violation, from any thread, unless that violation stops the run."""
-    decides: Callable[[CheckResult], bool] = lambda _: True
+    is_decisive: Callable[[CheckResult], bool] = lambda _: True
     """Returns whether a certain violation makes the rest of the run unnecessary, apart from its final reads."""
     keeps_faults: bool = False
     """Whether to check before each heal and treat every violation as certain, so that the user can inspect it."""
@@ -53,7 +53,7 @@ class FailFastMonitor:
         self._clean_until_s = 0.0
         self._due_s = 0.0
         self._announced: list[CheckResult] = []
-        self._wanted: CheckResult | None = None
+        self._stop_reason: CheckResult | None = None
         self.open_round: Callable[[], RoundEnded] | None = None
         """Returns a provisional end record for the current round, on which a failure signature depends."""
         self.violations: list[CheckResult] = []
@@ -68,42 +68,42 @@ class FailFastMonitor:
         """Wait for a check in progress, and disable further checks."""
         with self._lock:
             self._policy = FailFastPolicy()
-            self._wanted = None
+            self._stop_reason = None
 
     @property
     def has_failed(self) -> bool:
-        """Whether the last check found a certain violation for which the policy's `decides` is true."""
-        return any(map(self._policy.decides, self.certain))
+        """Whether the last check found an irrefutable violation that makes the rest of the run unnecessary."""
+        return any(map(self._policy.is_decisive, self.certain))
 
-    def raise_if_wanted(self) -> None:
+    def raise_if_stopping(self) -> None:
         """In the test's thread, raise FailFastError once if a check has found a violation that stops the run."""
-        wanted = self._wanted
-        if wanted and threading.get_ident() == self._test_thread:
+        violation = self._stop_reason
+        if violation and threading.get_ident() == self._test_thread:
             self.stop()
-            raise FailFastError(wanted)
+            raise FailFastError(violation)
 
-    def look_before_heal(self) -> None:
+    def check_before_heal(self) -> None:
         if not self._policy.keeps_faults:
             return
         changes_s = (record.at_s for record in reversed(self._timeline) if isinstance(record, FaultBegan | FaultEnded))
         if self._timeline.clock() >= next(changes_s, -math.inf) + CALM_BEFORE_HEAL_S:
-            self.look()
+            self.check()
 
-    def look_if_due(self) -> None:
+    def check_if_due(self) -> None:
         if self._timeline.clock() >= self._due_s and not self._lock.locked():
-            self.look()
+            self.check()
 
-    def look(self, *pending: Record) -> None:
+    def check(self, *pending: Record) -> None:
         """Run the policy's checks now, and raise FailFastError in the test's thread if a violation stops the run.
 
         The checks see the `pending` records as if they were already on the timeline.
         """
         with self._lock:
-            if self._wanted is None:
-                self._look(pending)
-        self.raise_if_wanted()
+            if self._stop_reason is None:
+                self._check(pending)
+        self.raise_if_stopping()
 
-    def _look(self, pending: Sequence[Record]) -> None:
+    def _check(self, pending: Sequence[Record]) -> None:
         policy = self._policy
         since_s = self._timeline.clock()
         cpu_s = time.thread_time()
@@ -123,8 +123,8 @@ class FailFastMonitor:
         self._due_s = since_s + min(spent_s / CPU_SHARE, max(LONG_PAUSE_S, spent_s / MAX_CPU_SHARE))
         if was_clean and found and not self.certain:  # Most new violations are certain a moment later.
             self._due_s = since_s
-        if self.certain and policy.is_wanted(self.certain):
-            self._wanted = self.certain[0]
+        if self.certain and policy.should_stop(self.certain):
+            self._stop_reason = self.certain[0]
         else:
             self._announce(evidence)
 

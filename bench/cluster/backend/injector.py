@@ -358,7 +358,7 @@ class Injector:
 
     def _end(self, injection: Injection, targets: Collection[Target] | None) -> None:
         self.keep_on_failure.run_deferred()
-        self._backend.fail_fast.look_before_heal()
+        self._backend.fail_fast.check_before_heal()
         with self._lock:
             is_active = injection in self._injections
             ending = tuple(target for target in injection.targets if targets is None or target in targets)

@@ -169,7 +169,7 @@ class RecoveryPhase:
             return self._diagnose()
         given_up = RecoveryFinished(backend.now_s, self._began.at_s, stall, StallOutcome.GAVE_UP_WITHOUT_RESTART)
         try:
-            backend.fail_fast.look(given_up)  # Before the reads, which may wait long for a stalled node.
+            backend.fail_fast.check(given_up)  # Before the reads, which may wait long for a stalled node.
         except FailFastError:
             backend.timeline.record(given_up)
             raise

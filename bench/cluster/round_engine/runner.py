@@ -119,9 +119,9 @@ class RoundRunner:
                 break
             missed = self.run(planned, rounds[planned.name])
             if missed or self.why_not_serving:
-                self._fail_fast.look()
+                self._fail_fast.check()
             else:
-                self._fail_fast.look_if_due()
+                self._fail_fast.check_if_due()
             why_stop = self.why_not_serving
             if self._verdict and (self._is_decided(bool(missed)) or body.repeat > 1):
                 why_stop = f"the run was already {self._verdict}"
@@ -129,7 +129,7 @@ class RoundRunner:
             # The recovery phase reads a node's own copy only if statuses show that the node has caught up.
             with self._clients.mixed(fast=False):  # These many reads would each queue behind the fast clients.
                 self._clients.compare_replicas(0.0, LAST_COMPARISON)
-        self._fail_fast.look()
+        self._fail_fast.check()
         self._end_case(why_skipped)
 
     @property
@@ -173,7 +173,7 @@ class RoundRunner:
         can_restart = is_allowed and all(map(self._backend.supports, RESTART_OF_ALL))
         is_in_service = self._recovery.run(precedes_restart=can_restart)
         if is_in_service and can_restart:
-            self._fail_fast.look()
+            self._fail_fast.check()
             self._cluster.annotate("restarting all nodes, to read again what is on their disks")
             self._cluster.begin(Kill(tuple(self._backend.membership().members)))
             self._recovery.run()
@@ -196,7 +196,7 @@ class RoundRunner:
             with self._backend.processes.supervised():
                 missed = self._call(planned, round_, context)
                 if missed:  # A wait that has timed out may have proven an outage.
-                    self._fail_fast.look()
+                    self._fail_fast.check()
                 self._settle(planned.name, context.began_s, is_short=self._settles_briefly(bool(missed)))
         except FailFastError:
             self._backend.timeline.record(self._end_of(planned, context, missed))
